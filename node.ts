@@ -488,6 +488,7 @@ export class Node {
       identity,
       saveIdentity: (next) => saveIdentity(directory, next),
       known: this.#known,
+      ask: askWith(this.#credentials),
       logger,
       metrics: this.#metrics,
       credentials: this.#credentials,

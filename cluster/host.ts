@@ -40,6 +40,7 @@ import {
   type MemberIdentity,
   nodeOfMember,
 } from "./peer/identity.ts";
+import type { Ask } from "./peer/questions.ts";
 import { PeerAddresses } from "./peer_addresses.ts";
 import { PeerClocks } from "./peer_clocks.ts";
 import type { BalancerOptions } from "./placement/balancer.ts";
@@ -71,6 +72,8 @@ export interface NodeHostOptions {
   readonly saveIdentity: (identity: MemberIdentity) => void;
   /** What this node remembers about the data directories of the other members. */
   readonly known: KnownMembers;
+  /** Asks another node about the cluster, even if that node refuses to connect to this node. */
+  readonly ask: Ask;
   readonly logger: Logger;
   readonly metrics: NodeMetrics;
   /** Describes a problem that only an operator can solve; null if there is none. */
@@ -131,7 +134,6 @@ export class NodeHost<N extends Network = Network> {
     });
     this.#clocks = new PeerClocks(clock, { ...identity, ...settings });
     this.#clockWarning = new ClockWarning(logger);
-    this.#removal = new RemovalCheck(identity.memberId);
     this.version = this.#makeVersion();
     this.maintenance = this.#makeMaintenance();
     this.#cycles = new ReadyCycles<HostedReplica>({
@@ -165,6 +167,7 @@ export class NodeHost<N extends Network = Network> {
       ownAddress: nodeOf(options.config, identity.nodeId).address,
       balancer: options.balancer,
     });
+    this.#removal = this.#makeRemovalCheck();
     this.#reports = this.#makeReports();
     this.peers = this.#makePeers();
     const process = environment.memory;
@@ -376,7 +379,7 @@ export class NodeHost<N extends Network = Network> {
     this.health.tick();
     // If the permissions may be outdated, the watches that rely on them must end.
     if (!this.users.tick()) this.replicas.checkPermissions(this.users);
-    if (this.#removal.tick(main)) this.#fail(removed(main.member));
+    if (this.#removal.tick()) this.#fail(removed(main.member));
   }
 
   #checkClock(): void {
@@ -511,6 +514,18 @@ export class NodeHost<N extends Network = Network> {
       mayReach: this.#environment.mayReach,
       onAddresses: (addresses) => this.peers.setAddresses(addresses),
       logger,
+    });
+  }
+
+  #makeRemovalCheck(): RemovalCheck {
+    const { known, ask } = this.#options;
+    return new RemovalCheck({
+      main: this.defaultGroup,
+      applied: () => this.storage.configuration,
+      known,
+      addressOf: (nodeId) => this.addresses.of(nodeId),
+      hello: () => helloOf(this.data, this.#options),
+      ask,
     });
   }
 

@@ -1,5 +1,6 @@
 /**
- * The gRPC method with which a node that starts asks the others about the cluster.
+ * The gRPC method with which a node asks the others about the cluster: when it starts, and when it
+ * has no leader and may have been removed.
  *
  * @module
  */

@@ -46,6 +46,7 @@ async function openHost(directory: string) {
       identity,
       saveIdentity: () => {},
       known: new KnownMembers(directory),
+      ask: () => {},
       logger,
       metrics,
       credentials: new PeerCredentials(null),

@@ -320,6 +320,7 @@ export class Process implements Clock {
       saveIdentity: (identity) =>
         this.files!.write(() => directory.identity = identity),
       known: this.#known,
+      ask: ({ nodeId }, question) => this.#ask(nodeId, question),
       logger: new Logger({ node: name, sink }),
       metrics: this.#metrics,
       balancer: cluster.plan.balancer,
