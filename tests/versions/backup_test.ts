@@ -71,6 +71,10 @@ async function checkKeys(kv: Client, name: keyof typeof SAVED) {
   const { ready, delayed } = await kv.queue("mail").status();
   // The delay is a century.
   assertEquals([ready, delayed], [1, 1]);
+  const received = Promise.withResolvers<string>();
+  await using _ = await kv.queue("mail")
+    .listen((job) => received.resolve(job.text()));
+  assertEquals(await received.promise, "due");
   const { lease } = (await kv.get("leased/1"))!;
   assertEquals((await kv.keepAlive(lease)).ttlMs, LEASE_TTL_MS);
   await kv.revoke(lease);
