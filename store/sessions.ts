@@ -7,6 +7,11 @@
  * so a delayed copy of the write must not take effect later. Results with more than 1 KiB of
  * entries are kept without their values, which a retry reads from the history.
  *
+ * A write that its client has given up, say after a timeout, may still wait in a frozen node. So
+ * each attempt states how many writes the client has given up so far (`givenUp`), and the store
+ * refuses an attempt that states fewer than it has heard of. The client sends a refused write
+ * again only if it still waits for that write.
+ *
  * A client that closes ends its session. Other sessions expire when the client hasn't written for
  * `sessionTtlMs` of log time. If there are too many, a new client replaces the one that has been
  * idle for longest, but only after `sessionIdleMsMin`: without its session, a retried write would
@@ -22,7 +27,7 @@ import {
 } from "../proto/generated/entry.ts";
 import type { WriteId } from "../proto/generated/kvstore.ts";
 import { Digest } from "./digest.ts";
-import { isErrorCode } from "../base/errors.ts";
+import { DkvError, isErrorCode } from "../base/errors.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { entryWith, type StoredEntry } from "./range.ts";
 import { copyResult, errorResult, type Result, resultBytes } from "./result.ts";
@@ -68,6 +73,8 @@ interface Session {
   readonly clientHash: number;
   /** The client has confirmed the results of all writes with lower sequence numbers. */
   doneBelow: number;
+  /** The highest number of given-up writes that the client has stated. */
+  givenUp: number;
   /** Where in the log, and when, the client last wrote. */
   active: LogPosition;
   /** The results that the client hasn't confirmed, by their sequence numbers. */
@@ -123,12 +130,18 @@ export class Sessions {
   /**
    * True if a write can't take effect anymore: it has been applied, or its client has confirmed its
    * sequence number and so no longer waits for it.
+   *
+   * @throws {DkvError} OUT_OF_ORDER if the client may have given the write up. Only another attempt
+   *   can show that the client still waits for it.
    */
-  isOver({ client, sequence }: WriteId): boolean {
+  isOver(writeId: WriteId): boolean {
+    const { client, sequence } = writeId;
     const session = this.#sessions.get(client);
     if (session === undefined) return false;
-    return sequence < session.doneBelow ||
+    const isOver = sequence < session.doneBelow ||
       session.results.get(sequence) !== undefined;
+    if (isOver || !mayBeGivenUp(writeId, session)) return isOver;
+    throw new DkvError("OUT_OF_ORDER", givenUpText(writeId, session));
   }
 
   /** The result of a write that was applied; null if it isn't known. Changes nothing. */
@@ -157,6 +170,7 @@ export class Sessions {
     if (session !== undefined) {
       this.#touch(session, at);
       this.#dropConfirmed(session, doneBelow);
+      this.#noteGivenUp(session, writeId);
       const known = session.results.get(sequence);
       if (known !== undefined) return this.#withValues(known);
     }
@@ -166,6 +180,9 @@ export class Sessions {
         "SEQUENCE_STALE",
         `Sequence ${sequence} is stale: the client has confirmed all results below ${floor}`,
       );
+    }
+    if (session !== undefined && mayBeGivenUp(writeId, session)) {
+      return errorResult("OUT_OF_ORDER", givenUpText(writeId, session));
     }
     const after = writeId.after &&
       [writeId.after, ...writeId.alsoAfter?.all ?? []].find((earlier) =>
@@ -246,6 +263,7 @@ export class Sessions {
         client,
         clientHash,
         doneBelow: 0,
+        givenUp: 0,
         active: at,
         results: new SlidingMap(),
       };
@@ -253,6 +271,7 @@ export class Sessions {
       this.#latest = session;
       this.#dirty.add(session);
       this.#dropConfirmed(session, doneBelow);
+      this.#noteGivenUp(session, writeId);
     }
     this.#store.digest.number(session.clientHash);
     this.#store.digest.number(sequence);
@@ -358,6 +377,35 @@ export class Sessions {
     this.#store.digest.number(session.clientHash);
     this.#store.digest.number(doneBelow);
   }
+
+  #noteGivenUp(session: Session, { givenUp = 0 }: WriteId): void {
+    if (givenUp <= session.givenUp) return;
+    session.givenUp = givenUp;
+    this.#store.digest.number(session.clientHash);
+    this.#store.digest.number(givenUp);
+  }
+}
+
+/**
+ * True if the client has given up some write since it sent this attempt, perhaps this very write.
+ *
+ * The client's oldest unsettled write is exempt: if the client had given it up, later writes would
+ * have raised `doneBelow` past it. So a slow write gets through in the end, even if its client
+ * gives up other writes all the time.
+ */
+function mayBeGivenUp(
+  { sequence, givenUp = 0 }: WriteId,
+  session: Session,
+): boolean {
+  return givenUp < session.givenUp && sequence > session.doneBelow;
+}
+
+function givenUpText(
+  { sequence, givenUp = 0 }: WriteId,
+  session: Session,
+): string {
+  return `Write ${sequence} of the client was overtaken, and may have been given up: ` +
+    `it counts ${givenUp} given-up writes, expected ${session.givenUp}`;
 }
 
 function withoutValue(entry: StoredEntry): StoredEntry {
@@ -376,13 +424,15 @@ function encodeSession(session: Session): Uint8Array {
   session.results.forEach((result, sequence) =>
     results.push({ sequence, result })
   );
-  const { doneBelow, active } = session;
-  return encode(writeSession, { doneBelow, ...active, results });
+  const { doneBelow, givenUp, active } = session;
+  return encode(writeSession, { doneBelow, givenUp, ...active, results });
 }
 
 function decodeSession({ name: client, data }: SessionRow): Session {
   const reader = new Reader(data, "Session row", "DATA_CORRUPT").strict();
-  const { doneBelow, results: stored, ...active } = readSession(reader);
+  const { doneBelow, givenUp, results: stored, ...active } = readSession(
+    reader,
+  );
   const results = new SlidingMap<Result>();
   for (const { sequence, result } of stored) {
     if (result.type !== "error") results.set(sequence, copyResult(result));
@@ -390,5 +440,12 @@ function decodeSession({ name: client, data }: SessionRow): Session {
       results.set(sequence, errorResult(result.code, result.message));
     } else throw reader.malformed(`error code ${JSON.stringify(result.code)}`);
   }
-  return { client, clientHash: hashClient(client), doneBelow, active, results };
+  return {
+    client,
+    clientHash: hashClient(client),
+    doneBelow,
+    givenUp,
+    active,
+    results,
+  };
 }

@@ -431,6 +431,7 @@ export class Endpoints {
       const reason = signal?.aborted
         ? signal.reason
         : withCaller(explain(error));
+      if (maybeApplied) this.session.giveUp();
       throw finalError(reason, { maybeApplied });
     }
   }
@@ -467,8 +468,13 @@ export class Endpoints {
       connections.beginWrite();
       try {
         let write = this.retry((endpoint, limits) => {
-          const { client, doneBelow } = session;
-          const writeId = formatWriteId({ client, sequence, doneBelow });
+          const { client, doneBelow, givenUp } = session;
+          const writeId = formatWriteId({
+            client,
+            sequence,
+            doneBelow,
+            givenUp,
+          });
           return endpoint.call(call, { ...limits, writeId });
         }, { ...options, write: true });
         for (const feeds of connections.feeds) {

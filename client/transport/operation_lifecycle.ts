@@ -72,8 +72,6 @@ export class OperationLifecycle {
   readonly #queue: LifecycleOptions["queue"];
   readonly #order = new CallOrder<PendingOperation>();
   #lastId = 0;
-  /** The highest sequence number of a write that has ended with an unknown outcome. */
-  #lastUnknownSequence = 0;
 
   constructor({ client, session, queue }: LifecycleOptions) {
     this.#client = client;
@@ -160,11 +158,11 @@ export class OperationLifecycle {
    * A write that a node has refused, say for a full disk, never reaches the store. The store would
    * wait for that write until all older writes of the client are settled, whatever their keys. So
    * the calls behind many refused writes would succeed one at a time, or time out.
+   *
+   * A write with an unknown outcome may still reach the store. The store then refuses that write,
+   * because the new attempt has told it that a write was given up (`Session.givenUp`).
    */
   stopFollowingSettled(pending: PendingOperation): void {
-    // A write with an unknown outcome may still reach the store, and must not be overtaken. The
-    // store refuses that write only when `doneBelow` has passed it.
-    if (this.#lastUnknownSequence >= this.#session.doneBelow) return;
     const sequences = pending.follows?.map(({ sequence }) => sequence) ?? [];
     // A read stays in the log, where later writes expect it, only if it names an operation. The
     // session's first write is the least likely to hold it up.
@@ -178,9 +176,7 @@ export class OperationLifecycle {
     reason: Reason,
   ): Reason | OutcomeUnknownError {
     const maybeApplied = mayTakeEffect(pending);
-    if (maybeApplied && pending.sequence > this.#lastUnknownSequence) {
-      this.#lastUnknownSequence = pending.sequence;
-    }
+    if (maybeApplied) this.#session.giveUp();
     return finalError(reason, { maybeApplied });
   }
 

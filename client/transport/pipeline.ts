@@ -332,6 +332,7 @@ export class Pipeline {
       writePipelineRequest(writer, {
         client: this.#session.client,
         doneBelow: this.#session.doneBelow,
+        givenUp: this.#session.givenUp,
         operations: [],
         endsSession: false,
         parallelGet,

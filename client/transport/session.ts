@@ -23,6 +23,13 @@ export class Session {
    * so the client must not end its session when it closes.
    */
   hasLostWrites = false;
+  /**
+   * How many writes have ended with an unknown outcome; undefined, and so not sent, before the
+   * first. Each attempt states the current number, and the store refuses attempts with a lower
+   * number from then on. Otherwise, a write that has timed out in a frozen node could later replace
+   * the value of a newer write.
+   */
+  givenUp: number | undefined;
   /** The sequence numbers of the writes that are not settled. */
   readonly unsettled: SlidingMap<true> = new SlidingMap();
 
@@ -43,5 +50,10 @@ export class Session {
   begin(): number {
     this.unsettled.set(++this.lastSequence, true);
     return this.lastSequence;
+  }
+
+  /** Call when a write ends although a node may still apply it. */
+  giveUp(): void {
+    this.givenUp = (this.givenUp ?? 0) + 1;
   }
 }

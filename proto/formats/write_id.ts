@@ -1,6 +1,6 @@
 /**
  * The message `WriteId` as the metadata of a call: `CLIENT/SEQUENCE/DONE_BELOW`, such as
- * `c0ffee/7/5`.
+ * `c0ffee/7/5`. A client that has given up writes appends their number, as in `;given-up=2`.
  *
  * @module
  */
@@ -13,6 +13,7 @@ interface WriteId<Client> {
   readonly client: Client;
   readonly sequence: number;
   readonly doneBelow: number;
+  readonly givenUp?: number | undefined;
 }
 
 export function formatWriteId(id: WriteId<Uint8Array>): string {
@@ -20,7 +21,8 @@ export function formatWriteId(id: WriteId<Uint8Array>): string {
     id.client,
     (byte) => byte.toString(16).padStart(2, "0"),
   );
-  return `${hex.join("")}/${id.sequence}/${id.doneBelow}`;
+  const givenUp = id.givenUp ? `;given-up=${id.givenUp}` : "";
+  return `${hex.join("")}/${id.sequence}/${id.doneBelow}${givenUp}`;
 }
 
 /**
@@ -29,8 +31,8 @@ export function formatWriteId(id: WriteId<Uint8Array>): string {
  * @throws {DkvError} MALFORMED
  */
 export function parseWriteId(text: string): WriteId<string> {
-  const [, hex, sequence, doneBelow] =
-    /^((?:[\da-f]{2})+)\/(\d+)\/(\d+)$/.exec(text) ?? [];
+  const [, hex, sequence, doneBelow, givenUp] =
+    /^((?:[\da-f]{2})+)\/(\d+)\/(\d+)(?:;given-up=(\d+))?$/.exec(text) ?? [];
   if (hex === undefined) {
     const expected = "CLIENT/SEQUENCE/DONE_BELOW, with the client in hex";
     throw new DkvError("MALFORMED", `${WRITE_ID_HEADER} must be ${expected}`);
@@ -39,5 +41,10 @@ export function parseWriteId(text: string): WriteId<string> {
     /../g,
     (digits) => String.fromCharCode(parseInt(digits, 16)),
   );
-  return { client, sequence: Number(sequence), doneBelow: Number(doneBelow) };
+  return {
+    client,
+    sequence: Number(sequence),
+    doneBelow: Number(doneBelow),
+    givenUp: givenUp === undefined ? undefined : Number(givenUp),
+  };
 }

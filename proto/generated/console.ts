@@ -430,6 +430,13 @@ export interface WriteId {
   readonly isStep?: boolean | undefined;
   /** Further writes that must take effect first, like `after`. */
   readonly alsoAfter?: Sequences | undefined;
+  /**
+   * How many writes the client had given up, without knowing their outcome, when it sent this
+   * attempt. Once the store has seen a higher number, the attempt fails with OUT_OF_ORDER, and the
+   * client sends the write again if it still wants it. So a write that was given up never takes
+   * effect after a later write. In the metadata, the number follows as ";given-up=NUMBER".
+   */
+  readonly givenUp?: number | undefined;
 }
 
 export function writeWriteId(writer: pb.Writer, message: WriteId): void {
@@ -452,6 +459,9 @@ export function writeWriteId(writer: pb.Writer, message: WriteId): void {
     const opened = writer.open(6);
     writeSequences(writer, message.alsoAfter);
     writer.close(opened);
+  }
+  if (message.givenUp !== undefined) {
+    writer.int64(10, message.givenUp);
   }
 }
 

@@ -4450,6 +4450,8 @@ export interface Session {
   readonly offset: number;
   /** The results that the client has not confirmed. */
   readonly results: readonly (StoredResult)[];
+  /** The highest `given_up` in the write ids of the client. */
+  readonly givenUp: number;
 }
 
 export function readSession(reader: pb.Reader): Session {
@@ -4458,6 +4460,7 @@ export function readSession(reader: pb.Reader): Session {
   let $index: Session["index"] = 0;
   let $offset: Session["offset"] = 0;
   const $results: Session["results"][number][] = [];
+  let $givenUp: Session["givenUp"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4483,10 +4486,14 @@ export function readSession(reader: pb.Reader): Session {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 80: {
+        $givenUp = reader.int64("givenUp");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 10]);
     }
   }
-  return { doneBelow: $doneBelow, timeMs: $timeMs, index: $index, offset: $offset, results: $results };
+  return { doneBelow: $doneBelow, timeMs: $timeMs, index: $index, offset: $offset, results: $results, givenUp: $givenUp };
 }
 
 export function writeSession(writer: pb.Writer, message: Session): void {
@@ -4506,6 +4513,9 @@ export function writeSession(writer: pb.Writer, message: Session): void {
     const opened = writer.open(5);
     writeStoredResult(writer, element);
     writer.close(opened);
+  }
+  if (message.givenUp !== 0) {
+    writer.int64(10, message.givenUp);
   }
 }
 

@@ -568,6 +568,13 @@ export interface WriteId {
   readonly isStep?: boolean | undefined;
   /** Further writes that must take effect first, like `after`. */
   readonly alsoAfter?: Sequences | undefined;
+  /**
+   * How many writes the client had given up, without knowing their outcome, when it sent this
+   * attempt. Once the store has seen a higher number, the attempt fails with OUT_OF_ORDER, and the
+   * client sends the write again if it still wants it. So a write that was given up never takes
+   * effect after a later write. In the metadata, the number follows as ";given-up=NUMBER".
+   */
+  readonly givenUp?: number | undefined;
 }
 
 export function readWriteId(reader: pb.Reader): WriteId {
@@ -577,6 +584,7 @@ export function readWriteId(reader: pb.Reader): WriteId {
   let $after: WriteId["after"];
   let $isStep: WriteId["isStep"];
   let $alsoAfter: WriteId["alsoAfter"];
+  let $givenUp: WriteId["givenUp"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -605,10 +613,14 @@ export function readWriteId(reader: pb.Reader): WriteId {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 80: {
+        $givenUp = reader.int64("givenUp");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 10]);
     }
   }
-  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after, isStep: $isStep, alsoAfter: $alsoAfter };
+  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after, isStep: $isStep, alsoAfter: $alsoAfter, givenUp: $givenUp };
 }
 
 export function writeWriteId(writer: pb.Writer, message: WriteId): void {
@@ -631,6 +643,9 @@ export function writeWriteId(writer: pb.Writer, message: WriteId): void {
     const opened = writer.open(6);
     writeSequences(writer, message.alsoAfter);
     writer.close(opened);
+  }
+  if (message.givenUp !== undefined) {
+    writer.int64(10, message.givenUp);
   }
 }
 
@@ -4365,6 +4380,8 @@ export interface PipelineRequest {
    * follower, which responds with a `statement`. See `confirmed_by` in PipelineResult.
    */
   readonly parallelGet?: number | undefined;
+  /** The `given_up` of WriteId. */
+  readonly givenUp?: number | undefined;
 }
 
 export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
@@ -4373,6 +4390,7 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
   const $operations: PipelineRequest["operations"][number][] = [];
   let $endsSession: PipelineRequest["endsSession"] = false;
   let $parallelGet: PipelineRequest["parallelGet"];
+  let $givenUp: PipelineRequest["givenUp"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4398,10 +4416,14 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
         $parallelGet = reader.int64("parallelGet");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 80: {
+        $givenUp = reader.int64("givenUp");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 10]);
     }
   }
-  return { client: $client, doneBelow: $doneBelow, operations: $operations, endsSession: $endsSession, parallelGet: $parallelGet };
+  return { client: $client, doneBelow: $doneBelow, operations: $operations, endsSession: $endsSession, parallelGet: $parallelGet, givenUp: $givenUp };
 }
 
 export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest): void {
@@ -4421,6 +4443,9 @@ export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest
   }
   if (message.parallelGet !== undefined) {
     writer.int64(5, message.parallelGet);
+  }
+  if (message.givenUp !== undefined) {
+    writer.int64(10, message.givenUp);
   }
 }
 

@@ -61,6 +61,7 @@ interface Sender {
   /** The name under which the store remembers the client's writes: see {@linkcode sessionOf}. */
   readonly session: string;
   readonly doneBelow: number;
+  readonly givenUp: number | undefined;
   /** When the request arrived. */
   readonly startedMs: number;
 }
@@ -139,8 +140,8 @@ class PendingWrite implements RunningOperation, WriteWaiter {
     this.type = type;
     this.timeoutMs = operation.timeoutMs || null;
     const { sequence, after, alsoAfter } = operation;
-    const { client, session, doneBelow } = sender;
-    const sent = { client, sequence, doneBelow, after, alsoAfter };
+    const { client, session, doneBelow, givenUp } = sender;
+    const sent = { client, sequence, doneBelow, after, alsoAfter, givenUp };
     this.writeId = sequence === 0 ? null : checkWriteId(sent, session);
   }
 
@@ -191,6 +192,7 @@ class PipelineStream {
         client: endsSession ? checkClient(client) : client,
         session: sessionOf(client, this.caller),
         doneBelow: request.doneBelow,
+        givenUp: request.givenUp,
         startedMs: performance.now(),
       };
     } catch (error) {

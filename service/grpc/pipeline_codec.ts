@@ -35,6 +35,7 @@ const DONE_BELOW = 2 << 3;
 const OPERATIONS = 3 << 3 | 2;
 const ENDS_SESSION = 4 << 3;
 const PARALLEL_GET = 5 << 3;
+const GIVEN_UP = 10 << 3;
 const OPERATION_ID = 1 << 3;
 
 /** @throws {DkvError} MALFORMED, TOO_MANY_OPERATIONS */
@@ -47,6 +48,7 @@ export function readReceivedRequest(
   let doneBelow = 0;
   let endsSession = false;
   let parallelGet: number | undefined;
+  let givenUp: number | undefined;
   const operations: (PipelineOperation | InvalidOperation)[] = [];
   const sizes: number[] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -59,9 +61,17 @@ export function readReceivedRequest(
     else if (tag === DONE_BELOW) doneBelow = reader.int64();
     else if (tag === ENDS_SESSION) endsSession = reader.bool();
     else if (tag === PARALLEL_GET) parallelGet = reader.int64();
-    else reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    else if (tag === GIVEN_UP) givenUp = reader.int64();
+    else reader.skipUnknown(tag, [1, 2, 3, 4, 5, 10]);
   }
-  const request = { client, doneBelow, operations, sizes, endsSession };
+  const request = {
+    client,
+    doneBelow,
+    operations,
+    sizes,
+    endsSession,
+    givenUp,
+  };
   return parallelGet === undefined ? request : { ...request, parallelGet };
 }
 

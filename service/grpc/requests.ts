@@ -95,6 +95,13 @@ export function checkWriteId(writeId: WriteId, session: string): WriteId {
         "from 0 to the sequence",
     );
   }
+  const { givenUp = 0 } = writeId;
+  if (givenUp < 0 || givenUp > SEQUENCE_MAX) {
+    throw new DkvError(
+      "MALFORMED",
+      `Invalid write_id: given_up ${givenUp} must be from 0 to 2^52 - 1`,
+    );
+  }
   const isEarlier = after > 0 && after < sequence;
   return {
     client: session,
@@ -102,6 +109,7 @@ export function checkWriteId(writeId: WriteId, session: string): WriteId {
     doneBelow,
     after: isEarlier ? after : undefined,
     alsoAfter: writeId.alsoAfter,
+    givenUp: writeId.givenUp,
   };
 }
 

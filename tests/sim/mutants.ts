@@ -44,6 +44,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "if (false)",
   },
   {
+    name: "given-up-write-applied",
+    test: "tests/store/given_up_writes_test.ts",
+    what: "a write that its client has given up follows a later write",
+    file: "store/sessions.ts",
+    find: "givenUp < session.givenUp && sequence > session.doneBelow",
+    replace: "false",
+  },
+  {
     name: "steps-visible",
     what: "reads see a part of a revision between two steps",
     file: "store/reads/visible_keys.ts",

@@ -34,6 +34,7 @@ interface Operation {
 interface Message {
   readonly client: Uint8Array;
   readonly doneBelow: number;
+  readonly givenUp?: number;
   readonly operations: readonly Operation[];
   readonly endsSession: boolean;
   readonly parallelGet?: number;
@@ -342,8 +343,8 @@ test("an error after an attempt without a response leaves the outcome unknown", 
   assertEquals((error.cause as DkvError).code, "DISK_FULL");
 });
 
-test("a retry stops following a refused write, but not one with an unknown outcome", async () => {
-  for (const [code, after] of [["DISK_FULL", 0], ["INTERNAL", 2]] as const) {
+test("a retry stops following a failed write, and tells the store if that write may still arrive", async () => {
+  for (const [code, givenUp] of [["DISK_FULL", 0], ["INTERNAL", 1]] as const) {
     // The first write gets no response yet, so `doneBelow` stays at 1.
     const codes = [null, code, "OUT_OF_ORDER"];
     using node = await FakeNode.start(({ operations }) =>
@@ -360,7 +361,8 @@ test("a retry stops following a refused write, but not one with an unknown outco
       assertRejects(() => kv.put("a", "2"), DkvError),
       kv.put("a", "3"),
     ]);
-    assertEquals(node.operations.map(({ after }) => after), [0, 0, 2, after]);
+    assertEquals(node.operations.map(({ after }) => after), [0, 0, 2, 0]);
+    assertEquals(node.messages.map((sent) => sent.givenUp ?? 0), [0, givenUp]);
   }
 });
 

@@ -10,6 +10,7 @@ import {
   CLUSTER_METHODS,
   DATABASES_METHODS,
   HISTORY_METHODS,
+  KEY_VALUE_METHODS,
 } from "../../../proto/generated/kvstore_client.ts";
 import { clusterTest, ONE_NODE, PATIENT } from "../../harness/cluster.ts";
 import { Proxy } from "../../harness/proxy.ts";
@@ -122,6 +123,16 @@ async function lateCopies(kv: Client, address: string): Promise<void> {
   const removal = { nodeId: "n2", remove: true };
   await kv.request(ChangeMembers, removal, { write: true });
   await node.call(add, { writeId: "ab/2/1" });
+  assertEquals((await kv.status()).members.length, 1);
+
+  // The client has given up write 4, while write 3 is still unsettled.
+  const { Grant } = KEY_VALUE_METHODS;
+  await node.call(callOf(Grant, { lease: 0n, ttlMs: 600_000 }), {
+    writeId: "ab/5/3;given-up=1",
+  });
+  const late = { writeId: "ab/4/3" };
+  await rejectsWith("OUT_OF_ORDER", node.call(add, late));
+  await rejectsWith("OUT_OF_ORDER", node.call(deletion, late));
   assertEquals((await kv.status()).members.length, 1);
   await rejectsWith("MALFORMED", node.call(add, { writeId: "2" }));
 }
