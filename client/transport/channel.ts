@@ -11,19 +11,17 @@ import { headerOf } from "../../base/http2/headers.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import type { Writer } from "../../base/protobuf.ts";
 import { after } from "../../base/timer.ts";
+import {
+  HEARTBEATS_HEADER,
+  SILENT_TICKS_MAX,
+} from "../../proto/formats/heartbeat.ts";
 import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import { errorOf } from "./messages.ts";
+import { Silence } from "./silence.ts";
 
 export const KIB = 1024;
 export const MESSAGE_BYTES_MAX = 32 * KIB * KIB;
 export const TICK_MS = 1000;
-/** If a node is silent for this many ticks while a call is open, the client sends it a PING. */
-export const PING_TICKS = 3;
-/**
- * If a node is silent for more ticks, in spite of the PING, its calls fail. The socket alone would
- * not tell: a suspended process keeps its sockets open.
- */
-export const SILENT_TICKS_MAX = 6;
 /** The header `grpc-timeout` has at most 8 digits. */
 const TIMEOUT_MS_MAX = 99_999_999;
 
@@ -180,6 +178,20 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
   protected fail(error: DkvError): void {
     for (const call of [...this.calls]) call.fail(error);
   }
+
+  /** Call every `TICK_MS`. Fails the calls whose heartbeats have stopped, with UNREACHABLE. */
+  protected failSilentCalls(): void {
+    const calls = [...this.calls];
+    const isCongested = calls.some(({ silence }) => silence.isInLargeMessage);
+    for (const call of calls) {
+      const expectsHeartbeat = call.hasHeartbeats && call.isReading;
+      const isExcused = isCongested || !expectsHeartbeat;
+      if (!call.silence.tick({ isExcused })) continue;
+      // The whole connection may be dead, so the next attempt gets a new connection.
+      this.retire();
+      call.fail(noResponse(this.address));
+    }
+  }
 }
 
 /** A call of one method. The node gets its messages in order. */
@@ -190,6 +202,11 @@ export abstract class ClientCall {
    * messages.
    */
   abstract readonly isFullDuplex: boolean;
+  /** True while the call waits for the node, and the program hasn't paused it. */
+  abstract readonly isReading: boolean;
+  /** True if the call asks the node for heartbeats. */
+  readonly hasHeartbeats: boolean;
+  readonly silence: Silence = new Silence();
   /** True once the node has asked for a new connection. The call may go on. */
   isGoingAway = false;
   /**
@@ -210,6 +227,7 @@ export abstract class ClientCall {
   ) {
     this.channel = channel;
     this.handlers = handlers;
+    this.hasHeartbeats = needsHeartbeats(timeoutMs);
     const { address } = channel;
     const timer = after(timeoutMs, () => this.fail(noResponse(address)));
     const abort = () => this.fail(cannotReach(address, "the call was aborted"));
@@ -238,6 +256,13 @@ export abstract class ClientCall {
   /** Frees what carries the call. Called once, when the call ends for any reason. */
   protected abstract abort(): void;
 
+  /** Passes a message of the response on, unless it is a heartbeat. */
+  protected deliver(message: Uint8Array): void {
+    const isHeartbeat = this.hasHeartbeats && message.length === 0;
+    // The handler of an earlier message may have cancelled the call.
+    if (!isHeartbeat && !this.isClosed) this.handlers.onMessage(message);
+  }
+
   /** Ends the call without calling `onEnd`. */
   cancel(): void {
     if (this.isClosed) return;
@@ -252,6 +277,11 @@ export abstract class ClientCall {
     this.cancel();
     this.handlers.onEnd(error);
   }
+}
+
+/** False for a call that times out before the client would miss its heartbeats. */
+function needsHeartbeats(timeoutMs: number): boolean {
+  return timeoutMs > SILENT_TICKS_MAX * TICK_MS;
 }
 
 /**
@@ -276,6 +306,7 @@ export function metadataOf(
     ],
     variable: [
       ...ms <= TIMEOUT_MS_MAX ? ["grpc-timeout", `${ms}m`] : [],
+      ...needsHeartbeats(timeoutMs) ? [HEARTBEATS_HEADER, "1"] : [],
       ...database === "" ? [] : ["dkv-database", database],
       ...writeId === undefined ? [] : [WRITE_ID_HEADER, writeId],
       ...nodeId ? ["dkv-node", nodeId] : [],

@@ -25,10 +25,7 @@ import {
   metadataOf,
   type Method,
   noPermission,
-  noResponse,
-  PING_TICKS,
   ServerLimits,
-  SILENT_TICKS_MAX,
   statusError,
   TICK_MS,
   tooLarge,
@@ -36,20 +33,14 @@ import {
 import { keepRequestAlive } from "./worker_requests.ts";
 
 const WEB_HEADERS = ["content-type", "application/grpc-web+proto"];
-/**
- * `fetch` has no PING, so the client calls this method instead. It needs no login, and any response
- * shows that the node is alive.
- */
-const PING: Method = { path: "/kvstore.v1.Cluster/Status" };
 
 export class FetchChannel extends Channel<FetchCall> {
   /** The URL of the node, without a slash at the end. */
   readonly #url: string;
   readonly #connecting: Connecting;
   readonly #limits: ServerLimits;
-  /** The timer that notices a silent node. It runs only while there are calls. */
+  /** The timer that notices silent calls. It runs only while there are calls. */
   #ticker: ReturnType<typeof setInterval> | undefined;
-  #silentTicks = 0;
   /** The runtime manages the connections, so one channel serves until the client is closed. */
   readonly isUsable = true;
   isEstablished = false;
@@ -80,17 +71,15 @@ export class FetchChannel extends Channel<FetchCall> {
       limits: this.#limits,
       isDuplex: method.kind === "duplex",
       post: (body, signal) => this.#post(method, settings, { body, signal }),
-      onData: () => this.#silentTicks = 0,
       onClose: () => {
         this.calls.delete(call);
         if (this.calls.size > 0) return;
         clearInterval(this.#ticker);
         this.#ticker = undefined;
-        this.#silentTicks = 0;
       },
     });
     this.calls.add(call);
-    this.#ticker ??= setInterval(() => this.#tick(), TICK_MS);
+    this.#ticker ??= setInterval(() => this.failSilentCalls(), TICK_MS);
     return call;
   }
 
@@ -113,18 +102,6 @@ export class FetchChannel extends Channel<FetchCall> {
     this.isEstablished = true;
     return response;
   }
-
-  #tick(): void {
-    // Silence is normal while no call waits for the node: an idle pipeline has no POST open.
-    const isIdle = [...this.calls].every(({ isReading }) => !isReading);
-    this.#silentTicks = isIdle ? 0 : this.#silentTicks + 1;
-    if (this.#silentTicks > SILENT_TICKS_MAX) {
-      this.fail(noResponse(this.address));
-    }
-    if (this.#silentTicks !== PING_TICKS) return;
-    const ignored = { onMessage() {}, onEnd() {} };
-    this.call(PING, ignored, { database: "" }).send(new Uint8Array(0));
-  }
 }
 
 interface CallContext {
@@ -134,7 +111,6 @@ interface CallContext {
   /** True if the call has a stream of requests. It then goes on after each POST, until `end`. */
   readonly isDuplex: boolean;
   post(body: Blob, signal: AbortSignal): Promise<Response>;
-  onData(): void;
   onClose(): void;
 }
 
@@ -157,7 +133,7 @@ class FetchCall extends ClientCall {
     this.#isLast = !context.isDuplex;
   }
 
-  /** True while the call waits for the node. */
+  /** An idle pipeline has no POST open, and so waits for nothing. */
   get isReading(): boolean {
     return this.#posts.length > 0 && this.#paused === null;
   }
@@ -229,6 +205,8 @@ class FetchCall extends ClientCall {
       : controller.signal;
     this.sentMessages = parts.length / 2;
     const body = new Blob(parts as Uint8Array<ArrayBuffer>[]);
+    this.silence.restart();
+    this.silence.sent(body.size);
     const error = await this.#context.post(body, signal)
       .then((response) => this.#read(response))
       .catch((error) => fetchError(this.channel.address, error));
@@ -268,12 +246,10 @@ class FetchCall extends ClientCall {
     );
     const reader = body.getReader();
     for (let part; !(part = await reader.read()).done;) {
-      this.#context.onData();
       for (const message of messages.read(part.value)) {
-        if (message !== trailers && !this.isClosed) {
-          this.handlers.onMessage(message);
-        }
+        if (message !== trailers) this.deliver(message);
       }
+      this.silence.received(messages.partialBytes);
       await this.#paused?.promise;
     }
     // A proxy may send an error without a body, in the headers.

@@ -28,6 +28,7 @@ import {
 } from "../../base/http2/message_reader.ts";
 import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
 import { Writer } from "../../base/protobuf.ts";
+import { SILENT_TICKS_MAX } from "../../proto/formats/heartbeat.ts";
 import {
   type CallHandlers,
   type CallSettings,
@@ -42,8 +43,6 @@ import {
   type Method,
   noPermission,
   noResponse,
-  PING_TICKS,
-  SILENT_TICKS_MAX,
   statusError,
   TICK_MS,
   tooLarge,
@@ -88,7 +87,8 @@ export class SocketChannel extends Channel<SocketCall> {
   #hasReceived = false;
   #isRetired = false;
   #isClosed = false;
-  #silentTicks = 0;
+  /** How long the connection has waited for the node's first bytes. */
+  #setupTicks = 0;
 
   constructor(address: string, options: ChannelOptions) {
     super(address);
@@ -189,7 +189,7 @@ export class SocketChannel extends Channel<SocketCall> {
 
   #unblock(): void {
     this.#isBlocked = false;
-    this.#silentTicks = 0;
+    this.#setupTicks = 0;
     this.flush();
   }
 
@@ -206,7 +206,6 @@ export class SocketChannel extends Channel<SocketCall> {
   }
 
   #receive(chunk: Uint8Array): void {
-    this.#silentTicks = 0;
     if (!this.#hasReceived && chunk[0] === TLS_ALERT) {
       const reason = "the node only accepts encrypted connections: use TLS";
       return this.fail(cannotReach(this.address, reason));
@@ -253,18 +252,12 @@ export class SocketChannel extends Channel<SocketCall> {
 
   #tick(): void {
     this.#http2.tick();
-    const isIdle = this.calls.size === 0 && this.#hasReceived;
-    this.#silentTicks = isIdle ? 0 : this.#silentTicks + 1;
+    if (this.#hasReceived) return this.failSilentCalls();
     const { setupMsMax = 0 } = this.#options.connecting;
-    const setupTicks = this.#hasReceived
-      ? 0
-      : Math.min(setupMsMax / TICK_MS, SETUP_TICKS_MAX);
-    if (this.#silentTicks > Math.max(SILENT_TICKS_MAX, setupTicks)) {
+    const ticksMax = Math.min(setupMsMax / TICK_MS, SETUP_TICKS_MAX);
+    if (++this.#setupTicks > Math.max(SILENT_TICKS_MAX, ticksMax)) {
       this.fail(noResponse(this.address));
     }
-    if (this.#silentTicks !== PING_TICKS) return;
-    this.#http2.ping();
-    this.flush();
   }
 }
 
@@ -290,6 +283,10 @@ class SocketCall extends ClientCall {
     return this.#context.stream.id;
   }
 
+  get isReading(): boolean {
+    return !this.#context.stream.isPaused;
+  }
+
   send(message: Uint8Array): void {
     this.queue((writer) => writer.raw(message), message.length);
     this.#context.channel.schedule();
@@ -309,6 +306,7 @@ class SocketCall extends ClientCall {
     http2.sendData(stream, bytes);
     this.sentMessages++;
     this.sentBytes += bytes.length;
+    this.silence.sent(bytes.length);
   }
 
   end(): void {
@@ -358,10 +356,8 @@ class SocketCall extends ClientCall {
       const text = `${address}: ${error.message}`;
       return this.fail(new DkvError("MALFORMED", text));
     }
-    for (const message of messages) {
-      // The handler may cancel the call.
-      if (!this.isClosed) this.handlers.onMessage(message);
-    }
+    this.silence.received(this.#reader.partialBytes);
+    for (const message of messages) this.deliver(message);
     if (isEnd) this.fail(cannotReach(address, "the call ended early"));
   }
 }

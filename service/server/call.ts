@@ -40,6 +40,8 @@ export interface StreamOwner {
   cancel(): void;
   /** Call about once per second. */
   tick(): void;
+  /** Call about once per second, even while the request waits for memory and gets no `tick`. */
+  tickHeartbeats?(): void;
   /** Call when queued data has been sent. */
   onSent(): void;
   fail(error: DkvError): void;

@@ -8,6 +8,7 @@
 import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import type { Subject } from "../../base/tls/subject.ts";
+import { HEARTBEATS_HEADER } from "../../proto/formats/heartbeat.ts";
 import { CLUSTER_HEADER, DATABASE_HEADER, tokenOf } from "./call.ts";
 import { PROXIED_USER } from "./proxy.ts";
 import { type CallInfo, refusal, type ServerMethod } from "./server_call.ts";
@@ -36,6 +37,9 @@ const LOGIN_PATHS: readonly string[] = [
  * The token and the database of such a call belong to the other cluster, and are ignored.
  */
 const STATUS_PATH = "/kvstore.v1.Cluster/Status";
+
+/** How the paths of dkv's own API begin. */
+const OWN_API = "/kvstore.v1.";
 
 /** True for a call of gRPC itself. gRPC-Web counts as plain HTTP. */
 export function isGrpcCall(headers: Headers): boolean {
@@ -68,6 +72,8 @@ export function callInfoOf(
     headers,
     encoding: headerOf(headers, "grpc-encoding"),
     timeout: headerOf(headers, "grpc-timeout"),
+    wantsHeartbeats: path.startsWith(OWN_API) &&
+      headerOf(headers, HEARTBEATS_HEADER) === "1",
     credentials: {
       token: hasToken ? tokenOf(headers) : undefined,
       ...subject,

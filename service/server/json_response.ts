@@ -81,7 +81,8 @@ export interface JsonResponseOptions extends JsonMethod, CallPlace {
 }
 
 export class JsonResponse implements Responder {
-  readonly #isStream: boolean;
+  /** True if each message is sent at once, and an error follows the messages. */
+  #isStream: boolean;
   readonly #options: JsonResponseOptions;
   /**
    * The gRPC messages that wait to be printed, with their prefixes, in pieces of at most
@@ -180,6 +181,10 @@ export class JsonResponse implements Responder {
 
   #print(data: Uint8Array): void {
     const { browser } = this.#options;
+    // A heartbeat must leave at once, so it makes a stream even of the response to a unary call.
+    if (browser && this.#printed.length === 0 && !this.#hasSentHeaders) {
+      this.#isStream ||= beginsWithHeartbeat(data);
+    }
     if (browser) this.#printed.push(data);
     else this.#printJson(data);
     const bytesMax = this.#isStream ? CHUNK_BYTES_MAX : BUFFERED_BYTES_MAX;
@@ -257,6 +262,11 @@ export class JsonResponse implements Responder {
     sender.reset(stream);
     onEnd();
   }
+}
+
+/** True if the body of a gRPC response begins with an empty message. */
+function beginsWithHeartbeat(body: Uint8Array): boolean {
+  return prefixOf(0).every((byte, at) => body[at] === byte);
 }
 
 /** The response to a call that the connection refuses, such as a call for another cluster. */

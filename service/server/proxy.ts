@@ -11,6 +11,7 @@
 
 import type { Buffer } from "node:buffer";
 import { Budget } from "../../base/budget.ts";
+import { HEARTBEATS_HEADER } from "../../proto/formats/heartbeat.ts";
 import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import {
   CLUSTER_HEADER,
@@ -80,6 +81,13 @@ export const PROXIED = "dkv-relayed";
 const EPOCH = "dkv-epoch";
 /** The header with the user in the client's certificate, which the other node can't see itself. */
 export const PROXIED_USER = "dkv-user";
+/** The headers of a gRPC call that the other node gets as they are. */
+const COPIED_HEADERS: readonly string[] = [
+  CLUSTER_HEADER,
+  HEARTBEATS_HEADER,
+  REQUIRE_LEADER_HEADER,
+  WRITE_ID_HEADER,
+];
 /** The headers of Deno KV that the other node needs. */
 const HTTP_HEADERS: readonly string[] = [
   "authorization",
@@ -332,6 +340,8 @@ export class CallProxy {
    */
   #passOn(call: ServerCall, info: CallInfo, first: ProxyTarget): void {
     const { path } = info.method.definition;
+    // The heartbeats must come from the node that does the work, or they would hide its silence.
+    call.stopHeartbeats();
     let target = first;
     let upstream: Upstream | null = null;
     let other: UpstreamCall | undefined;
@@ -480,7 +490,7 @@ function grpcHeadersOf(
     ["grpc-timeout", info.timeout],
     [DATABASE_HEADER, info.database],
     [TOKEN_HEADER, target.renewToken?.() ?? token],
-    ...[CLUSTER_HEADER, REQUIRE_LEADER_HEADER, WRITE_ID_HEADER].map((name) =>
+    ...COPIED_HEADERS.map((name) =>
       [name, headerOf(info.headers ?? [], name)] as const
     ),
     // The other node believes this header only if the connection has a node's certificate.

@@ -24,6 +24,7 @@ import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { CertifiedCall } from "../../base/tls/subject.ts";
+import { HEARTBEAT_TICKS } from "../../proto/formats/heartbeat.ts";
 import type { Credentials } from "../authentication.ts";
 import type { CallStatistics } from "./call_statistics.ts";
 import { decompress, RequestQueue } from "./request_input.ts";
@@ -73,6 +74,8 @@ export interface CallInfo {
   readonly encoding: string | undefined;
   /** The header `grpc-timeout`. */
   readonly timeout: string | undefined;
+  /** True if the client has asked for heartbeats (`proto/formats/heartbeat.ts`). */
+  readonly wantsHeartbeats: boolean;
   readonly credentials: Credentials;
   /** The name in the header `dkv-database`. */
   readonly database: string | undefined;
@@ -146,6 +149,8 @@ export class ServerCall extends EventEmitter
   #messageBytes = 0;
   /** How long the request has been incomplete. */
   #requestTicks = 0;
+  /** The ticks since the last message of the response; null if the call sends no heartbeats. */
+  #silentTicks: number | null;
   #isRunning = false;
   #hasSentHeaders = false;
   #isDone = false;
@@ -165,6 +170,7 @@ export class ServerCall extends EventEmitter
     this.#stream = stream;
     this.#sender = sender;
     this.#responder = responder;
+    this.#silentTicks = info.wantsHeartbeats ? 0 : null;
     const decompressor = info.encoding === undefined
       ? undefined
       : this.#decompressor(info.encoding, bytesMax);
@@ -345,6 +351,23 @@ export class ServerCall extends EventEmitter
     this.fail(new DkvError("DEADLINE_EXCEEDED", text));
   }
 
+  /**
+   * Sends an empty message if the response has been silent for a while. A client that hasn't read
+   * the earlier messages gets none, so heartbeats never pile up.
+   */
+  tickHeartbeats(): void {
+    if (this.#silentTicks === null || !this.#isRunning || this.#isDone) return;
+    if (++this.#silentTicks < HEARTBEAT_TICKS) return;
+    if (!this.#responder.hasRoom(this.#stream, 0)) return;
+    this.#silentTicks = 0;
+    this.#sendHeaders();
+    this.#responder.sendBody(this.#stream, prefixOf(0));
+  }
+
+  stopHeartbeats(): void {
+    this.#silentTicks = null;
+  }
+
   /** Call when queued data has been sent. */
   onSent(): void {
     if (
@@ -465,6 +488,7 @@ export class ServerCall extends EventEmitter
 
   #send(message: Uint8Array | Pieces): void {
     if (this.#isDone) return;
+    this.#silentTicks &&= 0;
     this.#sendHeaders();
     const bytes = message instanceof Uint8Array
       ? message.length
@@ -544,6 +568,7 @@ export class ServerCall extends EventEmitter
    */
   writeEncoded(data: Uint8Array): boolean {
     if (this.#isDone) return false;
+    this.stopHeartbeats(); // A heartbeat could land in the middle of a message.
     this.#sendHeaders();
     this.#responder.sendBody(this.#stream, data);
     return !this.writableNeedDrain;

@@ -318,6 +318,7 @@ export class ServerConnection implements Sender {
     this.#uploads.tick();
     for (const call of this.#calls.all) {
       if (!this.#uploads.isWaiting(call)) call.tick();
+      call.tickHeartbeats?.();
     }
     if (stalledMax < Infinity) this.#resetStalled(stalledMax);
     if (this.#timeouts.isPingDue) this.#http2?.ping();
