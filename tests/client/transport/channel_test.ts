@@ -291,6 +291,56 @@ test("a server that stops responding is noticed", async () => {
   server.close();
 });
 
+test("a call fails when its own heartbeats stop, whatever else arrives", async () => {
+  const streams: Stream[] = [];
+  await using server = await FakeServer.start({
+    respond(stream, connection) {
+      if (!connection.paths.at(-1)!.endsWith("/Watch")) {
+        return succeed(stream, connection);
+      }
+      streams.push(stream);
+      connection.http2.sendHeaders(stream, HEADERS);
+    },
+  });
+  using time = new FakeTime();
+  const events: string[] = [];
+  const open = async (name: string) => {
+    const call = server.endpoint.open(Watch, {
+      onMessage: ({ length }) => events.push(`${name}: ${length} bytes`),
+      onEnd: (error) => events.push(`${name}: ${error?.code}`),
+    });
+    call.end();
+    const count = streams.length;
+    while (streams.length === count) await time.advance(0);
+    return { call, stream: streams[count]! };
+  };
+  const alive = await open("alive");
+  const paused = await open("paused");
+  await open("silent");
+  paused.call.pause();
+  /** For some seconds, only the call `alive` gets data: the same bytes in each second. */
+  const sendFor = async (seconds: number, bytes: number[]) => {
+    for (let second = 0; second < seconds; second++) {
+      server.connections[0]!.http2.sendData(
+        alive.stream,
+        new Uint8Array(bytes),
+      );
+      await server.call(); // Its response arrives after the data.
+      await time.advance(1000);
+    }
+  };
+  // The heartbeats of the other calls may be stuck behind a message that arrives slowly.
+  await sendFor(1, [0, 0, 0, 0, 20]);
+  await sendFor(20, [1]);
+  await sendFor(5, [0, 0, 0, 0, 0]);
+  assertEquals(events, ["alive: 20 bytes"]);
+  await sendFor(1, [0, 0, 0, 0, 0]);
+  assertEquals(events, ["alive: 20 bytes", "silent: UNREACHABLE"]);
+  paused.call.resume();
+  await time.advance(7000);
+  assertEquals(events.slice(2), ["alive: UNREACHABLE", "paused: UNREACHABLE"]);
+});
+
 test("after an aborted call, the client stays with its node", async () => {
   // The fields 4, `leader`, and 50, `cluster_id`, with one letter each.
   const status = [0x22, 1, 0x61, 0x92, 0x03, 1, 0x61];

@@ -28,6 +28,8 @@ class Fixture {
   readonly clock = new ManualClock();
   decodeMs = 1e-6;
   isReading = true;
+  /** The pieces of the responses, without the prefixes of whole messages. */
+  readonly sent: unknown[] = [];
   readonly #scheduler = new Scheduler(this.clock);
 
   open({ requestStream }: { requestStream: boolean }): ServerCall {
@@ -51,6 +53,7 @@ class Fixture {
       headers: [],
       encoding: undefined,
       timeout: undefined,
+      wantsHeartbeats: true,
       credentials: { token: undefined, ...NOBODY },
       database: undefined,
       bytes: 0,
@@ -66,7 +69,7 @@ class Fixture {
       sendHeaders: ignore,
       continue: ignore,
       reset: ignore,
-      sendBody: ignore,
+      sendBody: (_, data) => this.sent.push(data),
       end: ignore,
       onResumed: ignore,
       askToReconnect: ignore,
@@ -96,6 +99,30 @@ needs(["env"], "server call: decodes a unary request when it ends", () => {
   call.receive(messages([]), true);
   assertEquals(fixture.decoded, [1]);
 });
+
+needs(
+  ["env"],
+  "server call: heartbeats fill only the gaps between messages",
+  () => {
+    const fixture = new Fixture();
+    const call = fixture.open({ requestStream: true });
+    const heartbeatsIn = (ticks: number) => {
+      fixture.sent.length = 0;
+      for (let tick = 0; tick < ticks; tick++) call.tickHeartbeats();
+      return fixture.sent.length;
+    };
+    assertEquals(heartbeatsIn(5), 2);
+    assertEquals(fixture.sent[0], new Uint8Array(5));
+    call.write({});
+    assertEquals(heartbeatsIn(1), 0);
+    fixture.isReading = false;
+    assertEquals(heartbeatsIn(10), 0);
+    fixture.isReading = true;
+    assertEquals(heartbeatsIn(1), 1);
+    call.beginMessage(100);
+    assertEquals(heartbeatsIn(10), 0);
+  },
+);
 
 needs(["env"], "server call: slow requests alternate", async () => {
   const fixture = new Fixture();

@@ -1,0 +1,97 @@
+/** The heartbeats of calls, on real nodes of which one freezes. */
+
+import { assertEquals } from "@std/assert";
+import { connect } from "../../../client/client.ts";
+import type { Channel } from "../../../client/transport/channel.ts";
+import { NodeConnection } from "../../../client/transport/connections.ts";
+import { KEY_VALUE_WATCH } from "../../../proto/generated/kvstore_client.ts";
+import { clusterTest, eventually, PATIENT } from "../../harness/cluster.ts";
+
+const timeoutMs = 60_000;
+
+/** A load balancer that leaves running responses open when its target changes, as Caddy does. */
+function balancerOf(target: () => string) {
+  const options = { hostname: "127.0.0.1", port: 0, onListen() {} };
+  const onError = () => new Response(null, { status: 502 });
+  return Deno.serve({ ...options, onError }, async (request) => {
+    const url = `http://${target()}${new URL(request.url).pathname}`;
+    const { method, headers } = request;
+    return await fetch(url, { method, headers, body: await request.bytes() });
+  });
+}
+
+/** Opens a stream that gets no messages but heartbeats. Whatever else happens goes to `events`. */
+function openQuietStream(
+  channel: Channel,
+  { database, events }: { database: string; events: unknown[] },
+): void {
+  const add = (event: unknown) => events.push(event);
+  const handlers = { onMessage: add, onEnd: add };
+  const call = channel.call(KEY_VALUE_WATCH, handlers, { database });
+  // The request cancels a watch that doesn't exist, which the node ignores.
+  call.queue((writer) => {
+    KEY_VALUE_WATCH.writeRequest(writer, { type: "cancel", watchId: 1 });
+  }, 0);
+  channel.flush();
+}
+
+clusterTest(
+  "heartbeats: behind a balancer, streams leave a frozen node, and quiet streams stay",
+  { settings: PATIENT },
+  async (cluster) => {
+    const [frozen, healthy] = await cluster.followers() as [string, string];
+    const leader = await cluster.leader();
+    await using writer = await connect(cluster.address(leader), { timeoutMs });
+    // At most one of the two running nodes has the replica, so a stream below is passed on.
+    await writer.databases.create("single", { replicas: 1 });
+    const { databases } = await writer.databases.list();
+    const [owner] = databases.find(({ name }) => name === "single")!
+      .shards[0]!.nodes;
+    const running = [leader, owner === frozen ? frozen : healthy];
+    const victim = running.includes(frozen) ? healthy : frozen;
+
+    let target = cluster.address(victim);
+    const balancer = balancerOf(() => target);
+    const url = `http://127.0.0.1:${balancer.addr.port}`;
+    const web = await connect(url, { timeoutMs });
+    const connections = running.flatMap((id) =>
+      [cluster.address(id), `http://${cluster.address(id)}`].map((address) =>
+        new NodeConnection(address, { tls: null, token: "" })
+      )
+    );
+    try {
+      for (const id of running) {
+        const options = { database: "single", timeoutMs };
+        await using single = await connect(cluster.address(id), options);
+        await single.get("opens the replica");
+      }
+      const events: unknown[] = [];
+      for (const { channel } of connections) {
+        openQuietStream(channel, { database: "single", events });
+      }
+      const watch = web.watch({ key: "price" });
+      await watch.started();
+      const jobs: string[] = [];
+      await web.queue("mail").listen((job) => void jobs.push(job.text()), {
+        leaseTtlMs: timeoutMs,
+        onError() {},
+      });
+
+      target = cluster.address(leader);
+      cluster.freeze(victim);
+      await writer.atomic().put("price", "7").enqueue("mail", "job").commit();
+      const signal = AbortSignal.timeout(timeoutMs);
+      signal.onabort = () => void watch.return();
+      assertEquals((await watch.next()).value?.entry?.text(), "7");
+      await eventually("the job arrives", () => jobs.length > 0);
+      // The quiet streams are older than the watch, and so have outlasted the limit of silence.
+      assertEquals(events, []);
+    } finally {
+      cluster.thaw(victim);
+      for (const connection of connections) connection.close();
+      await web.close();
+      await cluster.killAll();
+      await balancer.shutdown();
+    }
+  },
+);
