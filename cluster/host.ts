@@ -33,6 +33,7 @@ import {
 import { KnownUsers } from "./known_users.ts";
 import { LoadReports } from "./load_reports.ts";
 import type { NodeFigures, NodeMetrics } from "./metrics.ts";
+import { NodeHeartbeats } from "./node_heartbeats.ts";
 import { NodeMemory } from "./node_memory.ts";
 import { clusterVersionsOf } from "./peer/frame.ts";
 import {
@@ -112,6 +113,7 @@ export class NodeHost<N extends Network = Network> {
   readonly #cycles: ReadyCycles<HostedReplica>;
   readonly #slowDisk: SlowDisk;
   readonly #reports: LoadReports;
+  readonly #heartbeats: NodeHeartbeats;
   readonly #removal: RemovalCheck;
   /** True once the node has begun to hand its groups to other leaders. */
   #isStopping = false;
@@ -134,6 +136,7 @@ export class NodeHost<N extends Network = Network> {
     });
     this.#clocks = new PeerClocks(clock, { ...identity, ...settings });
     this.#clockWarning = new ClockWarning(logger);
+    this.#heartbeats = this.#makeHeartbeats();
     this.version = this.#makeVersion();
     this.maintenance = this.#makeMaintenance();
     this.#cycles = new ReadyCycles<HostedReplica>({
@@ -360,6 +363,7 @@ export class NodeHost<N extends Network = Network> {
     this.addresses.update();
     this.replicas.tick();
     if (this.#isHalted) return;
+    this.#heartbeats.tick();
     this.#reports.tick();
     this.balancing.tick();
     this.memory.tick();
@@ -396,6 +400,7 @@ export class NodeHost<N extends Network = Network> {
     const { memberId } = sender;
     const isFromLeader = memberId === this.defaultGroup.leader;
     this.#ticker.onMessages({ isFromLeader });
+    this.#heartbeats.received(sender.nodeId);
     if (wallMs) this.#clocks.received(sender.nodeId, wallMs);
     this.#try(() =>
       this.version.observe(clusterVersion ?? clusterVersionsOf(sender).current)
@@ -471,7 +476,10 @@ export class NodeHost<N extends Network = Network> {
       environment: this.#environment,
       outputs: this.#makeOutputs(),
       cycles: this.#cycles,
-      send: (nodeId, group, message) => this.peers.send(nodeId, group, message),
+      send: (nodeId, group, message) => {
+        this.#heartbeats.sent(nodeId);
+        this.peers.send(nodeId, group, message);
+      },
       isConnected: (nodeId) => this.peers.connected(nodeId),
       onImpossibleMessage: (nodeId, reason) => {
         this.health.conflict = reason;
@@ -540,6 +548,18 @@ export class NodeHost<N extends Network = Network> {
       send: (report) =>
         this.peers.send(nodeOfMember(report.to), DEFAULT, report),
       onReport: (report) => this.balancing.receive(report),
+    });
+  }
+
+  #makeHeartbeats(): NodeHeartbeats {
+    return new NodeHeartbeats({
+      settings: this.#options.config.settings,
+      followerNodes: () => this.replicas.quiescentFollowerNodes,
+      send: (to) => {
+        const { member: from, term } = this.defaultGroup;
+        this.peers.send(to, DEFAULT, { type: "alive", from, to, term });
+      },
+      onSilent: (nodeId) => this.replicas.nodeFellSilent(nodeId),
     });
   }
 

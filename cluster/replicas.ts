@@ -31,7 +31,7 @@ import type {
   ReplicaStorageOptions,
 } from "./disk/replica_storage.ts";
 import type { Group } from "./group/group.ts";
-import { simpleConfiguration } from "../replicate/members.ts";
+import { membersOf, simpleConfiguration } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
 import {
   DEFAULT,
@@ -305,6 +305,28 @@ export class Replicas {
       if (replica.resign(isConnected)) isWaiting = true;
     }
     return isWaiting;
+  }
+
+  /** The other nodes with a replica of a quiescent group that this node leads. */
+  get quiescentFollowerNodes(): Set<string> {
+    const nodeIds = new Set<string>();
+    for (const { group, isLeader } of this.all) {
+      if (!isLeader || !group.quiescence.isQuiescent) continue;
+      for (const member of membersOf(group.core.configuration)) {
+        if (member !== group.member) nodeIds.add(nodeOfMember(member));
+      }
+    }
+    return nodeIds;
+  }
+
+  /**
+   * Makes the followers of a silent node campaign. That includes followers that a request has just
+   * woken, whose election timeout has only begun. `default` never quiesces, and needs no such help.
+   */
+  nodeFellSilent(nodeId: string): void {
+    for (const replica of this.all) {
+      if (replica !== this.main) replica.lost(nodeId, "disconnected");
+    }
   }
 
   /** Ends the quiescence of all groups. */

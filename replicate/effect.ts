@@ -42,7 +42,8 @@ export type CoreMessage = Exclude<
       | "configureRefused"
       | "stateHash"
       | "sleep"
-      | "load";
+      | "load"
+      | "alive";
   }
 >;
 

@@ -249,7 +249,8 @@ export class Group {
 
   /** Takes a message from another replica. */
   receive(message: Message): void {
-    if (message.to !== this.member || message.type === "load") return;
+    const isForNode = message.type === "load" || message.type === "alive";
+    if (message.to !== this.member || isForNode) return;
     this.quiescence.received(message);
     this.leadership.received(message);
     const isRequest = message.type === "forward" ||
@@ -296,7 +297,7 @@ export class Group {
     this.#input({ type: "unreachable", member });
   }
 
-  /** Call when the connection from a member has ended, as it does when its process dies. */
+  /** Call when the connection from a member has ended, or its whole node has fallen silent. */
   disconnected(member: MemberId): void {
     if (member !== this.#core.leader) return;
     this.#input({ type: "disconnected", member });

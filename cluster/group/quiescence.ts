@@ -6,7 +6,7 @@
  *   leader     is idle, and all running followers have the whole log: sends "sleep", and quiesces
  *   follower   gets "sleep", and has nothing pending: quiesces
  *   anyone     gets a request or a message: wakes up, and its messages wake the others
- *   follower   loses the connection to the leader's node: wakes up, and campaigns
+ *   follower   no longer hears the leader's node (`../node_heartbeats.ts`): wakes up, and campaigns
  *   leader     loses the connections to a majority: wakes up, and soon steps down
  * ```
  *

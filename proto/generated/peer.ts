@@ -843,9 +843,9 @@ export function writeAcknowledgement(writer: pb.Writer, message: Acknowledgement
 
 /**
  * A message between two replicas. The Raft core handles the bodies from `append` to `snapshot`, and
- * `transfer_leadership`. The node handles `load`, and the group handles all others.
+ * `transfer_leadership`. The node handles `load` and `alive`, and the group handles all others.
  */
-export type Message = { readonly from: string; readonly to: string; readonly term: number } & ({ readonly type: "append" } & Append | { readonly type: "appendReply" } & AppendReply | { readonly type: "appendReject" } & AppendReject | { readonly type: "heartbeat" } & Heartbeat | { readonly type: "heartbeatReply" } & HeartbeatReply | { readonly type: "vote" } & Vote | { readonly type: "voteReply" } & VoteReply | { readonly type: "timeoutNow" } & TimeoutNow | { readonly type: "readIndex" } & ReadIndex | { readonly type: "readIndexReply" } & ReadIndexReply | { readonly type: "snapshot" } & Snapshot | { readonly type: "forward" } & Forward | { readonly type: "forwardRefused" } & ForwardRefused | { readonly type: "transferLeadership" } & TransferLeadership | { readonly type: "configure" } & Configure | { readonly type: "configureRefused" } & ConfigureRefused | { readonly type: "stateHash" } & StateHash | { readonly type: "sleep" } & Sleep | { readonly type: "load" } & Load);
+export type Message = { readonly from: string; readonly to: string; readonly term: number } & ({ readonly type: "append" } & Append | { readonly type: "appendReply" } & AppendReply | { readonly type: "appendReject" } & AppendReject | { readonly type: "heartbeat" } & Heartbeat | { readonly type: "heartbeatReply" } & HeartbeatReply | { readonly type: "vote" } & Vote | { readonly type: "voteReply" } & VoteReply | { readonly type: "timeoutNow" } & TimeoutNow | { readonly type: "readIndex" } & ReadIndex | { readonly type: "readIndexReply" } & ReadIndexReply | { readonly type: "snapshot" } & Snapshot | { readonly type: "forward" } & Forward | { readonly type: "forwardRefused" } & ForwardRefused | { readonly type: "transferLeadership" } & TransferLeadership | { readonly type: "configure" } & Configure | { readonly type: "configureRefused" } & ConfigureRefused | { readonly type: "stateHash" } & StateHash | { readonly type: "sleep" } & Sleep | { readonly type: "load" } & Load | { readonly type: "alive" } & Empty);
 
 export function readMessage(reader: pb.Reader): Message {
   let $from: Message["from"] = "";
@@ -980,7 +980,13 @@ export function readMessage(reader: pb.Reader): Message {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22]);
+      case 234: {
+        const outer = reader.enter();
+        $body = readMessage_alive(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 29]);
     }
   }
   if ($body === null) throw reader.malformed("Message is empty, or has an unknown body");
@@ -1112,6 +1118,12 @@ export function writeMessage(writer: pb.Writer, message: Message): void {
     case "load": {
       const opened = writer.open(22);
       writeLoad(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "alive": {
+      const opened = writer.open(29);
+      writeEmpty(writer, message);
       writer.close(opened);
       break;
     }
@@ -1533,6 +1545,15 @@ function readMessage_load(reader: pb.Reader) {
     }
   }
   return { type: "load" as const, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting };
+}
+
+function readMessage_alive(reader: pb.Reader) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return { type: "alive" as const, from: "", to: "", term: 0,  };
 }
 
 /** Leader to follower: appends entries to the log. */

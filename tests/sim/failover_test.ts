@@ -1,4 +1,7 @@
-/** The end of a connection starts an election at once, but only if the leader is gone. */
+/**
+ * The end of a connection or the silence of a node starts an election, but only if the leader is
+ * gone.
+ */
 
 import { assert, assertEquals } from "@std/assert";
 import { Cluster } from "./cluster.ts";
@@ -6,12 +9,12 @@ import type { Machine } from "./machine.ts";
 import { planOf } from "./plan.ts";
 
 /** A cluster whose groups have leaders, and have quiesced except for `default`. */
-function idleCluster(seed: number, nodes: number) {
+function idleCluster(seed: number, nodes: number, { noticeMs = 0 } = {}) {
   const plan = planOf(seed, { only: [], groups: 4, clients: 0, watches: 0 });
   const cluster = new Cluster({
     ...plan,
     ...{ nodes, initialMembers: nodes, hostNames: nodes },
-    ...{ noticeMs: 0, denoKvClients: 0, hasAdministrator: false },
+    ...{ noticeMs, denoKvClients: 0, hasAdministrator: false },
     databases: plan.databases.map((one) => ({ ...one, replicas: nodes })),
     balancer: { unevenMs: Infinity },
     settings: {},
@@ -52,6 +55,51 @@ for (const [seed, nodes] of [[1, 3], [2, 3], [3, 5]] as const) {
     assertEquals(termsOf(cluster, survivor), expected);
   });
 }
+
+/** As between real nodes, the connections to a frozen node stay open for 5 seconds. */
+const REAL_TIMEOUT = { noticeMs: 5000 };
+
+function freeze({ process }: Machine, untilMs: number): void {
+  process!.pausedUntilMs = untilMs;
+}
+
+for (const [seed, nodes] of [[6, 3], [7, 5]] as const) {
+  Deno.test(`failover: idle groups of ${nodes} nodes replace a frozen leader within the election timeout`, () => {
+    using idle = idleCluster(seed, nodes, REAL_TIMEOUT);
+    const { cluster, runFor } = idle;
+    const { tickMs, electionTicksMin } = cluster.config.settings;
+    const timeoutMs = tickMs * electionTicksMin;
+    for (const victim of cluster.machines) {
+      const others = cluster.machines.filter((other) => other !== victim);
+      const groups = cluster.liveGroups.filter((group) =>
+        group !== cluster.main
+      );
+      freeze(victim, cluster.clock.nowMs + 3 * timeoutMs);
+      runFor(2 * timeoutMs);
+      for (const group of groups) {
+        const roles = others.map((other) => group.on(other).group!.core.role);
+        assert(roles.includes("leader"), `without ${victim.name}: ${roles}`);
+      }
+      runFor(8000);
+    }
+  });
+}
+
+Deno.test("failover: a short freeze of any node neither wakes idle groups nor causes an election", () => {
+  using idle = idleCluster(8, 3, REAL_TIMEOUT);
+  const { cluster, runFor, victim } = idle;
+  const { tickMs, electionTicksMin } = cluster.config.settings;
+  const before = termsOf(cluster, victim);
+  for (const machine of [...cluster.machines, ...cluster.machines]) {
+    freeze(machine, cluster.clock.nowMs + 0.7 * tickMs * electionTicksMin);
+    runFor(1530);
+    const awake = idle.leaders().filter(({ group }) =>
+      !group!.quiescence.isQuiescent
+    );
+    assertEquals(awake.map(({ group }) => group!.id), ["default"]);
+  }
+  assertEquals(termsOf(cluster, victim), before);
+});
 
 Deno.test("failover: leaders return to the place that an operator has chosen", () => {
   using idle = idleCluster(5, 3);
