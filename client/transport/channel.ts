@@ -12,6 +12,10 @@ import type { Headers } from "../../base/http2/hpack.ts";
 import type { Writer } from "../../base/protobuf.ts";
 import { after } from "../../base/timer.ts";
 import {
+  API_VERSION,
+  API_VERSION_HEADER,
+} from "../../proto/formats/api_version.ts";
+import {
   HEARTBEATS_HEADER,
   SILENT_TICKS_MAX,
 } from "../../proto/formats/heartbeat.ts";
@@ -301,6 +305,8 @@ export function metadataOf(
   const clusterId = connecting.cluster?.id;
   return {
     constant: [
+      API_VERSION_HEADER,
+      `${API_VERSION}`,
       ...token === "" ? [] : ["token", token],
       ...clusterId ? ["dkv-cluster", clusterId] : [],
     ],

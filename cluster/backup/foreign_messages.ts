@@ -135,6 +135,11 @@ export function withConvertedMessages(group: BackupGroup): BackupGroup {
   };
 }
 
+/** True for the key of a message or a listener of 0.2.0. */
+export function isOldQueueKey(key: Key): boolean {
+  return mayBeOld(key) && OLD_KEY_REGEXP.test(key);
+}
+
 /**
  * A quick test whether a key may be a message of 0.2.0. It is false if the key is too long or has a
  * zero byte after a slash: no request could name such a queue today, so the key stays an ordinary

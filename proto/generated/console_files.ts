@@ -53,7 +53,9 @@ import base_timer_ts from "../../base/timer.ts" with { type: "text" };
 import client_transport_channel_ts from "../../client/transport/channel.ts" with { type: "text" };
 import client_transport_fetch_channel_ts from "../../client/transport/fetch_channel.ts" with { type: "text" };
 import client_transport_messages_ts from "../../client/transport/messages.ts" with { type: "text" };
+import client_transport_silence_ts from "../../client/transport/silence.ts" with { type: "text" };
 import client_transport_worker_requests_ts from "../../client/transport/worker_requests.ts" with { type: "text" };
+import proto_formats_api_version_ts from "../../proto/formats/api_version.ts" with { type: "text" };
 import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" with { type: "text" };
 import proto_formats_cluster_summary_ts from "../../proto/formats/cluster_summary.ts" with { type: "text" };
 import proto_formats_deadline_ts from "../../proto/formats/deadline.ts" with { type: "text" };
@@ -62,6 +64,7 @@ import proto_formats_denokv_key_text_ts from "../../proto/formats/denokv_key_tex
 import proto_formats_denokv_keys_ts from "../../proto/formats/denokv_keys.ts" with { type: "text" };
 import proto_formats_denokv_value_ts from "../../proto/formats/denokv_value.ts" with { type: "text" };
 import proto_formats_folder_ts from "../../proto/formats/folder.ts" with { type: "text" };
+import proto_formats_heartbeat_ts from "../../proto/formats/heartbeat.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
@@ -100,7 +103,9 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/channel.ts": client_transport_channel_ts,
   "client/transport/fetch_channel.ts": client_transport_fetch_channel_ts,
   "client/transport/messages.ts": client_transport_messages_ts,
+  "client/transport/silence.ts": client_transport_silence_ts,
   "client/transport/worker_requests.ts": client_transport_worker_requests_ts,
+  "proto/formats/api_version.ts": proto_formats_api_version_ts,
   "proto/formats/bookkeeping.ts": proto_formats_bookkeeping_ts,
   "proto/formats/cluster_summary.ts": proto_formats_cluster_summary_ts,
   "proto/formats/deadline.ts": proto_formats_deadline_ts,
@@ -109,6 +114,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/denokv_keys.ts": proto_formats_denokv_keys_ts,
   "proto/formats/denokv_value.ts": proto_formats_denokv_value_ts,
   "proto/formats/folder.ts": proto_formats_folder_ts,
+  "proto/formats/heartbeat.ts": proto_formats_heartbeat_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,

@@ -33,6 +33,8 @@ import {
   sessionOf,
   toAtomicWrite,
 } from "./requests.ts";
+import { refuseOldClient } from "./old_client.ts";
+import { API_VERSION_HEADER } from "../../proto/formats/api_version.ts";
 import { DkvError } from "../../base/errors.ts";
 import { expectResult, type Result, resultBytes } from "../../store/result.ts";
 import { type Context, fromError, ResponseWriter } from "../server/handler.ts";
@@ -165,6 +167,8 @@ class PipelineStream {
   #resultBytes = 0;
   /** Gets that can run, and wait until the client has read earlier results. */
   #gets: PendingGet[] = [];
+  /** False if the client may be the library of dkv 0.2.0. */
+  readonly #statesVersion: boolean;
   #isFlushScheduled = false;
   #isEnding = false;
   #hasFailed = false;
@@ -176,6 +180,7 @@ class PipelineStream {
   ) {
     this.caller = caller;
     this.#call = call;
+    this.#statesVersion = call.header(API_VERSION_HEADER) !== undefined;
     this.#context = context;
     this.#resources = context.service.readQueue.resources;
     this.#writer = new ResponseWriter(call, () => this.#flush());
@@ -318,6 +323,7 @@ class PipelineStream {
     if (operation === null) {
       throw new DkvError("MALFORMED", `The operation ${id} is empty`);
     }
+    if (!this.#statesVersion) refuseOldClient(operation);
     if (operation.type === "get" && received.after === 0) {
       checkKey(operation.key);
       checkRevision(operation.revision);

@@ -8,6 +8,12 @@
 import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import type { Subject } from "../../base/tls/subject.ts";
+import { RELEASE } from "../../base/version.ts";
+import {
+  API_VERSION,
+  API_VERSION_HEADER,
+  API_VERSION_MIN,
+} from "../../proto/formats/api_version.ts";
 import { HEARTBEATS_HEADER } from "../../proto/formats/heartbeat.ts";
 import { CLUSTER_HEADER, DATABASE_HEADER, tokenOf } from "./call.ts";
 import { PROXIED_USER } from "./proxy.ts";
@@ -51,8 +57,8 @@ export function isGrpcCall(headers: Headers): boolean {
 
 /**
  * Returns the call that a request makes. If the method is unknown, or if the client wants another
- * cluster, returns the response that refuses the request. `subject` is the owner of the client's
- * certificate.
+ * cluster or another version of the API, returns the response that refuses the request. `subject`
+ * is the owner of the client's certificate.
  */
 export function callInfoOf(
   headers: Headers,
@@ -62,6 +68,8 @@ export function callInfoOf(
   const path = headerOf(headers, ":path") ?? "";
   const method = offered.methods.get(path);
   if (method === undefined) return methodRefusal(path, offered.notReady());
+  const mismatch = versionMismatch(headerOf(headers, API_VERSION_HEADER));
+  if (mismatch !== null) return refusal(9, mismatch, "CONFIG_INVALID");
   const own = offered.clusterId();
   const wanted = headerOf(headers, CLUSTER_HEADER) ?? own;
   if (wanted !== own && path !== STATUS_PATH) return clusterRefusal(own);
@@ -88,6 +96,21 @@ function methodRefusal(path: string, notReady: string | null): HeaderList {
   if (notReady !== null) return refusal(14, notReady, "NO_LEADER");
   const name = /^[\w./-]{1,200}$/.test(path) ? path : "this name";
   return refusal(12, `The server does not implement the method ${name}`);
+}
+
+/** Why this node can't serve a client that states this version of the API; null if it can. */
+function versionMismatch(stated: string | undefined): string | null {
+  if (stated === undefined) return null;
+  if (!/^\d{1,9}$/.test(stated)) {
+    return `${API_VERSION_HEADER} must be a number`;
+  }
+  const version = Number(stated);
+  if (version >= API_VERSION_MIN && version <= API_VERSION) return null;
+  const advice = version < API_VERSION_MIN
+    ? `Upgrade the program's client library to ${RELEASE}`
+    : `Upgrade the nodes, or use the client library of dkv ${RELEASE}`;
+  return `The client needs version ${version} of the API, dkv ${RELEASE} ` +
+    `serves versions ${API_VERSION_MIN} to ${API_VERSION}. ${advice}`;
 }
 
 function clusterRefusal(own: string): HeaderList {

@@ -20,6 +20,7 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import { prefixOf } from "../../base/http2/message_reader.ts";
+import { API_VERSION_HEADER } from "../../proto/formats/api_version.ts";
 import { HEARTBEATS_HEADER } from "../../proto/formats/heartbeat.ts";
 import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import {
@@ -63,6 +64,7 @@ export function callHeadersOf(
     [DATABASE_HEADER]: metadata(DATABASE_HEADER),
     [WRITE_ID_HEADER]: metadata(WRITE_ID_HEADER),
     [CLUSTER_HEADER]: metadata(CLUSTER_HEADER),
+    [API_VERSION_HEADER]: metadata(API_VERSION_HEADER),
     [HEARTBEATS_HEADER]: metadata(HEARTBEATS_HEADER),
     [NODE_HEADER]: metadata(NODE_HEADER),
     [TOKEN_HEADER]: metadata(TOKEN_HEADER) ??

@@ -11,6 +11,7 @@
 
 import type { Buffer } from "node:buffer";
 import { Budget } from "../../base/budget.ts";
+import { API_VERSION_HEADER } from "../../proto/formats/api_version.ts";
 import { HEARTBEATS_HEADER } from "../../proto/formats/heartbeat.ts";
 import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import {
@@ -83,6 +84,7 @@ const EPOCH = "dkv-epoch";
 export const PROXIED_USER = "dkv-user";
 /** The headers of a gRPC call that the other node gets as they are. */
 const COPIED_HEADERS: readonly string[] = [
+  API_VERSION_HEADER,
   CLUSTER_HEADER,
   HEARTBEATS_HEADER,
   REQUIRE_LEADER_HEADER,
