@@ -3,7 +3,7 @@
  *
  * ```text
  *   release   cluster version   data directory, journal   SQLite files   peer protocol
- *   0.3.0     3                 3                         6              4
+ *   0.3.0     4                 4                         7              5
  * ```
  *
  * A node uses the formats of its cluster's version, not the formats of its release. So the previous
@@ -20,14 +20,21 @@ import { DkvError } from "./errors.ts";
 export const RELEASE: string = manifest.version;
 
 /** The oldest cluster version that this release supports. */
-export const CLUSTER_VERSION_MIN = 3;
+export const CLUSTER_VERSION_MIN = 4;
 /** The newest cluster version that this release supports. New clusters start with it. */
-export const CLUSTER_VERSION_MAX = 3;
+export const CLUSTER_VERSION_MAX = 4;
 
-/** The advice for data and nodes below {@linkcode CLUSTER_VERSION_MIN}. */
-export const RESTORE_ADVICE =
-  "Run dkv backup with dkv 0.2.0, and then dkv restore " +
-  `on a new cluster of dkv ${RELEASE}`;
+/** The cluster version of dkv 0.2.0. The next version was used only by previews of 0.3.0. */
+const CLUSTER_VERSION_OF_0_2 = 2;
+
+/** The advice for data and nodes with a cluster version below {@linkcode CLUSTER_VERSION_MIN}. */
+export function restoreAdvice(clusterVersion: number): string {
+  const older = clusterVersion <= CLUSTER_VERSION_OF_0_2
+    ? "dkv 0.2.0"
+    : "the preview of dkv 0.3.0 that the cluster ran";
+  return `Run dkv backup with ${older}, and then dkv restore ` +
+    `on a new cluster of dkv ${RELEASE}`;
+}
 
 /**
  * Refuses a data directory that an unsupported release has written. `format` is the field `format`
@@ -40,7 +47,7 @@ export function checkDirectoryFormat(directory: string, format: unknown): void {
   if (typeof format !== "number") return;
   if (format >= CLUSTER_VERSION_MIN && format <= CLUSTER_VERSION_MAX) return;
   const advice = format < CLUSTER_VERSION_MIN
-    ? RESTORE_ADVICE
+    ? restoreAdvice(format)
     : "Use the release that the node ran last";
   throw new DkvError(
     "FORMAT_UNSUPPORTED",

@@ -12,7 +12,7 @@ import { headOf } from "../../base/files.ts";
 import {
   CLUSTER_VERSION_MAX,
   CLUSTER_VERSION_MIN,
-  RESTORE_ADVICE,
+  restoreAdvice,
 } from "../../base/version.ts";
 import { corruptError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
@@ -20,12 +20,15 @@ import type { RedoLog, WriteStatement } from "./redo_log.ts";
 import type * as row from "./row_codec.ts";
 import type { BlockColumns, BlockMetaColumns } from "./version_block.ts";
 
+/** The format of a SQLite file is the cluster version of its store plus this offset. */
+const FORMAT_OFFSET = 3;
+
 /**
  * The format number of a SQLite file whose store has this cluster version. The file keeps the
  * number in its `user_version`.
  */
 export function fileFormatAt(clusterVersion: number): number {
-  return clusterVersion + 3;
+  return clusterVersion + FORMAT_OFFSET;
 }
 
 /**
@@ -128,7 +131,7 @@ function checkFormat(path: string, format: number): void {
   if (format > FORMAT_MAX) throw corruptError(path, `its format is ${format}`);
   const advice = format > FORMAT_NEWEST
     ? "Start the node with the newer version of dkv that wrote it"
-    : RESTORE_ADVICE;
+    : restoreAdvice(format - FORMAT_OFFSET);
   throw new DkvError(
     "FORMAT_UNSUPPORTED",
     `${path} has format ${format}, this version of dkv reads formats ${FORMAT_OLDEST} to ${FORMAT_NEWEST}. Nothing was changed. ${advice}`,

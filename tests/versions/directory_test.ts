@@ -1,9 +1,13 @@
 /**
- * A data directory of dkv 0.2.0 is refused, and stays as it is. Its node was killed, so a start
- * would repair it.
+ * A data directory in an older format is refused, and stays as it is. The node of 0.2.0 was killed,
+ * so a start would repair its directory.
  */
 
-import { assertEquals, assertMatch, assertNotEquals } from "@std/assert";
+import {
+  assertEquals,
+  assertNotEquals,
+  assertStringIncludes,
+} from "@std/assert";
 import { Buffer } from "node:buffer";
 import { brotliDecompressSync } from "node:zlib";
 import { ROOT, run } from "../harness/dkv.ts";
@@ -22,44 +26,55 @@ function filesIn(directory: string): Files {
   );
 }
 
-needs(
-  CLUSTER_NEEDS,
-  "versions: a node and an offline backup refuse a directory of 0.2.0, and change nothing",
-  async () => {
-    await using dir = await tempDir();
-    const data = `${dir.path}/node1`;
-    const packed = Deno.readFileSync(
-      `${ROOT}tests/versions/0.2.0/directory.json.br`,
-    );
-    const { files }: { files: Files } = JSON.parse(
-      brotliDecompressSync(packed).toString(),
-    );
-    Deno.mkdirSync(data);
-    for (const [name, base64] of Object.entries(files)) {
-      Deno.writeFileSync(`${data}/${name}`, Buffer.from(base64, "base64"));
-    }
-    const refuses = async (args: string[], options = {}) => {
-      const { code, err } = await run(args, options);
-      assertNotEquals(code, 0);
-      assertMatch(err, /dkv backup with dkv 0\.2\.0, and then dkv restore/);
-      assertEquals(filesIn(data), files);
-    };
-    const [address] = freeAddresses(1);
-    await refuses(
-      [
-        "node",
-        "--id=node1",
-        "--cluster=test",
-        `--nodes=node1=${address}`,
-        `--data=${data}`,
-      ],
-      { permissions: "compile" },
-    );
-    const backup = ["backup", `${dir.path}/all.backup`, "--data", data];
-    await refuses(backup);
-    // An offline backup also reads damaged directories. Then the SQLite files show their format.
-    Deno.removeSync(`${data}/identity.json`);
-    delete files["identity.json"];
-    await refuses(backup);
-  },
-);
+/** By the folder with a packed directory: the release that the error must name. */
+const RELEASES = {
+  "0.2.0": "dkv 0.2.0",
+  "0.3.0-preview": "the preview of dkv 0.3.0 that the cluster ran",
+};
+
+for (const [folder, release] of Object.entries(RELEASES)) {
+  needs(
+    CLUSTER_NEEDS,
+    `versions: a node and an offline backup refuse a directory of ${folder}, and change nothing`,
+    async () => {
+      await using dir = await tempDir();
+      const data = `${dir.path}/node1`;
+      const packed = Deno.readFileSync(
+        `${ROOT}tests/versions/${folder}/directory.json.br`,
+      );
+      const { files }: { files: Files } = JSON.parse(
+        brotliDecompressSync(packed).toString(),
+      );
+      Deno.mkdirSync(data);
+      for (const [name, base64] of Object.entries(files)) {
+        Deno.writeFileSync(`${data}/${name}`, Buffer.from(base64, "base64"));
+      }
+      const refuses = async (args: string[], options = {}) => {
+        const { code, err } = await run(args, options);
+        assertNotEquals(code, 0);
+        assertStringIncludes(
+          err,
+          `dkv backup with ${release}, and then dkv restore`,
+        );
+        assertEquals(filesIn(data), files);
+      };
+      const [address] = freeAddresses(1);
+      await refuses(
+        [
+          "node",
+          "--id=node1",
+          "--cluster=test",
+          `--nodes=node1=${address}`,
+          `--data=${data}`,
+        ],
+        { permissions: "compile" },
+      );
+      const backup = ["backup", `${dir.path}/all.backup`, "--data", data];
+      await refuses(backup);
+      // An offline backup also reads damaged directories. Then the SQLite files show their format.
+      Deno.removeSync(`${data}/identity.json`);
+      delete files["identity.json"];
+      await refuses(backup);
+    },
+  );
+}

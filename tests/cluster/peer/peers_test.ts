@@ -436,6 +436,11 @@ const FOREIGN_HELLOS: readonly [string, Partial<Hello>, string][] = [
     { protocolVersion: 3, protocolVersionMax: 3 },
     "dkv backup with dkv 0.2.0",
   ],
+  [
+    "a node of a preview of dkv 0.3.0",
+    { protocolVersion: 4, protocolVersionMax: 4 },
+    "dkv backup with the preview of dkv 0.3.0",
+  ],
 ];
 
 for (const [name, changed, text] of FOREIGN_HELLOS) {
