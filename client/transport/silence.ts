@@ -41,7 +41,7 @@ export class Silence {
     if (this.#uploadBytes !== null) this.#uploadBytes += bytes;
   }
 
-  /** Call for any bytes of the response, with the size of the message that they leave incomplete. */
+  /** Call for any bytes of the response. `partialBytes` is 0 unless a message is incomplete. */
   received(partialBytes: number): void {
     this.#ticks = 0;
     this.#uploadBytes = null;
