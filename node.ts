@@ -47,6 +47,8 @@ import { NodeHost } from "./cluster/host.ts";
 import { NodeMetrics } from "./cluster/metrics.ts";
 import type { Replicas } from "./cluster/replicas.ts";
 import { checkRuntime } from "./cluster/runtime_check.ts";
+import { TimeZoneSource } from "./cluster/time_zone_source.ts";
+import type { TimeZones } from "./base/time_zone.ts";
 import { KeyValueService } from "./service/key_value_service.ts";
 import { replicaStatus, statusOf } from "./cluster/status.ts";
 import {
@@ -79,7 +81,8 @@ const STOP_GRACE_MS = 5000;
 /** After that, the remaining requests fail. Their clients have this long to read the errors. */
 const CLOSE_GRACE_MS = 1000;
 const LISTEN_RETRY_MS = 500;
-const CERTIFICATE_CHECK_MS = 5000;
+/** How often the node looks for a new certificate, and for new rules of time zones. */
+const FILES_CHECK_MS = 5000;
 /**
  * After an error with such a code, the data directory is marked as unusable, so that the node
  * doesn't run with it again.
@@ -128,6 +131,8 @@ export class Node {
   readonly #certificate: NodeCertificate | null;
   readonly #credentials: PeerCredentials;
   #certificateTimer: ReturnType<typeof setInterval> | undefined;
+  readonly #timeZones: TimeZoneSource;
+  #timeZonesTimer: ReturnType<typeof setInterval> | undefined;
   readonly #bootstrap: Bootstrap;
   readonly #startedMs = performance.now();
   readonly #ended = Promise.withResolvers<unknown>();
@@ -187,6 +192,7 @@ export class Node {
       nodeId: id,
     });
     this.#known = new KnownMembers(directory);
+    this.#timeZones = new TimeZoneSource(config.zoneinfo, logger);
     this.#server = new GrpcServer({
       resources: new NodeResources(
         this.#scheduler,
@@ -244,6 +250,7 @@ export class Node {
     const wasRunning = this.#state === "running";
     this.#state = "stopping";
     clearInterval(this.#certificateTimer);
+    clearInterval(this.#timeZonesTimer);
     this.#bootstrap.stop();
     this.#host?.health.stop();
     if (wasRunning) await this.#host?.transferLeadership();
@@ -286,6 +293,7 @@ export class Node {
       });
     }
     this.#metrics.writeCertificate(text, this.#certificate);
+    this.#metrics.writeTimeZones(text, this.#timeZones.current);
     this.#server.writeMetrics(text);
     this.#services?.grpc.operations.write(text);
     this.#services?.backups.writeMetrics(text);
@@ -334,6 +342,10 @@ export class Node {
     const { config, id, logger } = this.#options;
     const { address: grpcAddress, listen, listenHttp } = nodeOf(config, id);
     this.#watchCertificate();
+    this.#timeZonesTimer = setInterval(
+      () => this.#timeZones.refresh(),
+      FILES_CHECK_MS,
+    );
     const ports = [
       [listen, { routes: this.#http.clientPort }],
       [listenHttp, { routes: this.#http.httpPort, grpcAddress }],
@@ -380,7 +392,7 @@ export class Node {
       logged = warnings;
     };
     check();
-    this.#certificateTimer = setInterval(check, CERTIFICATE_CHECK_MS);
+    this.#certificateTimer = setInterval(check, FILES_CHECK_MS);
   }
 
   /** What the node serves over plain HTTP, also before it takes part in the cluster. */
@@ -481,6 +493,7 @@ export class Node {
       logger,
       times: this.#metrics.diskTimes,
       memoryBytesMax: memoryLimitOf(config.settings),
+      timeZones: () => this.#timeZones.current,
     });
     return new NodeHost({
       config,
@@ -508,6 +521,7 @@ export class Node {
     this.#state = "running";
     this.#server.setNotReady(null);
     for (const notice of config.notices) logger.info(notice);
+    this.#timeZones.logRelease();
     const { memberId, cluster } = this.#identity;
     logger.info(`listening on ${listen.address}`, {
       cluster,
@@ -524,6 +538,7 @@ export class Node {
       ...this.#options,
       resources,
       sampler: this.#sampler,
+      timeZones: () => this.#timeZones.current,
     });
     const routing = { admin, router, proxy, nodeId: id };
     const context = {
@@ -543,6 +558,7 @@ export class Node {
       status: async (database = DEFAULT) => ({
         ...statusOf(host.statusFacts, config),
         uptimeMs: Math.round(performance.now() - this.#startedMs),
+        timeZoneVersion: this.#timeZones.current.version,
         certificateWarning: this.#certificate?.warning ?? "",
         ...database !== DEFAULT &&
           await databaseStatus(database, { router, replicas: host.replicas }),
@@ -560,6 +576,7 @@ export class Node {
     this.#logFailure(error);
     this.#retireAfter(error);
     clearInterval(this.#certificateTimer);
+    clearInterval(this.#timeZonesTimer);
     this.#bootstrap.stop();
     this.#host?.abandon();
     this.#server.destroy();
@@ -599,9 +616,10 @@ export class Node {
 /** Creates the administration service, and a key-value service for each open replica. */
 function openServices(
   host: NodeHost,
-  { config, id, logger, resources, sampler }: NodeOptions & {
+  { config, id, logger, resources, sampler, timeZones }: NodeOptions & {
     resources: NodeResources;
     sampler: RequestSampler;
+    timeZones: () => TimeZones;
   },
 ): Pick<Services, "admin" | "router"> {
   const catalogue = () => host.defaultGroup.catalogue;
@@ -638,6 +656,7 @@ function openServices(
       isDiskExhausted: () => storage.exhausted,
       readQueue,
       sample: sampler.of(database),
+      timeZones,
     });
     router.add(group.id, service);
   };

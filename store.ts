@@ -27,7 +27,11 @@ import { commandOf } from "./store/operations/table.ts";
 import { isSteps, type Work } from "./store/pace.ts";
 import type { StoreParts } from "./store/parts.ts";
 import type { StoreLimits } from "./store/limits.ts";
-import type { Unplanned } from "./store/queues/schedules.ts";
+import {
+  allTimers,
+  type CronTimer,
+  unplannedTimers,
+} from "./store/queues/schedules.ts";
 import { Queues } from "./store/queues/queues.ts";
 import {
   isWithin,
@@ -517,10 +521,13 @@ export class Store {
   }
 
   /** At most `limit` of the cron schedules whose next occurrence the leader must compute. */
-  unplannedSchedules(limit: number): Unplanned[] {
-    return this.isRestoring
-      ? []
-      : this.#parts.queues.schedules.unplanned(this.#visible, limit);
+  unplannedSchedules(limit: number): CronTimer[] {
+    return this.isRestoring ? [] : unplannedTimers(this.#visible, limit);
+  }
+
+  /** The timers of all schedules, with null after each queue. The store may change in between. */
+  cronTimers(): Iterator<CronTimer | null> {
+    return allTimers(() => this.#visible);
   }
 
   /** The Unix time at which the next key expires; Infinity if none does. */

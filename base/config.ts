@@ -166,6 +166,8 @@ export interface Config {
   readonly httpHosts: readonly string[];
   /** The origins of the web pages that may use gRPC-Web, such as `https://shop.example.com`. */
   readonly httpOrigins: readonly string[];
+  /** The directory of the machine's tzdata: see `cluster/time_zone_source.ts`. */
+  readonly zoneinfo: string;
   readonly settings: Settings;
   /** `kvConnect.limits` in the file. */
   readonly denoKvLimits: DenoKvLimits;
@@ -174,6 +176,9 @@ export interface Config {
   /** Warnings for the operator, one sentence each. */
   readonly notices: readonly string[];
 }
+
+/** Where Linux, macOS and the BSDs install the rules of time zones. */
+const DEFAULT_ZONEINFO = "/usr/share/zoneinfo";
 
 const NAME = z.string().max(LIMITS.nameCharactersMax).regex(NAME_REGEXP, {
   error: ({ input }) =>
@@ -233,6 +238,8 @@ export const CONFIG_FILE = z.strictObject({
     .describe(
       "Origins of web pages that may use the client: https://host:port",
     ),
+  zoneinfo: z.string().min(1).default(DEFAULT_ZONEINFO)
+    .describe("A directory with tzdata, used if it is newer than dkv's copy"),
   settings: integers(SETTINGS),
   kvConnect: z.strictObject({
     databases: REMOVED_DATABASES,

@@ -14,6 +14,7 @@ import { isAddress } from "../base/address.ts";
 import type { Budget } from "../base/budget.ts";
 import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
+import type { TimeZones } from "../base/time_zone.ts";
 import {
   DataDirectory,
   type DataDirectoryOptions,
@@ -36,6 +37,8 @@ export interface Environment<N extends Network = Network>
   readonly memory?: ProcessMemory;
   /** Whether the process is permitted to connect to an address. */
   readonly mayReach: (address: string) => boolean;
+  /** The rules of time zones that the node has now. */
+  readonly timeZones: () => TimeZones;
   /** Creates the connections to the other nodes. A node calls it once. */
   connect(options: PeersOptions): N;
 }
@@ -50,6 +53,7 @@ export function processEnvironment(
   options: DataDirectoryOptions & {
     readonly scheduler: Scheduler;
     readonly memoryBytesMax?: number;
+    readonly timeZones: () => TimeZones;
   },
 ): Environment<Peers> {
   const { scheduler } = options;
@@ -63,6 +67,7 @@ export function processEnvironment(
     memory: processMemory(options.memoryBytesMax),
     randomHex,
     mayReach,
+    timeZones: options.timeZones,
     connect: (options) => peers = new Peers(options),
     snapshotsOf: (replica, { bootstrap, logger }) =>
       new Snapshots(replica, {

@@ -502,6 +502,7 @@ export class NodeHost<N extends Network = Network> {
       wallMsOf: (member, isAlone) => this.#clocks.wallMsOf(member, isAlone),
       clusterConfiguration: () => this.defaultGroup.latestConfiguration,
       clusterVersion: () => this.version.current,
+      timeZones: this.#environment.timeZones,
       writeRefusal: () => this.writeRefusal,
       isUnfit: () =>
         this.#slowDisk.isSlow || this.maintenance.isFilling || this.#isStopping,

@@ -133,6 +133,7 @@ export type SharedOutputs = Required<
     | "wallMsOf"
     | "clusterConfiguration"
     | "clusterVersion"
+    | "timeZones"
     | "writeRefusal"
     | "isUnfit"
     | "refusalToRemove"

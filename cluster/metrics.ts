@@ -108,6 +108,15 @@ export class NodeMetrics {
     });
   }
 
+  writeTimeZones(text: MetricsText, { version }: { version: string }): void {
+    text.add({
+      dkv_time_zones_info: [
+        "The release of tzdata that the node uses. The value is always 1.",
+        [[{ version }, 1]],
+      ],
+    });
+  }
+
   /** Writes the few metrics of a node that has no data yet, and is waiting for the other nodes. */
   writeWaiting(text: MetricsText): void {
     text.add({

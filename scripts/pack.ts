@@ -42,6 +42,7 @@ const SERVER_PACKAGES: readonly string[] = [
   "bcryptjs",
   "croner",
   "ipaddr.js",
+  "moment-timezone",
   "protobufjs",
   "reflect-metadata",
   "sorted-btree",

@@ -22,8 +22,10 @@ import {
   onlyReads,
   type ResultFor,
 } from "../store/operations/table.ts";
+import { checkTimeZones } from "../store/operations/queue.ts";
 import { checkWrite, printable } from "../store/operations/validate.ts";
 import type { Settings } from "../base/config.ts";
+import type { TimeZones } from "../base/time_zone.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import {
@@ -93,6 +95,8 @@ export interface KeyValueServiceOptions
   readonly readQueue: ReadQueue;
   readonly audit: Audit;
   readonly sample: Sample;
+  /** The rules of time zones that the node has now. */
+  readonly timeZones: () => TimeZones;
 }
 
 export interface WriteOptions extends CallOptions {
@@ -136,6 +140,7 @@ export class KeyValueService {
   readonly catchUp: () => Promise<void>;
   readonly #group: ServedReplica;
   readonly #sample: Sample;
+  readonly #timeZones: () => TimeZones;
   /** The number of this shard, from 0, and how many the database has. Null without shards. */
   readonly #shard: { number: number; count: number } | null;
   /**
@@ -157,6 +162,7 @@ export class KeyValueService {
     this.database = database;
     this.isDiskExhausted = options.isDiskExhausted;
     this.#sample = options.sample;
+    this.#timeZones = options.timeZones;
     this.admission = new Admission(group, options);
     this.quota = new QuotaCheck({ ...options, store: () => group.store });
     group.useQuota(this.quota);
@@ -315,6 +321,10 @@ export class KeyValueService {
     }
     this.admission.timeoutOf(waiter);
     checkWrite(footprint, this.settings.requestBytesMax);
+    if (request.type === "transact") {
+      checkTimeZones(request.then, this.#timeZones());
+      checkTimeZones(request.else, this.#timeZones());
+    }
     const end = this.#sample(request.type, footprint);
     if (end !== null) {
       const timed = waiter;

@@ -14,6 +14,7 @@ import {
   type Row,
   STALLED,
   summaryOf,
+  timeZoneWarningOf,
   UNREACHABLE,
   upgradeOf,
 } from "../../proto/formats/cluster_summary.ts";
@@ -76,6 +77,7 @@ export const status = command({
   details: [
     "The first line says how many nodes the cluster can lose. If it doesn't accept writes, the exit code is 5.",
     "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
+    "TZDATA is the release of the time zone rules with which the node computes schedules.",
     "A second table shows the databases, if there are others than default.",
   ],
   examples: ["dkv status", "dkv status --json"],
@@ -192,7 +194,8 @@ function newestIndex(rows: readonly Row[]): number {
 }
 
 /** These columns fit in a terminal of 80 characters. `--json` prints everything. */
-const HEADINGS = "NODE ADDRESS ROLE LAG REVISION KEYS SIZE VERSION".split(" ");
+const HEADINGS = "NODE ADDRESS ROLE LAG REVISION KEYS SIZE VERSION TZDATA"
+  .split(" ");
 
 /** Formats the summary and the table. Adds advice about a missing majority and certificates. */
 export function statusTable(rows: readonly Row[]): string[] {
@@ -210,10 +213,19 @@ export function statusTable(rows: readonly Row[]): string[] {
     if (isLimited(status)) return [nodeId, address, role];
     const numbers = [newest - appliedIndex, revision, keys].map(String);
     const size = format(status.diskBytes, { binary: true });
-    return [nodeId, address, role, ...numbers, size, version];
+    return [
+      nodeId,
+      address,
+      role,
+      ...numbers,
+      size,
+      version,
+      status.timeZoneVersion,
+    ];
   });
   const majority = majorityText(rows);
   const upgrade = upgradeOf(rows);
+  const timeZoneWarning = timeZoneWarningOf(statuses);
   const ownId = rows.some((row) => row.isForeign) &&
     statuses.find((status) => status.clusterId)?.clusterId;
   return [
@@ -225,6 +237,7 @@ export function statusTable(rows: readonly Row[]): string[] {
         yellow(`${nodeId}: ${text}`)
       )
     ),
+    ...timeZoneWarning === null ? [] : [yellow(timeZoneWarning)],
     ...majority === null ? [] : [majority],
     ...upgrade.isPending ? [yellow(upgrade.summary)] : [],
     ...statuses.flatMap((status) => status.certificateWarning || []).map(

@@ -98,6 +98,8 @@ export function nodeFlags(spec: NodeSpec): string[] {
     ...certificatePathsOf(spec),
     ...config.path === "" ? [] : [config.path],
     ...readableFolders(),
+    // On macOS, the directory is a symbolic link.
+    ...new Set([config.zoneinfo, realPath(config.zoneinfo)]),
     ...spec.checkout === undefined ? [] : [spec.checkout],
   ];
   return [

@@ -36,6 +36,7 @@ export function configOf({ given }: Pick<Arguments, "given">): Config {
     allowedPeers: flags["allowed-peers"],
     httpHosts: flags["http-hosts"],
     httpOrigins: flags["http-origins"],
+    zoneinfo: flags.zoneinfo,
     insecure: flags.insecure || undefined,
     settings: settings &&
       withFields(file["settings"], Object.fromEntries(settings)),

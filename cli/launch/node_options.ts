@@ -58,6 +58,7 @@ export const NODE_FLAGS = {
   "tls-ca": text("FILE", "the trusted CAs, instead of --certs"),
   "tls-cert": text("FILE", "the node's certificate and its intermediate CAs"),
   "tls-key": text("FILE", "the node's private key"),
+  zoneinfo: text("DIR", "rules of time zones; default /usr/share/zoneinfo"),
   "log-level": choice(
     "LEVEL",
     "debug, info, warn or error; default info",

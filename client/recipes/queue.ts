@@ -63,7 +63,7 @@ export interface ScheduleOptions
   readonly everyMs?: number;
   /** A cron expression of five fields, or of six with seconds first. Sunday is 0 or 7. */
   readonly cron?: string;
-  /** The zone of `cron`, such as `Europe/Berlin`. Default: UTC. */
+  /** The zone of `cron`, such as `Europe/Berlin` or `+05:30`. Default: UTC. */
   readonly timeZone?: string;
   /**
    * Also enqueue an occurrence while the previous one still waits for its first delivery. Default:

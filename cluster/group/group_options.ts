@@ -9,6 +9,7 @@ import type { Priority, Step } from "../../base/scheduler.ts";
 import type { Settings } from "../../base/config.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { TimeZones } from "../../base/time_zone.ts";
 import type { Moment, RequestTimes } from "./request_timer.ts";
 import type { ChangeRefusal } from "./join.ts";
 import type { ClockReadings } from "./wall_clock.ts";
@@ -49,6 +50,8 @@ export interface GroupOutputs {
   timed(request: string, times: RequestTimes): void;
   /** The cluster version that the node knows (see `base/version.ts`). */
   clusterVersion(): number;
+  /** The rules of time zones that the node has now. */
+  timeZones(): TimeZones;
   /** Calls `run` after a delay. A group has at most one such timer at a time. */
   after(delayMs: number, run: () => void): void;
   /**

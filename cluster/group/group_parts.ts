@@ -10,6 +10,7 @@
  * | `syncs.ts`              | writes entries, and holds back messages until they are durable    |
  * | `applier.ts`            | applies committed entries and snapshots to the store              |
  * | `leader_duties.ts`      | proposes what no client asks for, such as expiry and compaction   |
+ * | `schedule_planner.ts`   | computes when cron schedules run next, on the leader              |
  * | `membership_changes.ts` | brings changes of the members to the leader                       |
  * | `leadership.ts`         | hands leadership to another replica                               |
  * | `housekeeping.ts`       | drops old log entries and compacted rows                          |
@@ -25,6 +26,7 @@ import type { Effect, Input } from "../../replicate/effect.ts";
 import type { Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
+import type { Request } from "../../store/command.ts";
 import { Applier } from "./applier.ts";
 import { Batcher } from "./batcher.ts";
 import { GroupClock } from "./group_clock.ts";
@@ -40,6 +42,7 @@ import { PendingReads } from "./pending_reads.ts";
 import { Proposals } from "./proposals.ts";
 import { Quiescence } from "./quiescence.ts";
 import { Requests } from "./requests.ts";
+import { SchedulePlanner } from "./schedule_planner.ts";
 import { StateCheck } from "./state_check.ts";
 import { Syncs } from "./syncs.ts";
 
@@ -125,11 +128,13 @@ export function createParts(
     /** Call when the replica has become the leader. */
     createLeaderParts(): LeaderParts {
       const batcher = new Batcher({ ...shared, syncs, leadership });
+      const propose = (request: Request) => requests.proposeOwn(request);
       const duties = new LeaderDuties({
         ...shared,
         batcher,
         timeline: (isReached) => disk.rows.searchTimeline(isReached),
-        propose: (request) => requests.proposeOwn(request),
+        planner: new SchedulePlanner({ ...shared, propose }),
+        propose,
       });
       return { batcher, duties };
     },

@@ -8,7 +8,6 @@
  * @module
  */
 
-import { nextOccurrence } from "../../base/cron.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
 import type { Request } from "../../store/command.ts";
@@ -20,15 +19,9 @@ import {
   type Timeline,
 } from "./compaction.ts";
 import type { GroupClock } from "./group_clock.ts";
-import type { GroupOutputs } from "./group_options.ts";
 import type { LogClock } from "./log_clock.ts";
 import type { Proposals } from "./proposals.ts";
-
-/**
- * The most schedules whose next run the leader computes in one tick. With a time zone, each takes
- * up to a millisecond.
- */
-const PLANS_PER_TICK_MAX = 20;
+import type { SchedulePlanner } from "./schedule_planner.ts";
 
 export interface LeaderDutiesOptions {
   /** The id that the cluster gets if it has none yet. */
@@ -47,7 +40,6 @@ export interface LeaderDutiesOptions {
     | "compactRevision"
     | "isRestoring"
     | "nextLeaseDeadlineMs"
-    | "unplannedSchedules"
   >;
   readonly timeline: Timeline;
   readonly clock: Pick<
@@ -60,7 +52,7 @@ export interface LeaderDutiesOptions {
   >;
   readonly batcher: Pick<Batcher, "appendStamp" | "isVersionOutdated">;
   readonly proposals: Pick<Proposals, "queued">;
-  readonly outputs: Pick<GroupOutputs, "log">;
+  readonly planner: Pick<SchedulePlanner, "tick" | "isReviewing">;
   /** Proposes a command in the name of this node, and logs a failure. */
   readonly propose: (request: Request) => void;
 }
@@ -80,20 +72,24 @@ export class LeaderDuties {
     this.#compaction = new CompactionPolicy(options.settings, options.timeline);
   }
 
-  /** True if the passing of time calls for an entry, so that a quiescent group must wake up. */
+  /**
+   * True if the passing of time calls for an entry, or new rules of time zones may do so. A
+   * quiescent group must then wake up.
+   */
   get isEntryDue(): boolean {
-    return this.#options.clock.hasExpired() || this.#isLogTimeDue;
+    const { clock, planner } = this.#options;
+    return clock.hasExpired() || this.#isLogTimeDue || planner.isReviewing;
   }
 
   /** Call on each tick. Proposes what is due, except for compactions. */
   tick(): void {
-    const { core, clock, batcher, proposals } = this.#options;
+    const { core, clock, batcher, planner, proposals } = this.#options;
     // Until this leader has committed an entry, its store may lack entries of earlier leaders.
     if (!core.canPropose || !core.hasCommittedInTerm) return;
     this.#identifyCluster();
     if (this.#isLogTimeDue || clock.detectStep()) batcher.appendStamp();
     if (clock.hasExpired()) this.#expireKeys();
-    this.#planSchedules();
+    planner.tick();
     // If a proposal is waiting, its entry will have the new version anyway.
     if (batcher.isVersionOutdated && proposals.queued === 0) {
       batcher.appendStamp();
@@ -147,25 +143,5 @@ export class LeaderDuties {
     if (core.applied === core.lastIndex && clock.majorityWallMs) {
       batcher.appendStamp();
     }
-  }
-
-  /**
-   * Computes when cron schedules run next, and proposes these times; 0 ends a schedule. Only the
-   * leader computes them, because nodes may have different rules for a time zone. Proposing the
-   * same time again has no effect.
-   */
-  #planSchedules(): void {
-    const { outputs, propose, store } = this.#options;
-    const occurrences = store().unplannedSchedules(PLANS_PER_TICK_MAX)
-      .map((schedule) => {
-        try {
-          const atMs = nextOccurrence(schedule, schedule.afterMs) ?? 0;
-          return { ...schedule, atMs };
-        } catch (error) {
-          outputs.log("warn", "a schedule has ended", { reason: `${error}` });
-          return { ...schedule, atMs: 0 };
-        }
-      });
-    if (occurrences.length > 0) propose({ type: "planSchedules", occurrences });
   }
 }

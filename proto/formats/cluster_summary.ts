@@ -314,3 +314,24 @@ export function upgradeOf(rows: readonly Row[]): Upgrade {
     summary: `cluster version ${clusterVersion}: ${step}`,
   };
 }
+
+/**
+ * A warning if the nodes have different rules for time zones; null if they agree. The time of a
+ * schedule may then depend on which node leads.
+ */
+export function timeZoneWarningOf(
+  statuses: readonly Pick<NodeStatus, "nodeId" | "timeZoneVersion">[],
+): string | null {
+  const known = statuses.filter(({ timeZoneVersion }) => timeZoneVersion);
+  const newest = known.map(({ timeZoneVersion }) => timeZoneVersion).sort().at(
+    -1,
+  );
+  const outdated = known.filter(({ timeZoneVersion }) =>
+    timeZoneVersion !== newest
+  )
+    .map(({ nodeId }) => nodeId);
+  if (outdated.length === 0) return null;
+  return `Schedules may run at wrong times: update tzdata to ${newest} on ${
+    outdated.join(", ")
+  }`;
+}

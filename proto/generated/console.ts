@@ -3159,7 +3159,7 @@ export interface QueueSchedule {
   readonly cron: string;
   /** As in ScheduleRequest. */
   readonly timeZone: string;
-  /** Its next occurrence; 0 if it has none. */
+  /** Its next occurrence; 0 until the leader has computed it, for which it needs the time zone. */
   readonly nextAtMs: number;
 }
 
@@ -4185,6 +4185,8 @@ export interface StatusResponse {
   readonly clockWarning: string;
   /** The Unix time in milliseconds by the clocks of a majority. */
   readonly timeMs: number;
+  /** The release of the IANA time zone database that the node uses for schedules, such as 2026f. */
+  readonly timeZoneVersion: string;
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -4222,6 +4224,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $restoredRevision: StatusResponse["restoredRevision"] = 0;
   let $clockWarning: StatusResponse["clockWarning"] = "";
   let $timeMs: StatusResponse["timeMs"] = 0;
+  let $timeZoneVersion: StatusResponse["timeZoneVersion"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4365,11 +4368,15 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $restoredRevision = reader.int64("restoredRevision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52]);
+      case 682: {
+        $timeZoneVersion = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, clockWarning: $clockWarning, timeMs: $timeMs };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, clockWarning: $clockWarning, timeMs: $timeMs, timeZoneVersion: $timeZoneVersion };
 }
 
 export interface ChangeMembersRequest {

@@ -3168,16 +3168,25 @@ export function writePlanSchedules(writer: pb.Writer, message: PlanSchedules): v
 export interface PlannedOccurrence {
   /** The key of the timer. */
   readonly timer: string;
-  /** The revision at which the timer began to wait for its next occurrence to be computed. */
+  /**
+   * The revision of the timer that the leader has read. If the timer has changed since, the store
+   * ignores this occurrence.
+   */
   readonly revision: number;
-  /** The next occurrence, as Unix time in milliseconds; 0 if there is none. */
+  /** The next occurrence, as Unix time in milliseconds; 0 if the leader can't compute it. */
   readonly atMs: number;
+  /** As in ScheduleTimer. */
+  readonly localMs: number;
+  /** As in ScheduleTimer. */
+  readonly timeZoneVersion: string;
 }
 
 export function readPlannedOccurrence(reader: pb.Reader): PlannedOccurrence {
   let $timer: PlannedOccurrence["timer"] = "";
   let $revision: PlannedOccurrence["revision"] = 0;
   let $atMs: PlannedOccurrence["atMs"] = 0;
+  let $localMs: PlannedOccurrence["localMs"] = 0;
+  let $timeZoneVersion: PlannedOccurrence["timeZoneVersion"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3192,10 +3201,18 @@ export function readPlannedOccurrence(reader: pb.Reader): PlannedOccurrence {
         $atMs = reader.int64("atMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $localMs = reader.int64("localMs");
+        break;
+      }
+      case 42: {
+        $timeZoneVersion = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { timer: $timer, revision: $revision, atMs: $atMs };
+  return { timer: $timer, revision: $revision, atMs: $atMs, localMs: $localMs, timeZoneVersion: $timeZoneVersion };
 }
 
 export function writePlannedOccurrence(writer: pb.Writer, message: PlannedOccurrence): void {
@@ -3207,6 +3224,12 @@ export function writePlannedOccurrence(writer: pb.Writer, message: PlannedOccurr
   }
   if (message.atMs !== 0) {
     writer.int64(3, message.atMs);
+  }
+  if (message.localMs !== 0) {
+    writer.int64(4, message.localMs);
+  }
+  if (message.timeZoneVersion !== "") {
+    writer.string(5, message.timeZoneVersion);
   }
 }
 
@@ -3452,11 +3475,24 @@ export interface ScheduleTimer {
   readonly afterMs: number;
   /** The last occurrence that was enqueued; 0 if none was. */
   readonly lastMs: number;
+  /**
+   * For a cron expression: the local time of the occurrence that a leader has computed last, as the
+   * Unix time at which a clock in UTC shows that time; 0 if it is unknown. With it, a leader that
+   * has other rules for the zone neither repeats nor loses that occurrence.
+   */
+  readonly localMs: number;
+  /**
+   * The release of tzdata with which the deadline was computed, such as 2026f. A leader with a
+   * later release computes the deadline again. Empty if it is unknown.
+   */
+  readonly timeZoneVersion: string;
 }
 
 export function readScheduleTimer(reader: pb.Reader): ScheduleTimer {
   let $afterMs: ScheduleTimer["afterMs"] = 0;
   let $lastMs: ScheduleTimer["lastMs"] = 0;
+  let $localMs: ScheduleTimer["localMs"] = 0;
+  let $timeZoneVersion: ScheduleTimer["timeZoneVersion"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3467,10 +3503,18 @@ export function readScheduleTimer(reader: pb.Reader): ScheduleTimer {
         $lastMs = reader.int64("lastMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $localMs = reader.int64("localMs");
+        break;
+      }
+      case 34: {
+        $timeZoneVersion = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { afterMs: $afterMs, lastMs: $lastMs };
+  return { afterMs: $afterMs, lastMs: $lastMs, localMs: $localMs, timeZoneVersion: $timeZoneVersion };
 }
 
 export function writeScheduleTimer(writer: pb.Writer, message: ScheduleTimer): void {
@@ -3479,6 +3523,12 @@ export function writeScheduleTimer(writer: pb.Writer, message: ScheduleTimer): v
   }
   if (message.lastMs !== 0) {
     writer.int64(2, message.lastMs);
+  }
+  if (message.localMs !== 0) {
+    writer.int64(3, message.localMs);
+  }
+  if (message.timeZoneVersion !== "") {
+    writer.string(4, message.timeZoneVersion);
   }
 }
 

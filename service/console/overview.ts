@@ -15,6 +15,7 @@ import {
   membersOf,
   type Row,
   summaryOf,
+  timeZoneWarningOf,
   UNREACHABLE,
   upgradeOf,
 } from "../../proto/formats/cluster_summary.ts";
@@ -200,9 +201,11 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
     [status.diskWarning, status.clockWarning, status.certificateWarning]
       .flatMap((text) => text ? `${status.nodeId}: ${text}` : [])
   );
+  const timeZoneWarning = timeZoneWarningOf(statuses);
   const notes = [
     ...down.length > 0 ? [advice] : [],
     ...warnings,
+    ...timeZoneWarning === null ? [] : [timeZoneWarning],
     ...upgrade.isPending ? [upgrade.summary] : [],
   ];
   const isHealthy = text.startsWith("survives") && notes.length === 0 &&

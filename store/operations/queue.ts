@@ -6,9 +6,10 @@
  * @module
  */
 
-import { everOccurs } from "../../base/cron.ts";
+import { checkTimeZone, everOccurs } from "../../base/cron.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { TimeZones } from "../../base/time_zone.ts";
 import {
   denoKvDatabaseOf,
   queuePartsOf,
@@ -214,7 +215,7 @@ export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
       0,
       LIMITS.cronCharactersMax,
     ]);
-    if (everOccurs(request)) return;
+    if (everOccurs(cron)) return;
     throw malformed(`The cron expression ${JSON.stringify(cron)} never occurs`);
   },
 
@@ -229,6 +230,24 @@ export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
       ({ schedules }) => ({ count: Number(schedules.declare(request)) }),
     ),
 };
+
+/**
+ * Checks the time zones of the schedules in a branch of a valid transaction. Nodes may know
+ * different zones, so this is not part of `check`, which the leader repeats: only the node that got
+ * the request from the client calls it. Nested transactions can't have cron expressions.
+ *
+ * @throws {DkvError} MALFORMED
+ */
+export function checkTimeZones(
+  operations: readonly api.Operation[],
+  zones: TimeZones,
+): void {
+  for (const operation of operations) {
+    if (operation.type === "schedule" && operation.timeZone !== "") {
+      checkTimeZone(operation, zones);
+    }
+  }
+}
 
 export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
   result: "done",

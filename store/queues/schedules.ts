@@ -15,10 +15,11 @@ import { compareBytes } from "../../base/byte_order.ts";
 import type { CronTiming } from "../../base/cron.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { encode } from "../../base/protobuf.ts";
-import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
+import { deadlineOf, leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import {
   type PlannedOccurrence,
   readScheduleTimer,
+  type ScheduleTimer,
   writeScheduleTimer,
 } from "../../proto/generated/entry.ts";
 import {
@@ -30,6 +31,7 @@ import type { Mvcc } from "../mvcc.ts";
 import {
   baseOf,
   baseOfKey,
+  basesIn,
   firstKeys,
   KIND,
   MESSAGE_OVERHEAD_BYTES,
@@ -48,15 +50,31 @@ import { decodeRow } from "../decode_row.ts";
  */
 const FULL_RETRY_MS = 10_000;
 
+/** The value of a timer whose schedule has never occurred. */
+const NEW_TIMER: ScheduleTimer = {
+  afterMs: 0,
+  lastMs: 0,
+  localMs: 0,
+  timeZoneVersion: "",
+};
+
 /**
- * The timer of a cron schedule that has no deadline yet. The leader must compute the first
- * occurrence after `afterMs`, and propose it together with `timer` and `revision`.
+ * The timer of a cron schedule, with all that the leader needs to compute its next occurrence.
+ * `ScheduleTimer` in `proto/entry.proto` explains the other fields.
  */
-export interface Unplanned extends CronTiming {
+export interface CronTimer extends CronTiming, ScheduleTimer {
+  /** The key of the timer. */
   readonly timer: Key;
+  /** The revision of the timer's last change. */
   readonly revision: number;
-  readonly afterMs: number;
+  /** The timer's deadline, as Unix time; 0 if it has none. */
+  readonly atMs: number;
+  /** True if the timer has been set, and no leader has tried to compute its deadline since. */
+  readonly isUnplanned: boolean;
 }
+
+/** The keys as readers may see them. The leader reads timers outside a command. */
+type VisibleKeys = Pick<Mvcc, "find" | "read" | "visit">;
 
 /** Reads the definition of a schedule. Null if the schedule doesn't exist. */
 export function readSchedule(
@@ -65,6 +83,49 @@ export function readSchedule(
   name: string,
 ): ScheduleRequest | null {
   return readStored(mvcc, base + KIND.schedule + name, readScheduleRequest);
+}
+
+/** At most `limit` of the timers whose next occurrence the leader must compute. */
+export function unplannedTimers(mvcc: VisibleKeys, limit: number): CronTimer[] {
+  return firstKeys(mvcc, rangeWith(NO_QUEUE), limit)
+    .map(({ key }) => readTimer(mvcc, key.slice(NO_QUEUE.length)));
+}
+
+/**
+ * Yields the timers of all schedules, and null after each queue, so that the caller can pause among
+ * many queues without schedules. Each timer takes a new search, so the store may change in between.
+ * The timer of an interval has an empty `cron` and `timeZone`.
+ */
+export function* allTimers(
+  mvcc: () => VisibleKeys,
+): Generator<CronTimer | null> {
+  for (const base of basesIn(mvcc)) {
+    const { start, end } = rangeWith(base + KIND.timer);
+    let [record] = firstKeys(mvcc(), { start, end }, 1);
+    while (record !== undefined) {
+      const { key } = record;
+      yield readTimer(mvcc(), key);
+      [record] = firstKeys(mvcc(), { start: `${key}\0`, end }, 1);
+    }
+    yield null;
+  }
+}
+
+/** Reads a timer, and the timing of its schedule. */
+function readTimer(mvcc: VisibleKeys, timer: Key): CronTimer {
+  const base = baseOfKey(timer);
+  const { cron = "", timeZone = "" } =
+    readSchedule(mvcc, base, timer.slice(base.length + 1)) ?? {};
+  const { modRevision = 0, lease = 0n } = mvcc.find(timer) ?? {};
+  return {
+    ...readStored(mvcc, timer, readScheduleTimer) ?? NEW_TIMER,
+    cron,
+    timeZone,
+    timer,
+    revision: modRevision,
+    atMs: lease === 0n ? 0 : deadlineOf(lease),
+    isUnplanned: mvcc.find(NO_QUEUE + timer) !== undefined,
+  };
 }
 
 export class Schedules {
@@ -108,9 +169,9 @@ export class Schedules {
     const isSameTiming = old?.everyMs === everyMs && old.cron === cron &&
       old.timeZone === timeZone;
     if (isSameTiming) return true;
-    const lastMs = readStored(writer.mvcc, timer, readScheduleTimer)?.lastMs ??
-      0;
-    this.#wind(timer, { everyMs, lastMs });
+    const { lastMs } = readStored(writer.mvcc, timer, readScheduleTimer) ??
+      NEW_TIMER;
+    this.#wind(timer, { everyMs, lastMs, localMs: 0 });
     return true;
   }
 
@@ -129,7 +190,7 @@ export class Schedules {
       const retry = leaseOfDeadline(this.#writer.nowMs + FULL_RETRY_MS);
       return this.#writer.put(timer, value, retry);
     }
-    let { lastMs } = decodeRow(readScheduleTimer, value);
+    let { lastMs, localMs } = decodeRow(readScheduleTimer, value);
     const last = readMessage(mvcc, base, `${name}@${lastMs}`);
     const isWaiting = last?.attempts === 0 &&
       mvcc.find(base + last.place + last.id) !== undefined;
@@ -144,7 +205,7 @@ export class Schedules {
       const [queue, id] = [queueOf(base), `${name}@${lastMs}`];
       this.#messages.enqueue({ ...message, queue, id, keepIdMs: 0 });
     }
-    this.#wind(timer, { everyMs, lastMs });
+    this.#wind(timer, { everyMs, lastMs, localMs });
   }
 
   /**
@@ -154,11 +215,20 @@ export class Schedules {
    */
   #wind(
     timer: Key,
-    { everyMs, lastMs }: { everyMs: number; lastMs: number },
+    { everyMs, lastMs, localMs }: {
+      everyMs: number;
+      lastMs: number;
+      localMs: number;
+    },
   ): void {
     const writer = this.#writer;
     const afterMs = Math.max(writer.nowMs, lastMs);
-    const value = encode(writeScheduleTimer, { afterMs, lastMs });
+    const value = encode(writeScheduleTimer, {
+      ...NEW_TIMER,
+      afterMs,
+      lastMs,
+      localMs,
+    });
     if (everyMs === 0) {
       writer.put(timer, value);
       return writer.put(NO_QUEUE + timer);
@@ -169,34 +239,22 @@ export class Schedules {
   }
 
   /**
-   * At most `limit` of the timers whose next occurrence the leader must compute. The leader asks
-   * outside a command, so it passes the keys that readers may see.
+   * Gives a timer the deadline that the leader has computed, or none if the leader couldn't compute
+   * it. Does nothing if the timer has changed since the leader read it, because the deadline may
+   * then be wrong.
    */
-  unplanned(
-    mvcc: Pick<Mvcc, "find" | "read" | "visit">,
-    limit: number,
-  ): Unplanned[] {
-    return firstKeys(mvcc, rangeWith(NO_QUEUE), limit).map((marker) => {
-      const timer = marker.key.slice(NO_QUEUE.length);
-      const base = baseOfKey(timer);
-      const { cron = "", timeZone = "" } =
-        readSchedule(mvcc, base, timer.slice(base.length + 1)) ?? {};
-      const { afterMs = 0 } = readStored(mvcc, timer, readScheduleTimer) ?? {};
-      return { timer, revision: marker.modRevision, cron, timeZone, afterMs };
-    });
-  }
-
-  /**
-   * Gives a timer the deadline that the leader has computed. Does nothing if the timer has got a
-   * deadline or has been set again since the leader read it, because the deadline may then be
-   * wrong.
-   */
-  plan({ timer, revision, atMs }: PlannedOccurrence): void {
+  plan(occurrence: PlannedOccurrence): void {
+    const { timer, revision, atMs, localMs, timeZoneVersion } = occurrence;
     const writer = this.#writer;
-    if (writer.mvcc.find(NO_QUEUE + timer)?.modRevision !== revision) return;
+    if ((writer.mvcc.find(timer)?.modRevision ?? 0) !== revision) return;
     writer.delete(NO_QUEUE + timer);
-    const entry = writer.mvcc.get(timer, 0);
-    if (entry === null || atMs === 0) return;
-    writer.put(timer, entry.value, leaseOfDeadline(atMs));
+    const stored = readStored(writer.mvcc, timer, readScheduleTimer);
+    if (stored === null || atMs === 0) return;
+    const planned = { ...stored, localMs, timeZoneVersion };
+    writer.put(
+      timer,
+      encode(writeScheduleTimer, planned),
+      leaseOfDeadline(atMs),
+    );
   }
 }

@@ -145,7 +145,7 @@ Deno.test("config: missing, unknown and mistyped fields are refused", () => {
   assertLines([
     [
       { nods: [] },
-      "nods: unknown field, known: cluster, nodes, allowedPeers, httpHosts, httpOrigins, settings, kvConnect, insecure, $schema",
+      "nods: unknown field, known: cluster, nodes, allowedPeers, httpHosts, httpOrigins, zoneinfo, settings, kvConnect, insecure, $schema",
     ],
     [
       { nodes: [{ id: "a", address: "h:1", port: 1 }] },

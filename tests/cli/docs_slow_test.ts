@@ -10,7 +10,10 @@ function masked(output: string): string {
   return output
     .replace(/127\.0\.0\.1:\d+/g, "ADDRESS")
     .replace(/\b(leader|follower) +\d+\b/g, "ROLE  LAG")
-    .replace(/\b[\d.]+ (?:ki)?B +\d+\.\d+\.\d+$/gm, "SIZE  VERSION")
+    .replace(
+      /\b[\d.]+ (?:ki)?B +\d+\.\d+\.\d+ +\d{4}[a-z]\S*$/gm,
+      "SIZE  VERSION  TZDATA",
+    )
     .replace(/\b\d+ % +[\d.]+ (?:ki)?B/g, "LOAD  SIZE")
     .replace(/\b[0-9a-f]{11,}\b/g, "ID")
     .replace(/^[0-9a-z]{24}$/gm, "MESSAGE")

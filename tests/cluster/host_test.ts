@@ -1,6 +1,7 @@
 /** A node with a failing disk, or with overloaded databases. */
 
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
+import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
 import { SYSTEM_CLOCK } from "../../base/clock.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { parseConfig } from "../../base/config.ts";
@@ -55,6 +56,7 @@ async function openHost(directory: string) {
       onFailure: failed.resolve,
     },
     processEnvironment(directory, {
+      timeZones: () => BUILT_IN_ZONES,
       scheduler: new Scheduler(SYSTEM_CLOCK),
       logger,
       times: metrics.diskTimes,

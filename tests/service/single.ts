@@ -6,6 +6,7 @@
 
 import { TestStorage } from "../cluster/disk/storage.ts";
 import { assert } from "@std/assert";
+import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
 import { ReadQueue } from "../../service/read_queue.ts";
 import { GroupBudgets, NodeResources } from "../../base/resources.ts";
 import { defaultSettings } from "../harness/settings.ts";
@@ -46,6 +47,7 @@ export function servicesOf(
     bytes: () => 0,
     isDiskExhausted: () => false,
     sample: () => null,
+    timeZones: () => BUILT_IN_ZONES,
     readQueue: new ReadQueue(new NodeResources()),
   });
   const admin = new AdminService(group, {

@@ -6,6 +6,7 @@
  */
 
 import { trueWallMs } from "./clock.ts";
+import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
 import type { Cancel, Clock } from "../../base/clock.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
@@ -338,6 +339,7 @@ export class Process implements Clock {
       files: this.files,
       randomHex: (bytes) => random.hex(bytes),
       mayReach: () => true,
+      timeZones: () => BUILT_IN_ZONES,
       connect: (options) => peers = new SimPeers(this, options),
       snapshotsOf: (replica) => SimPeers.snapshotsOf(replica, () => peers),
     });

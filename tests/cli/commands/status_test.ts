@@ -50,6 +50,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     keys: 2,
     diskBytes: 1024,
     version: "1.2.3",
+    timeZoneVersion: nodeId === "node1" ? "2027a" : "2026f",
     uptimeMs: 5,
     writeRefusal: appliedIndex === 9 ? "" : "full",
     notReady: appliedIndex === 9 ? "" : "full",
@@ -66,11 +67,12 @@ Deno.test("status: lag is counted from the highest index", () => {
     ]),
     [
       "no majority: node3 is not serving",
-      "NODE   ADDRESS  ROLE      LAG  REVISION  KEYS  SIZE   VERSION",
-      "node1  a:1      leader    1    3         2     1 kiB  1.2.3",
-      "node2  b:1      follower  6    3         2     1 kiB  1.2.3",
+      "NODE   ADDRESS  ROLE      LAG  REVISION  KEYS  SIZE   VERSION  TZDATA",
+      "node1  a:1      leader    1    3         2     1 kiB  1.2.3    2027a",
+      "node2  b:1      follower  6    3         2     1 kiB  1.2.3    2026f",
       "node3  c:1      waiting for another node",
       "?      d:1      unreachable",
+      "Schedules may run at wrong times: update tzdata to 2027a on node2",
       "The certificate expires",
     ],
   );

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { BUILT_IN_ZONES } from "../../../base/built_in_zones.ts";
 import { CLUSTER_VERSION_MAX } from "../../../base/version.ts";
 import type { GroupOutputs } from "../../../cluster/group/group_options.ts";
 import type { Configuration } from "../../../replicate/message.ts";
@@ -80,6 +81,7 @@ export function testOutputs(
     after: (delayMs, run) => clock.after(delayMs, run),
     clusterConfiguration: () => cluster,
     clusterVersion: () => CLUSTER_VERSION_MAX,
+    timeZones: () => BUILT_IN_ZONES,
     sendSnapshot: () => {},
     installSnapshot: () => new KeyLoader(),
     timed: () => {},

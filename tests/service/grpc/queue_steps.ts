@@ -194,6 +194,13 @@ export const QUEUES: Steps = {
         { schedule: { ...schedule, cron: "61 * * * *" } },
         { schedule: { ...schedule, cron: "0 0 30 2 *" } },
         { schedule: { ...schedule, cron: "* * * * *", timeZone: "Mars" } },
+        {
+          schedule: {
+            ...schedule,
+            cron: "* 2 * 3 0L",
+            timeZone: "Europe/Berlin",
+          },
+        },
       ]
     ) {
       await assertRefused(transact(rpc, { enqueue: { queue } }, invalid), {

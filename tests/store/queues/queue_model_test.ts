@@ -1,7 +1,8 @@
 /** Queues against their model, and examples of what the model leaves out. */
 
 import { assertEquals, assertLess, assertThrows } from "@std/assert";
-import { nextOccurrence } from "../../../base/cron.ts";
+import { BUILT_IN_ZONES } from "../../../base/built_in_zones.ts";
+import { CronSchedule } from "../../../base/cron.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { denoKvQueuePath } from "../../../proto/formats/queue_path.ts";
@@ -233,7 +234,10 @@ function occurrences(
     const plan = {
       type: "planSchedules",
       occurrences: store.unplannedSchedules(1)
-        .map((one) => ({ ...one, atMs: nextOccurrence(one, one.afterMs)! })),
+        .map((timer) => ({
+          ...timer,
+          ...new CronSchedule(timer, BUILT_IN_ZONES).next(timer.afterMs)!,
+        })),
     } as const;
     // A leader may propose a plan again.
     applyEntry(store, [plan, plan], timeMs);

@@ -1,0 +1,193 @@
+/**
+ * The leader's work for cron schedules: it computes when each runs next, and proposes that time.
+ * Only the leader computes it, because nodes may have different rules for a time zone.
+ *
+ * A time may have been computed months ago, with rules that have changed since. So the leader also
+ * reviews all schedules when it is elected, when its rules are updated, and after a restore. It
+ * corrects the times that older rules have given, and leaves the times of newer rules alone.
+ *
+ * If the leader lacks the zone of a schedule, it logs a warning, and the schedule has no next time
+ * until a review by a leader that has the zone.
+ *
+ * @see docs/decisions.md#the-leader-computes-the-occurrences-of-cron-expressions
+ * @module
+ */
+
+import { CronSchedule, type Occurrence } from "../../base/cron.ts";
+import { DkvError } from "../../base/errors.ts";
+import type { PlannedOccurrence } from "../../proto/generated/entry.ts";
+import type { Store } from "../../store.ts";
+import type { Request } from "../../store/command.ts";
+import type { CronTimer } from "../../store/queues/schedules.ts";
+import type { GroupClock } from "./group_clock.ts";
+import type { GroupOutputs } from "./group_options.ts";
+
+/**
+ * The most schedules that the leader plans in one tick, and the most that it reviews. Each takes up
+ * to a millisecond.
+ */
+const SCHEDULES_PER_TICK_MAX = 20;
+/** The most queues that a review searches for schedules in one tick. */
+const QUEUES_PER_TICK_MAX = 500;
+/**
+ * A review leaves a timer alone if it expires within this time. The timer may belong to an
+ * occurrence that is overdue, or is waiting for room on the disk, and a new time would lose it.
+ */
+const IMMINENT_MS = 60_000;
+
+export interface SchedulePlannerOptions {
+  readonly store: () => Pick<
+    Store,
+    "state" | "revision" | "isRestoring" | "unplannedSchedules" | "cronTimers"
+  >;
+  readonly clock: Pick<GroupClock, "majorityWallMs">;
+  readonly outputs: Pick<GroupOutputs, "log" | "timeZones">;
+  /** Proposes a command in the name of this node, and logs a failure. */
+  readonly propose: (request: Request) => void;
+}
+
+/** One review of all schedules, which goes through them in one or more passes. */
+interface Review {
+  /** The release of the rules that the leader had when the review began. */
+  readonly version: string;
+  /** The id of the last restore before the review. */
+  readonly restoreId: string | undefined;
+  /** The revision of the store when the review began. */
+  readonly revision: number;
+  /** The timers that the current pass hasn't seen yet; null when the review has ended. */
+  rest: Iterator<CronTimer | null> | null;
+  /** True if another pass must check the outcome of this pass, because proposals can fail. */
+  mustRepeat: boolean;
+}
+
+/** Plans the schedules during one term of leadership. */
+export class SchedulePlanner {
+  readonly #options: SchedulePlannerOptions;
+  /** The latest review; null before the first tick. */
+  #review: Review | null = null;
+  /** The zones that the log has a warning about. Each review warns once for each zone. */
+  readonly #warnedZones = new Set<string>();
+
+  constructor(options: SchedulePlannerOptions) {
+    this.#options = options;
+  }
+
+  /** True if a review is due or running. It needs ticks, so a quiescent group must wake up. */
+  get isReviewing(): boolean {
+    return !this.#options.store().isRestoring &&
+      (this.#isReviewDue || this.#review?.rest !== null);
+  }
+
+  /** Call on each tick. Proposing the same time again has no effect. */
+  tick(): void {
+    const store = this.#options.store();
+    if (store.isRestoring) return;
+    if (this.#isReviewDue) this.#beginReview();
+    const occurrences = store.unplannedSchedules(SCHEDULES_PER_TICK_MAX)
+      .map((timer) => this.#plan(timer));
+    occurrences.push(...this.#continueReview(this.#review!));
+    if (occurrences.length === 0) return;
+    this.#options.propose({ type: "planSchedules", occurrences });
+  }
+
+  get #isReviewDue(): boolean {
+    const { outputs, store } = this.#options;
+    return this.#review?.version !== outputs.timeZones().version ||
+      this.#review.restoreId !== store().state.restore?.id;
+  }
+
+  #beginReview(): void {
+    const store = this.#options.store();
+    this.#warnedZones.clear();
+    this.#review = {
+      version: this.#options.outputs.timeZones().version,
+      restoreId: store.state.restore?.id,
+      revision: store.revision,
+      rest: store.cronTimers(),
+      mustRepeat: false,
+    };
+  }
+
+  /** Reviews the next few timers, and returns the new times that they need. */
+  #continueReview(review: Review): PlannedOccurrence[] {
+    const plans: PlannedOccurrence[] = [];
+    let [schedules, queues] = [0, 0];
+    while (
+      review.rest !== null && schedules < SCHEDULES_PER_TICK_MAX &&
+      queues < QUEUES_PER_TICK_MAX
+    ) {
+      const { done, value: timer } = review.rest.next();
+      if (done) {
+        const store = this.#options.store();
+        review.rest = review.mustRepeat ? store.cronTimers() : null;
+        review.mustRepeat = false;
+        break;
+      }
+      if (timer === null) queues++;
+      else {
+        schedules++;
+        const plan = this.#reviewTimer(timer, review);
+        if (plan !== null) plans.push(plan);
+      }
+    }
+    return plans;
+  }
+
+  /** The new time that a timer needs, if any. */
+  #reviewTimer(timer: CronTimer, review: Review): PlannedOccurrence | null {
+    if (timer.cron === "") return null;
+    const nowMs = this.#options.clock.majorityWallMs;
+    // A time that this leader has computed with its previous rules may be on its way to the log.
+    const mayGetOldTime = timer.isUnplanned &&
+      timer.revision <= review.revision;
+    if (mayGetOldTime || nowMs === null) review.mustRepeat = true;
+    if (timer.isUnplanned || nowMs === null) return null;
+    const hasTime = timer.atMs !== 0;
+    const isOutdated = timer.timeZone !== "" &&
+      timer.timeZoneVersion < review.version &&
+      timer.atMs > nowMs + IMMINENT_MS;
+    if (hasTime && !isOutdated) return null;
+    const plan = hasTime
+      ? this.#planWith(timer, (cron) => cron.corrected(timer.localMs, nowMs))
+      : this.#plan(timer);
+    // Without the zone, the time that another leader has computed is better than none.
+    if (plan.atMs === 0) return null;
+    review.mustRepeat = true;
+    return plan;
+  }
+
+  /** Computes the next time of a timer that has none. */
+  #plan(timer: CronTimer): PlannedOccurrence {
+    const { afterMs, localMs } = timer;
+    return this.#planWith(timer, (cron) => cron.next(afterMs, localMs));
+  }
+
+  /** The plan with the occurrence that `find` chooses. Its time is 0 if there is no occurrence. */
+  #planWith(
+    timer: CronTimer,
+    find: (cron: CronSchedule) => Occurrence | null,
+  ): PlannedOccurrence {
+    const zones = this.#options.outputs.timeZones();
+    let occurrence: Occurrence | null = null;
+    try {
+      occurrence = find(new CronSchedule(timer, zones));
+      if (occurrence === null) this.#warn(timer, "It never occurs again");
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      this.#warn(timer, error.message);
+    }
+    return {
+      timer: timer.timer,
+      revision: timer.revision,
+      timeZoneVersion: zones.version,
+      ...occurrence ?? { atMs: 0, localMs: timer.localMs },
+    };
+  }
+
+  #warn({ cron, timeZone }: CronTimer, reason: string): void {
+    if (this.#warnedZones.has(timeZone)) return;
+    this.#warnedZones.add(timeZone);
+    const text = "cannot compute the next time of a schedule";
+    this.#options.outputs.log("warn", text, { cron, timeZone, reason });
+  }
+}

@@ -1,0 +1,176 @@
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { fixedZone, type TimeZones } from "../../../base/time_zone.ts";
+import { SchedulePlanner } from "../../../cluster/group/schedule_planner.ts";
+import type { Request } from "../../../store/command.ts";
+import { baseOf } from "../../../store/queues/keys.ts";
+import { queueSchedules } from "../../../store/queues/reads.ts";
+import { emptyStore } from "../../store/fake_rows.ts";
+import { messagesIn, QUEUE } from "../../store/queues/queue_model.ts";
+import { applyEntry, enqueue, transact } from "../../store/requests.ts";
+
+const HOUR_MS = 3_600_000;
+const START_MS = Date.UTC(2030, 0, 1);
+
+/** A release with the single zone `Here`, which is `hours` ahead of UTC. */
+function release(version: string, hours: number): TimeZones {
+  const zone = fixedZone(hours * HOUR_MS);
+  return { version, find: (name) => name === "Here" ? zone : null };
+}
+
+/** A store, and the planner of its current leader. All times are hours since `START_MS`. */
+class Leader {
+  readonly store = emptyStore().store;
+  readonly warnings: string[] = [];
+  /** The proposals that haven't reached the log yet. */
+  proposals: Request[] = [];
+  zones: TimeZones;
+  planner: SchedulePlanner;
+  #nowMs = START_MS;
+
+  constructor(zones: TimeZones) {
+    this.zones = zones;
+    this.planner = this.#newPlanner();
+  }
+
+  /** Replaces the leader with a node that has other rules. */
+  elect(zones: TimeZones): void {
+    this.zones = zones;
+    this.planner = this.#newPlanner();
+  }
+
+  declare(
+    cron: string,
+    { name = "job", timeZone = "Here", queue = QUEUE } = {},
+  ): void {
+    const timing = { cron, timeZone, everyMs: 0, pileUp: true };
+    const message = enqueue(queue);
+    const request = transact({ type: "schedule", message, name, ...timing });
+    applyEntry(this.store, [request], this.#nowMs);
+  }
+
+  /** Sets the clock, and ticks until the planner has nothing left to do. */
+  settleAt(hours: number): void {
+    this.#nowMs = START_MS + hours * HOUR_MS;
+    for (let ticks = 0; ticks < 100; ticks++) {
+      applyEntry(this.store, this.proposals.splice(0), this.#nowMs);
+      // A timer that has just got a deadline in the past expires with the next entry.
+      applyEntry(this.store, [], this.#nowMs);
+      this.planner.tick();
+      if (this.proposals.length === 0 && !this.planner.isReviewing) return;
+    }
+    assert(false, "the planner never rests, so its group could not quiesce");
+  }
+
+  /** The next time of each schedule of a queue; null if it has none. */
+  nextHours(queue = QUEUE): (number | null)[] {
+    return queueSchedules(this.store.ranges, baseOf(queue))
+      .map(({ nextAtMs }) => nextAtMs ? (nextAtMs - START_MS) / HOUR_MS : null);
+  }
+
+  /** The times of the occurrences that were enqueued. */
+  get enqueuedHours(): number[] {
+    return messagesIn(this.store, "ready")
+      .map(({ id }) => (Number(id.split("@")[1]) - START_MS) / HOUR_MS);
+  }
+
+  #newPlanner(): SchedulePlanner {
+    const nowMs = () => this.#nowMs;
+    return new SchedulePlanner({
+      store: () => this.store,
+      clock: {
+        get majorityWallMs() {
+          return nowMs();
+        },
+      },
+      outputs: {
+        timeZones: () => this.zones,
+        log: (_level, _text, fields) =>
+          this.warnings.push(`${fields?.["reason"]}`),
+      },
+      propose: (request) => this.proposals.push(request),
+    });
+  }
+}
+
+Deno.test("schedule planner: newer rules correct all times, and older rules don't undo that", () => {
+  const leader = new Leader(release("2026a", 0));
+  const queues = Array.from({ length: 30 }, (_, index) => `queue:${index}/`);
+  for (const queue of queues) {
+    leader.declare("0 9 * * *", { queue, name: "fixed" });
+    leader.declare("* 9 * * *", { queue, name: "wildcard" });
+  }
+  const assertAllAt = (hours: number) =>
+    assertEquals(
+      queues.flatMap((queue) => leader.nextHours(queue)),
+      Array(60).fill(hours),
+    );
+  leader.settleAt(0);
+  assertAllAt(9);
+  leader.zones = release("2026b", 1);
+  assert(leader.planner.isReviewing);
+  leader.settleAt(1);
+  assertAllAt(8);
+  leader.elect(release("2026a", 0));
+  leader.settleAt(2);
+  assertAllAt(8);
+  leader.elect(release("2026c", 2));
+  leader.settleAt(3);
+  assertAllAt(7);
+});
+
+Deno.test("schedule planner: a change of the rules neither loses nor repeats a fixed time", () => {
+  const leader = new Leader(release("2026a", 0));
+  leader.declare("0 9 * * *");
+  leader.settleAt(0);
+  // By the new rules, 9:00 has passed half an hour ago.
+  leader.zones = release("2026b", 1);
+  leader.settleAt(8.5);
+  assertEquals([leader.enqueuedHours, leader.nextHours()], [[8], [32]]);
+  // By the rules of this leader, 9:00 comes an hour after the second occurrence.
+  leader.elect(release("2026a", 0));
+  leader.settleAt(32);
+  assertEquals([leader.enqueuedHours, leader.nextHours()], [[8, 32], [57]]);
+  leader.settleAt(57);
+  // By these rules, the day of the third occurrence still has its 9:00 ahead.
+  leader.zones = release("2026c", -2);
+  leader.settleAt(58);
+  assertEquals([leader.enqueuedHours, leader.nextHours()], [[8, 32, 57], [83]]);
+});
+
+Deno.test("schedule planner: a late or a lost proposal leaves no outdated time", () => {
+  const leader = new Leader(release("2026a", 0));
+  leader.declare("0 9 * * *");
+  leader.planner.tick();
+  leader.zones = release("2026b", 1);
+  leader.planner.tick();
+  leader.settleAt(0);
+  assertEquals(leader.nextHours(), [8]);
+  leader.zones = release("2026c", 2);
+  leader.planner.tick();
+  leader.proposals = [];
+  leader.settleAt(0);
+  assertEquals(leader.nextHours(), [7]);
+});
+
+Deno.test("schedule planner: schedules wait for a leader that has their zone, and block no others", () => {
+  const leader = new Leader(release("2026b", 1));
+  for (let index = 0; index < 30; index++) {
+    leader.declare("0 9 * * *", { name: `a${index}` });
+  }
+  leader.declare("0 23 2 * *", { name: "utc", timeZone: "" });
+  leader.settleAt(0);
+  leader.elect({ version: "2026c", find: () => null });
+  leader.settleAt(1);
+  assertEquals(leader.nextHours(), [...Array(30).fill(8), 47]);
+  leader.settleAt(8);
+  assertEquals(leader.nextHours(), [...Array(30).fill(null), 47]);
+  assertEquals(leader.warnings.length, 1);
+  assertMatch(leader.warnings[0]!, /"Here" isn't in tzdata 2026c/);
+  leader.elect(release("2026b", 1));
+  leader.settleAt(40);
+  assertEquals(leader.enqueuedHours, [
+    ...Array(30).fill(8),
+    ...Array(30).fill(32),
+  ]);
+  assertEquals(leader.nextHours(), [...Array(30).fill(56), 47]);
+});
