@@ -66,23 +66,24 @@ export function createdAt(key: Key, revision: number): Compare {
 /**
  * Adds a key to the queue, unless the key is there already. With `ifFree`, it also adds no key to a
  * queue that has other keys. Returns the revision of the attempt, and the key's entry if the key is
- * in the queue.
+ * in the queue. `isNew` is true if this attempt has added the key.
  */
 export async function enter(
   { service, write }: LockClient,
   { prefix, key, lease }: Ticket,
   { value, ifFree = false }: { value: Uint8Array; ifFree?: boolean },
-): Promise<{ revision: number; entry: StoredEntry | null }> {
+): Promise<{ revision: number; entry: StoredEntry | null; isNew: boolean }> {
   const { start, end } = rangeWith(prefix);
   const get = { type: "get", key, revision: 0, serializable: false } as const;
-  const { revision, results } = await service.write({
+  const { revision, results, succeeded } = await service.write({
     type: "transact",
     compares: [ifFree ? { ...createdAt(start, 0), end } : createdAt(key, 0)],
     then: [{ type: "put", key, value, lease, returnPrevious: false }, get],
     else: [get],
   }, write);
   const found = results.at(-1);
-  return { revision, entry: found?.type === "get" ? found.entry : null };
+  const entry = found?.type === "get" ? found.entry : null;
+  return { revision, entry, isNew: succeeded };
 }
 
 /** Resolves when the key is first in the queue, has left the queue, or the signal is aborted. */

@@ -5,20 +5,21 @@
  *
  * A call keeps waiting through changes of the Raft leader and through compactions. If its database
  * moves to other nodes, the call is passed on to one of them. If it ends without the lock, it
- * deletes its key, which would otherwise block the queue as long as the lease lives.
+ * leaves the queue (`candidate.ts`).
+ *
+ * A `Lock` or `Unlock` request can wait in the socket of a frozen node, while its client cancels it
+ * and takes the lock through another node, with the same key. So both calls begin with a
+ * linearizable read. By the end of that round trip, the node has also read the cancellation.
  *
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
 import { isLease } from "../../proto/formats/deadline.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
-import type { DeleteOperation } from "../../store/command.ts";
-import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError, type ErrorCode, hasCode } from "../../base/errors.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { checkRequest } from "../../store/operations/table.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import type { EtcdContext, EtcdHandlers } from "./handler.ts";
 import {
@@ -30,19 +31,20 @@ import {
 import { EtcdError } from "./errors.ts";
 import { toPutOperation } from "./convert.ts";
 import { rangeWith } from "../../store/queues/keys.ts";
-import { type Key, rangeOf, type StoredEntry } from "../../store/range.ts";
+import type { Key, StoredEntry } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
-import type { KeyValueService } from "../key_value_service.ts";
 import {
-  aheadOf,
+  Candidate,
+  deletionOf,
+  type EnteredPlace,
+  writeIf,
+} from "./candidate.ts";
+import {
   changesOf,
   createdAt,
-  enter,
   isBefore,
   type LockClient,
-  type Place,
   type Position,
-  type Ticket,
   waitUntilFirst,
 } from "../locks.ts";
 
@@ -75,7 +77,15 @@ export const LOCK: EtcdHandlers<typeof etcd.LOCK_METHODS> = {
   },
 
   async Unlock({ key }, { service }, options) {
-    await service.write(deletionOf(key), options);
+    const remove = deletionOf(key);
+    await service.admit(checkRequest(remove, service.settings), options);
+    // The caller may delete the key, and needs no permission to read or compare it.
+    const write = { caller: TRUSTED, timeoutMs: options.timeoutMs };
+    const held = await service.reads.get(key, { ...write, serializable: true });
+    if (options.reader.cancelled) throw new EtcdError("watchCanceled");
+    // If the node freezes now, the comparison protects a key that the client creates meanwhile.
+    const isSame = createdAt(key, held?.createRevision ?? 0);
+    await writeIf({ service, write }, [isSame], remove);
   },
 };
 
@@ -101,7 +111,7 @@ export const ELECTION: EtcdHandlers<typeof etcd.ELECTION_METHODS> = {
     if (leader === null) throw new EtcdError("missingLeaderKey");
     const { key, rev } = leader;
     const client = clientOf(context, options);
-    await writeIf(client, createdAt(key, rev), deletionOf(key));
+    await writeIf(client, [createdAt(key, rev)], deletionOf(key));
   },
 
   async Leader({ name }, context, options) {
@@ -177,13 +187,6 @@ async function followReplica(
 
 // ------------------------------------------------------------------ the queue
 
-/**
- * A key in the queue, with the revision at which the call created the key or found that it existed.
- */
-interface EnteredPlace extends Place {
-  readonly revision: number;
-}
-
 /** Enters the queue, and resolves when the key is first in it. A lock has null as its value. */
 async function acquire(
   request: etcd.LockRequest & { value: Uint8Array | null },
@@ -196,7 +199,8 @@ async function acquire(
   const { service, write } = client;
   const prefix = prefixOf(request.name);
   const access = { type: "read", range: rangeWith(prefix) } as const;
-  await service.admit(access, { ...write, serializable: true });
+  await service.admit(access, write);
+  if (signal.aborted) throw new EtcdError("watchCanceled");
   const isOwnLease = request.lease === 0n;
   const grant = { type: "grant", lease: 0n, ttlMs: SESSION_TTL_MS } as const;
   const { lease } = isOwnLease ? await service.write(grant, write) : request;
@@ -205,64 +209,26 @@ async function acquire(
     service.write({ type: "keepAlive", lease }, write).catch(() => {});
   const renewal = isOwnLease ? setInterval(renew, RENEW_MS) : undefined;
   const ticket = { prefix, lease, key: prefix + lease.toString(16) };
-  let mayBeQueued = false;
-  let lateAtMs = Infinity;
-  signal.addEventListener("abort", () => {
-    const { electionTicksMin, tickMs } = context.config.settings;
-    const promptMs = service.leader === "" ? 0 : electionTicksMin * tickMs;
-    lateAtMs = performance.now() + promptMs;
-  });
+  const candidate = new Candidate(client, ticket);
   try {
-    const attempt = () => enqueue(client, ticket, request.value);
+    const attempt = () => candidate.enter(request.value, signal);
     const place = await attempt().catch((error) => {
       if (!hasCode(error, "OUTCOME_UNKNOWN")) throw error;
-      mayBeQueued = true;
       return persist(attempt, signal);
     });
-    mayBeQueued = true;
     const wait = () => waitUntilFirst(client, place, signal);
     const end = await persist(wait, signal);
     if (signal.aborted) throw new EtcdError("watchCanceled");
     if (end === "lost") throw new EtcdError("sessionExpired");
+    candidate.hold();
     return place;
   } catch (error) {
     const hasMoved = await followReplica(error, context, call);
-    if (mayBeQueued && !hasMoved) await leave(service, ticket, lateAtMs);
+    if (!hasMoved) await persist(() => candidate.leave());
     throw error;
   } finally {
     clearInterval(renewal);
   }
-}
-
-/**
- * Deletes the key of a call that has failed, even if its user has lost the permission.
- *
- * A late deletion is dangerous: after an outage, the client may have repeated its call on another
- * node, and hold the lock with this very key. So only the first attempt deletes the key
- * unconditionally, and only if there is a leader and `performance.now()` is before `lateAtMs`.
- * Other attempts delete the key only while another key is ahead, so that it can't hold the lock.
- */
-async function leave(
-  service: KeyValueService,
-  ticket: Ticket,
-  lateAtMs: number,
-): Promise<void> {
-  const write = { caller: TRUSTED, timeoutMs: null };
-  const client = { service, write };
-  const remove = deletionOf(ticket.key);
-  await persist(async () => {
-    const isPrompt = performance.now() < lateAtMs && service.leader !== "";
-    lateAtMs = 0;
-    if (isPrompt) return void await service.write(remove, write);
-    while (true) {
-      const own = await service.reads.get(ticket.key, write);
-      if (own === null) return;
-      const { ahead, isQueued } = await aheadOf(client, { ...ticket, ...own });
-      if (ahead === null || !isQueued) return;
-      const isAhead = createdAt(ahead.key, ahead.createRevision);
-      if ((await writeIf(client, isAhead, remove)).succeeded) return;
-    }
-  });
 }
 
 /** Repeats an attempt after transient errors, until the signal is aborted. */
@@ -285,23 +251,6 @@ function isTransient(error: unknown): boolean {
   return error instanceof DkvError && TRANSIENT.includes(error.code);
 }
 
-/** Adds a key to the queue, or updates the value if the lease already has a key there. */
-async function enqueue(
-  client: LockClient,
-  ticket: Ticket,
-  /** Null for a lock, which leaves the value of an existing key as it is. */
-  value: Uint8Array | null,
-): Promise<EnteredPlace> {
-  const { revision, entry } = await enter(client, ticket, {
-    value: value ?? NO_BYTES,
-  });
-  const place = { ...ticket, createRevision: entry!.createRevision, revision };
-  if (value !== null && compareBytes(entry!.value, value) !== 0) {
-    await proclaim(client, place, value);
-  }
-  return place;
-}
-
 /**
  * Changes the value of a key, and throws if the key has left the queue. If `lease` is 0, the key
  * keeps its current lease. A key without a lease doesn't count as queued, so removing the lease
@@ -314,7 +263,7 @@ async function proclaim(
 ): Promise<void> {
   const flags = { ignoreLease: !lease, ignoreValue: false, prevKv: false };
   const put = toPutOperation({ key, value, lease, ...flags });
-  const result = await writeIf(client, createdAt(key, createRevision), put);
+  const result = await writeIf(client, [createdAt(key, createRevision)], put);
   if (!result.succeeded) throw new EtcdError("electionNotLeader");
 }
 
@@ -336,13 +285,4 @@ async function firstOf(
 
 function prefixOf(name: Key): Key {
   return `${name}/`;
-}
-
-function writeIf(client: LockClient, compare: Compare, then: Operation) {
-  const branches = { compares: [compare], then: [then], else: [] };
-  return client.service.write({ type: "transact", ...branches }, client.write);
-}
-
-function deletionOf(key: Key): DeleteOperation {
-  return { type: "delete", range: rangeOf(key), returnPrevious: false };
 }

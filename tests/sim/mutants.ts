@@ -52,6 +52,15 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "false",
   },
   {
+    name: "cancelled-lock-deletes-holder",
+    test: "tests/service/etcd/candidate_slow_test.ts",
+    what:
+      "a cancelled lock call deletes the key that a later call has taken over",
+    file: "service/etcd/candidate.ts",
+    find: "writeIf(client, [isUnchanged], remove)",
+    replace: "writeIf(client, [], remove)",
+  },
+  {
     name: "steps-visible",
     what: "reads see a part of a revision between two steps",
     file: "store/reads/visible_keys.ts",

@@ -1,0 +1,87 @@
+/** Lock calls that their client cancels at a frozen node, and then repeats at another node. */
+
+import { assert, assertEquals } from "@std/assert";
+import { clusterTest, eventually, PATIENT } from "../../harness/cluster.ts";
+import { bytes } from "../../harness/load.ts";
+import { EtcdClient } from "./client.ts";
+
+/** The lease of the first holder of a lock, and the lease of the client that cancels its calls. */
+const [OTHER, OWN] = [1, 2];
+
+function lock(name: string, lease: number) {
+  return { name: bytes(name), lease };
+}
+
+function keyOf(name: string, lease: number) {
+  return { key: bytes(`${name}/${lease}`) };
+}
+
+clusterTest(
+  "etcd: cancelled lock calls leave the queue, but never delete the key of a later call",
+  { settings: PATIENT },
+  async (cluster) => {
+    const [frozen = ""] = await cluster.followers();
+    using late = await EtcdClient.open(cluster.address(frozen));
+    using client = await EtcdClient.open(
+      cluster.address(await cluster.leader()),
+    );
+    const keys = async () => {
+      const all = { key: bytes("a"), range_end: bytes("z") };
+      const { kvs } = await client.call("KV.Range", all);
+      return (kvs as { key: string }[]).map(({ key }) => key);
+    };
+    const abort = new AbortController();
+    const cancelled: Promise<object>[] = [];
+    const start = (method: string, request: object) =>
+      cancelled.push(late.tryCall(method, request, { signal: abort.signal }));
+
+    for (const ID of [OTHER, OWN]) {
+      await client.call("Lease.LeaseGrant", { ID, TTL: 600 });
+    }
+    for (const name of ["lock", "election", "queued", "abandoned"]) {
+      await client.call("Lock.Lock", lock(name, OTHER));
+      const method = name === "election" ? "Election.Campaign" : "Lock.Lock";
+      start(method, lock(name, OWN));
+    }
+    await client.call("Lock.Lock", lock("unlocked", OWN));
+    await eventually("four calls wait", async () => {
+      return (await keys()).length === 9;
+    });
+    // The node responds to this read only after it has applied the keys of the waiting calls.
+    await late.call("KV.Range", keyOf("lock", OWN));
+
+    cluster.freeze(frozen);
+    start("Lock.Unlock", keyOf("unlocked", OWN));
+    start("Lock.Lock", lock("sent", OWN));
+    await client.call("Lock.Unlock", keyOf("unlocked", OWN));
+    abort.abort();
+    for (const outcome of await Promise.all(cancelled)) {
+      assert("error" in outcome);
+    }
+    const queued = client.call("Lock.Lock", lock("queued", OWN));
+    for (const name of ["lock", "election", "abandoned"]) {
+      await client.call("Lock.Unlock", keyOf(name, OTHER));
+    }
+    for (const name of ["lock", "unlocked", "sent"]) {
+      await client.call("Lock.Lock", lock(name, OWN));
+    }
+    await client.call("Election.Campaign", lock("election", OWN));
+
+    cluster.thaw(frozen);
+    await eventually("the call that wasn't repeated has left", async () => {
+      return !(await keys()).includes("abandoned/2");
+    });
+    // This call takes more steps on that node than any cancelled call has left.
+    await late.call("Lock.Lock", lock("witness", OWN));
+    await late.call("Lock.Unlock", keyOf("witness", OWN));
+    await client.call("Lock.Unlock", keyOf("queued", OTHER));
+    await queued;
+    assertEquals(await keys(), [
+      "election/2",
+      "lock/2",
+      "queued/2",
+      "sent/2",
+      "unlocked/2",
+    ]);
+  },
+);
