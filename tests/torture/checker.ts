@@ -28,6 +28,7 @@ import { BANK } from "./bank.ts";
 import {
   ACCOUNTS,
   balanceOf,
+  clientOf,
   COUNTERS,
   END,
   type Event,
@@ -218,11 +219,13 @@ const CHECKS: Checks = {
   "nodes have the same valid history": checkHistories,
   "revisions follow real time": checkRevisions,
   "the sum of a bank is constant": checkSums,
+  "increments count once": checkIncrements,
 };
 
 /** All responses and events agree with the history. */
 const HISTORY_CHECKS: Checks = {
   "writes take effect once": checkOnce,
+  "a write that was given up follows no later write": checkGivenUp,
   "reads are current": checkReads,
   "each key is linearizable": checkRegisters,
   "transactions are serializable": checkBanks,
@@ -436,6 +439,49 @@ function onceProblem(
 }
 
 /**
+ * Each client increments a number of its own, one call at a time. So a result is 1 higher than the
+ * previous result, plus at most 1 for each increment in between whose outcome is unknown.
+ */
+function* checkIncrements({ operations }: Round): Findings {
+  const sums = new Map<string, { value: number; unknown: number }>();
+  for (const operation of operations.values()) {
+    const { op, request } = operation;
+    if (request.type !== "add") continue;
+    const known = sums.getOrInsert(request.sum, { value: 0, unknown: 0 });
+    if (isUnknown(operation)) known.unknown++;
+    const response = responseOf(operation);
+    if (response?.type !== "added") continue;
+    const { value } = response;
+    const [min, max] = [known.value + 1, known.value + 1 + known.unknown];
+    if (value < min || value > max) {
+      yield [
+        `${op} counted ${value}, expected ${min} to ${max}`,
+        show(operation),
+      ];
+    }
+    sums.set(request.sum, { value, unknown: 0 });
+  }
+}
+
+/** A write with an unknown outcome takes effect before the later writes of its client, or never. */
+function* checkGivenUp({ operations, effects }: Facts): Findings {
+  /** For each client, the given-up write that has the highest revision so far. */
+  const givenUp = new Map<string, { revision: number; write: Operation }>();
+  for (const write of operations.values()) {
+    const revision = effects.revisionOf(write.request);
+    if (revision === null) continue;
+    const client = clientOf(write.op);
+    const earlier = givenUp.get(client);
+    if (earlier !== undefined && earlier.revision > revision) {
+      const text = `${earlier.write.op} took effect after ${write.op}`;
+      yield [text, show(earlier.write), show(write)];
+    } else if (isUnknown(write)) {
+      givenUp.set(client, { revision, write });
+    }
+  }
+}
+
+/**
  * An operation that starts after a response gets at least the revision in that response, and a
  * higher one if it changes something.
  */
@@ -460,6 +506,10 @@ function* checkRevisions({ operations }: Round): Findings {
   }
 }
 
+function isUnknown({ outcome }: Operation): boolean {
+  return outcome === null || outcome.type === "unknown";
+}
+
 /** Null unless the operation succeeded. */
 function responseOf({ outcome }: Operation): Response | null {
   return outcome?.type === "ok" ? outcome.response : null;
@@ -470,6 +520,7 @@ function revisionOf(response: Response) {
   if (response.type === "got") {
     return { revision: response.modRevision, isCurrent: false };
   }
+  if (response.type === "added") return { revision: 0, isCurrent: false };
   if (response.type !== "balances" || response.revision !== 0) {
     return { revision: response.revision, isCurrent: true };
   }

@@ -187,7 +187,7 @@ async function stop(why: string): Promise<void> {
 async function playRound(
   own: Pick<
     RoundOptions,
-    "round" | "loadMs" | "smallDisks" | "random" | "deck"
+    "round" | "loadMs" | "smallDisks" | "shortSessions" | "random" | "deck"
   >,
 ): Promise<RoundResult> {
   const { round, random } = own;
@@ -212,9 +212,10 @@ async function playRound(
   }).finally(flush);
   const { counts, violations, faults, elections, snapshots } = result;
   const disks = own.smallDisks ? " on small disks" : "";
+  const sessions = own.shortSessions ? ", short sessions" : "";
   const longestMs = Math.round(result.longestMs);
   console.log(
-    `round ${round}: ${nodes} nodes, ${databases}${disks}, ${faults.length} faults, ` +
+    `round ${round}: ${nodes} nodes, ${databases}${disks}${sessions}, ${faults.length} faults, ` +
       `${countText(counts)}, ${elections} elections, ${snapshots} snapshots, ` +
       `longest time without acknowledged write ${longestMs} ms, ` +
       `${result.highestMib ?? "?"} MiB, ${violations.length} violations`,
@@ -248,7 +249,15 @@ async function torture(): Promise<boolean> {
     const loadMs = 1000 * Math.max(LOAD_SECONDS_MIN, share - AROUND_SECONDS);
     // Small disks are in memory, where a sync takes no time, so most rounds use the real disk.
     const smallDisks = mounts && round % 3 === 1;
-    const result = await playRound({ round, loadMs, smallDisks, random, deck });
+    const shortSessions = round % 2 === 0 || only.includes("outlast sessions");
+    const result = await playRound({
+      round,
+      loadMs,
+      smallDisks,
+      shortSessions,
+      random,
+      deck,
+    });
     results.push(result);
     passed &&= result.violations.length === 0 && !abort.signal.aborted;
   }

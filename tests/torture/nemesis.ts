@@ -27,6 +27,7 @@ import { attack } from "./hostile.ts";
 import type { ClientProcesses } from "./client_processes.ts";
 import { between, Network, type Way } from "./network.ts";
 import { addNode, loseNode } from "./new_nodes.ts";
+import { outlastSessions } from "./short_sessions.ts";
 import { setTimeout as delay } from "node:timers/promises";
 import { randomBytes } from "node:crypto";
 
@@ -62,6 +63,7 @@ export const FAULTS = {
     "hostile clients",
   ],
   follower: ["reset follower", "flap follower", "restart follower"],
+  session: ["outlast sessions"],
   clock: ["clock ahead", "clock behind"],
   database: ["drain", "transfer database", "new database"],
   data: ["full disk", "damage", "wipe", "wipe majority", "lose new node"],
@@ -79,6 +81,8 @@ const OVERLAPS: Record<FaultGroup, FaultGroup[]> = {
   data: ["client"],
   // These faults must cause no election, so nothing else may cause one.
   follower: [],
+  // Sessions expire by log time, which needs a leader.
+  session: [],
   // A signal would end a process that is starting.
   clock: ["network", "client"],
 };
@@ -89,6 +93,8 @@ export interface NemesisOptions {
   readonly databases: Databases;
   /** Null if this round doesn't use small disks. */
   readonly disks: SmallDisks | null;
+  /** True if the nodes forget a session after a few seconds. */
+  readonly shortSessions: boolean;
   readonly availability: Availability;
   readonly random: Random;
   /** Called when a fault begins. */
@@ -152,10 +158,11 @@ export class Nemesis {
     deck: Deck,
     isSelected: (kind: FaultKind) => boolean,
   ): Promise<void> {
-    const { random, databases, disks } = this.#options;
+    const { random, databases, disks, shortSessions } = this.#options;
     const hasSeveral = databases.names.length > 1;
     const fits = (kind: FaultKind) =>
       isSelected(kind) && (kind !== "full disk" || disks !== null) &&
+      (kind !== "outlast sessions" || shortSessions) &&
       (groupOf(kind) !== "database" || hasSeveral) &&
       (kind !== "lose new node" ||
         disks === null && this.#newNodes < NEW_NODES_MAX) &&
@@ -163,7 +170,9 @@ export class Nemesis {
       (kind !== "wipe majority" || disks === null);
     await this.#sleep(random.between(500, 1500));
     while (!this.#abort.signal.aborted) {
-      const kind = deck.deal(fits);
+      // Few rounds have short sessions, so the deck alone would rarely let a freeze outlast them.
+      const isDue = fits("outlast sessions") && random.below(4) === 0;
+      const kind = isDue ? "outlast sessions" : deck.deal(fits);
       const kinds = [kind];
       const groups = OVERLAPS[groupOf(kind)];
       const others = groups.length > 0 ? FAULTS[random.pick(groups)] : [];
@@ -247,6 +256,7 @@ export class Nemesis {
     "client responses lost": this.#disturbClient,
     "client refused": this.#disturbClient,
     "hostile clients": this.#attack,
+    "outlast sessions": this.#outlastSessions,
     "clock ahead": this.#setClock,
     "clock behind": this.#setClock,
     "drain": this.#drain,
@@ -286,6 +296,19 @@ export class Nemesis {
       await this.#sleep(pauseMs);
       for (const id of victims) cluster.thaw(id);
     });
+  }
+
+  async #outlastSessions(kind: FaultKind): Promise<void> {
+    const { cluster, clientProcesses, onFault } = this.#options;
+    // Most writes go to the leader.
+    const leader = await this.#probe.leader();
+    onFault(kind, leader);
+    await this.#affecting(cluster.ids, () =>
+      outlastSessions(leader, {
+        cluster,
+        proxies: clientProcesses.proxies.flat(),
+        sleep: (ms) => this.#sleep(ms),
+      }));
   }
 
   /** The signals are explained in `tests/events/jumping_clock_node.ts`. */
@@ -333,37 +356,13 @@ export class Nemesis {
 
   // ---------------------------------------------------------------- network
 
-  async #partition(
-    kind: "isolate" | "one way in" | "one way out" | "halves" | "bridge",
-  ): Promise<void> {
+  async #partition(kind: PartitionKind): Promise<void> {
     const { cluster, onFault, random } = this.#options;
     const ids = random.sample(cluster.ids, cluster.ids.length);
     const [leader, [first = ""]] = [await this.#probe.leader(), ids];
     // Choose the leader often, because its isolation has the largest effect.
-    const one = random.below(2) === 0 ? leader : first;
-    const others = ids.filter((id) => id !== one);
-    const half = Math.floor(ids.length / 2);
-    const parts: Record<typeof kind, { ways: Way[]; touched: string[] }> = {
-      isolate: { ways: between([one], others), touched: [one] },
-      "one way in": {
-        ways: others.map((from): Way => [from, one]),
-        touched: [one],
-      },
-      "one way out": {
-        ways: others.map((to): Way => [one, to]),
-        touched: [one],
-      },
-      halves: {
-        ways: between(ids.slice(0, half), ids.slice(half)),
-        touched: ids.slice(0, half),
-      },
-      // Two groups that can both reach only `one`.
-      bridge: {
-        ways: between(others.slice(0, half), others.slice(half)),
-        touched: ids,
-      },
-    };
-    const { ways, touched } = parts[kind];
+    const node = random.below(2) === 0 ? leader : first;
+    const { ways, touched } = partitionOf(kind, { ids, node });
     const lastsMs = random.pick([700, 1500, 3000, 6000]);
     const isDropped = random.below(2) === 0;
     const end = isDropped ? "connections are closed" : "held data is delivered";
@@ -727,6 +726,43 @@ export class Nemesis {
 /** Waits for `ms`, or until the signal is aborted. */
 export function sleep(ms: number, signal: AbortSignal): Promise<void> {
   return delay(ms, undefined, { signal }).catch(() => {});
+}
+
+type PartitionKind =
+  | "isolate"
+  | "one way in"
+  | "one way out"
+  | "halves"
+  | "bridge";
+
+/** The links that a partition around `node` cuts, and the nodes that it affects. */
+function partitionOf(
+  kind: PartitionKind,
+  { ids, node }: { ids: string[]; node: string },
+) {
+  const others = ids.filter((id) => id !== node);
+  const half = Math.floor(ids.length / 2);
+  const parts: Record<typeof kind, { ways: Way[]; touched: string[] }> = {
+    isolate: { ways: between([node], others), touched: [node] },
+    "one way in": {
+      ways: others.map((from): Way => [from, node]),
+      touched: [node],
+    },
+    "one way out": {
+      ways: others.map((to): Way => [node, to]),
+      touched: [node],
+    },
+    halves: {
+      ways: between(ids.slice(0, half), ids.slice(half)),
+      touched: ids.slice(0, half),
+    },
+    // Two groups that can both reach only `node`.
+    bridge: {
+      ways: between(others.slice(0, half), others.slice(half)),
+      touched: ids,
+    },
+  };
+  return parts[kind];
 }
 
 function groupOf(kind: FaultKind): FaultGroup {

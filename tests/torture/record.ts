@@ -27,6 +27,11 @@ export const BANKS = `${ROOT}b/`;
 export const COUNTERS = `${ROOT}c/`;
 /** The counters of a round: one for puts, one for puts with a comparison. */
 export const COUNTER_KEYS = [`${COUNTERS}puts`, `${COUNTERS}sets`] as const;
+/**
+ * The prefix of the numbers that clients increment, one for each client. It is outside of
+ * {@linkcode ROOT}, because the checks of the history need a unique value for each write.
+ */
+export const SUMS = "sums/";
 /** The last key written under each of the prefixes. It completes the watches of that prefix. */
 export const END = "end";
 
@@ -49,6 +54,8 @@ export type Request =
     readonly modRevision: number;
     readonly value: string;
   }
+  /** Lets the store add 1 to a number that only this client changes. */
+  | { readonly type: "add"; readonly sum: string }
   /** Reads all accounts of a bank, in one transaction or as a list. */
   | {
     readonly type: "balances";
@@ -104,6 +111,7 @@ export type Response =
     /** The new version of the key. 0 if the comparison failed. */
     readonly version: number;
   }
+  | { readonly type: "added"; readonly value: number }
   | {
     readonly type: "balances";
     /** 0 if the response doesn't include it. */
@@ -233,13 +241,19 @@ export function workerOf(name: string): string {
   return name.slice(0, name.indexOf("."));
 }
 
-/** Returns the keys and values that a request writes if it takes effect. */
+/** Returns the client of an operation: `r0w2.1-17` → `r0w2.1`. */
+export function clientOf(op: string): string {
+  return op.slice(0, op.lastIndexOf("-"));
+}
+
+/** Returns the keys and values that a request adds to the history if it takes effect. */
 export function writesOf(
   request: Request,
 ): readonly { readonly key: string; readonly value: string | null }[] {
   switch (request.type) {
     case "get":
     case "balances":
+    case "add":
       return [];
     case "put":
     case "compareAndSet":

@@ -53,6 +53,8 @@ export interface RoundOptions {
   readonly settings: Partial<Settings>;
   /** Store the data of each node on a small file system, to test full disks. */
   readonly smallDisks: boolean;
+  /** Let the nodes forget a session after a few seconds, so that faults outlast sessions. */
+  readonly shortSessions: boolean;
   readonly loadMs: number;
   readonly seed: number;
   readonly random: Random;
@@ -106,6 +108,7 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
     record({ t: "fault", at: performance.now(), kind, text });
   const nemesis: Nemesis = new Nemesis({
     ...parts,
+    shortSessions: options.shortSessions,
     random,
     onViolation: (text) => checks.violate("faults", text),
     onStart: (id) => output.follow(id),
@@ -167,7 +170,9 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
   const starting = TestCluster.start({
     nodes,
     proxied: true,
-    program: `${CHECKOUT}tests/events/jumping_clock_node.ts`,
+    program: options.shortSessions
+      ? `${CHECKOUT}tests/torture/short_sessions_node.ts`
+      : `${CHECKOUT}tests/events/jumping_clock_node.ts`,
     spares: NEW_NODES_MAX,
     settings,
     ...disks && { dataDir: (id) => disks.dataDir(id) },

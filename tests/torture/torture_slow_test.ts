@@ -26,6 +26,7 @@ needs(
       databases: ["default"],
       settings: { catchUpEntries: 50 },
       smallDisks: false,
+      shortSessions: false,
       loadMs: 6000,
       seed,
       random: new Random(seed),

@@ -235,7 +235,22 @@ function add(
   scenario.operations.push(["w.0-12", 30, 31, request, response]);
 }
 
+/** Adds the increments of another client, with their results; null for an unknown outcome. */
+function count(scenario: Scenario, values: readonly (number | null)[]): void {
+  for (const [at, value] of values.entries()) {
+    scenario.operations.push([
+      `w.1-${at + 1}`,
+      2 * at,
+      2 * at + 1,
+      { type: "add", sum: "sums/w.1" },
+      value === null ? null : { type: "added", value },
+    ]);
+  }
+}
+
 const GOOD: Record<string, (scenario: Scenario) => void> = {
+  "unknown increments with and without an effect": (scenario) =>
+    count(scenario, [1, null, 2, null, 4]),
   "one operation of each kind": () => {},
   "an unknown write that never took effect": (scenario) => {
     remove(scenario, ([revision]) => revision === 6);
@@ -285,6 +300,19 @@ const END = "the final state matches the history";
 
 /** A modification, and the checks that must fail. */
 const BAD: Record<string, [(scenario: Scenario) => void, string[]]> = {
+  "an increment that counted twice": [
+    (scenario) => count(scenario, [1, 3]),
+    ["increments count once"],
+  ],
+  "an unknown increment that counted after a later increment": [
+    (scenario) => count(scenario, [1, null, 2, 4]),
+    ["increments count once"],
+  ],
+  "an unknown write that took effect after a later write": [(scenario) => {
+    const put = { type: "put", key: PUTS, value: "w.0-9" } as const;
+    scenario.operations = scenario.operations.filter(([op]) => op !== "w.0-9");
+    scenario.operations.unshift(["w.0-9", -2, -1, put, null]);
+  }, ["a write that was given up follows no later write"]],
   "a lost write": [
     (scenario) => remove(scenario, ([revision]) => revision === 7),
     [ONCE, END],

@@ -34,6 +34,7 @@ import {
   REGISTERS,
   type Request,
   type Response,
+  SUMS,
   type WorkerRecord,
 } from "./record.ts";
 import { setTimeout as delay } from "node:timers/promises";
@@ -158,8 +159,9 @@ class Sequence {
   async #step(): Promise<void> {
     const draw = this.#random.below(100);
     if (draw < 50) await this.#useRegister();
-    else if (draw < 80) await this.#useBank();
-    else await this.#count();
+    else if (draw < 75) await this.#useBank();
+    else if (draw < 90) await this.#count();
+    else await this.#do(() => ({ type: "add", sum: `${SUMS}${this.#name}` }));
   }
 
   async #useRegister(): Promise<void> {
@@ -302,6 +304,8 @@ class Sequence {
       case "compareAndSet":
       case "increment":
         return await compareAndPut(kv, request);
+      case "add":
+        return { type: "added", value: await kv.increment(request.sum) };
       case "balances":
         return await readBalances(kv, request);
       case "transfer":

@@ -1,0 +1,12 @@
+/**
+ * Runs `dkv` like `tests/events/jumping_clock_node.ts`, with sessions that last seconds instead of
+ * an hour.
+ *
+ * @module
+ */
+
+import { LIMITS } from "../../base/limits.ts";
+import { SHORT_SESSIONS } from "./short_sessions.ts";
+
+Object.assign(LIMITS, SHORT_SESSIONS);
+await import("../events/jumping_clock_node.ts");
