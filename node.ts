@@ -557,6 +557,7 @@ export class Node {
       activity: (sinceMs) => this.#activity.since(sinceMs),
       status: async (database = DEFAULT) => ({
         ...statusOf(host.statusFacts, config),
+        databaseId: router.idOf(DEFAULT),
         uptimeMs: Math.round(performance.now() - this.#startedMs),
         timeZoneVersion: this.#timeZones.current.version,
         certificateWarning: this.#certificate?.warning ?? "",
@@ -764,12 +765,13 @@ async function databaseStatus(
   },
 ): Promise<Partial<Omit<StatusResponse, "header">>> {
   await router.learnOf(name);
-  const shards = router.shardsOf(name);
+  const shards = router.shardsOf(name), databaseId = router.idOf(name);
   // A sharded database has no single log or leader. The client asks about each shard separately.
-  if (shards > 0) return { shards, database: name };
+  if (shards > 0) return { shards, database: name, databaseId };
   return {
     ...replicaStatus(replicas.get(router.groupOf(name))?.summary),
     ...router.leadership(name),
     database: name,
+    databaseId,
   };
 }

@@ -41,7 +41,7 @@ import {
 } from "./store/range.ts";
 import { RecentHashes } from "./store/recent_hashes.ts";
 import { Renewals } from "./store/renewals.ts";
-import { Restore, restoringError } from "./store/restore.ts";
+import { replacedError, Restore, restoringError } from "./store/restore.ts";
 import type { ErrorResult, Result } from "./store/result.ts";
 import type { LeaseRow, Rows, StoreState } from "./store/rows.ts";
 import { Sessions } from "./store/sessions.ts";
@@ -211,6 +211,11 @@ export class Store {
       ...this.isRestoring ? [DEFAULT] : [],
       ...this.catalogue.restoring(),
     ];
+  }
+
+  /** The last restore that loaded keys into this store; undefined if there was none. */
+  get restore(): StoreState["restore"] {
+    return this.#state.restore;
   }
 
   /** The id of the restore that has loaded all keys of this store; undefined if none has. */
@@ -454,6 +459,11 @@ export class Store {
     const footprint = definition.footprint(request);
     const { users } = this;
     const access = { users, database: DEFAULT, isApplying: true };
+    // A node that is behind, perhaps because it was frozen, doesn't know of a restore, and still
+    // passes on the writes that were meant for the data before it.
+    const isOutdated = (command.writeId?.since ?? Infinity) <
+      (this.#state.restore?.replacedIndex ?? 0);
+    if (isOutdated && usesData(footprint)) return replacedError(DEFAULT);
     return this.refusalOf(footprint, caller, access) ??
       definition.apply(request, {
         store: this.#parts,

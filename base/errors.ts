@@ -58,6 +58,8 @@ export const ERROR_ADVICE = {
   CROSS_SHARD: "use keys with the same first part, or one operation for each",
   SEQUENCE_STALE:
     "check whether the write was applied, and use a new number for each write",
+  SESSION_EXPIRED:
+    "send it again with a newer `since` if no earlier attempt can have been applied, as the client library does",
   OUT_OF_ORDER:
     "send it again after the earlier write, as the client library does",
   MALFORMED:
@@ -98,6 +100,8 @@ export const ERROR_ADVICE = {
   DATABASE_INVALID: "correct what the message names",
   DATABASE_EXISTS: "choose another name, or use the existing database",
   DATABASE_NOT_FOUND: "correct the name, or create the database first",
+  DATABASE_REPLACED:
+    "connect again, and start the work over in the new database",
   DATABASE_LIMIT:
     "delete databases that you don't need: the message shows the limit",
   DATABASE_RESTORING: "wait for `dkv restore`, or run it again",

@@ -167,6 +167,11 @@ export const LIMITS = {
    * longest.
    */
   sessionsMax: 10_000,
+  /**
+   * The closed clients that the store remembers, so that it can refuse late copies of their writes
+   * without affecting other clients.
+   */
+  endedSessionsMax: 10_000,
   /** Results kept in one session. */
   sessionResultsMax: 4096,
   /** Results kept in all sessions of a database or shard. */

@@ -121,7 +121,7 @@ export class Lease implements AsyncDisposable {
     try {
       await this.#keys.revoke(this.id, options);
     } catch (error) {
-      if (hasCode(error, "LEASE_NOT_FOUND")) return;
+      if (hasCode(error, "LEASE_NOT_FOUND", "DATABASE_REPLACED")) return;
       this.#isRevoked = false;
       throw error;
     }
@@ -167,6 +167,12 @@ export class Lease implements AsyncDisposable {
       if (!this.#isRevoked && !this.signal.aborted) this.#renewed(sentMs);
     } catch (error) {
       if (this.#isRevoked || this.signal.aborted) return;
+      if (hasCode(error, "DATABASE_REPLACED")) {
+        const text = `Lease ${this.id} is gone: ${error.message}`;
+        return this.fail(
+          new DkvError("LEASE_NOT_FOUND", text, { cause: error }),
+        );
+      }
       if (hasCode(error, "LEASE_NOT_FOUND", "CANCELLED")) this.fail(error);
       // The attempts end when the timer `#expiry` fires.
       else {this.#renewIn(

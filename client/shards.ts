@@ -94,9 +94,9 @@ export class Shards {
   #open(index: number): Shard {
     const known = this.#shards[index];
     if (known !== undefined) return known;
-    const { connections, shardedDatabase } = this.endpoints;
+    const { connections, shardedDatabase, pin } = this.endpoints;
     const name = `${shardedDatabase}#${index}/${this.#shards.length}`;
-    const endpoints = new Endpoints(connections, name);
+    const endpoints = new Endpoints(connections, name, { pin });
     const pipeline = new Pipeline(endpoints);
     return this.#shards[index] = { endpoints, pipeline };
   }

@@ -39,6 +39,7 @@ export function statusOf(node: StatusFacts, { cluster, nodes }: Config) {
     clusterId: main.clusterId,
     memberCount: membersOf(main.latestConfiguration).length,
     restoredRevision: main.restoredRevision,
+    defaultAppliedIndex: main.appliedIndex,
     role: roleOf(main),
     leader: main.leader === null ? "" : nodeOfMember(main.leader),
     ...replicaStatus(main),

@@ -19,6 +19,7 @@ import {
   type HostId,
   type PlacedReplica,
 } from "../store/catalogue.ts";
+import { idOfDatabase } from "./database_id.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
 import { printable } from "../store/operations/validate.ts";
@@ -58,6 +59,7 @@ export interface RoutedService extends
   Pick<
     KeyValueService,
     | "database"
+    | "databaseId"
     | "leader"
     | "isLeader"
     | "isVoter"
@@ -268,6 +270,16 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
       { leader: better ? nodeOfMember(better.host) : "", isLeader: false };
     const role = isLeader ? "leader" : "follower";
     return { role, leader, proxies: better !== undefined };
+  }
+
+  /**
+   * The id (`database_id.ts`) of a database, or of the database of a shard. Empty if this node
+   * doesn't know the database.
+   */
+  idOf(name: string): string {
+    const database = this.#options.catalogue().database(name.split("#", 1)[0]!);
+    if (database?.name === DEFAULT) return this.serviceOf(DEFAULT).databaseId;
+    return database === null ? "" : idOfDatabase(database);
   }
 
   /** The number of shards of a database; 0 if it isn't sharded. */

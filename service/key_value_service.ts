@@ -34,6 +34,8 @@ import {
   type AdmittingReplica,
   type CallOptions,
 } from "./admission.ts";
+import { idOfDatabase, idOfDefault } from "./database_id.ts";
+import { DEFAULT } from "../store/catalogue.ts";
 import type { Audit } from "./audit.ts";
 import type { Sample } from "./top.ts";
 import type { Configuration } from "../replicate/message.ts";
@@ -72,6 +74,7 @@ interface ServedReplica extends ParallelReader {
     | "appliedIndex"
     | "revision"
     | "state"
+    | "restore"
     | "sessions"
     | "eventHistory"
     | "valueBytesOf"
@@ -141,6 +144,8 @@ export class KeyValueService {
   readonly #group: ServedReplica;
   readonly #sample: Sample;
   readonly #timeZones: () => TimeZones;
+  /** Null for `default`, whose id changes while its replica is open. */
+  readonly #databaseId: string | null;
   /** The number of this shard, from 0, and how many the database has. Null without shards. */
   readonly #shard: { number: number; count: number } | null;
   /**
@@ -172,6 +177,9 @@ export class KeyValueService {
     this.#shard = isSharded
       ? { number: groups.indexOf(group.id), count: groups.length }
       : null;
+    this.#databaseId = database === DEFAULT
+      ? null
+      : idOfDatabase({ name: database, groups });
     this.settings = settings;
     const { admission } = this;
     const { readQueue: queue, sample, audit } = options;
@@ -193,6 +201,15 @@ export class KeyValueService {
 
   get groupId(): string {
     return this.#group.id;
+  }
+
+  /** See `database_id.ts`. */
+  get databaseId(): string {
+    return this.#databaseId ?? idOfDefault(this.#group.store);
+  }
+
+  get appliedIndex(): number {
+    return this.#group.store.appliedIndex;
   }
 
   /** The id of the leader's node; empty if this node doesn't know of a leader. */

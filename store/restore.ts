@@ -25,7 +25,13 @@ import type { Renewals } from "./renewals.ts";
 import { malformedRestore, placeBlocks } from "./restore_block.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
-import type { RestoreState, Rows, StoreState, VersionView } from "./rows.ts";
+import {
+  EMPTY_STATE,
+  type RestoreState,
+  type Rows,
+  type StoreState,
+  type VersionView,
+} from "./rows.ts";
 import type { Digest } from "./digest.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import type { Mvcc } from "./mvcc.ts";
@@ -39,7 +45,9 @@ export type StepOf<Type> = Extract<RestoreStep, { type: Type }>;
 export interface RestoreNeeds {
   readonly rows: Pick<Rows, "clearKeys" | "appendBlocks">;
   readonly digest: Digest;
-  readonly state: Mutable<Pick<StoreState, "restore">>;
+  readonly state:
+    & Mutable<Pick<StoreState, "restore">>
+    & Pick<StoreState, "appliedIndex">;
   readonly mvcc: Pick<
     Mvcc,
     "revision" | "compactRevision" | "nextPosition" | "size" | "clear" | "load"
@@ -78,6 +86,14 @@ export function restoringError(database: string): ErrorResult {
   return errorResult(
     "DATABASE_RESTORING",
     `Database ${database} is being restored. If dkv restore was interrupted, run it again`,
+  );
+}
+
+/** The error for a call that was meant for an earlier database with the same name. */
+export function replacedError(database: string): ErrorResult {
+  return errorResult(
+    "DATABASE_REPLACED",
+    `Database ${database} was created again or restored after this client had connected`,
   );
 }
 
@@ -187,6 +203,12 @@ export class Restore {
   #clear(id: string, revisionMin: number): RestoreState {
     const { rows, mvcc, compactor, leases, renewals, digest } = this.#store;
     const revision = Math.max(revisionMin, mvcc.revision + 1);
+    // Programs may connect to a new cluster before it is restored. They have seen no data that the
+    // restore replaces, so they can go on.
+    const isReplacing = mvcc.revision > EMPTY_STATE.revision && !this.isLoading;
+    const replacedIndex = isReplacing
+      ? this.#store.state.appliedIndex + 1
+      : this.state?.replacedIndex ?? 0;
     rows.clearKeys();
     mvcc.clear(revision);
     compactor.clear();
@@ -198,6 +220,7 @@ export class Restore {
       id,
       isLoading: true,
       revision,
+      replacedIndex,
       blocks: 0,
       lastRevision: 1,
       lastPosition: mvcc.nextPosition - 1,

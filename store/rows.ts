@@ -200,6 +200,11 @@ export interface StoreState extends TimeOfDay {
    * until the members first change.
    */
   readonly hosts: readonly string[] | null;
+  /**
+   * The log index of the latest activity among the clients whose sessions were removed. The store
+   * can't tell who has written up to this index (`sessions.ts`).
+   */
+  readonly forgottenIndex: number;
   /** Absent unless a restore has loaded keys into this group. */
   readonly restore?: RestoreState;
 }
@@ -216,6 +221,11 @@ export interface RestoreState {
    * The revision from which the group continues. The revisions of the loaded versions are lower.
    */
   readonly revision: number;
+  /**
+   * The log index at which a restore last began in the group after clients had written keys there;
+   * 0 if none did. A write that was first sent before that index was meant for the earlier data.
+   */
+  readonly replacedIndex: number;
   /** The number of loaded blocks. */
   readonly blocks: number;
   /** The revision and the position of the last loaded version. */
@@ -250,4 +260,5 @@ export const EMPTY_STATE: StoreState = {
   catalogueEpoch: 0,
   lastGroup: 0,
   hosts: null,
+  forgottenIndex: 0,
 };

@@ -14,8 +14,17 @@
  *
  * A client that closes ends its session. Other sessions expire when the client hasn't written for
  * `sessionTtlMs` of log time. If there are too many, a new client replaces the one that has been
- * idle for longest, but only after `sessionIdleMsMin`: without its session, a retried write would
- * be applied again.
+ * idle for longest, but only after `sessionIdleMsMin`, so that a retry usually finds its result.
+ *
+ * A copy of a write can arrive after its session is gone, and must not pass for the write of a new
+ * client. So each write states a log index from before its first attempt (`since`), and the store
+ * keeps the index of the latest activity that it has forgotten (`forgottenIndex`). If `since` is
+ * lower, the write may be among the forgotten ones, and is refused.
+ *
+ * ```text
+ *   log ───────┬────────────────┬─────────────────┬──────────▶
+ *        since: refused   forgottenIndex   since: accepted
+ * ```
  *
  * @see docs/decisions.md#retried-writes-are-recognized-by-sessions-in-the-replicated-state
  * @module
@@ -30,11 +39,17 @@ import { Digest } from "./digest.ts";
 import { DkvError, isErrorCode } from "../base/errors.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { entryWith, type StoredEntry } from "./range.ts";
-import { copyResult, errorResult, type Result, resultBytes } from "./result.ts";
+import {
+  copyResult,
+  type ErrorResult,
+  errorResult,
+  type Result,
+  resultBytes,
+} from "./result.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
-import { encode, Reader } from "../base/protobuf.ts";
+import { encode, type Mutable, Reader } from "../base/protobuf.ts";
 import type { LogPosition } from "./command.ts";
-import type { Rows, SessionRow } from "./rows.ts";
+import type { Rows, SessionRow, StoreState } from "./rows.ts";
 import type { StoreLimits } from "./limits.ts";
 
 /**
@@ -75,7 +90,14 @@ interface Session {
   doneBelow: number;
   /** The highest number of given-up writes that the client has stated. */
   givenUp: number;
-  /** Where in the log, and when, the client last wrote. */
+  /**
+   * The session knows all writes of its client that were applied after this log index. Writes up to
+   * the index may have belonged to an earlier session of the same client, which is forgotten.
+   */
+  readonly knownSince: number;
+  /** True once the client has closed. The store then refuses all its writes. */
+  isEnded: boolean;
+  /** Where in the log, and when, the client last wrote or closed. */
   active: LogPosition;
   /** The results that the client hasn't confirmed, by their sequence numbers. */
   readonly results: SlidingMap<Result>;
@@ -87,12 +109,14 @@ export interface SessionsNeeds {
   readonly limits: Pick<
     StoreLimits,
     | "sessionsMax"
+    | "endedSessionsMax"
     | "sessionResultsMax"
     | "sessionBytesMax"
     | "sessionTtlMs"
     | "sessionIdleMsMin"
   >;
   readonly digest: Digest;
+  readonly state: Mutable<Pick<StoreState, "forgottenIndex">>;
   readonly mvcc: Pick<Mvcc, "revision" | "compactRevision" | "get">;
 }
 
@@ -103,6 +127,12 @@ export class Sessions {
    * first.
    */
   readonly #sessions = new Map<string, Session>();
+  /**
+   * The sessions of closed clients, without results, the oldest first. If they were forgotten at
+   * once, short-lived clients would keep `forgottenIndex` at the end of the log, and the store
+   * would refuse the first write of every new client.
+   */
+  readonly #ended = new Map<string, Session>();
   /** Sessions whose rows must be written. */
   readonly #dirty = new Set<Session>();
   /** The last session in `#sessions`. Further writes of its client needn't move it to the end. */
@@ -117,10 +147,11 @@ export class Sessions {
       a.active.index - b.active.index || a.active.offset - b.active.offset
     );
     for (const session of sessions) {
-      this.#sessions.set(session.client, session);
+      const list = session.isEnded ? this.#ended : this.#sessions;
+      list.set(session.client, session);
       session.results.forEach((result) => this.#bytes += memoryBytes(result));
     }
-    this.#latest = sessions.at(-1) ?? null;
+    this.#latest = sessions.findLast(({ isEnded }) => !isEnded) ?? null;
   }
 
   get size(): number {
@@ -132,15 +163,18 @@ export class Sessions {
    * sequence number and so no longer waits for it.
    *
    * @throws {DkvError} OUT_OF_ORDER if the client may have given the write up. Only another attempt
-   *   can show that the client still waits for it.
+   *   can show that the client still waits for it. SESSION_EXPIRED or SEQUENCE_STALE if the store
+   *   no longer has the session that would tell.
    */
   isOver(writeId: WriteId): boolean {
     const { client, sequence } = writeId;
     const session = this.#sessions.get(client);
-    if (session === undefined) return false;
-    const isOver = sequence < session.doneBelow ||
-      session.results.get(sequence) !== undefined;
-    if (isOver || !mayBeGivenUp(writeId, session)) return isOver;
+    const isOver = session !== undefined && (sequence < session.doneBelow ||
+      session.results.get(sequence) !== undefined);
+    if (isOver) return true;
+    const late = this.#refusalOfLate(writeId, session);
+    if (late !== null) throw new DkvError(late.code, late.message);
+    if (session === undefined || !mayBeGivenUp(writeId, session)) return false;
     throw new DkvError("OUT_OF_ORDER", givenUpText(writeId, session));
   }
 
@@ -166,6 +200,13 @@ export class Sessions {
           `done below ${doneBelow}`,
       );
     }
+    // A client that has taken the index from another log would have no protection.
+    if ((writeId.since ?? 0) >= at.index) {
+      return errorResult(
+        "MALFORMED",
+        `Write id is malformed: since ${writeId.since}, but the log has only reached ${at.index}`,
+      );
+    }
     const session = this.#sessions.get(client);
     if (session !== undefined) {
       this.#touch(session, at);
@@ -181,6 +222,8 @@ export class Sessions {
         `Sequence ${sequence} is stale: the client has confirmed all results below ${floor}`,
       );
     }
+    const late = this.#refusalOfLate(writeId, session);
+    if (late !== null) return late;
     if (session !== undefined && mayBeGivenUp(writeId, session)) {
       return errorResult("OUT_OF_ORDER", givenUpText(writeId, session));
     }
@@ -218,6 +261,28 @@ export class Sessions {
   }
 
   /**
+   * The error for a write whose result isn't in its client's session, if the write may have been
+   * applied all the same; otherwise null.
+   */
+  #refusalOfLate(
+    { client, sequence, since }: WriteId,
+    session: Session | undefined,
+  ): ErrorResult | null {
+    if (session === undefined && this.#ended.has(client)) {
+      const text =
+        `Sequence ${sequence} is stale: the client has ended its session`;
+      return errorResult("SEQUENCE_STALE", text);
+    }
+    const knownSince = session?.knownSince ?? this.#store.state.forgottenIndex;
+    if (since === undefined || since >= knownSince) return null;
+    return errorResult(
+      "SESSION_EXPIRED",
+      `Write ${sequence} of the client was first sent after log index ${since}, and the store has ` +
+        `forgotten writes up to index ${knownSince}`,
+    );
+  }
+
+  /**
    * Makes room for a new session: if there are too many, removes the longest-idle session. Returns
    * an error if even that session was used so recently that its client may still retry a write.
    */
@@ -234,9 +299,11 @@ export class Sessions {
    * Removes the longest-idle session, unless its client may still retry a write. Returns true if it
    * removed the session.
    */
-  #removeIdle({ timeMs }: LogPosition): boolean {
+  #removeIdle(at: LogPosition): boolean {
+    const { timeMs } = at;
     const [oldest] = this.#sessions.values();
-    const isIdle = oldest !== undefined &&
+    // A session that is active at this very command belongs to the write that needs the room.
+    const isIdle = oldest !== undefined && oldest.active !== at &&
       timeMs - oldest.active.timeMs >= this.#store.limits.sessionIdleMsMin;
     if (isIdle) this.#remove(oldest);
     return isIdle;
@@ -259,11 +326,17 @@ export class Sessions {
     let session = this.#sessions.get(client);
     if (session === undefined) {
       const clientHash = hashClient(client);
+      // Making room for this session may have raised `forgottenIndex` above `since`. But `admit`
+      // has verified before that no forgotten write of this client is newer than `since`.
+      const { forgottenIndex } = this.#store.state;
+      const knownSince = Math.min(forgottenIndex, writeId.since ?? Infinity);
       session = {
         client,
         clientHash,
         doneBelow: 0,
         givenUp: 0,
+        knownSince,
+        isEnded: false,
         active: at,
         results: new SlidingMap(),
       };
@@ -318,16 +391,32 @@ export class Sessions {
     return isComplete ? result : RESULT_GONE;
   }
 
-  /** Ends the session of a client that has received all its results and doesn't write again. */
-  end(client: string): void {
+  /**
+   * Ends the session of a client that has received all its results and doesn't write again. A proxy
+   * or a browser may have made copies of its writes, so the store remembers that it has closed.
+   */
+  end(client: string, at: LogPosition): void {
     const session = this.#sessions.get(client);
-    if (session !== undefined) this.#remove(session);
+    if (session === undefined) return;
+    this.#release(session);
+    session.isEnded = true;
+    session.active = at;
+    this.#ended.set(client, session);
+    this.#dirty.add(session);
+    if (this.#ended.size <= this.#store.limits.endedSessionsMax) return;
+    const [oldest] = this.#ended.values();
+    this.#remove(oldest!);
   }
 
   /** Removes expired sessions. */
   expire(timeMs: number): void {
+    this.#expireFrom(this.#sessions, timeMs);
+    this.#expireFrom(this.#ended, timeMs);
+  }
+
+  #expireFrom(sessions: ReadonlyMap<string, Session>, timeMs: number): void {
     let count = 0;
-    for (const session of this.#sessions.values()) {
+    for (const session of sessions.values()) {
       const idleMs = timeMs - session.active.timeMs;
       if (
         idleMs < this.#store.limits.sessionTtlMs ||
@@ -338,12 +427,22 @@ export class Sessions {
     }
   }
 
+  /** Forgets a session, and records up to which log index its client may have written. */
   #remove(session: Session): void {
-    this.#sessions.delete(session.client);
+    const { state, digest, rows } = this.#store;
+    this.#release(session);
+    this.#ended.delete(session.client);
     this.#dirty.delete(session);
+    rows.removeSession(session.client);
+    state.forgottenIndex = Math.max(state.forgottenIndex, session.active.index);
+    digest.number(state.forgottenIndex);
+  }
+
+  /** Frees the results of a session, and its place among the `sessionsMax` sessions. */
+  #release(session: Session): void {
+    this.#sessions.delete(session.client);
     this.#dropResults(session, Infinity);
     if (this.#latest === session) this.#latest = null;
-    this.#store.rows.removeSession(session.client);
     this.#store.digest.number(session.clientHash);
     this.#store.digest.number(session.doneBelow);
   }
@@ -424,13 +523,27 @@ function encodeSession(session: Session): Uint8Array {
   session.results.forEach((result, sequence) =>
     results.push({ sequence, result })
   );
-  const { doneBelow, givenUp, active } = session;
-  return encode(writeSession, { doneBelow, givenUp, ...active, results });
+  const { doneBelow, givenUp, knownSince, isEnded, active } = session;
+  return encode(writeSession, {
+    doneBelow,
+    givenUp,
+    knownSince,
+    isEnded,
+    ...active,
+    results,
+  });
 }
 
 function decodeSession({ name: client, data }: SessionRow): Session {
   const reader = new Reader(data, "Session row", "DATA_CORRUPT").strict();
-  const { doneBelow, givenUp, results: stored, ...active } = readSession(
+  const {
+    doneBelow,
+    givenUp,
+    knownSince,
+    isEnded,
+    results: stored,
+    ...active
+  } = readSession(
     reader,
   );
   const results = new SlidingMap<Result>();
@@ -445,6 +558,8 @@ function decodeSession({ name: client, data }: SessionRow): Session {
     clientHash: hashClient(client),
     doneBelow,
     givenUp,
+    knownSince,
+    isEnded,
     active,
     results,
   };

@@ -166,6 +166,7 @@ const LIMITS_HANDED_ON: readonly string[] = [
   "leasesMax",
   "responseBytesMax",
   "sessionsMax",
+  "endedSessionsMax",
   "sessionResultsMax",
   "sessionBytesMax",
   "sessionTtlMs",

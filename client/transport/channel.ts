@@ -48,6 +48,8 @@ export interface CallLimits {
   readonly signal?: AbortSignal | undefined;
   /** Lets the store recognize a retry of a write. `proto/formats/write_id.ts` has the format. */
   readonly writeId?: string;
+  /** For `Status` and `Activity`: another node, to which the connected node passes the call. */
+  readonly nodeId?: string | undefined;
 }
 
 /** What all connections of a client have in common. */
@@ -128,8 +130,8 @@ export function tooLarge(address: string): DkvError {
 export interface CallSettings extends CallLimits {
   /** The name of the database that the call is for; empty for `default`. */
   readonly database: string;
-  /** For `Status` and `Activity`: another node, to which the connected node passes the call. */
-  readonly nodeId?: string;
+  /** Makes nodes refuse the call if the database has been replaced; empty until it is known. */
+  readonly databaseId?: string;
 }
 
 export interface ChannelOptions {
@@ -294,7 +296,7 @@ function needsHeartbeats(timeoutMs: number): boolean {
  */
 export function metadataOf(
   { path }: Method,
-  { timeoutMs = Infinity, database, writeId, nodeId }: CallSettings,
+  { timeoutMs = Infinity, database, databaseId, writeId, nodeId }: CallSettings,
   connecting: Connecting,
 ): { constant: Headers; variable: Headers } {
   const ms = Math.max(1, Math.ceil(timeoutMs));
@@ -303,6 +305,8 @@ export function metadataOf(
   const isLogin = connecting.mustLogIn && /\/(Status|LogIn)$/.test(path);
   const token = isLogin ? "" : connecting.token;
   const clusterId = connecting.cluster?.id;
+  // A restore of `default` gives that database a new id, and must go on all the same.
+  const isPinned = databaseId && !path.endsWith("/Restore");
   return {
     constant: [
       API_VERSION_HEADER,
@@ -314,6 +318,7 @@ export function metadataOf(
       ...ms <= TIMEOUT_MS_MAX ? ["grpc-timeout", `${ms}m`] : [],
       ...needsHeartbeats(timeoutMs) ? [HEARTBEATS_HEADER, "1"] : [],
       ...database === "" ? [] : ["dkv-database", database],
+      ...isPinned ? ["dkv-database-id", databaseId] : [],
       ...writeId === undefined ? [] : [WRITE_ID_HEADER, writeId],
       ...nodeId ? ["dkv-node", nodeId] : [],
     ],

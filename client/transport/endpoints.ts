@@ -46,6 +46,7 @@ import {
 } from "./connections.ts";
 import type { CallOptions } from "../arguments.ts";
 import { Deadline } from "./deadline.ts";
+import { type LogPosition, LogPositions } from "./log_positions.ts";
 import { responseReader } from "./messages.ts";
 import {
   afterFailure,
@@ -111,6 +112,22 @@ export interface RetryOptions extends CallOptions {
   readonly firstAttemptMs?: number | undefined;
 }
 
+/** Options of the retries of a write that has a write id. */
+interface WriteOptions extends RetryOptions {
+  /** In the log that the write goes to. It is made fresh before each attempt. */
+  readonly position?: LogPosition;
+}
+
+/**
+ * The database that a client belongs to, shared by the endpoints of all its shards. The first node
+ * that the client uses tells the id, and every later call carries it.
+ *
+ * @see docs/decisions.md#a-client-never-changes-its-database
+ */
+export interface DatabasePin {
+  id: string;
+}
+
 /** One node, as a client of one database sees it. */
 export class Endpoint {
   /** `host:port`. */
@@ -128,17 +145,25 @@ export class Endpoint {
   isWitness = false;
   /** When it was last avoided, by `performance.now()`. */
   avoidedMs = -Infinity;
+  /** The result of its last status query; null until the first. */
+  lastStatus: NodeStatus | null = null;
   /** The number of its status queries in flight. */
   probes = 0;
   readonly connection: NodeConnection;
   readonly #database: string;
+  readonly #pin: DatabasePin;
   #probeMs = PROBE_MS;
 
   /** Without a database, calls are for `default`. */
-  constructor(connection: NodeConnection, database = "") {
+  constructor(
+    connection: NodeConnection,
+    database = "",
+    { pin = { id: "" } }: { pin?: DatabasePin } = {},
+  ) {
     this.address = connection.address;
     this.connection = connection;
     this.#database = database;
+    this.#pin = pin;
   }
 
   /** True if the node is serving, and reads from a replica of its own. */
@@ -152,7 +177,11 @@ export class Endpoint {
     handlers: CallHandlers,
     limits: CallLimits = {},
   ): ClientCall {
-    const options = { ...limits, database: this.#database };
+    const options = {
+      ...limits,
+      database: this.#database,
+      databaseId: this.#pin.id,
+    };
     return this.connection.channel.call(method, handlers, options);
   }
 
@@ -238,6 +267,8 @@ export class Endpoints {
   shards = 0;
   readonly connections: Connections;
   readonly session: Session = new Session();
+  readonly pin: DatabasePin;
+  readonly positions: LogPositions;
   /**
    * The name of the database if it is sharded, as the nodes report it. The client may not know the
    * name otherwise, because a user can have a default database.
@@ -249,10 +280,17 @@ export class Endpoints {
    */
   isUnsharded = false;
 
-  constructor(connections: Connections, database = "") {
+  constructor(
+    connections: Connections,
+    database = "",
+    { pin = { id: "" } }: { pin?: DatabasePin } = {},
+  ) {
     this.connections = connections;
+    this.pin = pin;
+    const { cluster } = connections;
+    this.positions = new LogPositions({ cluster, database: pin });
     this.all = connections.all.map((connection) =>
-      new Endpoint(connection, database)
+      new Endpoint(connection, database, { pin })
     );
     this.addresses = this.all.map(({ address }) => address);
     connections.dependents.add(this);
@@ -382,9 +420,9 @@ export class Endpoints {
    */
   async retry<Result>(
     attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
-    options: RetryOptions,
+    options: WriteOptions,
   ): Promise<Result> {
-    const { signal, write: isWrite = false, read } = options;
+    const { signal, write: isWrite = false, read, position } = options;
     const { timeoutMs: totalMs = this.connections.timeoutMs } = options;
     const { firstAttemptMs = ATTEMPT_MS } = options;
     if (this.connections.isClosing) throw closedError();
@@ -405,20 +443,32 @@ export class Endpoints {
             this.#findWithin({ timeoutMs: leftMs(), signal }));
         const attemptMs = firstAttemptMs * 2 ** (attempts - 1);
         const timeoutMs = Math.min(attemptMs, leftMs());
+        let isSent = false;
         try {
-          return await attempt(endpoint, { timeoutMs, signal });
+          if (position?.isFresh === false) {
+            const refreshed = this.#refreshPosition(position, endpoint);
+            await new Deadline({ timeoutMs: leftMs(), signal }).wait(
+              refreshed,
+              "No node told its log index",
+            );
+          }
+          isSent = true;
+          return await attempt(endpoint, {
+            timeoutMs: Math.min(timeoutMs, leftMs()),
+            signal,
+          });
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           if (error.code === "NO_LEADER") noLeader = error;
           const next: RetryDecision = afterFailure(error, {
-            isWrite,
+            isWrite: isWrite && isSent,
             attempts,
             maybeApplied,
             leftMs: leftMs(),
             random: Math.random(),
             usesFetch: endpoint.connection.usesFetch,
           });
-          maybeApplied = next.maybeApplied;
+          if (isSent) maybeApplied = next.maybeApplied;
           this.session.hasLostWrites ||= maybeApplied;
           // An aborted attempt fails with UNREACHABLE, but that is no reason to avoid its node.
           signal?.throwIfAborted();
@@ -467,16 +517,31 @@ export class Endpoints {
       const sequence = session.begin();
       connections.beginWrite();
       try {
-        let write = this.retry((endpoint, limits) => {
+        const position = this.positions.of(method);
+        let since: number | undefined;
+        let write = this.retry(async (endpoint, limits) => {
+          since ??= position.index;
           const { client, doneBelow, givenUp } = session;
           const writeId = formatWriteId({
             client,
             sequence,
             doneBelow,
             givenUp,
+            since,
           });
-          return endpoint.call(call, { ...limits, writeId });
-        }, { ...options, write: true });
+          try {
+            const response = await endpoint.call(call, { ...limits, writeId });
+            position.confirm();
+            return response;
+          } catch (error) {
+            // `retry` makes another attempt only if no earlier attempt can have been applied.
+            if (hasCode(error, "SESSION_EXPIRED")) {
+              position.expire();
+              since = undefined;
+            }
+            throw error;
+          }
+        }, { ...options, write: true, position });
         for (const feeds of connections.feeds) {
           write = feeds.track(write, options);
         }
@@ -486,6 +551,27 @@ export class Endpoints {
         connections.endWrite();
       }
     });
+  }
+
+  /**
+   * Asks a node for the current index of the database's log, for the writes of the pipeline. If the
+   * node fails, it is avoided, and the position stays as it is.
+   */
+  async refreshPosition(endpoint: Endpoint): Promise<void> {
+    try {
+      await this.#refreshPosition(this.positions.own, endpoint);
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      this.avoid(endpoint, error);
+    }
+  }
+
+  #refreshPosition(position: LogPosition, endpoint: Endpoint): Promise<void> {
+    const query = (nodeId?: string) =>
+      endpoint.status({ timeoutMs: ATTEMPT_MS, nodeId });
+    const refreshed = this.positions.refresh(position, query);
+    keepRequestAlive(refreshed);
+    return refreshed;
   }
 
   /**
@@ -548,6 +634,9 @@ export class Endpoints {
         // another leader, so the search queries the nodes again.
         if (isAnonymous) continue;
         if (found.serving) this.#reason = null;
+        const status = found.lastStatus!;
+        this.pin.id ||= status.databaseId;
+        this.positions.learn(status);
         this.#current = found;
         found.isWitness = false;
         return found;
@@ -672,6 +761,7 @@ export class Endpoints {
         `Database ${status.database} has shards: pass shards: ${status.shards}, or connect again without lazy`;
       throw new DkvError("DATABASE_INVALID", text);
     }
+    endpoint.lastStatus = status;
     endpoint.nodeId = status.nodeId;
     endpoint.proxies = status.proxies;
     if (status.shards > 0) {

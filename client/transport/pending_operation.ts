@@ -105,6 +105,11 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   retryAtMs = 0;
   /** True if a failed attempt of this write may have taken effect. */
   maybeApplied = false;
+  /**
+   * The log index that its attempts state (`log_positions.ts`); -1 until the first attempt, and
+   * after the store has refused the index.
+   */
+  since = -1;
   /** Why the last attempt failed. */
   error: DkvError | null = null;
   /** True once the caller has a result or an error. The operation may still be in flight. */
@@ -190,6 +195,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
       stream,
     });
     this.error = error;
+    if (error.code === "SESSION_EXPIRED") this.since = -1;
     this.maybeApplied = next.maybeApplied;
     return next;
   }

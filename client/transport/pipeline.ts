@@ -35,6 +35,7 @@ import { cannotReach, type ClientCall, noResponse } from "./channel.ts";
 import { closedError, type Connections } from "./connections.ts";
 import { CHECK_INTERVAL_MS, watchDeadlines } from "./deadline_watcher.ts";
 import type { Endpoint, Endpoints } from "./endpoints.ts";
+import type { LogPosition } from "./log_positions.ts";
 import { errorOf, responseReader } from "./messages.ts";
 import {
   OperationLifecycle,
@@ -92,6 +93,7 @@ export class Pipeline {
   /** Shared with the pipelines of the other shards. */
   readonly #connections: Connections;
   readonly #session: Session;
+  readonly #position: LogPosition;
   readonly #queue: SendQueue;
   readonly #lifecycle: OperationLifecycle;
   /** The streams that new operations are sent on. */
@@ -119,6 +121,7 @@ export class Pipeline {
     this.#endpoints = endpoints;
     this.#connections = connections;
     this.#session = session;
+    this.#position = endpoints.positions.own;
     this.#queue = queue;
     this.#lifecycle = new OperationLifecycle({
       client: connections,
@@ -226,7 +229,12 @@ export class Pipeline {
     this.#stopWatching ??= watchDeadlines((nowMs) => this.#check(nowMs));
     while (this.#queue.next !== undefined) {
       const { current } = this.#endpoints;
-      if (current === null) return this.#search();
+      if (current === null) {
+        return this.#flushAfter(() => this.#endpoints.find());
+      }
+      if (this.#session.unsettled.size > 0 && !this.#position.isFresh) {
+        return this.#flushAfter(() => this.#endpoints.refreshPosition(current));
+      }
       if (!this.#dropFullStreams()) return;
       const batch = this.#nextBatch();
       if (batch.length === 0) return;
@@ -323,8 +331,13 @@ export class Pipeline {
   ): void {
     const nowMs = performance.now();
     let bytes = HEAD_BYTES;
-    for (const { encoded } of batch) {
-      bytes += OPERATION_HEAD_BYTES + encoded.length;
+    let since: number | undefined;
+    for (const pending of batch) {
+      bytes += OPERATION_HEAD_BYTES + pending.encoded.length;
+      if (pending.sequence === 0) continue;
+      if (pending.since < 0) pending.since = this.#position.index;
+      // A message has one index for all its writes. A lower index is always safe.
+      since = Math.min(since ?? pending.since, pending.since);
     }
     this.#inFlight += batch.length;
     this.#lastMessage++;
@@ -336,6 +349,7 @@ export class Pipeline {
         operations: [],
         endsSession: false,
         parallelGet,
+        since,
       });
       for (const pending of batch) {
         stream.inFlight.set(pending.id, pending);
@@ -347,12 +361,13 @@ export class Pipeline {
   }
 
   /**
-   * Looks for a node, and then flushes. If the search fails, the operations in line fail with it.
+   * Flushes after a search for a node or for the log index. If the search fails, the operations in
+   * line fail with it.
    */
-  #search(): void {
+  #flushAfter(search: () => Promise<unknown>): void {
     if (this.#isSearching) return;
     this.#isSearching = true;
-    this.#endpoints.find().then(() => this.#schedule(), (error) => {
+    search().then(() => this.#schedule(), (error) => {
       for (const pending of this.#queue.inLine) {
         if (!pending.settled) this.#lifecycle.fail(pending, error);
       }
@@ -363,11 +378,17 @@ export class Pipeline {
 
   #receive(stream: Stream, bytes: Uint8Array): void {
     try {
-      const { header, results, isWitness = false } = readPipelineResponse(
-        responseReader(bytes),
-      );
+      const { header, results, isWitness = false, appliedIndex } =
+        readPipelineResponse(
+          responseReader(bytes),
+        );
       stream.endpoint.isWitness = isWitness;
+      if (appliedIndex !== undefined) this.#position.learn(appliedIndex);
+      const unsettled = this.#session.unsettled.size;
       for (const result of results) this.#onResult(stream, result);
+      const hasWritten = this.#session.unsettled.size < unsettled &&
+        results.every(isSuccess);
+      if (hasWritten) this.#position.confirm();
       this.#endpoints.follow(header.leader);
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
@@ -502,14 +523,16 @@ export class Pipeline {
     const isRejected = error.code === "REQUEST_TOO_LARGE" &&
       stream.call.sentMessages === 1;
     const oldest = Math.min(...lost.map(({ message }) => message));
-    // A node of another cluster refuses the stream before it reads a message.
+    // A node of another cluster, or with another database, refuses the stream before it reads a
+    // message. No node will have the client's database again, so that refusal is final.
+    const isReplaced = error.code === "DATABASE_REPLACED";
     const end = isRejected || error.code === "WRONG_CLUSTER"
       ? "refused"
       : "broken";
     const again: PendingOperation[] = [];
     for (const pending of lost) {
       this.#endAttempt(pending);
-      if (isRejected && pending.message === oldest) {
+      if (isReplaced || isRejected && pending.message === oldest) {
         this.#onError(pending, { error, stream });
         continue;
       }
@@ -596,4 +619,8 @@ export class Pipeline {
     }
     for (const pending of this.#queue.all) if (!pending.settled) yield pending;
   }
+}
+
+function isSuccess({ result }: api.PipelineResult): boolean {
+  return result.type !== "error";
 }

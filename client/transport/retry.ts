@@ -50,7 +50,7 @@ const TEMPORARY_REFUSALS: readonly ErrorCode[] = [
 ];
 
 /**
- * A node sends these errors before it looks whether it has applied the write already. So if the
+ * A node sends these errors without knowing whether it has applied the write already. So if the
  * write was sent twice, they say nothing about the first copy.
  */
 const EARLY_REFUSALS: readonly ErrorCode[] = [
@@ -58,6 +58,7 @@ const EARLY_REFUSALS: readonly ErrorCode[] = [
   "NOT_LEADER",
   "SHUTTING_DOWN",
   "OVERLOADED",
+  "SESSION_EXPIRED",
 ];
 
 /**
@@ -139,7 +140,10 @@ export function afterFailure(error: DkvError, call: FailedCall): RetryDecision {
   if (stream !== undefined) return { ...facts, type: "retry", pauseMs: 0 };
   const pauseMs = backoffMs(call.attempts, { random: call.random });
   const attemptMs = isWrite && !maybeApplied ? WRITE_ATTEMPT_MS_MIN : 0;
-  if (isTransient(error) && pauseMs + attemptMs < call.leftMs) {
+  // The next attempt states a newer log index, so the store takes it for a new write. That is safe
+  // only if no earlier attempt can have been applied.
+  const mayRenew = error.code === "SESSION_EXPIRED" && !maybeApplied;
+  if ((isTransient(error) || mayRenew) && pauseMs + attemptMs < call.leftMs) {
     return { ...facts, type: "retry", pauseMs };
   }
   return { ...facts, type: "fail", error: finalError(error, { maybeApplied }) };
@@ -194,5 +198,6 @@ export function isTransient(error: DkvError): boolean {
 /** True if a call that has used up its retries with this error may succeed if it is made again. */
 export function isOutage(error: unknown): boolean {
   return error instanceof DkvError &&
-    (isTransient(error) || error.code === "DEADLINE_EXCEEDED");
+    (isTransient(error) || error.code === "DEADLINE_EXCEEDED" ||
+      error.code === "SESSION_EXPIRED");
 }

@@ -1,6 +1,7 @@
 /**
  * The message `WriteId` as the metadata of a call: `CLIENT/SEQUENCE/DONE_BELOW`, such as
- * `c0ffee/7/5`. A client that has given up writes appends their number, as in `;given-up=2`.
+ * `c0ffee/7/5`. A client that has given up writes appends their number, as in `;given-up=2`. The
+ * log index `since` comes last, as in `;since=81`.
  *
  * @module
  */
@@ -14,6 +15,7 @@ interface WriteId<Client> {
   readonly sequence: number;
   readonly doneBelow: number;
   readonly givenUp?: number | undefined;
+  readonly since?: number | undefined;
 }
 
 export function formatWriteId(id: WriteId<Uint8Array>): string {
@@ -22,7 +24,8 @@ export function formatWriteId(id: WriteId<Uint8Array>): string {
     (byte) => byte.toString(16).padStart(2, "0"),
   );
   const givenUp = id.givenUp ? `;given-up=${id.givenUp}` : "";
-  return `${hex.join("")}/${id.sequence}/${id.doneBelow}${givenUp}`;
+  const since = id.since === undefined ? "" : `;since=${id.since}`;
+  return `${hex.join("")}/${id.sequence}/${id.doneBelow}${givenUp}${since}`;
 }
 
 /**
@@ -31,8 +34,9 @@ export function formatWriteId(id: WriteId<Uint8Array>): string {
  * @throws {DkvError} MALFORMED
  */
 export function parseWriteId(text: string): WriteId<string> {
-  const [, hex, sequence, doneBelow, givenUp] =
-    /^((?:[\da-f]{2})+)\/(\d+)\/(\d+)(?:;given-up=(\d+))?$/.exec(text) ?? [];
+  const [, hex, sequence, doneBelow, givenUp, since] =
+    /^((?:[\da-f]{2})+)\/(\d+)\/(\d+)(?:;given-up=(\d+))?(?:;since=(\d+))?$/
+      .exec(text) ?? [];
   if (hex === undefined) {
     const expected = "CLIENT/SEQUENCE/DONE_BELOW, with the client in hex";
     throw new DkvError("MALFORMED", `${WRITE_ID_HEADER} must be ${expected}`);
@@ -46,5 +50,6 @@ export function parseWriteId(text: string): WriteId<string> {
     sequence: Number(sequence),
     doneBelow: Number(doneBelow),
     givenUp: givenUp === undefined ? undefined : Number(givenUp),
+    since: since === undefined ? undefined : Number(since),
   };
 }

@@ -431,6 +431,18 @@ export interface WriteId {
   /** Further writes that must take effect first, like `after`. */
   readonly alsoAfter?: Sequences | undefined;
   /**
+   * A log index that the write's database or shard had applied before the first attempt was sent:
+   * `applied_index` of a recent StatusResponse or PipelineResponse, or `default_applied_index` for
+   * changes of users, databases and members. All attempts of a write state the same index. In the
+   * metadata, it comes last, as ";since=INDEX". The store forgets idle clients, at the earliest
+   * after a minute. If it has forgotten any write after this index, and can't rule out that it was
+   * this write, the attempt fails with SESSION_EXPIRED. Send the write again with a newer index
+   * only if all its earlier attempts were refused; otherwise, its outcome is unknown. Without this
+   * field, the store takes a forgotten client for a new client, and applies a late copy of its
+   * write again.
+   */
+  readonly since?: number | undefined;
+  /**
    * How many writes the client had given up, without knowing their outcome, when it sent this
    * attempt. Once the store has seen a higher number, the attempt fails with OUT_OF_ORDER, and the
    * client sends the write again if it still wants it. So a write that was given up never takes
@@ -459,6 +471,9 @@ export function writeWriteId(writer: pb.Writer, message: WriteId): void {
     const opened = writer.open(6);
     writeSequences(writer, message.alsoAfter);
     writer.close(opened);
+  }
+  if (message.since !== undefined) {
+    writer.int64(7, message.since);
   }
   if (message.givenUp !== undefined) {
     writer.int64(10, message.givenUp);
@@ -4181,6 +4196,16 @@ export interface StatusResponse {
    * higher one.
    */
   readonly restoredRevision: number;
+  /**
+   * Tells the client's database from earlier and later databases with the same name, for the
+   * metadata `dkv-database-id`. All shards of a database have the same id.
+   */
+  readonly databaseId: string;
+  /**
+   * The `applied_index` of `default`, whichever database the client uses. Its log has the changes
+   * of users, databases and members. 0 for a client that must log in first.
+   */
+  readonly defaultAppliedIndex: number;
   /** Says that the node's clock differs from the clocks of a majority. Usually empty. */
   readonly clockWarning: string;
   /** The Unix time in milliseconds by the clocks of a majority. */
@@ -4222,6 +4247,8 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $clusterId: StatusResponse["clusterId"] = "";
   let $memberCount: StatusResponse["memberCount"] = 0;
   let $restoredRevision: StatusResponse["restoredRevision"] = 0;
+  let $databaseId: StatusResponse["databaseId"] = "";
+  let $defaultAppliedIndex: StatusResponse["defaultAppliedIndex"] = 0;
   let $clockWarning: StatusResponse["clockWarning"] = "";
   let $timeMs: StatusResponse["timeMs"] = 0;
   let $timeZoneVersion: StatusResponse["timeZoneVersion"] = "";
@@ -4372,11 +4399,19 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $timeZoneVersion = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85]);
+      case 426: {
+        $databaseId = reader.string();
+        break;
+      }
+      case 432: {
+        $defaultAppliedIndex = reader.int64("defaultAppliedIndex");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, clockWarning: $clockWarning, timeMs: $timeMs, timeZoneVersion: $timeZoneVersion };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, timeZoneVersion: $timeZoneVersion };
 }
 
 export interface ChangeMembersRequest {

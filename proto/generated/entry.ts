@@ -4500,6 +4500,10 @@ export interface Session {
   readonly offset: number;
   /** The results that the client has not confirmed. */
   readonly results: readonly (StoredResult)[];
+  /** The session knows all writes of the client that were applied after this log index. */
+  readonly knownSince: number;
+  /** True if the client has closed. `time_ms`, `index` and `offset` then tell when. */
+  readonly isEnded: boolean;
   /** The highest `given_up` in the write ids of the client. */
   readonly givenUp: number;
 }
@@ -4510,6 +4514,8 @@ export function readSession(reader: pb.Reader): Session {
   let $index: Session["index"] = 0;
   let $offset: Session["offset"] = 0;
   const $results: Session["results"][number][] = [];
+  let $knownSince: Session["knownSince"] = 0;
+  let $isEnded: Session["isEnded"] = false;
   let $givenUp: Session["givenUp"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -4536,14 +4542,22 @@ export function readSession(reader: pb.Reader): Session {
         reader.leave(outer);
         break;
       }
+      case 48: {
+        $knownSince = reader.int64("knownSince");
+        break;
+      }
+      case 56: {
+        $isEnded = reader.bool();
+        break;
+      }
       case 80: {
         $givenUp = reader.int64("givenUp");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 10]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 10]);
     }
   }
-  return { doneBelow: $doneBelow, timeMs: $timeMs, index: $index, offset: $offset, results: $results, givenUp: $givenUp };
+  return { doneBelow: $doneBelow, timeMs: $timeMs, index: $index, offset: $offset, results: $results, knownSince: $knownSince, isEnded: $isEnded, givenUp: $givenUp };
 }
 
 export function writeSession(writer: pb.Writer, message: Session): void {
@@ -4563,6 +4577,12 @@ export function writeSession(writer: pb.Writer, message: Session): void {
     const opened = writer.open(5);
     writeStoredResult(writer, element);
     writer.close(opened);
+  }
+  if (message.knownSince !== 0) {
+    writer.int64(6, message.knownSince);
+  }
+  if (message.isEnded !== false) {
+    writer.boolean(7, message.isEnded);
   }
   if (message.givenUp !== 0) {
     writer.int64(10, message.givenUp);

@@ -569,6 +569,18 @@ export interface WriteId {
   /** Further writes that must take effect first, like `after`. */
   readonly alsoAfter?: Sequences | undefined;
   /**
+   * A log index that the write's database or shard had applied before the first attempt was sent:
+   * `applied_index` of a recent StatusResponse or PipelineResponse, or `default_applied_index` for
+   * changes of users, databases and members. All attempts of a write state the same index. In the
+   * metadata, it comes last, as ";since=INDEX". The store forgets idle clients, at the earliest
+   * after a minute. If it has forgotten any write after this index, and can't rule out that it was
+   * this write, the attempt fails with SESSION_EXPIRED. Send the write again with a newer index
+   * only if all its earlier attempts were refused; otherwise, its outcome is unknown. Without this
+   * field, the store takes a forgotten client for a new client, and applies a late copy of its
+   * write again.
+   */
+  readonly since?: number | undefined;
+  /**
    * How many writes the client had given up, without knowing their outcome, when it sent this
    * attempt. Once the store has seen a higher number, the attempt fails with OUT_OF_ORDER, and the
    * client sends the write again if it still wants it. So a write that was given up never takes
@@ -584,6 +596,7 @@ export function readWriteId(reader: pb.Reader): WriteId {
   let $after: WriteId["after"];
   let $isStep: WriteId["isStep"];
   let $alsoAfter: WriteId["alsoAfter"];
+  let $since: WriteId["since"];
   let $givenUp: WriteId["givenUp"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -613,14 +626,18 @@ export function readWriteId(reader: pb.Reader): WriteId {
         reader.leave(outer);
         break;
       }
+      case 56: {
+        $since = reader.int64("since");
+        break;
+      }
       case 80: {
         $givenUp = reader.int64("givenUp");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 10]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 10]);
     }
   }
-  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after, isStep: $isStep, alsoAfter: $alsoAfter, givenUp: $givenUp };
+  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after, isStep: $isStep, alsoAfter: $alsoAfter, since: $since, givenUp: $givenUp };
 }
 
 export function writeWriteId(writer: pb.Writer, message: WriteId): void {
@@ -643,6 +660,9 @@ export function writeWriteId(writer: pb.Writer, message: WriteId): void {
     const opened = writer.open(6);
     writeSequences(writer, message.alsoAfter);
     writer.close(opened);
+  }
+  if (message.since !== undefined) {
+    writer.int64(7, message.since);
   }
   if (message.givenUp !== undefined) {
     writer.int64(10, message.givenUp);
@@ -4380,6 +4400,8 @@ export interface PipelineRequest {
    * follower, which responds with a `statement`. See `confirmed_by` in PipelineResult.
    */
   readonly parallelGet?: number | undefined;
+  /** The `since` of WriteId: the lowest one among the writes in this request. */
+  readonly since?: number | undefined;
   /** The `given_up` of WriteId. */
   readonly givenUp?: number | undefined;
 }
@@ -4390,6 +4412,7 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
   const $operations: PipelineRequest["operations"][number][] = [];
   let $endsSession: PipelineRequest["endsSession"] = false;
   let $parallelGet: PipelineRequest["parallelGet"];
+  let $since: PipelineRequest["since"];
   let $givenUp: PipelineRequest["givenUp"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -4416,14 +4439,18 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
         $parallelGet = reader.int64("parallelGet");
         break;
       }
+      case 48: {
+        $since = reader.int64("since");
+        break;
+      }
       case 80: {
         $givenUp = reader.int64("givenUp");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 10]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 10]);
     }
   }
-  return { client: $client, doneBelow: $doneBelow, operations: $operations, endsSession: $endsSession, parallelGet: $parallelGet, givenUp: $givenUp };
+  return { client: $client, doneBelow: $doneBelow, operations: $operations, endsSession: $endsSession, parallelGet: $parallelGet, since: $since, givenUp: $givenUp };
 }
 
 export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest): void {
@@ -4443,6 +4470,9 @@ export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest
   }
   if (message.parallelGet !== undefined) {
     writer.int64(5, message.parallelGet);
+  }
+  if (message.since !== undefined) {
+    writer.int64(6, message.since);
   }
   if (message.givenUp !== undefined) {
     writer.int64(10, message.givenUp);
@@ -4991,12 +5021,18 @@ export interface PipelineResponse {
    * then ask this node to confirm a `parallel_get`.
    */
   readonly isWitness?: boolean | undefined;
+  /**
+   * The index of the last log entry that the node has applied, for the `since` of later writes.
+   * Absent if the client may not use the database.
+   */
+  readonly appliedIndex?: number | undefined;
 }
 
 export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
   let $header: PipelineResponse["header"] | null = null;
   const $results: PipelineResponse["results"][number][] = [];
   let $isWitness: PipelineResponse["isWitness"];
+  let $appliedIndex: PipelineResponse["appliedIndex"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5016,11 +5052,15 @@ export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
         $isWitness = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $appliedIndex = reader.int64("appliedIndex");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, results: $results, isWitness: $isWitness };
+  return { header: $header, results: $results, isWitness: $isWitness, appliedIndex: $appliedIndex };
 }
 
 export function writePipelineResponse(writer: pb.Writer, message: PipelineResponse): void {
@@ -5036,6 +5076,9 @@ export function writePipelineResponse(writer: pb.Writer, message: PipelineRespon
   }
   if (message.isWitness !== undefined) {
     writer.boolean(3, message.isWitness);
+  }
+  if (message.appliedIndex !== undefined) {
+    writer.int64(4, message.appliedIndex);
   }
 }
 
@@ -9133,6 +9176,16 @@ export interface StatusResponse {
    * higher one.
    */
   readonly restoredRevision: number;
+  /**
+   * Tells the client's database from earlier and later databases with the same name, for the
+   * metadata `dkv-database-id`. All shards of a database have the same id.
+   */
+  readonly databaseId: string;
+  /**
+   * The `applied_index` of `default`, whichever database the client uses. Its log has the changes
+   * of users, databases and members. 0 for a client that must log in first.
+   */
+  readonly defaultAppliedIndex: number;
   /** Says that the node's clock differs from the clocks of a majority. Usually empty. */
   readonly clockWarning: string;
   /** The Unix time in milliseconds by the clocks of a majority. */
@@ -9174,6 +9227,8 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $clusterId: StatusResponse["clusterId"] = "";
   let $memberCount: StatusResponse["memberCount"] = 0;
   let $restoredRevision: StatusResponse["restoredRevision"] = 0;
+  let $databaseId: StatusResponse["databaseId"] = "";
+  let $defaultAppliedIndex: StatusResponse["defaultAppliedIndex"] = 0;
   let $clockWarning: StatusResponse["clockWarning"] = "";
   let $timeMs: StatusResponse["timeMs"] = 0;
   let $timeZoneVersion: StatusResponse["timeZoneVersion"] = "";
@@ -9324,11 +9379,19 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $timeZoneVersion = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85]);
+      case 426: {
+        $databaseId = reader.string();
+        break;
+      }
+      case 432: {
+        $defaultAppliedIndex = reader.int64("defaultAppliedIndex");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, clockWarning: $clockWarning, timeMs: $timeMs, timeZoneVersion: $timeZoneVersion };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, timeZoneVersion: $timeZoneVersion };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -9431,6 +9494,12 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   }
   if (message.restoredRevision !== 0) {
     writer.int64(52, message.restoredRevision);
+  }
+  if (message.databaseId !== "") {
+    writer.string(53, message.databaseId);
+  }
+  if (message.defaultAppliedIndex !== 0) {
+    writer.int64(54, message.defaultAppliedIndex);
   }
   if (message.clockWarning !== "") {
     writer.string(63, message.clockWarning);

@@ -14,6 +14,7 @@ import { responseReader } from "../../client/transport/messages.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import { formatWriteId } from "../../proto/formats/write_id.ts";
 import {
+  CLUSTER_METHODS,
   type Compare,
   type Database,
   KEY_VALUE_METHODS,
@@ -69,10 +70,27 @@ const writes = { client: crypto.getRandomValues(new Uint8Array(16)), last: 0 };
  */
 const PENDING_WRITES_MAX = 100;
 
-function nextWriteId(): string {
+/**
+ * The id for a write of this method. It has the current index of the log that the write goes to, so
+ * that the store refuses a copy that arrives after it has forgotten the console's session.
+ */
+async function nextWriteId(
+  path: string,
+  options: CallOptions,
+): Promise<string> {
+  let status = await call(CLUSTER_METHODS.Status, {}, options);
+  const isOfCluster = /\/Change\w+$/.test(path);
+  // A node without a replica doesn't know the index, but names a node with a replica as leader.
+  if (!isOfCluster && status.proxies && status.leader !== "") {
+    status = await call(CLUSTER_METHODS.Status, {}, {
+      ...options,
+      nodeId: status.leader,
+    });
+  }
+  const since = isOfCluster ? status.defaultAppliedIndex : status.appliedIndex;
   const sequence = ++writes.last;
   const doneBelow = Math.max(0, sequence - PENDING_WRITES_MAX);
-  return formatWriteId({ client: writes.client, sequence, doneBelow });
+  return formatWriteId({ client: writes.client, sequence, doneBelow, since });
 }
 
 /**
@@ -98,7 +116,7 @@ export async function* stream<Request extends object, Response>(
   const { database = "", nodeId = "", signal, timeoutMs = Infinity } = options;
   signal?.throwIfAborted();
   const isWrite = WRITE_REGEXP.test(path) && !("dryRun" in request);
-  const writeId = isWrite && { writeId: nextWriteId() };
+  const writeId = isWrite && { writeId: await nextWriteId(path, options) };
   const received: (Uint8Array | DkvError | null)[] = [];
   let wake = () => {};
   const add = (item: Uint8Array | DkvError | null) => {

@@ -57,7 +57,8 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
     const all = await status(name);
     const mayUse = (database = DEFAULT) =>
       admin.authentication.mayUse(credentials, database);
-    if (mayUse(name) && service.admission.isAllowed({ type: "look" }, caller)) {
+    const mayLook = service.admission.isAllowed({ type: "look" }, caller);
+    if (mayUse(name) && mayLook) {
       return {
         ...all,
         header: { ...header(), revision: all.revision },
@@ -76,6 +77,9 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
       memberCount,
       restoredRevision,
       timeMs: all.timeMs,
+      databaseId: all.databaseId,
+      // Even a user without permissions writes to the log of `default`, to change the password.
+      defaultAppliedIndex: mayLook ? all.defaultAppliedIndex : 0,
       role,
       leader,
       notReady,

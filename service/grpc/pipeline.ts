@@ -15,7 +15,13 @@
  */
 
 import type { NodeResources } from "../../base/resources.ts";
-import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
+import { refusalOfDatabaseId } from "../database_id.ts";
+import {
+  DATABASE_ID_HEADER,
+  type DuplexStream,
+  InvalidRequest,
+  toStatus,
+} from "../server/call.ts";
 import type { Request } from "../../store/command.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Caller } from "../../store/caller.ts";
@@ -64,6 +70,7 @@ interface Sender {
   readonly session: string;
   readonly doneBelow: number;
   readonly givenUp: number | undefined;
+  readonly since: number | undefined;
   /** When the request arrived. */
   readonly startedMs: number;
 }
@@ -142,8 +149,16 @@ class PendingWrite implements RunningOperation, WriteWaiter {
     this.type = type;
     this.timeoutMs = operation.timeoutMs || null;
     const { sequence, after, alsoAfter } = operation;
-    const { client, session, doneBelow, givenUp } = sender;
-    const sent = { client, sequence, doneBelow, after, alsoAfter, givenUp };
+    const { client, session, doneBelow, givenUp, since } = sender;
+    const sent = {
+      client,
+      sequence,
+      doneBelow,
+      after,
+      alsoAfter,
+      givenUp,
+      since,
+    };
     this.writeId = sequence === 0 ? null : checkWriteId(sent, session);
   }
 
@@ -157,6 +172,8 @@ class PipelineStream {
   readonly caller: Caller;
   readonly #call: Call;
   readonly #context: PipelineContext;
+  /** The id of the database that the client expects; undefined if it has named none. */
+  readonly #databaseId: string | undefined;
   readonly #resources: NodeResources;
   readonly #writer: ResponseWriter<PipelineResponse>;
   /** Operations without a result, or whose result has not been sent. */
@@ -182,6 +199,7 @@ class PipelineStream {
     this.#call = call;
     this.#statesVersion = call.header(API_VERSION_HEADER) !== undefined;
     this.#context = context;
+    this.#databaseId = call.header(DATABASE_ID_HEADER);
     this.#resources = context.service.readQueue.resources;
     this.#writer = new ResponseWriter(call, () => this.#flush());
   }
@@ -198,6 +216,7 @@ class PipelineStream {
         session: sessionOf(client, this.caller),
         doneBelow: request.doneBelow,
         givenUp: request.givenUp,
+        since: request.since,
         startedMs: performance.now(),
       };
     } catch (error) {
@@ -206,7 +225,8 @@ class PipelineStream {
     const gets: PendingGet[] = [];
     // If the client hasn't logged in, all its operations share one error. Creating an error for
     // each would take the node longer than it takes the client to send them.
-    const refusal = service.admission.refusalOfUnauthenticated(this.caller);
+    const refusal = service.admission.refusalOfUnauthenticated(this.caller) ??
+      this.#replacedRefusal();
     for (const [at, operation] of request.operations.entries()) {
       if (this.#inFlight >= IN_FLIGHT_HARD_MAX) {
         const text = `Far too many operations in flight on this stream: ` +
@@ -462,6 +482,14 @@ class PipelineStream {
     return new DkvError("OVERLOADED", `${text}, at most ${max}`);
   }
 
+  /**
+   * An error if the client's database has been replaced since the stream began. That can happen to
+   * `default`, which a restore fills without closing its replicas.
+   */
+  #replacedRefusal(): DkvError | null {
+    return refusalOfDatabaseId(this.#databaseId, this.#context.service);
+  }
+
   #nodeRefusal(): DkvError | null {
     const { unsentBytes } = this.#resources;
     if (!unsentBytes.isExceeded) return null;
@@ -518,9 +546,14 @@ class PipelineStream {
     }
     const results = all.slice(start, end);
     this.#release(results);
-    const { header, service } = this.#context;
+    const { service } = this.#context;
+    const header = this.#context.header();
+    // Like the revision, the index reveals how much others write. And a client must not state an
+    // index from after a restore in a write that was meant for the data from before it.
+    const isShown = header.revision > 0 && this.#replacedRefusal() === null;
+    const appliedIndex = isShown ? service.appliedIndex : undefined;
     const witness = service.isWitness || undefined;
-    this.#writer.write({ header: header(), results, isWitness: witness });
+    this.#writer.write({ header, results, isWitness: witness, appliedIndex });
     return end;
   }
 

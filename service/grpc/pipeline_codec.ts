@@ -35,6 +35,7 @@ const DONE_BELOW = 2 << 3;
 const OPERATIONS = 3 << 3 | 2;
 const ENDS_SESSION = 4 << 3;
 const PARALLEL_GET = 5 << 3;
+const SINCE = 6 << 3;
 const GIVEN_UP = 10 << 3;
 const OPERATION_ID = 1 << 3;
 
@@ -48,6 +49,7 @@ export function readReceivedRequest(
   let doneBelow = 0;
   let endsSession = false;
   let parallelGet: number | undefined;
+  let since: number | undefined;
   let givenUp: number | undefined;
   const operations: (PipelineOperation | InvalidOperation)[] = [];
   const sizes: number[] = [];
@@ -61,8 +63,9 @@ export function readReceivedRequest(
     else if (tag === DONE_BELOW) doneBelow = reader.int64();
     else if (tag === ENDS_SESSION) endsSession = reader.bool();
     else if (tag === PARALLEL_GET) parallelGet = reader.int64();
+    else if (tag === SINCE) since = reader.int64();
     else if (tag === GIVEN_UP) givenUp = reader.int64();
-    else reader.skipUnknown(tag, [1, 2, 3, 4, 5, 10]);
+    else reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 10]);
   }
   const request = {
     client,
@@ -71,6 +74,7 @@ export function readReceivedRequest(
     sizes,
     endsSession,
     givenUp,
+    since,
   };
   return parallelGet === undefined ? request : { ...request, parallelGet };
 }

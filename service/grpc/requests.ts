@@ -102,6 +102,13 @@ export function checkWriteId(writeId: WriteId, session: string): WriteId {
       `Invalid write_id: given_up ${givenUp} must be from 0 to 2^52 - 1`,
     );
   }
+  const { since } = writeId;
+  if (since !== undefined && (since < 0 || since > SEQUENCE_MAX)) {
+    throw new DkvError(
+      "MALFORMED",
+      `Invalid write_id: since ${since} must be from 0 to 2^52 - 1`,
+    );
+  }
   const isEarlier = after > 0 && after < sequence;
   return {
     client: session,
@@ -110,6 +117,7 @@ export function checkWriteId(writeId: WriteId, session: string): WriteId {
     after: isEarlier ? after : undefined,
     alsoAfter: writeId.alsoAfter,
     givenUp: writeId.givenUp,
+    since,
   };
 }
 

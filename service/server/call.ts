@@ -134,6 +134,12 @@ export const REQUIRE_LEADER_HEADER = "hasleader";
 /** The metadata with the name of the database; without it, a call is for `default`. */
 export const DATABASE_HEADER = "dkv-database";
 
+/**
+ * The metadata with the id of the client's database (`service/database_id.ts`); without it, any
+ * database with the right name serves a call.
+ */
+export const DATABASE_ID_HEADER = "dkv-database-id";
+
 /** The metadata with the id of the client's cluster; without it, any cluster serves a call. */
 export const CLUSTER_HEADER = "dkv-cluster";
 

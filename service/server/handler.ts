@@ -19,7 +19,9 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { Cancel } from "../../base/clock.ts";
 import type { Budget } from "../../base/budget.ts";
+import { refusalOfDatabaseId } from "../database_id.ts";
 import {
+  DATABASE_ID_HEADER,
   type DuplexStream,
   type EncodedResponse,
   InvalidRequest,
@@ -190,9 +192,23 @@ export function serve<
 /**
  * The context for the database that the client has chosen.
  *
- * @throws {DkvError} DATABASE_NOT_FOUND and others; without a login, AUTH_REQUIRED
+ * @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_REPLACED and others; without a login,
+ *   without a login, AUTH_REQUIRED
  */
 function contextOf<C extends UnaryContext>(context: C, call: ServerCall): C {
+  if (context.inDatabase === null) return context;
+  const own = contextByName(context, call);
+  const wanted = call.header(DATABASE_ID_HEADER);
+  const refusal = refusalOfDatabaseId(wanted, own.service);
+  if (refusal !== null) throw refusal;
+  return own;
+}
+
+/** The context for the database that has the name in the call's metadata now. */
+function contextByName<C extends UnaryContext>(
+  context: C,
+  call: ServerCall,
+): C {
   const { service, inDatabase } = context;
   const { database } = call.info;
   if (database === undefined || inDatabase === null) return context;

@@ -26,6 +26,7 @@ import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import {
   CLUSTER_HEADER,
   DATABASE_HEADER,
+  DATABASE_ID_HEADER,
   NODE_HEADER,
   REQUIRE_LEADER_HEADER,
   TOKEN_HEADER,
@@ -62,6 +63,7 @@ export function callHeadersOf(
     "grpc-timeout": header("grpc-timeout"),
     [REQUIRE_LEADER_HEADER]: metadata(REQUIRE_LEADER_HEADER),
     [DATABASE_HEADER]: metadata(DATABASE_HEADER),
+    [DATABASE_ID_HEADER]: metadata(DATABASE_ID_HEADER),
     [WRITE_ID_HEADER]: metadata(WRITE_ID_HEADER),
     [CLUSTER_HEADER]: metadata(CLUSTER_HEADER),
     [API_VERSION_HEADER]: metadata(API_VERSION_HEADER),

@@ -17,6 +17,7 @@ import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import {
   CLUSTER_HEADER,
   DATABASE_HEADER,
+  DATABASE_ID_HEADER,
   grpcStatus,
   NODE_HEADER,
   REQUIRE_LEADER_HEADER,
@@ -84,6 +85,7 @@ const EPOCH = "dkv-epoch";
 export const PROXIED_USER = "dkv-user";
 /** The headers of a gRPC call that the other node gets as they are. */
 const COPIED_HEADERS: readonly string[] = [
+  DATABASE_ID_HEADER,
   API_VERSION_HEADER,
   CLUSTER_HEADER,
   HEARTBEATS_HEADER,

@@ -13,8 +13,8 @@ export const END_SESSIONS: CommandDefinition<EndSessions, "done"> = {
   check() {},
   footprint: () => ({ type: "administer", action: "send endSessions" }),
 
-  apply({ clients }, { store }) {
-    for (const client of clients) store.sessions.end(client);
+  apply({ clients }, { store, at }) {
+    for (const client of clients) store.sessions.end(client, at);
     return { type: "done" };
   },
 };

@@ -16,6 +16,7 @@ import {
 
 function serviceWith(facts: Partial<RoutedService> = {}): RoutedService {
   return {
+    databaseId: "",
     database: "orders",
     leader: "",
     isLeader: false,

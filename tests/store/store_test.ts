@@ -601,6 +601,63 @@ for (const reloads of [false, true]) {
     assertEquals(test.send(write("d", 1)), "OVERLOADED");
   });
 
+  Deno.test(`store: a write that may have been forgotten is refused, and a new write is not${name}`, () => {
+    const test = new TestStore({
+      sessionsMax: 2,
+      sessionIdleMsMin: 0,
+      sessionTtlMs: 100,
+    });
+    const send = (id: WriteId) => {
+      if (reloads) test.reload();
+      return test.send(id);
+    };
+    const now = (client: string, sequence: number) => ({
+      ...write(client, sequence),
+      since: test.store.appliedIndex,
+    });
+    const evicted = now("a", 1);
+    assertEquals(send(evicted), "ok");
+    const neverSeen = now("new", 1);
+    for (const client of ["b", "c"]) assertEquals(send(now(client, 1)), "ok");
+    assertEquals(send(evicted), "SESSION_EXPIRED");
+    assertEquals(
+      send(neverSeen),
+      "ok",
+      "first sent after all that is forgotten",
+    );
+    assertEquals(
+      send({ ...neverSeen, sequence: 2 }),
+      "ok",
+      "although its first write evicted a later one",
+    );
+
+    const expired = now("a", 2);
+    assertEquals(send(expired), "ok");
+    assertEquals(
+      send(evicted),
+      "SESSION_EXPIRED",
+      "a new session doesn't vouch for the old one",
+    );
+    test.timeMs = 100;
+    assertEquals(send(expired), "SESSION_EXPIRED");
+    assertEquals(send(write("a", 3)), "ok", "without an index");
+    assertEquals(send({ ...now("a", 4), since: 1000 }), "MALFORMED");
+  });
+
+  Deno.test(`store: closed clients don't get new clients refused, and their copies have no effect${name}`, () => {
+    const test = new TestStore({ sessionsMax: 2, endedSessionsMax: 3 });
+    const since = test.store.appliedIndex;
+    const close = (client: string) => {
+      assertEquals(test.send({ ...write(client, 1), since }), "ok");
+      test.do({ type: "endSessions", clients: [client] });
+      if (reloads) test.reload();
+    };
+    for (const client of "abc") close(client);
+    assertEquals(test.send({ ...write("a", 1), since }), "SEQUENCE_STALE");
+    close("d");
+    assertEquals(test.send({ ...write("a", 1), since }), "SESSION_EXPIRED");
+  });
+
   Deno.test(`store: sessions expire, the longest-idle ones first${name}`, () => {
     const test = new TestStore({ sessionTtlMs: 100 });
     test.do([write("a", 1), put("k")]);
@@ -634,7 +691,7 @@ Deno.test("store: the largest sequence number of a client can be stored, larger 
 });
 
 Deno.test("store: clients can end their sessions", () => {
-  const test = new TestStore({ sessionsMax: 2 });
+  const test = new TestStore({ sessionsMax: 2, endedSessionsMax: 3 });
   for (let at = 0; at < 10; at++) {
     const client = `c${at}`;
     assertEquals(test.send(write(client, 1)), "ok");
@@ -642,7 +699,7 @@ Deno.test("store: clients can end their sessions", () => {
     test.do({ type: "endSessions", clients: [client, "unknown"] });
     assertNotEquals(test.store.state.hash, hash);
     assertEquals(test.store.metrics.sessions, 0);
-    assertEquals(test.rows.sessions(), []);
+    assertEquals(test.rows.sessions().length, Math.min(at + 1, 3));
   }
 });
 

@@ -27,6 +27,8 @@ Deno.test("status: lag is counted from the highest index", () => {
     clusterId: "c",
     memberCount: 3,
     restoredRevision: 0,
+    databaseId: "default/0",
+    defaultAppliedIndex: 0,
     role: appliedIndex === 9 ? "leader" : "follower",
     leader: "node1",
     term: 4,

@@ -5,6 +5,7 @@ import { type Client, connect } from "../../../client/client.ts";
 import { Connections } from "../../../client/transport/connections.ts";
 import { callOf, Endpoint } from "../../../client/transport/endpoints.ts";
 import { Users } from "../../../client/users.ts";
+import { hasCode } from "../../../base/errors.ts";
 import { NO_BYTES } from "../../../base/protobuf.ts";
 import {
   CLUSTER_METHODS,
@@ -13,6 +14,7 @@ import {
   KEY_VALUE_METHODS,
 } from "../../../proto/generated/kvstore_client.ts";
 import { clusterTest, ONE_NODE, PATIENT } from "../../harness/cluster.ts";
+import { smallerLimits } from "../../harness/limits.ts";
 import { Proxy } from "../../harness/proxy.ts";
 import { rejectsWith } from "../helpers.ts";
 
@@ -56,6 +58,52 @@ clusterTest(
       body: JSON.stringify({ supportedVersions: [2] }),
     });
     assertEquals(response.status, 200, await response.text());
+  },
+);
+
+clusterTest(
+  "session: a forgotten write is never applied again, and a forgotten client goes on",
+  { ...ONE_NODE, settings: PATIENT },
+  async (cluster) => {
+    using _limits = smallerLimits({ sessionsMax: 1, sessionIdleMsMin: 0 });
+    const [address = ""] = cluster.addresses;
+    await using direct = await connect(address, { timeoutMs: 30_000 });
+    await using proxy = new Proxy(address);
+    await using kv = await connect(proxy.address, { timeoutMs: 30_000 });
+    // Each write of one client evicts the session of the other client.
+    for (let count = 1; count <= 3; count++) {
+      await kv.grant({ ttlMs: 600_000 });
+      await direct.put("other", "");
+      await new Users(kv).addRole(`role${count}`);
+      await direct.put("other", "");
+      assertEquals(await kv.increment("count"), count);
+      await direct.put("other", "");
+    }
+
+    const loseAndEvict = async (
+      write: () => Promise<unknown>,
+      isApplied: () => Promise<boolean>,
+    ) => {
+      let isLost = false;
+      proxy.before("back", async () => {
+        if (isLost || !await isApplied()) return;
+        isLost = true;
+        await direct.put("other", "");
+        throw new Error("The response is lost");
+      });
+      const error = await rejectsWith("OUTCOME_UNKNOWN", write());
+      assertEquals(hasCode(error.cause, "SESSION_EXPIRED"), true);
+    };
+    const count = async () => (await direct.get("count"))?.text();
+    await loseAndEvict(
+      () => kv.increment("count"),
+      async () => await count() === "4",
+    );
+    assertEquals(await count(), "4");
+    const hasShop = async () =>
+      (await direct.databases.list()).databases.length === 2;
+    await loseAndEvict(() => kv.databases.create("shop"), hasShop);
+    assertEquals(await kv.increment("count"), 5);
   },
 );
 

@@ -51,7 +51,12 @@ interface Listener {
 }
 
 /** Sessions return these without applying the write. */
-const NOT_APPLIED = ["OVERLOADED", "SEQUENCE_STALE", "OUT_OF_ORDER"];
+const NOT_APPLIED = [
+  "OVERLOADED",
+  "SEQUENCE_STALE",
+  "SESSION_EXPIRED",
+  "OUT_OF_ORDER",
+];
 
 /** The messages of a state, in the store's order. */
 export function messagesIn(

@@ -1,0 +1,134 @@
+/**
+ * How far the client knows the logs that it writes to. Each write states such a log index as its
+ * `since`, by which the store tells a new write from a copy of a write that it has forgotten
+ * (`store/sessions.ts`).
+ *
+ * Any index that the log has reached is safe. But the store refuses an index that is too old, and
+ * if an earlier attempt was lost, that leaves the write's outcome unknown. So a client that has
+ * been idle asks for the current index before it writes. The durations here affect only that.
+ *
+ * @see docs/decisions.md#the-store-knows-how-far-it-has-forgotten
+ * @module
+ */
+
+import type { NodeStatus } from "../../proto/formats/node_status.ts";
+import type { Method } from "./channel.ts";
+
+/**
+ * How long an index serves a client that may have no session. Within this time, `endedSessionsMax`
+ * clients would have to close before the store forgets a write after the index.
+ */
+const INDEX_FRESH_MS = 2000;
+/**
+ * How long an index serves a client after one of its writes has succeeded. The store keeps the
+ * client's session for twice as long (`sessionIdleMsMin`), and accepts the same index meanwhile.
+ */
+const SESSION_FRESH_MS = 30_000;
+
+/** The methods whose writes go to the log of `default`, whichever database the client uses. */
+const CLUSTER_WRITE_REGEXP =
+  /\.(Users\/|Databases\/|Cluster\/(?!TransferLeadership$))/;
+
+/** The newest index of one log that the client has seen. */
+export class LogPosition {
+  index = 0;
+  /** By `performance.now()`. */
+  #freshUntilMs = -Infinity;
+
+  /** False if the client should ask for the current index before it sends a new write. */
+  get isFresh(): boolean {
+    return performance.now() < this.#freshUntilMs;
+  }
+
+  /** Call with the applied index that a node has just reported. */
+  learn(index: number): void {
+    this.index = Math.max(this.index, index);
+    this.#keepFresh(INDEX_FRESH_MS);
+  }
+
+  /** Call when a write to this log has succeeded. */
+  confirm(): void {
+    this.#keepFresh(SESSION_FRESH_MS);
+  }
+
+  /** Call when the store has refused a write because its index was too old. */
+  expire(): void {
+    this.#freshUntilMs = -Infinity;
+  }
+
+  #keepFresh(ms: number): void {
+    this.#freshUntilMs = Math.max(this.#freshUntilMs, performance.now() + ms);
+  }
+}
+
+/** The cluster and the database that a client belongs to. Each id is empty until it is known. */
+interface Home {
+  readonly cluster: { readonly id: string };
+  readonly database: { readonly id: string };
+}
+
+type StatusQuery = (nodeId?: string) => Promise<NodeStatus>;
+
+/** The positions for the writes of a client to one database or shard. */
+export class LogPositions {
+  /** In the log of the database or shard. */
+  readonly own: LogPosition = new LogPosition();
+  /** In the log of `default`, which has the users, the databases and the members. */
+  readonly #default = new LogPosition();
+  readonly #home: Home;
+  /** The status queries in flight, by the position that they refresh. */
+  readonly #refreshes = new Map<LogPosition, Promise<void>>();
+
+  constructor(home: Home) {
+    this.#home = home;
+  }
+
+  /** The position in the log that the writes of a method go to. */
+  of({ path }: Method): LogPosition {
+    // A restore of `default` changes the id of that database, after which `own` learns no more.
+    const restoresDefault = path.endsWith("/Restore") &&
+      this.#home.database.id.startsWith("default/");
+    return restoresDefault || CLUSTER_WRITE_REGEXP.test(path)
+      ? this.#default
+      : this.own;
+  }
+
+  /** Takes the indexes from the status of a node, unless they belong to other logs. */
+  learn(status: NodeStatus): void {
+    const { cluster, database } = this.#home;
+    if (status.clusterId !== cluster.id) return;
+    this.#default.learn(status.defaultAppliedIndex);
+    const isOwnLog = status.databaseId === database.id && status.shards === 0;
+    if (isOwnLog && !status.proxies) this.own.learn(status.appliedIndex);
+  }
+
+  /**
+   * Makes a position fresh. `query` gets the status of the node that the write will go to, or
+   * through that node the status of the node with the given id.
+   * Concurrent calls share one query.
+   *
+   * @throws {DkvError} the error of the first node
+   */
+  refresh(position: LogPosition, query: StatusQuery): Promise<void> {
+    let refreshed = this.#refreshes.get(position);
+    if (refreshed === undefined) {
+      refreshed = this.#refresh(position, query).finally(() =>
+        this.#refreshes.delete(position)
+      );
+      this.#refreshes.set(position, refreshed);
+    }
+    return refreshed;
+  }
+
+  async #refresh(position: LogPosition, query: StatusQuery): Promise<void> {
+    const status = await query();
+    this.learn(status);
+    // A node without a replica doesn't know the index, but names a node with a replica as leader.
+    if (!position.isFresh && status.proxies && status.leader !== "") {
+      await query(status.leader).then((other) => this.learn(other), () => {});
+    }
+    // If no node could tell the index, the write goes ahead with the old index. The node's response
+    // then tells the caller what is wrong, for example that the database was replaced.
+    position.learn(0);
+  }
+}
