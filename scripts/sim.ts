@@ -40,6 +40,7 @@ const USAGE = `deno task sim             simulates clusters with faults
   --clients N             the number of clients of each group
   --queues                the clients use a queue, and nothing else
   --watches N             the number of watches of each group
+  --held-hours N          copies of writes arrive after the clients have been idle for so long
   --safety-ms N           the length of the phase with faults
   --no-shorten            don't look for a shorter run that fails
 
@@ -112,6 +113,7 @@ function simulate(): void {
     clients: integer("clients"),
     watches: integer("watches"),
     safetyMs: integer("safety-ms"),
+    heldHours: integer("held-hours"),
   };
   const totals = new Map<string, number>();
   let [runs, failures, simulatedMs] = [0, 0, 0];

@@ -18,7 +18,6 @@ import { must } from "./violation.ts";
 
 const PAUSE_MS_MAX = 500;
 const TIMEOUT_MS = 2000;
-/** The store keeps a session for at least as long as these attempts take. */
 const ATTEMPTS_MAX = 3;
 const LATE_MS_MAX = 800;
 const CLIENT = "administrator";
@@ -61,8 +60,9 @@ export class Administrator {
   #change(): void {
     const change = SET_UP[this.#confirmed] ??
       (this.#random.chance(10) ? DELETE_WEB : permit(this.#random.chance(500)));
+    const since = this.#host.oracle.index;
     const sequence = ++this.#sequence;
-    const writeId = { client: CLIENT, sequence, doneBelow: sequence };
+    const writeId = { client: CLIENT, sequence, doneBelow: sequence, since };
     this.#send({ change, writeId });
     if (!this.#random.chance(300)) return;
     this.#host.clock.after(
@@ -76,6 +76,7 @@ export class Administrator {
     this.#propose(write, (result) => {
       const { clock, oracle } = this.#host;
       const code = result && codeOf(result);
+      if (code === "SESSION_EXPIRED") return this.#think();
       if (code === null || code === "OVERLOADED") {
         return clock.after(PAUSE_MS_MAX, () => this.#send(write, attempts + 1));
       }

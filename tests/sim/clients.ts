@@ -100,6 +100,8 @@ export class Client {
   #sequence = 0;
   /** True if a write got no response: a copy may still be on its way. */
   #hasLostWrites = false;
+  /** The highest applied index that the client has seen, for the `since` of its writes. */
+  #index = 0;
   #isStopped = false;
   /** The number of successful writes. */
   writes = 0;
@@ -394,10 +396,35 @@ export class Client {
       isPlain && this.#random.chance(100);
     if (request !== null && !isBare) {
       const sequence = ++this.#sequence;
-      writeId = { client: this.#id, sequence, doneBelow: sequence };
+      writeId = {
+        client: this.#id,
+        sequence,
+        doneBelow: sequence,
+        since: this.#since(),
+      };
       leaseTimes.called(this.#id, sequence);
     }
     return history.begin({ client: this.name, request, query, writeId });
+  }
+
+  /** Asks the client's replica for its applied index. The replica may be far behind. */
+  #since(): number {
+    const index = this.#replica.group?.store.appliedIndex ?? 0;
+    return this.#index = Math.max(this.#index, index);
+  }
+
+  /** Perhaps holds a copy of a write back, and returns true if so. The client gets no response. */
+  #holdCopy(operation: Operation): boolean {
+    const { cluster } = this.#host;
+    return operation.writeId !== null && cluster.lateCopies.hold(() => {
+      if (this.#host.isDeleted) return;
+      cluster.count("late copies");
+      this.#call(
+        this.#random.pick(this.#host.clientTargets()),
+        operation,
+        () => {},
+      );
+    });
   }
 
   #run(operation: Operation, done: (reply: Reply) => void): void {
@@ -406,7 +433,10 @@ export class Client {
       this.#replica = this.#random.pick(this.#host.clientTargets());
     }
     let attempts = 0;
-    let isUncertain = false;
+    // A proxy may have made the copy, so the client still ends its session when it closes.
+    let isUncertain = this.#holdCopy(operation);
+    /** The operation with the `since` that its attempts state now. */
+    let sent = operation;
     const uncertain = () => {
       isUncertain = true;
       if (operation.writeId !== null) this.#hasLostWrites = true;
@@ -418,10 +448,10 @@ export class Client {
         const other = this.#random.pick(this.#host.clientTargets());
         if (other !== this.#replica) {
           uncertain();
-          this.#call(other, operation, () => {});
+          this.#call(other, sent, () => {});
         }
       }
-      this.#call(this.#replica, operation, (reply) => {
+      this.#call(this.#replica, sent, (reply) => {
         if (reply.type === "result") {
           this.#checkSequence(operation, reply.result);
         }
@@ -430,8 +460,18 @@ export class Client {
           return done(reply);
         }
         if (!(reply.error?.noEffect ?? false)) uncertain();
+        // As in the client library, a write gets a newer index only if it can't have been applied.
+        const isExpired = reply.error?.code === "SESSION_EXPIRED";
+        if (isExpired && !isUncertain) {
+          this.#host.cluster.count("writes sent with a newer index");
+          sent = {
+            ...sent,
+            writeId: { ...sent.writeId!, since: this.#since() },
+          };
+        }
         this.#replica = this.#random.pick(this.#host.clientTargets());
-        const isFinal = reply.error?.code.startsWith("REVISION_") ||
+        const isFinal = isExpired && isUncertain ||
+          reply.error?.code.startsWith("REVISION_") ||
           reply.error?.code === "PERMISSION_DENIED" ||
           operation.request !== null && operation.writeId === null;
         if (isFinal || attempts >= ATTEMPTS_MAX) {
@@ -520,7 +560,10 @@ export class Client {
       settle: (outcome) => {
         if (outcome instanceof Error) fail(outcome);
         else if (isRefusal(outcome)) {
-          fail(new DkvError("OVERLOADED", outcome.message));
+          if (outcome.code === "SESSION_EXPIRED") {
+            this.#host.cluster.count("forgotten writes refused");
+          }
+          fail(new DkvError(outcome.code, outcome.message));
         } else respond({ type: "result", result: outcome });
       },
     });
@@ -568,9 +611,10 @@ export class Client {
   }
 }
 
-/** True if the store has too many sessions. It doesn't remember this result. */
+/** True if the sessions have refused a write. The store doesn't remember this result. */
 function isRefusal(result: Result): result is Result & { type: "error" } {
-  return result.type === "error" && result.code === "OVERLOADED";
+  return result.type === "error" &&
+    (result.code === "OVERLOADED" || result.code === "SESSION_EXPIRED");
 }
 
 function readAfterWait(

@@ -26,6 +26,7 @@ import { Clock } from "./clock.ts";
 import { startFaults } from "./faults.ts";
 import { SimGroup } from "./group.ts";
 import { Machine } from "./machine.ts";
+import { LateCopies } from "./late_copies.ts";
 import { Network } from "./network.ts";
 import { Operator } from "./operator.ts";
 import type { Plan } from "./plan.ts";
@@ -56,6 +57,7 @@ export class Cluster {
   readonly initialMembers: readonly string[];
   readonly machines: readonly Machine[];
   readonly network: Network;
+  readonly lateCopies: LateCopies;
   /** Includes deleted groups. */
   readonly groups = new Map<GroupId, SimGroup>();
   /** The group `default`. */
@@ -92,6 +94,7 @@ export class Cluster {
     this.initialMembers = nodes.slice(0, plan.initialMembers).map(({ id }) =>
       id
     );
+    this.lateCopies = new LateCopies(this.clock, plan);
     this.network = new Network(this);
     this.machines = nodes.map(({ id }) => new Machine(id, this));
     this.main = new SimGroup(
@@ -249,6 +252,7 @@ export class Cluster {
   #settle(): void {
     const { settleMs, calmMs } = this.#bounds;
     for (const group of this.liveGroups) group.stopClients();
+    this.#runFor(this.lateCopies.release());
     // Let pending calls complete or time out.
     this.#runFor(this.plan.client.timeoutMs + 1000);
     const problem = this.#await(settleMs, () => {

@@ -330,6 +330,45 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "timeMs >= 0;",
   },
   {
+    name: "forgotten-client-is-new",
+    options: "--groups 1 --only crash,pause",
+    seed: 3,
+    what:
+      "a late copy passes for the write of a new client once its session is gone",
+    file: "store/sessions.ts",
+    find: "if (since === undefined || since >= knownSince) return null;",
+    replace: "if (since === undefined || since >= 0) return null;",
+  },
+  {
+    name: "new-session-knows-all",
+    options: "--groups 1 --only crash,pause",
+    seed: 3,
+    what:
+      "a client's new session vouches for the writes of its forgotten session",
+    file: "store/sessions.ts",
+    find: "Math.min(forgottenIndex, writeId.since ?? Infinity)",
+    replace: "Math.min(forgottenIndex, 0)",
+  },
+  {
+    name: "closed-client-is-new",
+    options: "--groups 1 --only crash,pause",
+    seed: 3,
+    what: "a late copy is applied again after its client has closed",
+    file: "store/sessions.ts",
+    find: "if (session === undefined && this.#ended.has(client)) {",
+    replace: "if (session === undefined && this.#ended.size < 0) {",
+  },
+  {
+    name: "restart-forgets-known-since",
+    options: "--groups 1 --only crash,pause",
+    seed: 3,
+    what:
+      "after a restart, a session vouches for the writes of its forgotten predecessor",
+    file: "store/sessions.ts",
+    find: "    knownSince,\n    isEnded,\n    active,",
+    replace: "    knownSince: 0 * knownSince,\n    isEnded,\n    active,",
+  },
+  {
     name: "watch-skips-event",
     what: "a watch misses an event after its buffer was full",
     file: "store/watch.ts",

@@ -1,6 +1,6 @@
 /**
  * The expected behavior of a run: the committed log, known as soon as any replica commits an entry,
- * and its meaning according to `tests/store/model.ts` and a simple implementation of sessions. All
+ * and its meaning according to `tests/store/model.ts` and `session_model.ts`. All
  * checkers compare with it.
  *
  * @module
@@ -10,7 +10,6 @@ import { decodeCommandBatch } from "../../store/command.ts";
 import type { Command } from "../../proto/generated/entry.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { assert } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
 import { futureMembersOf } from "../../replicate/members.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
 import { toAppliedEntry } from "../../cluster/disk/applied_entry.ts";
@@ -18,15 +17,8 @@ import type { AppliedResult } from "../../store.ts";
 import type { Result } from "../../store/result.ts";
 import { Model } from "../store/model.ts";
 import { QueueModel } from "../store/queues/queue_model.ts";
+import { type Moment, SessionModel } from "./session_model.ts";
 import { must, Violation } from "./violation.ts";
-
-/** The expected state of a client's session. */
-interface Session {
-  doneBelow: number;
-  readonly results: Map<number, Result>;
-  /** The log time of the last write. */
-  activeMs: number;
-}
 
 /** A committed command and its expected result. */
 export interface Applied {
@@ -71,8 +63,9 @@ export class Oracle {
     },
   ];
   readonly committed: Entry[] = [];
-  /** The longest-idle one first. */
-  readonly #sessions = new Map<string, Session>();
+  readonly #sessions = new SessionModel();
+  /** The highest sequence number that was applied for each client. Never forgotten. */
+  readonly #newestWrites = new Map<string, number>();
   /** The index of each command, by origin and id. */
   readonly #commands = new Map<string, Index>();
   /** The expected result of each write, by client and sequence number. */
@@ -118,6 +111,7 @@ export class Oracle {
         this.onExpiry({ lease, revisionBefore: model.revision });
       }
     }
+    this.#sessions.expire(this.#now);
     if (batch?.wallTimeMs) {
       model.wallTimeMs = batch.wallTimeMs;
       this.onWallTime(batch.wallTimeMs);
@@ -162,7 +156,9 @@ export class Oracle {
       () => `${request.type} ${name} is at index ${earlier} and ${index}`,
     );
     this.#commands.set(name, index);
-    const known = writeId === null ? null : this.#known(writeId);
+    const known = writeId === null
+      ? null
+      : this.#sessions.admit(writeId, this.#now);
     if (known !== null) {
       return {
         index,
@@ -176,7 +172,9 @@ export class Oracle {
     const before = model.revision;
     const result = ofQueues ?? model.apply(request, command.caller) as Result;
     if (request.type === "endSessions") {
-      for (const client of request.clients) this.#sessions.delete(client);
+      for (const client of request.clients) {
+        this.#sessions.end(client, this.#now);
+      }
     }
     const isWrite = request.type === "put" || request.type === "delete" ||
       request.type === "transact" || request.type === "atomicWrite";
@@ -189,49 +187,33 @@ export class Oracle {
     return applied;
   }
 
-  /** The result for a retried write; null if the write must be applied. */
-  #known({ client, sequence, doneBelow }: WriteId): Result | null {
-    const session = this.#sessions.get(client);
-    if (session !== undefined) {
-      this.#touch(client, session);
-      session.doneBelow = Math.max(session.doneBelow, doneBelow);
-      for (const done of session.results.keys()) {
-        if (done < session.doneBelow) session.results.delete(done);
-      }
-      const known = session.results.get(sequence);
-      if (known !== undefined) return known;
-    }
-    if (sequence < (session?.doneBelow ?? doneBelow)) {
-      return { type: "error", code: "SEQUENCE_STALE", message: "" };
-    }
-    return session === undefined ? this.#makeRoom() : null;
-  }
-
-  #touch(client: string, session: Session): void {
-    session.activeMs = this.model.timeMs;
-    this.#sessions.delete(client);
-    this.#sessions.set(client, session);
-  }
-
-  /** A new client replaces the longest-idle session if there are too many. */
-  #makeRoom(): Result | null {
-    const [oldest] = this.#sessions;
-    if (this.#sessions.size < LIMITS.sessionsMax || !oldest) return null;
-    const idleMs = this.model.timeMs - oldest[1].activeMs;
-    if (idleMs < LIMITS.sessionIdleMsMin) {
-      return { type: "error", code: "OVERLOADED", message: "" };
-    }
-    this.#sessions.delete(oldest[0]);
-    return null;
-  }
-
-  #remember({ client, sequence, doneBelow }: WriteId, applied: Applied): void {
+  /** Records a write that the model has applied, and checks that no copy of it came too late. */
+  #remember(writeId: WriteId, applied: Applied): void {
+    const { client, sequence } = writeId;
     const name = `${client}/${sequence}`;
-    assert(!this.writes.has(name), `The model applied ${name} twice`);
+    const { index, result } = applied;
+    must(
+      !this.writes.has(name),
+      "writes are applied once",
+      () =>
+        `${name} is applied at index ${
+          this.writes.get(name)?.index
+        } and ${index}`,
+    );
+    // The simulated clients make one write at a time.
+    const newest = this.#newestWrites.get(client) ?? 0;
+    must(
+      sequence > newest,
+      "late copies have no effect",
+      () => `${name} is applied at index ${index}, after write ${newest}`,
+    );
+    this.#newestWrites.set(client, sequence);
     this.writes.set(name, applied);
-    const session = this.#sessions.get(client) ??
-      { doneBelow, results: new Map(), activeMs: 0 };
-    session.results.set(sequence, applied.result);
-    this.#touch(client, session);
+    this.#sessions.remember(writeId, { result, now: this.#now });
+  }
+
+  /** The entry that is being applied. */
+  get #now(): Moment {
+    return { index: this.index, timeMs: this.model.timeMs };
   }
 }

@@ -10,6 +10,7 @@ import type { Settings } from "../../base/config.ts";
 import type { LIMITS } from "../../base/limits.ts";
 import type { BalancerOptions } from "../../cluster/placement/balancer.ts";
 import type { ClientPlan } from "./clients.ts";
+import type { LateCopyPlan } from "./late_copies.ts";
 import type { NetworkPlan } from "./network.ts";
 import { Random } from "./random.ts";
 
@@ -98,11 +99,11 @@ export interface DatabasePlan {
 /** Most faults wake a group, so a run with idle periods has fewer. */
 const IDLE_FAULTS_RARER = 3;
 const TIMEOUT_MS_MIN = 500;
-/** All copies of a write have arrived after this time if its client uses the shortest timeout. */
-const RETRIES_MS_MAX = 12_000;
 
 /** The parameters of a run. */
 export interface Plan {
+  /** Null if no copies of writes are held back. */
+  readonly lateCopies: LateCopyPlan | null;
   readonly seed: number;
   readonly nodes: number;
   /** How many of the nodes bootstrap the cluster. The others join it. */
@@ -145,6 +146,8 @@ export interface Plan {
 
 /** Changes of a plan, to make a run shorter, or to aim it at one part of dkv. */
 export interface PlanChanges {
+  /** Holds some copies of writes back until the cluster has been idle for this many hours. */
+  readonly heldHours?: number | undefined;
   /** In place of the faults that the seed would choose. */
   readonly only?: readonly Fault[] | undefined;
   readonly without?: readonly Fault[] | undefined;
@@ -190,6 +193,7 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   const load = drawLoad(random, { groups, kinds });
   return {
     ...load,
+    ...drawLateCopies(seed, { load, changes }),
     seed,
     nodes,
     initialMembers,
@@ -244,22 +248,55 @@ function drawLoad(random: Random, { groups, kinds }: Outline) {
     moves: random.pick([0, 20, 300]),
     renewals: isLight ? 0 : random.pick([0, 10, 100]),
   };
-  // A paused machine could get a copy of a write after its session was replaced.
   const isBrief = client.timeoutMs === TIMEOUT_MS_MIN &&
     !kinds.includes("pause") && !kinds.includes("suspend");
-  const limits = {
-    ...random.chance(500) && drawLimits(random),
-    ...isBrief && client.renewals > 0 && {
-      sessionsMax: clients + random.pick([0, 2, 5]),
-      sessionIdleMsMin: RETRIES_MS_MAX,
-    },
-  };
+  const limits: Limits = { ...random.chance(500) && drawLimits(random) };
+  // With few sessions and many new clients, a new client often has to wait for a session.
+  if (isBrief && client.renewals > 0) {
+    limits.sessionsMax = clients + random.pick([0, 2, 5]);
+    limits.sessionIdleMsMin = 12_000;
+  }
   const denoKvClients = random.pick([0, 0, 1, isLight ? 0 : 3]);
   const watches = isLight ? 1 : random.between(0, 4);
   const hasAdministrator = random.chance(300);
   // The administrator has a session, too.
   if (hasAdministrator && limits.sessionsMax) limits.sessionsMax++;
   return { client, clients, limits, denoKvClients, watches, hasAdministrator };
+}
+
+/**
+ * In every third run, copies of writes wait on their way, and the stores forget their clients much
+ * sooner than that. With `heldHours`, the copies wait so long that the real limits are enough.
+ */
+function drawLateCopies(
+  seed: number,
+  { load, changes }: {
+    load: ReturnType<typeof drawLoad>;
+    changes: PlanChanges;
+  },
+): Pick<Plan, "lateCopies" | "limits"> {
+  const random = new Random(seed, "late copies");
+  const { heldHours } = changes;
+  if (heldHours !== undefined) {
+    const lateCopies = { perMille: 100, quietMs: heldHours * 3_600_000 };
+    return { lateCopies, limits: load.limits };
+  }
+  if (seed % 3 !== 0) return { lateCopies: null, limits: load.limits };
+  const sessionIdleMsMin = random.pick([0, 100, 1000]);
+  const limits = {
+    ...load.limits,
+    sessionsMax: Math.max(
+      1,
+      (changes.clients ?? load.clients) + random.pick([-1, 0, 3]),
+    ),
+    endedSessionsMax: random.pick([1, 3, 100]),
+    sessionIdleMsMin,
+    sessionTtlMs: sessionIdleMsMin + random.pick([200, 2000]),
+  };
+  // Clients that never pause would keep all sessions, and lock the other clients out for good.
+  if (sessionIdleMsMin > 0) limits.sessionsMax += 2;
+  const perMille = random.pick([30, 200]);
+  return { lateCopies: { perMille, quietMs: 3000 }, limits };
 }
 
 function drawIdle(random: Random): IdlePlan {

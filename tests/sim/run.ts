@@ -78,8 +78,13 @@ export function commandFor(
   seed: number,
   changes: PlanChanges = {},
 ): string {
-  const { isQuiet, hasQueues, safetyMs, ...others } = changes;
-  const options = Object.entries({ seed, ...others, "safety-ms": safetyMs })
+  const { isQuiet, hasQueues, safetyMs, heldHours, ...others } = changes;
+  const options = Object.entries({
+    seed,
+    ...others,
+    "safety-ms": safetyMs,
+    "held-hours": heldHours,
+  })
     .flatMap(([name, value]) =>
       value === undefined ? [] : `--${name} ${value}`
     );

@@ -70,6 +70,23 @@ Deno.test("sim: crashes between the steps of an entry", () => {
   }
 });
 
+Deno.test("sim: copies of writes arrive after the store has forgotten their clients", () => {
+  const changes = {
+    ...SHORT,
+    clients: 3,
+    groups: 1,
+    only: ["crash", "pause"],
+  } as const;
+  // Every third seed has late copies and short sessions.
+  for (
+    let seed = 3;
+    !mustPass(seed, changes).has("forgotten writes refused");
+    seed += 3
+  ) {
+    assert(seed < 30, "No run refused a forgotten write");
+  }
+});
+
 Deno.test("sim: another seed, which finds new bugs over time", () => {
   mustPass(SEED, { ...SHORT, groups: 1 + SEED % 3 });
 });
