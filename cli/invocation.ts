@@ -31,6 +31,8 @@ export interface DeclaredFlags<F extends Flags> {
 
 /** What the commands of an interactive shell share. */
 export interface Shell {
+  /** True if a command has found that the database of one of the `clients` was replaced. */
+  isOutdated?: boolean;
   /** The flags with which the shell was started. */
   readonly flags: GivenFlags;
   /** The open connections, by their settings. */

@@ -61,6 +61,8 @@ export async function runCommandLine(
     if (shell?.running?.signal.aborted && hasCode(error, "CANCELLED")) {
       return EXIT.interrupted;
     }
+    // A client never changes its database, so the shell's next command needs a new client.
+    if (shell && hasCode(error, "DATABASE_REPLACED")) shell.isOutdated = true;
     const code = report(error, name);
     return isLauncher(name) && code !== EXIT.usage ? LAUNCH_FAILED : code;
   }

@@ -82,7 +82,8 @@ async function runLine(
     const code = words.length && await runCommandLine(words, commands, shell);
     // After an error, drop the connections. The next command then connects again, and either finds
     // the current nodes or reports why no node responds.
-    if (code >= EXIT.unreachable) disconnect(shell);
+    if (code >= EXIT.unreachable || shell.isOutdated) disconnect(shell);
+    shell.isOutdated = false;
   } catch (error) {
     report(error, "");
   }
