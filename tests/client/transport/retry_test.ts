@@ -152,3 +152,13 @@ Deno.test("retry: the reason of an abort is wrapped once, and only for a write i
   assertEquals(unknown.cause, "stop");
   assertStrictEquals(finalError(unknown, { maybeApplied: true }), unknown);
 });
+
+Deno.test("retry: a write with too old a log index is sent again only if it can't have been applied", () => {
+  const error = new DkvError("SESSION_EXPIRED", "forgotten");
+  const call = { isWrite: true, attempts: 1, leftMs: 5000, random: 0 };
+  assertEquals(afterFailure(error, call).type, "retry");
+  for (const doubt of [{ maybeApplied: true }, { usesFetch: true }]) {
+    const next = afterFailure(error, { ...call, ...doubt });
+    assertEquals(next.type === "fail" && next.error.code, "OUTCOME_UNKNOWN");
+  }
+});

@@ -107,6 +107,35 @@ clusterTest(
   },
 );
 
+clusterTest(
+  "session: a client learns the log index through a node without a replica",
+  { nodes: 2, inProcess: true, settings: PATIENT },
+  async (cluster) => {
+    using _limits = smallerLimits({ sessionsMax: 1, sessionIdleMsMin: 0 });
+    const options = { timeoutMs: 30_000, database: "shop" };
+    await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await admin.databases.create("shop", { replicas: 1 });
+    const proxies: boolean[] = [];
+    // Each client evicts the session of the one before it. A unary call's error has no index, so a
+    // client that couldn't ask for the index would be refused until its timeout.
+    for (const address of [...cluster.addresses, ...cluster.addresses]) {
+      await using kv = await connect(address, options);
+      await kv.grant({ ttlMs: 600_000 });
+      proxies.push((await kv.status()).proxies);
+    }
+    assertEquals(proxies.filter(Boolean).length, 2);
+
+    await using first = await connect(
+      cluster.addresses[proxies.indexOf(true)]!,
+      options,
+    );
+    await first.put("a", "");
+    await admin.databases.delete("shop");
+    await admin.databases.create("shop", { replicas: 1 });
+    await rejectsWith("DATABASE_REPLACED", first.put("a", ""));
+  },
+);
+
 async function retriedWritesOfKeys(direct: Client, lose: Lose): Promise<void> {
   const options = { returnPrevious: true };
   await direct.put("job/1", LARGE, { ttlMs: 600_000 });
