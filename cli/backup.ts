@@ -7,6 +7,7 @@
 import { dirname } from "node:path";
 import { format as formatBytes } from "@std/fmt/bytes";
 import { DkvError } from "../base/errors.ts";
+import { collectGarbage } from "../base/garbage.ts";
 import { counted, formatCount, formatTime } from "../base/text.ts";
 import { after } from "../base/timer.ts";
 import { type ClientCall, noResponse } from "../client/transport/channel.ts";
@@ -32,6 +33,12 @@ import { note, ProgressBar, StopSignals, table } from "./terminal.ts";
 
 /** Responses that may wait for the disk. Each has about 256 KiB. */
 const QUEUED_RESPONSES = 8;
+/**
+ * How often `--follow` collects its garbage, which takes a few hundredths of a second. The command
+ * keeps only about 11 MiB on its heap, but V8 by itself would let that heap grow to 90 MiB within
+ * the first hours.
+ */
+const COLLECT_GARBAGE_MS = 60_000;
 
 /** Saves a running cluster to a file, or to standard output for `-`. */
 export async function saveCluster(cli: Invocation, path: string) {
@@ -110,6 +117,8 @@ export async function followCluster(
 ): Promise<void> {
   using stop = new StopSignals();
   await using client = await connect(cli, { stop, lazy: true });
+  using stack = new DisposableStack();
+  stack.adopt(setInterval(collectGarbage, COLLECT_GARBAGE_MS), clearInterval);
   await follow(directory, {
     retainMs,
     fetch: (request, signal) => fetchBackup(client, { request, signal }),

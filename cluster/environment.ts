@@ -7,11 +7,11 @@
  * @module
  */
 
-import { getHeapStatistics, setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
+import { getHeapStatistics } from "node:v8";
 import type { ProcessMemory } from "./node_memory.ts";
 import { isAddress } from "../base/address.ts";
 import type { Budget } from "../base/budget.ts";
+import { collectGarbage } from "../base/garbage.ts";
 import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { TimeZones } from "../base/time_zone.ts";
@@ -90,16 +90,10 @@ export function mayReach(address: string): boolean {
 }
 
 function processMemory(bytesMax = Infinity): ProcessMemory {
-  let collect: (() => void) | undefined;
   return {
     bytesMax,
     heapBytesMax: getHeapStatistics().heap_size_limit,
     usage: () => Deno.memoryUsage(),
-    collectGarbage() {
-      // The process may have been started without `--expose-gc`. Setting the flag now only affects
-      // new contexts, so the function `gc` comes from a new context.
-      if (collect === undefined) setFlagsFromString("--expose-gc");
-      (collect ??= runInNewContext("gc") as () => void)();
-    },
+    collectGarbage,
   };
 }
