@@ -34,8 +34,10 @@ const RENEWAL_PAUSE_MS = 50;
 /**
  * The mirror has outgrown `bytesMax`, so its reads throw. The class tells this apart from the rate
  * limit of a database, which also has the code QUOTA_EXCEEDED, but passes by itself.
+ *
+ * @internal
  */
-class TooLargeError extends DkvError {}
+export class MirrorTooLargeError extends DkvError {}
 
 /**
  * All keys with a prefix, in memory. `Client.mirror` returns it. Unless the mirror is stale, it
@@ -153,7 +155,7 @@ export class Mirror implements Disposable {
     if (bytes <= this.#bytesMax) return;
     const text =
       `The mirror is too large: ${bytes} bytes, but bytesMax is ${this.#bytesMax}`;
-    throw new TooLargeError("QUOTA_EXCEEDED", text);
+    throw new MirrorTooLargeError("QUOTA_EXCEEDED", text);
   }
 
   #isAlive(entry: Entry): boolean {
@@ -185,7 +187,8 @@ export class Mirror implements Disposable {
     if (this.#feeds.closing.signal.aborted) return;
     const isPassing = !(error instanceof DkvError) || isOutage(error) ||
       ["REVISION_COMPACTED", "CANCELLED"].includes(error.code) ||
-      error.code === "QUOTA_EXCEEDED" && !(error instanceof TooLargeError);
+      error.code === "QUOTA_EXCEEDED" &&
+        !(error instanceof MirrorTooLargeError);
     if (isPassing) return;
     this.#refusals.set(feed, error);
     this.#forget(feed);

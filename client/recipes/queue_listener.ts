@@ -14,11 +14,11 @@ import { encode } from "../../base/protobuf.ts";
 import { after, delay, TIMER_MS_MAX } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
+  QUEUES_GET_MESSAGE,
   QUEUES_LISTEN,
   readListenResponse,
 } from "../../proto/generated/kvstore_client.ts";
 import {
-  CALL_OPTIONS,
   type CallOptions,
   checkOptions,
   type OptionKinds,
@@ -30,17 +30,23 @@ import {
 } from "../transport/channel.ts";
 import { Deadline } from "../transport/deadline.ts";
 import type { Endpoint } from "../transport/endpoints.ts";
-import { backoffMs } from "../transport/retry.ts";
+import { backoffMs, isOutage } from "../transport/retry.ts";
 import { emitWarning, holderName, inspect } from "../transport/runtime.ts";
 import { KeyValue } from "../key_value.ts";
 import type { Key } from "../keys.ts";
 import { Lease, randomLeaseId } from "../lease.ts";
 import { responseReader, toInt32 } from "../transport/messages.ts";
-import { Atomic, type CheckedTransaction } from "../operation.ts";
+import { Atomic } from "../operation.ts";
 import type { Requests } from "../requests.ts";
 import { transaction, type TxFunction } from "../transaction.ts";
 import { Condition } from "../condition.ts";
+import { HandlerCommits } from "./handler_commits.ts";
 import { failuresOf, QueueMessage } from "./queue_message.ts";
+import {
+  type FailureKind,
+  failureKindOf,
+  RefusedMessages,
+} from "./refused_messages.ts";
 
 /** The second argument of a handler. */
 export interface MessageContext {
@@ -64,8 +70,10 @@ export interface MessageContext {
 }
 
 /**
- * Handles one message. If it throws or rejects, the message is retried. `data` is what the schema
- * of the queue makes of the value; without a schema, it is the bytes.
+ * Handles one message. If it throws or rejects, the message is retried. That uses up no retry if
+ * the error, or its `cause`, is a refusal by the store, such as QUOTA_EXCEEDED, DISK_FULL or
+ * NO_LEADER. `data` is what the schema of the queue makes of the value; without a schema, it is the
+ * bytes.
  */
 export type MessageHandler<Data = Uint8Array> = (
   message: QueueMessage & { readonly data: Data },
@@ -137,6 +145,16 @@ class ListenerSession {
    * finds it still set, and no message is held, the session closes.
    */
   isIdle = false;
+  /** The held messages that wait because the store has refused a call of their handler. */
+  readonly refused: RefusedMessages<api.QueueMessage>;
+
+  /** `onWaiting` is called when a refused message has returned to `waiting`. */
+  constructor(onWaiting: () => void) {
+    this.refused = new RefusedMessages((message) => {
+      this.waiting.push(message);
+      onWaiting();
+    });
+  }
 }
 
 /** Receives messages until it is stopped. {@linkcode Queue.listen} starts one. */
@@ -150,7 +168,7 @@ export class QueueListener implements AsyncDisposable {
   #starting: PromiseWithResolvers<void> | null = Promise.withResolvers();
   readonly #stopping = new AbortController();
   readonly #finished: Promise<void>;
-  #session = new ListenerSession();
+  #session = new ListenerSession(() => this.#dispatch());
   /** The number of running handlers, including the handlers of earlier sessions. */
   #handlers = 0;
   /** True once the timeout of `stop` has passed. */
@@ -228,7 +246,7 @@ export class QueueListener implements AsyncDisposable {
       await this.#listen(session);
       clearInterval(idleTimer);
       await this.#leave(session);
-      this.#session = new ListenerSession();
+      this.#session = new ListenerSession(() => this.#dispatch());
       await this.#state.until(() =>
         this.#handlers < concurrency || signal.aborted
       );
@@ -346,15 +364,14 @@ export class QueueListener implements AsyncDisposable {
   }
 
   /**
-   * Ends a closed session: gives back the messages that no handler has started, waits for the
+   * Ends a closed session: gives back the messages for which no handler is running, waits for the
    * running handlers, and revokes the lease. If that fails, the lease expires by itself.
    */
   async #leave(session: ListenerSession): Promise<void> {
     const { held, lost } = session;
     const { queue } = this.#options;
-    for (const message of session.waiting.splice(0)) {
-      held.delete(deliveryOf(message));
-    }
+    const unused = [...session.waiting.splice(0), ...session.refused.close()];
+    for (const message of unused) held.delete(deliveryOf(message));
     const stop = (leave: boolean) =>
       this.#requests.changeQueue(queue, {
         change: {
@@ -369,8 +386,27 @@ export class QueueListener implements AsyncDisposable {
     await this.#state.until(() => held.size === 0 || lost.signal.aborted);
     // The listener first tells the queue that it leaves. If it only revoked its lease, the store
     // would treat that as a crash of its handlers.
-    await stop(true).then(() => session.lease?.revoke())
+    await this.#untilAccepted(() => stop(true))
+      .then(() => session.lease?.revoke())
       .catch((error) => session.lease?.fail(error));
+  }
+
+  /**
+   * Repeats a call while the database is at its limit of requests, or while the cluster is
+   * unavailable. A listener that is being stopped doesn't wait for the end of an outage.
+   */
+  async #untilAccepted(call: () => Promise<unknown>): Promise<void> {
+    for (let attempts = 1;; attempts++) {
+      try {
+        return void await call();
+      } catch (error) {
+        const mayPass = hasCode(error, "QUOTA_EXCEEDED")
+          ? !this.#isOverdue
+          : isOutage(error) && !this.#stopping.signal.aborted;
+        if (!mayPass) throw error;
+      }
+      await delay(backoffMs(attempts, { random: Math.random() }));
+    }
   }
 
   #dispatch(): void {
@@ -393,64 +429,90 @@ export class QueueListener implements AsyncDisposable {
     const { id, delivery } = delivered;
     const lease = session.leaseId;
     const change = { type: "finish", queue, lease, id, delivery } as const;
-    let isFinished = false;
-    /**
-     * A commit that the handler has begun with `atomic` or `transaction`. The listener waits for
-     * it: completing the message first would make that commit fail.
-     */
-    let committing: Promise<unknown> | null = null;
-    const commitTo =
-      (requests: Requests) =>
-      async (transaction: CheckedTransaction, options: CallOptions = {}) => {
-        checkOptions(options, CALL_OPTIONS);
-        const result = await (committing = requests.changeQueue(queue, {
-          ...options,
-          change: { ...change, errors: [] },
-          transaction,
-        })).finally(() => committing = null);
-        isFinished ||= result.succeeded;
-        return result;
-      };
+    const commits = new HandlerCommits({ ...change, errors: [] });
     const requests = this.#requests;
     const context: MessageContext = {
       signal,
-      atomic: () => new Atomic(commitTo(requests)),
+      atomic: () => new Atomic(commits.through(requests)),
       transaction: (run, options) =>
         transaction(requests, run, {
           ...options,
-          commit: commitTo(requests.root),
+          commit: commits.through(requests.root),
         }),
     };
-    const message = new QueueMessage(delivered);
+    // The handler gets a copy of the value: it may change these bytes, and then run again.
+    const message = new QueueMessage(
+      delivered,
+      new Uint8Array(delivered.value),
+    );
     let errors: api.Failure[] = [];
+    let failure: FailureKind | null = null;
     this.#handlers++;
     try {
       const run = () => handler(message, context);
       const { tracing } = requests.connections;
       await (tracing?.process({ ...delivered, queue }, run) ?? run());
-      await committing;
+      await commits.pending;
     } catch (error) {
       errors = failuresOf(error);
+      failure = failureKindOf(error);
       this.#report(error, message);
     }
     this.#handlers--;
     this.#dispatch();
-    // Reports the result of the handler, unless its own commit has completed the message. After an
-    // abort, nothing is reported, because the handler may have returned without doing its work.
-    for (let attempts = 1; !isFinished && !signal.aborted; attempts++) {
+    const { refused } = session;
+    if (
+      !commits.hasCompleted && failure && refused.mayWait(delivered, failure)
+    ) {
+      const isHeld = !commits.mayHaveCompleted ||
+        await this.#holds(delivered, signal);
+      if (isHeld && refused.add(delivered, failure)) return;
+    } else if (!commits.hasCompleted) {
+      await this.#finish({ ...change, errors }, { message, signal });
+    }
+    refused.end(delivered);
+    session.held.delete(deliveryOf(delivered));
+    this.#state.notify();
+  }
+
+  /**
+   * Tells the store that a handler has returned or failed. Once the signal is aborted, it tells
+   * nothing, because the handler may have returned without doing its work.
+   */
+  async #finish(
+    change: api.Operation,
+    { message, signal }: { message: QueueMessage; signal: AbortSignal },
+  ): Promise<void> {
+    for (let attempts = 1; !signal.aborted; attempts++) {
       try {
-        await this.#requests.changeQueue(queue, {
-          change: { ...change, errors },
-        });
-        break;
+        await this.#requests.changeQueue(this.#options.queue, { change });
+        return;
       } catch (error) {
-        if (hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) break;
+        if (hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) return;
         this.#report(error, message);
         await delay(backoffMs(attempts, { random: Math.random() }), signal);
       }
     }
-    session.held.delete(deliveryOf(delivered));
-    this.#state.notify();
+  }
+
+  /** Asks the store whether a delivery is still running. False once the signal is aborted. */
+  async #holds(
+    { id, delivery }: api.QueueMessage,
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const { queue } = this.#options;
+    const { endpoints } = this.#requests.shardOf(queue);
+    for (let attempts = 1; !signal.aborted; attempts++) {
+      try {
+        const { message } = await endpoints
+          .call(QUEUES_GET_MESSAGE, { queue, id }, { signal });
+        return message?.delivery === delivery;
+      } catch (error) {
+        if (!signal.aborted) this.#report(error);
+        await delay(backoffMs(attempts, { random: Math.random() }), signal);
+      }
+    }
+    return false;
   }
 
   #report(error: unknown, message?: QueueMessage): void {

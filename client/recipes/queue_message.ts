@@ -33,7 +33,8 @@ export interface MessageOptions {
   readonly key?: string;
   /**
    * The pause in milliseconds before each of up to 100 retries. A message whose handler throws once
-   * more becomes a dead letter. Default: 100, 1000, 5000, 30,000 and 60,000, as in Deno KV.
+   * more becomes a dead letter. Refusals by the store, such as DISK_FULL, use up no retry. Default:
+   * 100, 1000, 5000, 30,000 and 60,000, as in Deno KV.
    */
   readonly backoffMs?: readonly number[];
 }
@@ -109,9 +110,9 @@ export class QueueMessage {
   readonly lastError: string | null;
 
   /** @internal */
-  constructor(message: api.QueueMessage) {
+  constructor(message: api.QueueMessage, value: Uint8Array = message.value) {
     this.id = message.id;
-    this.value = message.value;
+    this.value = value;
     this.state = message.state;
     this.attempt = message.attempt;
     this.enqueuedAtMs = message.enqueuedAtMs;

@@ -18,11 +18,13 @@ import {
 
 /**
  * The longest pause after the first failure, and after any failure. A conflict between transactions
- * is over after one commit, whereas an outage may last as long as an election or a restart.
+ * is over after one commit, whereas an outage may last as long as an election or a restart. A
+ * queue's job that the store has refused may have to wait until an operator makes room.
  */
 const BACKOFF = {
   outage: { firstMs: 40, maxMs: 1000 },
   conflict: { firstMs: 2, maxMs: 100 },
+  refusal: { firstMs: 200, maxMs: 10_000 },
 } as const;
 
 /**

@@ -243,9 +243,13 @@ export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageRe
  * other writes: 1. Send `enqueue` in KeyValue.Transact. 2. Call Listen with a random lease id and a
  * TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send
  * `finish`. The same commit hands the next message to the listener. 4. To stop, send
- * `stop_listening`. The field `queue` is always PREFIX + "queue:NAME/", with any PREFIX that
- * doesn't contain "/\0". A queue has the permissions and the shard of the keys that begin with
- * these bytes. Times are in Unix milliseconds, by the clocks of the nodes.
+ * `stop_listening`. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL,
+ * OVERLOADED or NO_LEADER, don't send `finish` with that error: it would use up a retry. Go on
+ * renewing the lease, and try the job again after a pause. A listener may hold a message for any
+ * time, and `stop_listening` gives it back without using up a retry. The field `queue` is always
+ * PREFIX + "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions
+ * and the shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the
+ * clocks of the nodes.
  */
 export const QUEUES_METHODS: {
   readonly Listen: typeof QUEUES_LISTEN;

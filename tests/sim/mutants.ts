@@ -650,6 +650,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "delivery ? record : undefined",
   },
   {
+    name: "refusal-uses-retry",
+    test: "tests/client/recipes/queue_refusal_test.ts",
+    what: "a job that the store refuses becomes a dead letter",
+    file: "client/recipes/refused_messages.ts",
+    find: 'if (kind !== "timeout") return kind === "refusal";',
+    replace: 'if (kind !== "timeout") return false;',
+  },
+  {
     name: "suspect-forgotten",
     options: "--groups 1 --queues --only crash",
     seed: 5,

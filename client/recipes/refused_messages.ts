@@ -1,0 +1,148 @@
+/**
+ * The messages of a listener whose handlers have failed through no fault of their own: the store
+ * has refused a call, for example at a used-up quota. The listener reports no failure for such a
+ * message, because that would use up a retry. It keeps the message, and runs the handler again
+ * later. Waiting writes nothing to the store, and later messages with the same order key stay
+ * blocked.
+ *
+ * @see docs/decisions.md#a-refused-job-waits-in-its-listener
+ * @module
+ */
+
+import { DkvError, type ErrorCode, hasCode } from "../../base/errors.ts";
+import { backoffMs } from "../transport/retry.ts";
+import { MirrorTooLargeError } from "./mirror.ts";
+
+/** Errors that say that the store has no room or is unavailable, and nothing about the call. */
+const REFUSALS: readonly ErrorCode[] = [
+  "QUOTA_EXCEEDED",
+  "DISK_FULL",
+  "OVERLOADED",
+  "OUT_OF_ORDER",
+  "NO_LEADER",
+  "NOT_LEADER",
+  "SHUTTING_DOWN",
+  "UNREACHABLE",
+  "DATABASE_RESTORING",
+];
+
+/**
+ * How many timeouts of one delivery are treated like refusals. A timeout may come from an outage,
+ * but also from a handler that is always too slow, and whose message would otherwise wait forever.
+ */
+const TIMEOUTS_MAX = 3;
+
+/** The search for a refusal looks at this many errors at most, because causes can form a cycle. */
+const ERRORS_MAX = 10_000;
+
+/** Why a handler has failed. */
+export type FailureKind = "refusal" | "timeout" | "fault";
+
+/**
+ * Classifies what a handler has thrown, which can be any value. It looks through the errors that
+ * wrap the store's errors: their `cause`, and the `errors` of an `AggregateError`. If there are
+ * several errors, a single fault makes the whole a fault.
+ */
+export function failureKindOf(thrown: unknown): FailureKind {
+  let kind: FailureKind = "refusal";
+  const errors = [thrown];
+  try {
+    for (const error of errors) {
+      if (errors.length > ERRORS_MAX) return "fault";
+      if (error instanceof DkvError) {
+        const own = kindOfStoreError(error);
+        if (own === "fault") return own;
+        if (own === "timeout") kind = own;
+      } else if (error instanceof AggregateError && error.errors.length > 0) {
+        errors.push(...error.errors);
+      } else {
+        const { cause }: Partial<Error> = Object(error);
+        if (cause === undefined) return "fault";
+        errors.push(cause);
+      }
+    }
+  } catch {
+    return "fault"; // A getter of the thrown value has thrown.
+  }
+  return kind;
+}
+
+function kindOfStoreError(error: DkvError): FailureKind {
+  if (error instanceof MirrorTooLargeError) return "fault";
+  if (REFUSALS.includes(error.code)) return "refusal";
+  if (error.code === "DEADLINE_EXCEEDED") return "timeout";
+  if (error.code !== "OUTCOME_UNKNOWN") return "fault";
+  return hasCode(error.cause, ...REFUSALS) ? "refusal" : "timeout";
+}
+
+/**
+ * Decides when the handlers of refused messages run again. While the store goes on refusing, only
+ * one message runs after each pause, and the pauses grow. So a thousand waiting messages cause no
+ * more calls, and repeat no more side effects, than a single message.
+ */
+export class RefusedMessages<Message> {
+  readonly #resume: (message: Message) => void;
+  /** The messages that wait, in the order of their last refusals. */
+  readonly #waiting: Message[] = [];
+  /** Each message that has been refused and hasn't ended yet, with the number of its timeouts. */
+  readonly #timeouts = new Map<Message, number>();
+  /** The number of pauses since a refused message last got through. */
+  #pauses = 0;
+  #timer: ReturnType<typeof setTimeout> | undefined;
+  #isClosed = false;
+
+  /** `resume` must run the handler of the message again. */
+  constructor(resume: (message: Message) => void) {
+    this.#resume = resume;
+  }
+
+  /** True if a message should wait after this failure; false if the failure uses up a retry. */
+  mayWait(message: Message, kind: FailureKind): boolean {
+    if (kind !== "timeout") return kind === "refusal";
+    return (this.#timeouts.get(message) ?? 0) < TIMEOUTS_MAX;
+  }
+
+  /** Lets a message wait. Returns false if this was closed, so that the message is not kept. */
+  add(message: Message, kind: FailureKind): boolean {
+    if (this.#isClosed) return false;
+    const timeouts = this.#timeouts.get(message) ?? 0;
+    this.#timeouts.set(message, timeouts + Number(kind === "timeout"));
+    this.#waiting.push(message);
+    this.#pause();
+    return true;
+  }
+
+  /**
+   * Call when a handler has ended without a refusal. If its message was refused before, the store
+   * may have room again, so two more messages run at once. Their number thus doubles until all run,
+   * or until the store refuses again.
+   */
+  end(message: Message): void {
+    if (!this.#timeouts.delete(message)) return;
+    this.#pauses = 0;
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+    this.#resumeFirst(2);
+  }
+
+  /** Resumes no more messages, and returns the messages that were waiting. */
+  close(): Message[] {
+    this.#isClosed = true;
+    clearTimeout(this.#timer);
+    return this.#waiting.splice(0);
+  }
+
+  #pause(): void {
+    if (this.#timer !== undefined || this.#waiting.length === 0) return;
+    const options = { cause: "refusal", random: Math.random() } as const;
+    this.#timer = setTimeout(() => {
+      this.#timer = undefined;
+      this.#resumeFirst(1);
+    }, backoffMs(++this.#pauses, options));
+  }
+
+  #resumeFirst(count: number): void {
+    for (const message of this.#waiting.splice(0, count)) this.#resume(message);
+    this.#pause();
+  }
+}
