@@ -24,9 +24,9 @@ const SAMPLES_MAX = 300;
 const EVENTS_MAX = 200;
 /**
  * Log lines that are not kept, because they are so frequent that they would push out all other
- * lines: audit lines, and the lines about leaders and members that every shard repeats.
+ * lines: audit lines, and the lines about members that every shard repeats.
  */
-const NOISE_REGEXP = /^audit: |^(follows|configuration in effect) .* group=/;
+const NOISE_REGEXP = /^audit: |^configuration in effect .* group=/;
 
 export class Activity {
   readonly #samples: Sample[] = [];

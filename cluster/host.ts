@@ -23,6 +23,7 @@ import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import { DiskMaintenance } from "./disk_maintenance.ts";
 import type { Environment, Network } from "./environment.ts";
 import type { Group } from "./group/group.ts";
+import { STOPPING } from "./group/leadership.ts";
 import { NodeHealth } from "./health.ts";
 import { helloOf } from "./hello.ts";
 import {
@@ -504,8 +505,11 @@ export class NodeHost<N extends Network = Network> {
       clusterVersion: () => this.version.current,
       timeZones: this.#environment.timeZones,
       writeRefusal: () => this.writeRefusal,
-      isUnfit: () =>
-        this.#slowDisk.isSlow || this.maintenance.isFilling || this.#isStopping,
+      unfitReason: () => {
+        if (this.#isStopping) return STOPPING;
+        if (this.#slowDisk.isSlow) return "its disk is slow";
+        return this.maintenance.isFilling ? "its disk is filling up" : null;
+      },
       refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
       usersChanged: () => this.replicas.checkPermissions(this.users),
     };

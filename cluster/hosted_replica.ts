@@ -135,7 +135,7 @@ export type SharedOutputs = Required<
     | "clusterVersion"
     | "timeZones"
     | "writeRefusal"
-    | "isUnfit"
+    | "unfitReason"
     | "refusalToRemove"
     | "usersChanged"
   >

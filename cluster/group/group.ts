@@ -344,7 +344,7 @@ export class Group {
    * Transfers leadership to a voter. With null, the leader picks the voter with the longest log.
    */
   transferLeadership(target: MemberId | null): void {
-    this.#input({ type: "transfer", target });
+    this.leadership.request(target);
   }
 
   /**
@@ -437,7 +437,8 @@ export class Group {
    * network before {@linkcode endCycle}, which may take long.
    */
   beginCycle(): boolean {
-    const { applier, changes, pacing, requests, syncs } = this.#parts;
+    const { applier, changes, leaderChanges, pacing, requests, syncs } =
+      this.#parts;
     this.#hasUrgentMessages = false;
     syncs.finish();
     const inbox = this.#inbox;
@@ -448,6 +449,7 @@ export class Group {
       } else if (input.type === "configure") changes.handle(input);
       else {
         if (input.type === "tick") this.#onTick();
+        if (input.type === "message") leaderChanges.received(input.message);
         if (this.#isPossible(input)) this.#step(input);
       }
     }
@@ -499,11 +501,11 @@ export class Group {
 
   #step(input: Input): Effect[] {
     const effects = this.#core.step(input);
-    for (const effect of effects) this.#perform(effect);
+    for (const effect of effects) this.#perform(effect, input);
     return effects;
   }
 
-  #perform(effect: Effect): void {
+  #perform(effect: Effect, input: Input): void {
     const { applier, logClock, reads, syncs } = this.#parts;
     switch (effect.type) {
       case "persist":
@@ -537,6 +539,7 @@ export class Group {
           meta: effect.meta,
         });
       case "role":
+        this.#parts.leaderChanges.roleChanged(effect, input);
         return this.#onRole(effect);
       case "configuration": {
         const fields = describeConfiguration(effect.configuration);
@@ -575,7 +578,7 @@ export class Group {
     return this.#core.role === "leader" && this.#core.term === term;
   }
 
-  #onRole({ role, term, leader }: Effect & { type: "role" }): void {
+  #onRole({ role }: Effect & { type: "role" }): void {
     this.#leading?.batcher.close();
     this.#leading = role === "leader" ? this.#parts.createLeaderParts() : null;
     this.leadership.roleChanged();
@@ -584,10 +587,7 @@ export class Group {
       // Followers submit the writes that the last leader has lost as soon as they see a commit of
       // the new term, so don't delay that commit index.
       this.#parts.pacing.clientsWait();
-      this.#out.log("info", "became leader", { term });
-    } else if (leader !== null) {
-      this.#out.log("info", `follows ${leader}`, { term });
-    } else this.#out.log("debug", `is ${role}`, { term });
+    }
   }
 
   /** Logs a new result of the state check, and ends the requests that would get wrong data. */

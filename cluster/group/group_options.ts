@@ -77,9 +77,9 @@ export interface GroupOutputs {
   /** True if the disk is so full that this replica cannot even accept entries from a leader. */
   diskExhausted(): boolean;
   /**
-   * True if another replica should lead: the disk is slow or filling up, or the node is stopping.
+   * Why another replica should lead, such as "its disk is slow"; null if this node is fit to lead.
    */
-  isUnfit(): boolean;
+  unfitReason(): string | null;
   /**
    * Why these members must not leave the cluster, because other groups need their nodes; null if
    * they may. Only the leader of `default` asks.

@@ -13,6 +13,7 @@
  * | `schedule_planner.ts`   | computes when cron schedules run next, on the leader              |
  * | `membership_changes.ts` | brings changes of the members to the leader                       |
  * | `leadership.ts`         | hands leadership to another replica                               |
+ * | `leader_changes.ts`     | logs each change of the leader, with its cause                    |
  * | `housekeeping.ts`       | drops old log entries and compacted rows                          |
  * | `state_check.ts`        | compares the data of the replicas                                 |
  * | `quiescence.ts`         | stops the ticks of an idle group                                  |
@@ -33,6 +34,7 @@ import { GroupClock } from "./group_clock.ts";
 import type { GroupOptions } from "./group_options.ts";
 import { Housekeeping } from "./housekeeping.ts";
 import { Jobs } from "./jobs.ts";
+import { LeaderChanges } from "./leader_changes.ts";
 import { LeaderDuties } from "./leader_duties.ts";
 import { Leadership } from "./leadership.ts";
 import { LogClock, newestTimeMs } from "./log_clock.ts";
@@ -122,6 +124,7 @@ export function createParts(
     requests,
     syncs,
     leadership,
+    leaderChanges: new LeaderChanges(shared),
     changes: new MembershipChanges({ ...shared, applier, firstId }),
     housekeeping: new Housekeeping(shared),
     quiescence: new Quiescence(shared),

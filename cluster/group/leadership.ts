@@ -31,16 +31,24 @@ const PAUSE_TICKS_MAX = 6000;
 /** While its node stops, a leader tries a transfer this often. */
 const RESIGN_TICKS = 10;
 
+// Reasons for a transfer. In the log, each follows the words "NODE handed over, because".
+export const STOPPING = "it is stopping";
+const REMOVED = "it was removed from the group";
+const REQUESTED = "an operator asked for it";
+const PREFERRED = "the balancer places the leader here";
+
 export interface LeadershipOptions {
   readonly core: Pick<
     ReplicaStatus,
-    "configuration" | "lastIndex" | "progress"
+    "id" | "configuration" | "lastIndex" | "progress"
   >;
   readonly clock: Pick<GroupClock, "givenTicks">;
   readonly stateCheck: Pick<StateCheck, "isDiverged" | "isOutvoted">;
-  readonly outputs: Pick<GroupOutputs, "writeRefusal" | "isUnfit">;
+  readonly outputs: Pick<GroupOutputs, "writeRefusal" | "unfitReason">;
   /** Queues a transfer of leadership for the next Ready cycle. */
-  readonly enqueue: (input: { type: "transfer"; target: MemberId }) => void;
+  readonly enqueue: (
+    input: { type: "transfer"; target: MemberId | null },
+  ) => void;
 }
 
 /** Tracks which replicas are fit to lead, and starts transfers of leadership. */
@@ -54,6 +62,8 @@ export class Leadership {
   #sinceTick = 0;
   /** The last transfer, and the pause before another transfer to the same replica. */
   #last = { target: "", tick: -Infinity, pauseTicks: 0 };
+  /** Why the newest transfer was started. */
+  #reason = "";
 
   constructor(options: LeadershipOptions) {
     this.#options = options;
@@ -63,9 +73,12 @@ export class Leadership {
     return this.#options.clock.givenTicks;
   }
 
-  #isUnfit(): boolean {
-    return this.#options.outputs.writeRefusal() !== null ||
-      this.#options.stateCheck.isDiverged || this.#options.outputs.isUnfit();
+  /** Why this replica shouldn't lead; null if it is fit. */
+  #unfitReason(): string | null {
+    const { outputs, stateCheck } = this.#options;
+    if (outputs.writeRefusal() !== null) return "its disk is full";
+    if (stateCheck.isDiverged) return "its data differs from the majority's";
+    return outputs.unfitReason();
   }
 
   /**
@@ -80,16 +93,27 @@ export class Leadership {
 
   /**
    * Call for every message of the Raft core before it is sent. If this replica is unfit to lead,
-   * its reply to a heartbeat gets flags that tell the leader so.
+   * its reply to a heartbeat gets flags that tell the leader so. The message that hands over the
+   * leadership gets the reason, which the new leader logs.
    */
   report(message: Message): Message {
-    if (message.type !== "heartbeatReply" || !this.#isUnfit()) return message;
+    if (message.type === "timeoutNow") {
+      const { id, configuration } = this.#options.core;
+      // The Raft core hands over by itself when the leader's removal is committed.
+      const isRemoved = !isVoter(configuration, id);
+      return { ...message, reason: isRemoved ? REMOVED : this.#reason };
+    }
+    if (message.type !== "heartbeatReply" || this.#unfitReason() === null) {
+      return message;
+    }
     const isFull = this.#options.outputs.writeRefusal() !== null;
     return { ...message, ...isFull && { diskFull: true }, unfit: true };
   }
 
   /** Call for every message from another member. */
   received(message: Message): void {
+    // A follower sends this message only to pass on the request of an operator.
+    if (message.type === "transferLeadership") this.#reason = REQUESTED;
     if (message.type !== "heartbeatReply") return;
     const { from, unfit, diskFull } = message;
     const { configuration } = this.#options.core;
@@ -113,10 +137,11 @@ export class Leadership {
    * such a follower, the leader stays.
    */
   stepDownIfUnfit(): void {
-    if (!this.#isUnfit()) return;
+    const reason = this.#unfitReason();
+    if (reason === null) return;
     if (this.#ticks - this.#last.tick < PAUSE_TICKS_MIN) return;
     const target = [...this.#fit].find((id) => this.#mayTransferTo(id));
-    if (target !== undefined) this.#transfer(target);
+    if (target !== undefined) this.#transfer(target, reason);
   }
 
   /**
@@ -127,7 +152,16 @@ export class Leadership {
     // Wait a while after an election. The preferred replica may just have lost its leadership, for
     // a reason that still holds.
     if (this.#ticks - this.#sinceTick < PAUSE_TICKS_MIN) return;
-    if (this.#mayTransferTo(target)) this.#transfer(target);
+    if (this.#mayTransferTo(target)) this.#transfer(target, PREFERRED);
+  }
+
+  /**
+   * Starts the transfer that an operator asks for, on any replica. With null, the leader picks the
+   * voter with the longest log.
+   */
+  request(target: MemberId | null): void {
+    this.#reason = REQUESTED;
+    this.#options.enqueue({ type: "transfer", target });
   }
 
   /**
@@ -147,7 +181,9 @@ export class Leadership {
       );
     if (best === undefined) return false;
     // Give the last transfer time to finish. A second target would campaign against the first.
-    if (this.#ticks - this.#last.tick >= RESIGN_TICKS) this.#transfer(best[0]);
+    if (this.#ticks - this.#last.tick >= RESIGN_TICKS) {
+      this.#transfer(best[0], STOPPING);
+    }
     return true;
   }
 
@@ -164,7 +200,7 @@ export class Leadership {
       follower.match >= core.lastIndex - PROMOTION_LAG_MAX;
   }
 
-  #transfer(target: MemberId): void {
+  #transfer(target: MemberId, reason: string): void {
     const tick = this.#ticks;
     const last = this.#last;
     const isRepeated = target === last.target &&
@@ -174,6 +210,7 @@ export class Leadership {
       : PAUSE_TICKS_MIN;
     this.#last = { target, tick, pauseTicks };
     this.#sinceTick = tick;
+    this.#reason = reason;
     this.#options.enqueue({ type: "transfer", target });
   }
 }

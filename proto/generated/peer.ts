@@ -1302,12 +1302,17 @@ function readMessage_voteReply(reader: pb.Reader) {
 }
 
 function readMessage_timeoutNow(reader: pb.Reader) {
+  let $reason: TimeoutNow["reason"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      case 10: {
+        $reason = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { type: "timeoutNow" as const, from: "", to: "", term: 0,  };
+  return { type: "timeoutNow" as const, from: "", to: "", term: 0, reason: $reason };
 }
 
 function readMessage_readIndex(reader: pb.Reader) {
@@ -1890,18 +1895,28 @@ export function writeVoteReply(writer: pb.Writer, message: VoteReply): void {
 
 /** Leader to follower: start an election immediately. */
 export interface TimeoutNow {
+  /** Why the leader hands over, for the log of the new leader: for example "its disk is slow". */
+  readonly reason?: string | undefined;
 }
 
 export function readTimeoutNow(reader: pb.Reader): TimeoutNow {
+  let $reason: TimeoutNow["reason"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      case 10: {
+        $reason = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
     }
   }
-  return {  };
+  return { reason: $reason };
 }
 
-export function writeTimeoutNow(_writer: pb.Writer, _message: TimeoutNow): void {
+export function writeTimeoutNow(writer: pb.Writer, message: TimeoutNow): void {
+  if (message.reason !== undefined) {
+    writer.string(1, message.reason);
+  }
 }
 
 /** Follower to leader: requests a read index. */

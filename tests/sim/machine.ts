@@ -11,6 +11,7 @@ import type { Cancel, Clock } from "../../base/clock.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { Logger } from "../../base/log.ts";
+import { checkCause } from "./checks/elections.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { Bootstrap, type FinalDecision } from "../../cluster/bootstrap.ts";
 import { NodeHost } from "../../cluster/host.ts";
@@ -306,12 +307,11 @@ export class Process implements Clock {
 
   #open(): void {
     const { cluster, directory, member, name, random } = this.machine;
-    const sink = (line: string, level: string) =>
-      cluster.note(
-        name,
-        level,
-        line.slice(line.indexOf(name) + name.length + 1),
-      );
+    const sink = (line: string, level: string) => {
+      const text = line.slice(line.indexOf(name) + name.length + 1);
+      cluster.note(name, level, text);
+      checkCause(text);
+    };
     this.files = new SimFiles(this);
     let peers: SimPeers;
     this.host = new NodeHost({

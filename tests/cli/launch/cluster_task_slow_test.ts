@@ -71,7 +71,7 @@ needs(
       const count = (regexp: RegExp) => task.output.match(regexp)?.length;
       assertEquals(
         count(/ is the leader \(/g),
-        count(/became leader term=\d+$/gm),
+        count(/became leader term=\d+ cause=/gm),
         `the leader of "shop" isn't the leader of the cluster:\n${task.output}`,
       );
     }

@@ -7,6 +7,7 @@ import {
   assertEquals,
   assertGreater,
   assertLess,
+  assertMatch,
   assertRejects,
 } from "@std/assert";
 import type { Request } from "../../../store/command.ts";
@@ -66,6 +67,10 @@ class World {
   readonly snapshots: { from: MemberId; to: MemberId }[] = [];
   /** Why messages were refused. */
   readonly refusals: string[] = [];
+  /** The log lines of the level info that have a cause, as `MEMBER TEXT: CAUSE`. */
+  readonly causes: string[] = [];
+  /** Why a member is unfit to lead, apart from a full disk. */
+  readonly unfit = new Map<MemberId, string>();
 
   /** `first` are keys: each replica starts with a log that contains only the write of its key. */
   constructor(
@@ -104,6 +109,11 @@ class World {
           sendSnapshot: (to) => this.snapshots.push({ from: member, to }),
           refused: (_, reason) => this.refusals.push(reason),
           writeRefusal: () => this.full.has(member) ? "no space" : null,
+          unfitReason: () => this.unfit.get(member) ?? null,
+          log: (level, text, { cause } = {}) => {
+            if (level !== "info" || cause === undefined) return;
+            this.causes.push(`${member} ${text}: ${cause}`);
+          },
         },
       }),
     ]));
@@ -521,6 +531,78 @@ Deno.test("group: the preferred replica leads only if it is fit, and ever later 
   assertEquals(transfersIn(200), 0);
   world.full.clear();
   assertEquals(transfersIn(2000), 3);
+});
+
+Deno.test("group: the new leader logs why the leader has changed", () => {
+  type Change = (cluster: ReturnType<typeof elected>) => unknown;
+  const handedOver = (reason: string) =>
+    `LEADER handed over, because ${reason}`;
+  const changes: [Change, string][] = [
+    [
+      ({ world, leader }) => world.dead.add(leader.member),
+      "no heartbeat from LEADER for [5-9][05]0 ms",
+    ],
+    [({ world, leader }) => {
+      world.dead.add(leader.member);
+      for (const group of world.followers) group.disconnected(leader.member);
+    }, "the connection from LEADER ended"],
+    [
+      ({ leader }) => leader.transferLeadership(null),
+      handedOver("an operator asked for it"),
+    ],
+    [
+      ({ follower }) => follower.transferLeadership(follower.member),
+      handedOver("an operator asked for it"),
+    ],
+    [({ world, leader, follower }) => {
+      world.tick(50);
+      leader.leadership.prefer(follower.member);
+    }, handedOver("the balancer places the leader here")],
+    [
+      ({ leader }) => leader.leadership.resign(() => true),
+      handedOver("it is stopping"),
+    ],
+    [
+      ({ world, leader }) => world.full.add(leader.member),
+      handedOver("its disk is full"),
+    ],
+    [
+      ({ world, leader }) => world.unfit.set(leader.member, "its disk is slow"),
+      handedOver("its disk is slow"),
+    ],
+    [
+      ({ leader }) =>
+        leader.configure({
+          addLearners: [],
+          promote: [],
+          remove: [leader.member],
+        }),
+      handedOver("it was removed from the group"),
+    ],
+  ];
+  for (const [change, cause] of changes) {
+    const cluster = elected();
+    const { world, leader: { member }, follower, other } = cluster;
+    assertEquals(world.causes, [`${member} became leader: the first election`]);
+    change(cluster);
+    world.tickUntil(() =>
+      [follower, other].some(({ core }) => core.role === "leader")
+    );
+    assertMatch(
+      world.causes.at(-1)!,
+      new RegExp(`became leader: ${cause.replace("LEADER", member)}$`),
+    );
+  }
+});
+
+Deno.test("group: a leader that is cut off logs that it has lost its majority", () => {
+  const { world, leader: { member, core } } = elected();
+  for (const follower of world.followers) world.dead.add(follower.member);
+  world.tickUntil(() => core.role !== "leader");
+  assertEquals(
+    world.causes.at(-1),
+    `${member} stopped leading: ${member} lost its majority, which didn't respond for 500 ms`,
+  );
 });
 
 Deno.test("group: hashes are compared if ticks come in pairs, as on an idle node", () => {

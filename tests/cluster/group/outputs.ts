@@ -89,7 +89,7 @@ export function testOutputs(
     refused: () => {},
     writeRefusal: () => null,
     diskExhausted: () => false,
-    isUnfit: () => false,
+    unfitReason: () => null,
     refusalToRemove: () => null,
     log: () => {},
   };

@@ -12,6 +12,27 @@ import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
 import { must } from "../violation.ts";
 
+/** What a new leader may give as the cause of its election. */
+const CAUSES = [
+  /^the first election$/,
+  /^no leader was heard since this replica started$/,
+  /^no heartbeat from \S+ for [1-9]\d* ms$/,
+  /^the connection from \S+ ended$/,
+  /^\S+ handed over, because (it|its|an operator|the balancer) /,
+  /^\S+ (lost its majority|was removed|began a transfer|was in a later term)/,
+];
+
+/** Checks a line of a node's log: a line about a new leader must explain the change. */
+export function checkCause(line: string): void {
+  if (!line.startsWith("became leader")) return;
+  const [, cause = ""] = line.match(/ cause="(.*)"$/) ?? [];
+  must(
+    CAUSES.some((regexp) => regexp.test(cause)),
+    "every change of the leader has a cause",
+    () => line,
+  );
+}
+
 /** The leaders of all terms. */
 export class Elections {
   readonly #leaders = new Map<Term, MemberId>();
