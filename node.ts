@@ -21,6 +21,7 @@ import {
   nodeOf,
 } from "./base/config.ts";
 import { AssertionError, DkvError, hasCode } from "./base/errors.ts";
+import { watchFreezes } from "./base/freezes.ts";
 import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
 import { KvConnect } from "./service/denokv/kv_connect.ts";
@@ -80,6 +81,8 @@ const LIST_DATABASES = "/kvstore.v1.Databases/ListDatabases";
 const STOP_GRACE_MS = 5000;
 /** After that, the remaining requests fail. Their clients have this long to read the errors. */
 const CLOSE_GRACE_MS = 1000;
+const FROZEN =
+  "this process was frozen: it was stopped, its machine was paused, or it got no CPU time";
 const LISTEN_RETRY_MS = 500;
 /** How often the node looks for a new certificate, and for new rules of time zones. */
 const FILES_CHECK_MS = 5000;
@@ -146,6 +149,7 @@ export class Node {
   #host: NodeHost<Peers> | null = null;
   /** Null until the node takes part in the cluster. */
   #services: Services | null = null;
+  #stopWatchingFreezes = () => {};
   #state: "starting" | "running" | "stopping" | "stopped" = "starting";
 
   /**
@@ -515,6 +519,9 @@ export class Node {
   #serve(host: NodeHost<Peers>): void {
     const { config, id, logger } = this.#options;
     const { address, listen, listenHttp: http } = nodeOf(config, id);
+    this.#stopWatchingFreezes = watchFreezes((frozenMs) =>
+      logger.warn(FROZEN, { frozenMs })
+    );
     host.start();
     this.#services = this.#makeServices(host);
     host.peers.addTo(this.#server);
@@ -610,6 +617,7 @@ export class Node {
   #end(error: unknown): void {
     this.#state = "stopped";
     this.#scheduler.stop();
+    this.#stopWatchingFreezes();
     this.#ended.resolve(error);
   }
 }

@@ -10,6 +10,13 @@ import type { Logger } from "../base/log.ts";
 import { offsetText } from "../base/text.ts";
 import { CLOCK_ERROR_MS_MAX } from "../store/eras.ts";
 
+/**
+ * An offset counts only after it has lasted for this many ticks. A node that wakes from a freeze
+ * first reads the messages that have waited for it, and the old times in those messages make its
+ * own clock seem ahead. `peer_clocks.ts` drops such a time after 60 ticks at the latest.
+ */
+const LASTING_TICKS = 70;
+
 /** How this node's clock compares with the time that the cluster uses. */
 export interface ClockOffset {
   /** Negative if the clock is behind. */
@@ -21,6 +28,9 @@ export interface ClockOffset {
 export class ClockWarning {
   readonly #logger: Pick<Logger, "info" | "warn">;
   #text = "";
+  #aheadMs = 0;
+  /** The number of ticks in a row in which the clock has seemed wrong. */
+  #wrongTicks = 0;
 
   constructor(logger: Pick<Logger, "info" | "warn">) {
     this.#logger = logger;
@@ -31,9 +41,19 @@ export class ClockWarning {
     return this.#text;
   }
 
+  /** How far the clock is ahead, or behind if negative; 0 if the clock is right. */
+  get aheadMs(): number {
+    return this.#aheadMs;
+  }
+
   /** Call on every tick. Logs a line when the clock goes wrong, and when it is right again. */
   update(offset: ClockOffset): void {
-    const text = warningOf(offset);
+    const seemsWrong = Math.abs(offset.aheadMs) > CLOCK_ERROR_MS_MAX;
+    this.#wrongTicks = seemsWrong ? this.#wrongTicks + 1 : 0;
+    // A node that is alone compares its clock with no messages, so it needn't wait.
+    const isWrong = this.#wrongTicks > (offset.isHeld ? 0 : LASTING_TICKS);
+    const text = isWrong ? warningOf(offset) : "";
+    this.#aheadMs = isWrong ? offset.aheadMs : 0;
     if (text && !this.#text) this.#logger.warn(`check this node: ${text}`);
     if (!text && this.#text) this.#logger.info("the clock is right again");
     this.#text = text;
@@ -41,7 +61,6 @@ export class ClockWarning {
 }
 
 function warningOf({ aheadMs, isHeld }: ClockOffset): string {
-  if (Math.abs(aheadMs) <= CLOCK_ERROR_MS_MAX) return "";
   const detail = isHeld
     ? "after a jump, which counts after clockHoldMs or a restart"
     : "compared with the majority";

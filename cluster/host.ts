@@ -262,6 +262,7 @@ export class NodeHost<N extends Network = Network> {
         logBytes: main.disk.logBytes,
       },
       memory: this.memory,
+      clockAheadMs: this.#clockWarning.aheadMs,
       failuresTolerated: this.redundancy.failuresTolerated,
       notVoting: this.redundancy.ownReport.notVoting,
     };

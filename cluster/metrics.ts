@@ -52,6 +52,8 @@ export interface NodeFigures {
   };
   /** How many nodes may fail before any group loses its majority. */
   readonly failuresTolerated: number;
+  /** How far this node's clock is ahead of the clocks of a majority; 0 if the clock is right. */
+  readonly clockAheadMs: number;
   /** The groups whose replica belongs on this node, but doesn't vote. */
   readonly notVoting: ReadonlySet<GroupId>;
 }
@@ -149,7 +151,10 @@ export class NodeMetrics {
     this.#writeProcess(text, connections);
   }
 
-  #writeRaft(text: MetricsText, { main, isReady }: NodeFigures): void {
+  #writeRaft(
+    text: MetricsText,
+    { main, isReady, clockAheadMs }: NodeFigures,
+  ): void {
     text.add({
       dkv_ready: [READY_HELP, Number(isReady)],
       dkv_cluster_version: [
@@ -158,7 +163,7 @@ export class NodeMetrics {
       ],
       dkv_clock_offset_seconds: [
         "How far the clock of this node is ahead of the clocks of a majority; 0 within two seconds.",
-        Math.round((Date.now() - main.wallMs) / 1000) || 0,
+        Math.round(clockAheadMs / 1000) || 0,
       ],
       etcd_server_has_leader: [LEADER_HELP, Number(main.leader !== null)],
       etcd_server_is_leader: [

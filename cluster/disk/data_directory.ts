@@ -257,7 +257,9 @@ export class DataDirectory implements ReplicaFiles {
       throw NodeDamageError.from(error);
     }
     try {
-      const segments = new SegmentFiles(path);
+      const segments = new SegmentFiles(path, {
+        commitsMs: () => 1000 * this.#options.times.commit.sum,
+      });
       const reserveBytes = LIMITS.journalReserveBytes;
       const syncTimes = this.#options.times.sync;
       return translateErrors(

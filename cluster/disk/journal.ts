@@ -39,6 +39,7 @@ import type {
   SegmentUse,
 } from "../../proto/generated/journal.ts";
 import { type DkvError, hasCode } from "../../base/errors.ts";
+import { runningMs } from "../../base/freezes.ts";
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import type { Histogram } from "../../base/metrics.ts";
 import {
@@ -265,14 +266,14 @@ export class Journal {
   #syncWritten(): void {
     if (this.#failure !== null) throw this.#failure.error;
     if (this.#durableFrame === this.#lastFrame) return;
-    const beganMs = performance.now();
+    const beganMs = runningMs();
     try {
       this.#current.segment.sync();
     } catch (error) {
       this.#failure = { error };
       throw error;
     }
-    this.#options.syncTimes?.observe((performance.now() - beganMs) / 1000);
+    this.#options.syncTimes?.observe((runningMs() - beganMs) / 1000);
     this.#durableFrame = this.#lastFrame;
   }
 

@@ -7,6 +7,7 @@
 import { basename, dirname } from "node:path";
 import { DkvError } from "../../base/errors.ts";
 import { isNoSpace, syncDirectory } from "../../base/files.ts";
+import { runningMs } from "../../base/freezes.ts";
 
 /**
  * When a disk counts as slow: after `count` syncs in a row have each taken `durationMs` or longer.
@@ -55,13 +56,25 @@ export interface Segments {
   remove(number: number): void;
 }
 
+export interface SegmentFilesOptions {
+  /** Default: false. */
+  readonly isReadOnly?: boolean;
+  /** The total time for which commits of SQLite files have blocked the event loop. Default: 0. */
+  readonly commitsMs?: () => number;
+}
+
 /** The files next to the SQLite file at `path`: `PATH-log.1`, `PATH-log.2` … */
 export class SegmentFiles implements Segments {
   readonly #folder: string;
   readonly #name: string;
   readonly #access: Deno.OpenOptions;
+  readonly #commitsMs: () => number;
 
-  constructor(path: string, { isReadOnly = false } = {}) {
+  constructor(
+    path: string,
+    { isReadOnly = false, commitsMs = () => 0 }: SegmentFilesOptions = {},
+  ) {
+    this.#commitsMs = commitsMs;
     this.#access = { read: true, write: !isReadOnly, create: !isReadOnly };
     this.#folder = dirname(path);
     this.#name = `${basename(path)}-log.`;
@@ -75,7 +88,10 @@ export class SegmentFiles implements Segments {
   }
 
   open(number: number): Segment {
-    const segment = new SegmentFile(this.#pathOf(number), this.#access);
+    const segment = new SegmentFile(this.#pathOf(number), {
+      access: this.#access,
+      commitsMs: this.#commitsMs,
+    });
     if (segment.bytes === 0) syncDirectory(this.#folder); // It may have been created.
     return segment;
   }
@@ -99,13 +115,21 @@ export class SegmentFiles implements Segments {
 class SegmentFile implements Segment {
   readonly #path: string;
   readonly #file: Deno.FsFile;
+  readonly #commitsMs: () => number;
   #bytes: number;
   /** The position in the file. Frames follow each other, so most writes need no seek. */
   #at = 0;
   #slowSyncs = 0;
   #lastWriteBytes = 0;
 
-  constructor(path: string, access: Deno.OpenOptions) {
+  constructor(
+    path: string,
+    { access, commitsMs }: {
+      access: Deno.OpenOptions;
+      commitsMs: () => number;
+    },
+  ) {
+    this.#commitsMs = commitsMs;
     this.#path = path;
     this.#file = Deno.openSync(path, access);
     this.#bytes = this.#file.statSync().size;
@@ -154,9 +178,9 @@ class SegmentFile implements Segment {
   }
 
   startSync(done: (error: unknown, durationMs: number) => void): void {
-    const beganMs = performance.now();
+    const beganMs = runningMs();
     const end = (error: unknown, boundMs = Infinity) => {
-      const durationMs = Math.min(performance.now() - beganMs, boundMs);
+      const durationMs = Math.min(runningMs() - beganMs, boundMs);
       const isSlow = durationMs >= SLOW_SYNCS.durationMs;
       this.#slowSyncs = isSlow ? this.#slowSyncs + 1 : 0;
       done(error, durationMs);
@@ -173,12 +197,14 @@ class SegmentFile implements Segment {
     }
     // A busy event loop notices the end of the sync late, which must not look like a slow disk.
     // Such a loop also misses the ticks of an interval timer. So the reported duration is at most
-    // the time that the ticks have counted.
+    // the time that the ticks have counted, plus the time of commits. A commit misses ticks, too,
+    // but it waits for the same disk: without its time, a slow disk would hide itself.
+    const commitsBeforeMs = this.#commitsMs();
     let boundMs = TIMING_STEP_MS;
     const timer = setInterval(() => boundMs += TIMING_STEP_MS, TIMING_STEP_MS);
     this.#file.syncData().then(() => null, (error) => error).then((error) => {
       clearInterval(timer);
-      end(error, boundMs);
+      end(error, boundMs + this.#commitsMs() - commitsBeforeMs);
     });
   }
 

@@ -18,6 +18,7 @@
  */
 
 import { assert, DkvError } from "../../base/errors.ts";
+import { runningMs } from "../../base/freezes.ts";
 import type { Histogram } from "../../base/metrics.ts";
 import type { GroupLog, JournalMark } from "./group_log.ts";
 import type { Journal, OnDurable } from "./journal.ts";
@@ -346,13 +347,13 @@ export class ReplicaStorage implements LogStorage {
     if (this.isInEntry) return;
     if (!this.rows.dirty && (inBackground || !this.#isSyncingRows)) return;
     this.#markFrame();
-    const beganMs = performance.now();
+    const beganMs = runningMs();
     if (inBackground && !this.#isSyncingRows) {
       this.#isSyncingRows = true;
       this.rows.commit((error) => this.#onRowsSynced(error));
       if (this.rows.isCommitPostponed) this.#isSyncingRows = false;
     } else this.rows.commit();
-    this.#options.commitTimes?.observe((performance.now() - beganMs) / 1000);
+    this.#options.commitTimes?.observe((runningMs() - beganMs) / 1000);
     this.#afterCommit();
   }
 

@@ -35,6 +35,7 @@ const MODULE = "mod.ts";
 const CHILD_NODE = "scripts/pack/child_node.ts";
 /** The programs of `dkv`, its workers and `startNode`'s node: all that is loaded by its path. */
 const PROGRAMS: readonly string[] = [
+  "base/freeze_worker.ts",
   "cli/main.ts",
   "cluster/disk/checkpoint_worker.ts",
   "cluster/disk/snapshot_worker.ts",

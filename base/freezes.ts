@@ -1,0 +1,93 @@
+/**
+ * Notices when the whole process was frozen: by SIGSTOP, with its container, or with its virtual
+ * machine. To the main thread, a freeze during an fsync looks just like a hanging disk. So a second
+ * thread, the witness, does nothing but count the time in which it runs. A hanging disk or a busy
+ * event loop doesn't stop the witness, and a freeze does.
+ *
+ * A freeze concerns the whole process, so all nodes in a process share one witness.
+ *
+ * @module
+ */
+
+import type { Cancel } from "./clock.ts";
+import { AWAKE_MS, HAS_STARTED, SLOTS, STEP_MS } from "./freeze_witness.ts";
+
+/** A shorter freeze goes unnoticed. The witness's count may lag by two of its steps. */
+const FREEZE_MS_MIN = 2.5 * STEP_MS;
+/** How often the main thread looks for a freeze, if no measurement makes it look earlier. */
+const CHECK_MS = 1000;
+
+/** The witness thread, and the main thread's last reading of the witness's count. */
+class Witness {
+  readonly #shared = new Int32Array(new SharedArrayBuffer(4 * SLOTS));
+  readonly #worker = new Worker(
+    new URL("./freeze_worker.ts", import.meta.url),
+    { type: "module" },
+  );
+  readonly #timer = setInterval(runningMs, CHECK_MS);
+  #readAtMs = performance.now();
+  #awakeMs = 0;
+  #hasStarted = false;
+
+  constructor() {
+    this.#worker.postMessage(this.#shared);
+    // A node works without the witness, and then just notices no freezes.
+    this.#worker.onerror = (event) => {
+      event.preventDefault();
+      Atomics.store(this.#shared, HAS_STARTED, 0);
+    };
+  }
+
+  /** For how long the process was frozen since the last call; usually 0. */
+  takeFrozenMs(nowMs: number): number {
+    const awakeMs = Atomics.load(this.#shared, AWAKE_MS);
+    const passedMs = nowMs - this.#readAtMs;
+    // The count has 32 bits, and wraps around after 25 days.
+    const countedMs = (awakeMs - this.#awakeMs) | 0;
+    const wasCounting = this.#hasStarted;
+    this.#hasStarted = Atomics.load(this.#shared, HAS_STARTED) === 1;
+    this.#readAtMs = nowMs;
+    this.#awakeMs = awakeMs;
+    if (!wasCounting || passedMs - countedMs < FREEZE_MS_MIN) return 0;
+    // Up to one step of the counted time may have passed before the last call.
+    return passedMs - Math.max(0, countedMs - STEP_MS);
+  }
+
+  stop(): void {
+    clearInterval(this.#timer);
+    this.#worker.terminate();
+  }
+}
+
+/** Null while nobody watches for freezes. */
+let witness: Witness | null = null;
+const listeners = new Set<(frozenMs: number) => void>();
+/** The total duration of all freezes so far. */
+let totalFrozenMs = 0;
+
+/**
+ * Like `performance.now()`, but the clock stands still while the process is frozen. Use it to
+ * measure a duration for which something else would be blamed, such as the disk. It notices freezes
+ * only while somebody uses {@linkcode watchFreezes}.
+ */
+export function runningMs(): number {
+  const nowMs = performance.now();
+  const frozenMs = witness?.takeFrozenMs(nowMs) ?? 0;
+  if (frozenMs > 0) {
+    totalFrozenMs += frozenMs;
+    for (const listener of listeners) listener(Math.round(frozenMs));
+  }
+  return nowMs - totalFrozenMs;
+}
+
+/** Calls `onFreeze` after each freeze of half a second or more, with the approximate duration. */
+export function watchFreezes(onFreeze: (frozenMs: number) => void): Cancel {
+  witness ??= new Witness();
+  listeners.add(onFreeze);
+  return () => {
+    listeners.delete(onFreeze);
+    if (listeners.size > 0) return;
+    witness?.stop();
+    witness = null;
+  };
+}
