@@ -173,6 +173,25 @@ export class DkvError extends Error {
 }
 
 /**
+ * The sentence with which a node says that it has refused a request. It is only true of that
+ * attempt, so {@linkcode attemptText} removes it from an error that covers more.
+ *
+ * @internal
+ */
+export const NOTHING_CHANGED = "Nothing was changed";
+
+/**
+ * The message of a failed attempt or step, for use in an error about the whole operation. The text
+ * makes no claim about the outcome, because earlier attempts or steps may have had an effect.
+ *
+ * @internal
+ */
+export function attemptText(cause: unknown): string {
+  const message = cause instanceof Error ? cause.message : String(cause);
+  return message.replaceAll(`. ${NOTHING_CHANGED}`, "");
+}
+
+/**
  * A write whose outcome is unknown: it may have been applied, or may still be applied later. The
  * client has retried it until the timeout; these retries can't apply it twice. Calling the method
  * again, however, is a second write. If the write must not be applied twice, add a check:
@@ -200,8 +219,10 @@ export class OutcomeUnknownError extends DkvError {
     cause: unknown,
     known = "The write may or may not have been applied",
   ) {
-    const reason = cause instanceof Error ? cause.message : String(cause);
-    super("OUTCOME_UNKNOWN", `${known}: ${reason}`, { cause });
+    // A refusal, such as "the write was not submitted", would seem to contradict `known`.
+    const isRefusal = cause instanceof DkvError && cause.noEffect;
+    const joint = isRefusal ? ". The last attempt failed: " : ": ";
+    super("OUTCOME_UNKNOWN", known + joint + attemptText(cause), { cause });
   }
 }
 

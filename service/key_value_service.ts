@@ -27,7 +27,7 @@ import { checkWrite, printable } from "../store/operations/validate.ts";
 import type { Settings } from "../base/config.ts";
 import type { TimeZones } from "../base/time_zone.ts";
 import { LIMITS } from "../base/limits.ts";
-import { DkvError, hasCode } from "../base/errors.ts";
+import { attemptText, DkvError, hasCode } from "../base/errors.ts";
 import {
   Admission,
   type AdmissionOptions,
@@ -558,7 +558,8 @@ function failAfterWrite(cause: unknown): never {
   if (!(cause instanceof DkvError) || cause.code === "DATA_CORRUPT") {
     throw cause;
   }
-  const text =
-    `The write was applied, but its response is lost: ${cause.message}`;
+  const text = `The write was applied, but its response is lost: ${
+    attemptText(cause)
+  }`;
   throw new DkvError("OUTCOME_UNKNOWN", text, { cause });
 }

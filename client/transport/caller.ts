@@ -20,7 +20,8 @@ export function withCaller(error: unknown): unknown {
   if (!(error instanceof DkvError)) return error;
   const { code, message, cause } = error;
   if (error instanceof OutcomeUnknownError) {
-    return new OutcomeUnknownError(cause);
+    // The message may say what is known, such as that only some of the writes are confirmed.
+    return Object.assign(new OutcomeUnknownError(cause), { message });
   }
   return new DkvError(code, message, cause === undefined ? {} : { cause });
 }

@@ -19,7 +19,7 @@ import { decodeCommand } from "../../store/command.ts";
 import { checkCommand } from "../../store/operations/table.ts";
 import type { Command } from "../../proto/generated/entry.ts";
 import type { Budget } from "../../base/budget.ts";
-import { DkvError } from "../../base/errors.ts";
+import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import type { Message } from "../../replicate/message.ts";
 import { oldest, type Proposal, type Proposals } from "./proposals.ts";
 import { type Footprint, growsStore } from "../../store/footprint.ts";
@@ -141,19 +141,19 @@ export function refusalError(code: RefusalCode): DkvError {
     case "diskFull":
       return new DkvError(
         "DISK_FULL",
-        "The leader's disk or the disks of most nodes are nearly full. Nothing was changed. Deletes " +
+        `The leader's disk or the disks of most nodes are nearly full. ${NOTHING_CHANGED}. Deletes ` +
           "are still accepted, other writes once there is free space",
       );
     case "overloaded":
       return new DkvError(
         "OVERLOADED",
-        "Too many writes are pending on the leader. Nothing was changed",
+        `Too many writes are pending on the leader. ${NOTHING_CHANGED}`,
       );
     case "malformed":
       return new DkvError(
         "MALFORMED",
         "The leader does not accept the write, for example because it runs another version of dkv. " +
-          "Nothing was changed",
+          NOTHING_CHANGED,
       );
   }
 }

@@ -20,7 +20,7 @@
  * @module
  */
 
-import { DkvError, unreachable } from "../../base/errors.ts";
+import { DkvError, NOTHING_CHANGED, unreachable } from "../../base/errors.ts";
 import type { GroupBudgets } from "../../base/resources.ts";
 import { Replica } from "../../replicate.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
@@ -419,7 +419,7 @@ export class Group {
     this.quiescence.disturb();
     if (this.stateCheck.isDiverged) throw this.divergence;
     if (!this.#isClosed) return;
-    const text = "The node is stopping. Nothing was changed";
+    const text = `The node is stopping. ${NOTHING_CHANGED}`;
     throw new DkvError("SHUTTING_DOWN", text);
   }
 

@@ -24,7 +24,7 @@ import { encodeCommand, type Request } from "../../store/command.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { growsStore } from "../../store/footprint.ts";
 import { commandOf } from "../../store/operations/table.ts";
-import { assert, DkvError } from "../../base/errors.ts";
+import { assert, DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Term } from "../../replicate/message.ts";
 import type { Result } from "../../store/result.ts";
@@ -255,7 +255,7 @@ export class Proposals {
         ? new DkvError(
           "NO_LEADER",
           "The write was not submitted before its deadline: this node cannot reach a leader, or " +
-            "the leader is overloaded. Nothing was changed",
+            `the leader is overloaded. ${NOTHING_CHANGED}`,
         )
         : new DkvError(
           "OUTCOME_UNKNOWN",
@@ -286,7 +286,7 @@ export class Proposals {
       this.#all.values(),
       ({ term }) =>
         term === null
-          ? new DkvError(code, `${message}. Nothing was changed`)
+          ? new DkvError(code, `${message}. ${NOTHING_CHANGED}`)
           : new DkvError(
             "OUTCOME_UNKNOWN",
             `${message}: the write was submitted and may or may not take effect`,

@@ -6,7 +6,7 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
+import { attemptText, DkvError } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, encode } from "../../base/protobuf.ts";
 import { FetchChannel } from "../../client/transport/fetch_channel.ts";
@@ -176,7 +176,8 @@ export function callShards<Request extends object, Response>(
   );
 }
 
-function lost(isWrite: boolean, { message }: DkvError): DkvError {
+function lost(isWrite: boolean, cause: DkvError): DkvError {
+  const message = attemptText(cause);
   const text =
     `This node doesn't respond. Every other node has the same console. ${message}`;
   const doubt = `The change may or may not have happened. ${text}`;

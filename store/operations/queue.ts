@@ -7,7 +7,7 @@
  */
 
 import { checkTimeZone, everOccurs } from "../../base/cron.ts";
-import { DkvError } from "../../base/errors.ts";
+import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { TimeZones } from "../../base/time_zone.ts";
 import {
@@ -151,7 +151,7 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
     if (execution.queues.listeners.held(request) === undefined) {
       const text = `The listener doesn't hold the message ${
         printable(request.id)
-      } any more, so nothing was changed`;
+      } any more. ${NOTHING_CHANGED}`;
       return errorResult("MESSAGE_NOT_HELD", text);
     }
     return execution.changeQueues(
