@@ -167,6 +167,12 @@ const BACKSPACES: readonly string[] = ["\b", "\x7f"];
 const CTRL_C = "\x03";
 
 /**
+ * The lines that the shell has read from the terminal, and hasn't run yet. If a command asks for a
+ * password, the first line is the answer: it was pasted together with the command.
+ */
+export const typedAhead: string[] = [];
+
+/**
  * @param advice The last sentence of the error, which tells the user how to pass a password.
  * @throws {UsageError} if the password is empty.
  */
@@ -183,8 +189,10 @@ export async function readPassword(
     // Print the question only after the echo is off, so that even an immediate answer stays hidden.
     await Deno.stderr.write(new TextEncoder().encode(question));
   }
+  const pasted = typedAhead.shift();
+  const input = pasted === undefined ? characters() : `${pasted}\n`;
   let line = "";
-  for await (const character of characters()) {
+  for await (const character of input) {
     if (character === "\n" || isTyped && character === "\r") break;
     // Read up to twice the limit. A password that is too long then stays too long and is refused,
     // instead of being cut to a valid length.

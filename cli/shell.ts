@@ -9,27 +9,21 @@
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { callbackify } from "node:util";
-import { readIfExists } from "../base/tls/certificate_files.ts";
-import { escaped, withoutSecrets } from "../base/text.ts";
+import { escaped } from "../base/text.ts";
 import { lookUp, unquote } from "./arguments.ts";
 import type { Commands } from "./command.ts";
 import { connect, ConnectError, databaseOf } from "./connection.ts";
 import { EXIT, UsageError } from "./exit.ts";
-import { targetOf } from "./identity.ts";
+import { targetOf, typedAhead } from "./identity.ts";
 import type { Invocation, Shell } from "./invocation.ts";
 import { report, runCommandLine } from "./run.ts";
+import { History, HISTORY_LINES_MAX } from "./shell_history.ts";
 import { note, readVariable, StoppedError, StopSignals } from "./terminal.ts";
 
-const HISTORY_LINES_MAX = 1000;
 /** Tab offers at most this many keys. */
 const KEYS_MAX = 100;
 /** A word: a quoted text, also after `--flag=`, or anything up to the next whitespace. */
 const WORD_REGEXP = /(?:--[\w-]+=)?(?:"(?:[^"\\]|\\.)*"|'[^']*')(?!\S)|\S+/gs;
-/**
- * Matches lines that are kept out of the history file because they may contain a password. dkv
- * takes no passwords as arguments, but users of redis-cli and etcdctl may type them out of habit.
- */
-const LOGIN_REGEXP = /^\s*(dkv\s+)?(user|auth)\s|--(user|password)|_PASSWORD/i;
 
 /** Runs commands until `exit` or Ctrl-D. A cluster that can't be reached doesn't end the shell. */
 export async function runShell(
@@ -42,13 +36,19 @@ export async function runShell(
     report(error, "");
   });
   note("Type help for the commands, Tab to complete, and exit to leave");
-  const lines = openPrompt(cli, commands);
+  const history = openHistory(commands);
+  const lines = openPrompt(cli, { commands, history });
+  // The line editor adds every line to its own list, even a pasted password. So the shell
+  // overwrites that list with the lines that the history has accepted.
+  let recalled: string[] = [];
+  const recall = () => recalled.splice(0, Infinity, ...history.lines);
+  lines.on("history", (list: string[]) => {
+    recalled = list;
+    recall();
+  });
   let isOpen = true;
   lines.on("close", () => isOpen = false);
-  // The lines that have been entered but not run yet. If several were pasted, the prompt appears
-  // only after the last.
-  let waitingCount = 0;
-  lines.on("line", () => waitingCount++);
+  lines.on("line", (line) => typedAhead.push(line));
   using stop = new StopSignals();
   stop.onSignal((signal) => {
     if (signal === "SIGTERM") lines.close();
@@ -59,14 +59,20 @@ export async function runShell(
     disconnect(shell);
   });
   lines.prompt();
-  for await (const line of lines) {
+  for await (const _ of lines) {
+    // A command may have taken a pasted line as its password, so fewer lines may be left.
+    const line = typedAhead.shift();
+    if (line === undefined) continue;
+    history.add(line);
+    recall();
     if (/^\s*(exit|quit)\s*$/i.test(line)) break;
     // Lines that were pasted before Ctrl-D still run.
     if (isOpen) lines.pause();
     process.stdin.setRawMode(false);
     await runLine(line, { shell, commands });
     process.stdin.setRawMode(isOpen);
-    if (--waitingCount === 0 && isOpen) lines.prompt();
+    // If several lines were pasted, the prompt appears only after the last.
+    if (typedAhead.length === 0 && isOpen) lines.prompt();
   }
   if (isOpen) lines.close();
   else note("");
@@ -96,30 +102,27 @@ function disconnect({ clients }: Shell): void {
   clients.clear();
 }
 
-/** The line editor, with the history in a file that only its owner may read. */
-function openPrompt(cli: Invocation, commands: Commands) {
+function openHistory(commands: Commands): History {
   const home = readVariable("HOME");
   const path = readVariable("DKV_HISTORY") ?? (home && `${home}/.dkv_history`);
+  return new History(path, commands);
+}
+
+/** The line editor. Its arrow keys recall the lines of `history`. */
+function openPrompt(
+  cli: Invocation,
+  { commands, history }: { commands: Commands; history: History },
+) {
   const database = databaseOf(cli);
   const lines = createInterface({
     input: process.stdin,
     output: process.stdout,
     prompt: `${targetOf(cli).addresses[0]}${database ? `/${database}` : ""}> `,
-    history: path && readIfExists(path)?.text.match(/.+/g)?.reverse() || [],
+    history: [...history.lines],
     historySize: HISTORY_LINES_MAX,
     // This uses `node:readline` with a callback. In Deno 2.9.3, `node:readline/promises` throws
     // when it completes a quoted word: see findings/.
     completer: callbackify((line: string) => complete(line, { cli, commands })),
-  });
-  lines.on("history", (history: string[]) => {
-    const text = history.filter((line) =>
-      !LOGIN_REGEXP.test(line) && withoutSecrets(line) === line
-    ).reverse().map((line) => `${line}\n`).join("");
-    try {
-      if (path) Deno.writeTextFileSync(path, text, { mode: 0o600 });
-    } catch {
-      // The shell also works in a home directory that is read-only.
-    }
   });
   // At the prompt, Ctrl-C discards the line, as Ctrl-E and Ctrl-U do.
   return lines.on("SIGINT", () => {

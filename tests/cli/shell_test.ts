@@ -36,12 +36,25 @@ terminalTest("cli: the shell", async () => {
   assert(!typed.includes("hunter2"), typed);
   await shell.type("user password ann hunter2\r", answer("takes NAME"));
   await shell.type("get a --endpoints dkv://a:hunter2@b\r", answer("can see"));
+  await checkRecall(shell);
   await shell.type("\x04", /\n/);
   assertEquals((await shell.end()).code, 0);
   const saved = Deno.readTextFileSync(history);
   assert(saved.includes("\nwatch ") && !saved.includes("hunter2"), saved);
   assertEquals(Deno.statSync(history).mode! & 0o777, 0o600);
 });
+
+/** The arrow key recalls no line with a password, wherever the password was typed. */
+async function checkRecall(shell: Terminal): Promise<void> {
+  await shell.type("put last 1\r", answer("version 1"));
+  // The pasted password looks like a command.
+  await shell.type("user add bob\rget hunter2\r", answer("no effect yet"));
+  await shell.type("user passwd bob\r", answer("dkv: "));
+  await shell.type("hunter2\r", answer("Unknown command"));
+  await shell.type("get a --token hunter2\r", answer("dkv: "));
+  await shell.type("get https://a/?access_token=hunter2\r", answer("dkv: "));
+  await shell.type("\x1b[A\r", answer("version 2"));
+}
 
 /** Quotes, errors, pasted lines and completion. */
 async function checkWords(shell: Terminal): Promise<void> {
