@@ -28,6 +28,12 @@ import {
   type PlacedReplica,
 } from "../../store/catalogue.ts";
 
+/**
+ * A group counts as new for one to two periods of this many ticks. Its nodes need some time to
+ * create their replicas, and it is no fault that these replicas don't vote meanwhile.
+ */
+const NEW_GROUP_TICKS = 100;
+
 /** What a node says about its own replicas. */
 export interface ReplicaReport {
   /** The epoch of the node's catalogue. */
@@ -85,6 +91,13 @@ export class Redundancy {
       isReplicated?: boolean;
     }
     | null = null;
+  #ticks = 0;
+  /**
+   * The epochs of the catalogue at the start of the previous and of the current period of
+   * `NEW_GROUP_TICKS`; null before the first tick.
+   */
+  #epochs: { readonly previous: number; readonly current: number } | null =
+    null;
 
   constructor(options: RedundancyOptions) {
     this.#options = options;
@@ -103,7 +116,22 @@ export class Redundancy {
     for (const host of gone) this.#running.delete(host);
     for (const host of connected) this.#running.set(host, null);
     if (gone.length + connected.length > 0) this.#cached = null;
+    if (this.#ticks++ % NEW_GROUP_TICKS === 0) this.#beginPeriod();
     return connected.length > 0;
+  }
+
+  #beginPeriod(): void {
+    const { epoch } = this.#catalogue;
+    const previous = this.#epochs?.current ?? epoch;
+    if (previous !== this.#epochs?.previous) this.#cached = null;
+    this.#epochs = { previous, current: epoch };
+  }
+
+  /** True if all replicas of a group were placed so recently that they may not exist yet. */
+  #isNew({ replicas, former }: GroupPlacement): boolean {
+    const oldEpoch = this.#epochs?.previous ?? Infinity;
+    return former.length === 0 &&
+      replicas.every((replica) => epochOf(replica) > oldEpoch);
   }
 
   /**
@@ -148,9 +176,7 @@ export class Redundancy {
       // having no spare replica. That keeps operators from stopping a node, without raising a false
       // alarm.
       const known = this.#spare(group);
-      const spare = known >= 0
-        ? known
-        : Math.min(0, this.#spare(group, { unknown: true }));
+      const spare = known >= 0 ? known : Math.min(0, this.#spareAtBest(group));
       if (spare < spareReplicas) [weakest, spareReplicas] = [group.id, spare];
     }
     if (weakest === null) return null;
@@ -198,7 +224,7 @@ export class Redundancy {
     return {
       unavailable: [...new Set(unavailable)],
       lacksMajority: unavailable.length > 0 &&
-        this.#spare(group, { unknown: true }) < 0,
+        this.#spareAtBest(group) < 0,
     };
   }
 
@@ -344,6 +370,15 @@ export class Redundancy {
       const epoch = epochOf(replica);
       return this.#votes(group.id, { host, epoch }) ?? unknown;
     });
+  }
+
+  /**
+   * Like `#spare`, but a replica counts unless it is known to have failed. In a new group, only a
+   * node that is down shows that.
+   */
+  #spareAtBest(group: GroupPlacement): number {
+    if (!this.#isNew(group)) return this.#spare(group, { unknown: true });
+    return spareOf([group.replicas], ({ host }) => this.#options.isUp(host));
   }
 
   /** Whether a replica that was placed in `epoch` votes; null if no report covers it yet. */

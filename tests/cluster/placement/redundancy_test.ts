@@ -38,6 +38,7 @@ function clusterOf(hosts: string, members = "a b c d e f") {
   for (const host of all) report(host);
   return {
     redundancy,
+    catalogue,
     up,
     own,
     report,
@@ -137,4 +138,26 @@ Deno.test("redundancy: no node waits for a lost group, or for an ordinary move",
   const { redundancy, place } = clusterOf("a b c");
   place("b c f");
   assertEquals(redundancy.awaitedGroups(), []);
+});
+
+Deno.test("redundancy: a new database has time to open its replicas before it lacks a majority", () => {
+  const { redundancy, catalogue, report } = clusterOf("a b c");
+  redundancy.tick();
+  catalogue.apply({
+    type: "createDatabase",
+    name: "new",
+    isSharded: false,
+    replicas: 3,
+    shards: [{ hosts: ["a", "b", "c"] }],
+    quota: UNLIMITED,
+  });
+  const [id = ""] = catalogue.database("new")!.groups;
+  for (const host of ["a", "b", "c"]) report(host, id);
+  const stateAfter = (ticks: number) => {
+    for (let tick = 0; tick < ticks; tick++) redundancy.tick();
+    const { lacksMajority } = redundancy.healthOf(catalogue.group(id)!);
+    return [redundancy.weakest!.spareReplicas, lacksMajority];
+  };
+  assertEquals(stateAfter(100), [0, false]);
+  assertEquals(stateAfter(100), [-2, true]);
 });
