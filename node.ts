@@ -642,6 +642,11 @@ function openServices(
     nodes: config.nodes,
     mayReach,
     healthOf: (group) => host.redundancy.healthOf(group),
+    // A voting replica on this node is more up to date than the last report of its leader.
+    contentsOf: (id) =>
+      host.replicas.votesIn(id)
+        ? host.replicas.get(id)!.group.store.contents
+        : host.balancing.contentsOf(id),
     state: () => host.balancing.state,
     finalize: () => host.version.finalize(),
   });

@@ -17,6 +17,7 @@ import { Digest } from "./store/digest.ts";
 import { stepBefore } from "./store/eras.ts";
 import { EventHistory } from "./store/event_history.ts";
 import type { Footprint } from "./store/footprint.ts";
+import type { Contents } from "./store/index/key_census.ts";
 import type { KeyIndex } from "./store/index/key_index.ts";
 import { KeyLoader } from "./store/index/key_loader.ts";
 import { KeyHistory } from "./store/key_history.ts";
@@ -102,7 +103,7 @@ export interface LeaseInfo {
 }
 
 export interface StoreMetrics {
-  /** The number of keys that exist now. */
+  /** The number of keys that exist now, including the bookkeeping keys of queues and locks. */
   readonly keys: number;
   readonly sessions: number;
   readonly leases: number;
@@ -282,6 +283,11 @@ export class Store {
       sessions: this.#parts.sessions.size,
       leases: this.#leases.size,
     };
+  }
+
+  /** The counts that users see. They include the finished steps of a paused command. */
+  get contents(): Contents {
+    return this.#index.contents;
   }
 
   /** About how much memory the keys and their history take. It differs between replicas. */

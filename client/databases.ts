@@ -63,6 +63,10 @@ export interface DatabaseInfo {
   readonly leaderPlace?: string | undefined;
   /** Limits of 0 don't apply. */
   readonly quota: Required<Quota>;
+  /** The number of keys. It may be two seconds old, and is 0 unless the user may read all keys. */
+  readonly keys: number;
+  /** The number of messages in all queues, in any state. It is counted like `keys`. */
+  readonly messages: number;
   /**
    * Where the data is. A database that isn't sharded has one element. `default` has none, because
    * every node stores it.

@@ -21,6 +21,7 @@ import {
   type GroupPlacement,
   type HostId,
 } from "../store/catalogue.ts";
+import type { Contents } from "../store/index/key_census.ts";
 import { hostsAt } from "./placement/placement.ts";
 import {
   type GroupLoad,
@@ -205,6 +206,12 @@ export class Balancing {
       })),
       groups: catalogue.groups().map((group) => this.#groupAt(group)),
     };
+  }
+
+  /** What a group holds, by its leader's last report. Only the leader of `default` gets reports. */
+  contentsOf(group: string): Contents {
+    const { keys = 0, messages = 0 } = this.#reports.get(group) ?? {};
+    return { keys, messages };
   }
 
   /** The ids of the running nodes whose last report said that their disk is full. */

@@ -205,6 +205,7 @@ export class HostedReplica {
     return {
       database: this.database,
       ranges: store.ranges,
+      keyCount: store.contents.keys,
       wallMs: this.group.wallMs,
     };
   }

@@ -19,6 +19,7 @@ import type {
   Term,
 } from "../replicate/message.ts";
 import type { GroupId, HostId } from "../store/catalogue.ts";
+import type { Contents } from "../store/index/key_census.ts";
 import type { Redundancy } from "./placement/redundancy.ts";
 
 /** How often a node sends its report. */
@@ -41,6 +42,7 @@ export interface ReplicaWork {
   readonly reads: number;
   /** Asks SQLite for the size of the replica's data. */
   bytes(): number;
+  readonly contents: Contents;
   /** The newest configuration that the replica has applied. */
   readonly configuration: Configuration;
 }
@@ -145,6 +147,7 @@ export class LoadReports {
         writes: Math.round((work.writes - before.writes) / seconds),
         reads: Math.round((work.reads - before.reads) / seconds),
         bytes: work.bytes(),
+        ...work.contents,
         voters: [...voters, ...votersOutgoing],
       });
     }

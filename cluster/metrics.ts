@@ -148,6 +148,7 @@ export class NodeMetrics {
     writeStore(text, node, mayCount(DEFAULT));
     const counted = node.ledKeys.filter(({ database }) => mayCount(database));
     writeQueueMetrics(text, counted);
+    writeDatabaseKeys(text, counted);
     this.#writeProcess(text, connections);
   }
 
@@ -319,6 +320,24 @@ function writeGroups(text: MetricsText, node: NodeFigures): void {
   });
 }
 
+/** Only leaders report, so that the sum over all nodes counts each shard once. */
+function writeDatabaseKeys(
+  text: MetricsText,
+  groups: readonly LedKeys[],
+): void {
+  const byDatabase = Map.groupBy(groups, ({ database }) => database);
+  text.add({
+    dkv_database_keys: [
+      "The keys in the databases and shards that this node leads. Add up all nodes.",
+      Array.from(byDatabase, ([database, shards]) =>
+        [
+          { database },
+          shards.reduce((sum, { keyCount }) => sum + keyCount, 0),
+        ] as const),
+    ],
+  });
+}
+
 function writeStore(
   text: MetricsText,
   { main, memory }: NodeFigures,
@@ -337,7 +356,10 @@ function writeStore(
     dkv_sessions: ["Clients whose writes are recognized.", sessions],
     dkv_watchers: ["Watches on this node.", watchers],
     ...mayCount && {
-      dkv_keys: ["Keys.", keys],
+      dkv_keys: [
+        "The keys of the database default, without those of queues and locks.",
+        keys,
+      ],
       dkv_revision: ["The current revision.", main.revision],
       dkv_leases: ["Leases.", leases],
     },

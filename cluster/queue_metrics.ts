@@ -18,6 +18,8 @@ const QUEUES_MAX = 200;
 export interface LedKeys {
   readonly database: string;
   readonly ranges: KeyReader;
+  /** The number of keys, without those of queues and locks. */
+  readonly keyCount: number;
   /** The Unix time by which the group decides which messages are due. */
   readonly wallMs: number;
 }

@@ -53,9 +53,9 @@ export interface ReplicaSummary {
   readonly stateHash: number;
   /** False if a comparison of hashes has found that the replicas of the group differ. */
   readonly hasSameData: boolean;
-  /** How many keys, client sessions, leases and watches the replica has. */
+  /** How many keys of programs, messages, client sessions, leases and watches the replica has. */
   readonly counts: Readonly<
-    Record<"keys" | "sessions" | "leases" | "watchers", number>
+    Record<"keys" | "messages" | "sessions" | "leases" | "watchers", number>
   >;
 }
 
@@ -86,6 +86,10 @@ export function summaryOf(group: Group): ReplicaSummary {
     restoredRevision: restore?.id ? restore.revision : 0,
     stateHash: hash,
     hasSameData: group.stateCheck.verdict === "same",
-    counts: { ...store.metrics, watchers: group.watchers.size },
+    counts: {
+      ...store.metrics,
+      ...store.contents,
+      watchers: group.watchers.size,
+    },
   };
 }

@@ -271,6 +271,7 @@ export class Replicas {
         writes: group.commandsApplied,
         reads: this.#observer?.readsOf(group) ?? 0,
         bytes: () => disk.rows.usedBytes,
+        contents: group.store.contents,
         configuration: group.configuration,
       }];
     }));

@@ -76,6 +76,7 @@ export function replicaStatus(replica: ReplicaSummary | undefined) {
     compactRevision: replica?.compactRevision ?? 0,
     stateHash: replica?.stateHash.toString(16).padStart(8, "0") ?? "",
     keys: replica?.counts.keys ?? 0,
+    messages: replica?.counts.messages ?? 0,
   };
 }
 

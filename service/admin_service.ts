@@ -20,6 +20,7 @@ import {
   DEFAULT,
   type GroupPlacement,
 } from "../store/catalogue.ts";
+import type { Contents } from "../store/index/key_census.ts";
 import type {
   ChangeDatabasesRequest,
   CreateDatabase,
@@ -90,6 +91,8 @@ const REPLICAS = 3;
 export interface AdminServiceOptions
   extends Pick<AdmissionOptions, "isExposed" | "settings">, MembershipOptions {
   readonly healthOf: (group: GroupPlacement) => GroupHealth;
+  /** The numbers of keys and messages in a group. They may be a little old. */
+  readonly contentsOf: (group: string) => Contents;
   readonly audit: Audit;
   /** Raises the cluster version, or throws UPGRADE_REQUIRED. Absent in tests without a node. */
   readonly finalize?: () => void;
@@ -451,6 +454,7 @@ export class AdminService {
     );
     const databases = visible.map((database) => ({
       ...database,
+      ...this.#contentsOf(database, options.caller),
       shards: database.groups
         .map((id) => catalogue.group(id))
         .filter((group) => group !== null)
@@ -469,6 +473,21 @@ export class AdminService {
       )
       .map(({ nodeId }) => nodeId);
     return { databases, drainingNodes, restoring };
+  }
+
+  /** The keys and messages in all shards of a database; 0 if the caller may not count them. */
+  #contentsOf(
+    { name, groups }: { name: string; groups: readonly string[] },
+    caller: CallOptions["caller"],
+  ): Contents {
+    const total = { keys: 0, messages: 0 };
+    if (!this.mayCount(caller, name)) return total;
+    for (const id of name === DEFAULT ? [DEFAULT] : groups) {
+      const { keys, messages } = this.#options.contentsOf(id);
+      total.keys += keys;
+      total.messages += messages;
+    }
+    return total;
   }
 
   /**

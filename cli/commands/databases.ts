@@ -175,10 +175,13 @@ function drainingText(node: string, list: DatabaseList): string {
 }
 
 function databaseTable(databases: readonly DatabaseInfo[]): string[] {
-  const rows = databases.map(({ name, shards, quota }) => [
+  const hasMessages = databases.some(({ messages }) => messages > 0);
+  const rows = databases.map(({ name, shards, quota, keys, messages }) => [
     name,
     shardsText(shards),
     shards.length === 0 ? "all" : nodesText(shards),
+    String(keys),
+    ...hasMessages ? [String(messages)] : [],
     ...shards.length === 0 ? ["", ""] : [
       `${sum(shards.map(({ loadPercent }) => loadPercent))} %`,
       format(sum(shards.map(({ bytes }) => bytes)), { binary: true }),
@@ -186,8 +189,9 @@ function databaseTable(databases: readonly DatabaseInfo[]): string[] {
     String(shards.filter(({ isMoving }) => isMoving).length),
     quotaText(quota),
   ]);
-  const headings = "DATABASE SHARDS NODES LOAD SIZE MOVING QUOTA".split(" ");
-  return table(headings, rows);
+  const counts = hasMessages ? "KEYS MESSAGES" : "KEYS";
+  const headings = `DATABASE SHARDS NODES ${counts} LOAD SIZE MOVING QUOTA`;
+  return table(headings.split(" "), rows);
 }
 
 function shardsText(shards: DatabaseInfo["shards"]): string {

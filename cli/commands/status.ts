@@ -78,7 +78,7 @@ export const status = command({
     "The first line says how many nodes the cluster can lose. If it doesn't accept writes, the exit code is 5.",
     "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
     "TZDATA is the release of the time zone rules with which the node computes schedules.",
-    "A second table shows the databases, if there are others than default.",
+    "KEYS and MESSAGES count the database default. A second table has all databases, if there are others.",
   ],
   examples: ["dkv status", "dkv status --json"],
   synonyms: ["endpoint-status"],
@@ -108,7 +108,9 @@ export const status = command({
       rows = await monitor.poll();
     }
     while (true) {
-      await (cli.isJson ? printJson(cli, rows) : show(cli, { rows, monitor }));
+      await (cli.isJson
+        ? printJson(cli, { rows, monitor })
+        : show(cli, { rows, monitor }));
       await cli.out.flush();
       if (watch) await stop.sleep(interval);
       if (!watch || stop.received !== null) return exitCodeFor(cli, rows);
@@ -157,12 +159,25 @@ function failureText({ error = "", cause = "", isStalled }: Row): string {
   return problem === null ? error : `${error}: ${problem}`;
 }
 
-async function printJson(cli: Invocation, rows: readonly Row[]): Promise<void> {
+async function printJson(
+  cli: Invocation,
+  { rows, monitor }: { rows: readonly Row[]; monitor: Monitor },
+): Promise<void> {
   const newest = newestIndex(rows);
+  // Without a majority, the databases can't be listed, and the status matters most.
+  const list = await monitor.databases(rows).catch((error) => {
+    if (!(error instanceof DkvError)) throw error;
+  });
+  const counts = list?.databases.map(({ name, keys, messages }) => ({
+    name,
+    keys,
+    messages,
+  }));
   for (const { address: endpoint, status, cause, ...row } of rows) {
     const error = row.isStalled ? STALLED : row.error;
     const lag = status && newest - status.appliedIndex;
-    await cli.print({ endpoint, ...status, lag, error, cause }, "");
+    const databases = status && counts;
+    await cli.print({ endpoint, ...status, lag, databases, error, cause }, "");
   }
 }
 
@@ -193,16 +208,17 @@ function newestIndex(rows: readonly Row[]): number {
   return Math.max(0, ...indexes);
 }
 
-/** These columns fit in a terminal of 80 characters. `--json` prints everything. */
-const HEADINGS = "NODE ADDRESS ROLE LAG REVISION KEYS SIZE VERSION TZDATA"
-  .split(" ");
-
 /** Formats the summary and the table. Adds advice about a missing majority and certificates. */
 export function statusTable(rows: readonly Row[]): string[] {
   const newest = newestIndex(rows);
   const statuses = rows.flatMap(({ status }) => status ?? []);
   // Other members know the id of an unreachable node.
   const members = statuses.flatMap(({ members }) => members);
+  // Without MESSAGES, the columns fit in a terminal of 80 characters. `--json` prints everything.
+  const hasMessages = statuses.some(({ messages }) => messages > 0);
+  const counts = hasMessages ? "KEYS MESSAGES" : "KEYS";
+  const headings =
+    `NODE ADDRESS ROLE LAG REVISION ${counts} SIZE VERSION TZDATA`;
   const cells = rows.map((row) => {
     const { address, status } = row;
     if (status === undefined) {
@@ -212,6 +228,7 @@ export function statusTable(rows: readonly Row[]): string[] {
     const { nodeId, role, appliedIndex, revision, keys, version } = status;
     if (isLimited(status)) return [nodeId, address, role];
     const numbers = [newest - appliedIndex, revision, keys].map(String);
+    if (hasMessages) numbers.push(String(status.messages));
     const size = format(status.diskBytes, { binary: true });
     return [
       nodeId,
@@ -230,7 +247,7 @@ export function statusTable(rows: readonly Row[]): string[] {
     statuses.find((status) => status.clusterId)?.clusterId;
   return [
     ...summaryLine(rows),
-    ...table(HEADINGS, cells, paint),
+    ...table(headings.split(" "), cells, paint),
     ...ownId ? [red(`The other nodes are in cluster ${ownId}`)] : [],
     ...statuses.flatMap(({ nodeId, diskWarning, clockWarning }) =>
       [diskWarning, clockWarning].filter(Boolean).map((text) =>

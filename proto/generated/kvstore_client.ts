@@ -9106,7 +9106,7 @@ export interface StatusResponse {
   readonly compactRevision: number;
   /** A hash of the state. Nodes with the same applied index have the same hash. */
   readonly stateHash: string;
-  /** The number of keys; 0 unless the user may read them all. */
+  /** The number of keys, without those of queues and locks; 0 unless the user may read them all. */
   readonly keys: number;
   /** The size of the files of all databases on the node, in bytes, without the journal. */
   readonly diskBytes: number;
@@ -9194,6 +9194,8 @@ export interface StatusResponse {
   readonly clockWarning: string;
   /** The Unix time in milliseconds by the clocks of a majority. */
   readonly timeMs: number;
+  /** The number of messages in all queues, in any state; 0 unless the user may read all keys. */
+  readonly messages: number;
   /** The release of the IANA time zone database that the node uses for schedules, such as 2026f. */
   readonly timeZoneVersion: string;
 }
@@ -9235,6 +9237,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $defaultAppliedIndex: StatusResponse["defaultAppliedIndex"] = 0;
   let $clockWarning: StatusResponse["clockWarning"] = "";
   let $timeMs: StatusResponse["timeMs"] = 0;
+  let $messages: StatusResponse["messages"] = 0;
   let $timeZoneVersion: StatusResponse["timeZoneVersion"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -9286,6 +9289,10 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
       }
       case 96: {
         $keys = reader.int64("keys");
+        break;
+      }
+      case 568: {
+        $messages = reader.int64("messages");
         break;
       }
       case 104: {
@@ -9391,11 +9398,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $defaultAppliedIndex = reader.int64("defaultAppliedIndex");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, timeZoneVersion: $timeZoneVersion };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -9510,6 +9517,9 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   }
   if (message.timeMs !== 0) {
     writer.int64(64, message.timeMs);
+  }
+  if (message.messages !== 0) {
+    writer.int64(71, message.messages);
   }
   if (message.timeZoneVersion !== "") {
     writer.string(85, message.timeZoneVersion);
@@ -10854,6 +10864,13 @@ export interface Database {
   readonly shards: readonly (Shard)[];
   /** The node or zone where its leaders should be. Absent: anywhere. */
   readonly leaderPlace?: string | undefined;
+  /**
+   * The number of keys in all shards, without those of queues and locks. It may be two seconds old,
+   * and is 0 unless the user may read all keys.
+   */
+  readonly keys: number;
+  /** The number of messages in all queues, in any state. It is counted like `keys`. */
+  readonly messages: number;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -10862,6 +10879,8 @@ export function readDatabase(reader: pb.Reader): Database {
   let $quota: Database["quota"] | null = null;
   const $shards: Database["shards"][number][] = [];
   let $leaderPlace: Database["leaderPlace"];
+  let $keys: Database["keys"] = 0;
+  let $messages: Database["messages"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10889,11 +10908,19 @@ export function readDatabase(reader: pb.Reader): Database {
         $leaderPlace = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 88: {
+        $keys = reader.int64("keys");
+        break;
+      }
+      case 96: {
+        $messages = reader.int64("messages");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12]);
     }
   }
   $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace };
+  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages };
 }
 
 export function writeDatabase(writer: pb.Writer, message: Database): void {
@@ -10915,6 +10942,12 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
   }
   if (message.leaderPlace !== undefined) {
     writer.string(5, message.leaderPlace);
+  }
+  if (message.keys !== 0) {
+    writer.int64(11, message.keys);
+  }
+  if (message.messages !== 0) {
+    writer.int64(12, message.messages);
   }
 }
 

@@ -2525,6 +2525,10 @@ export interface GroupLoad {
   readonly voters: readonly (string)[];
   /** Reads per second of clients of this node. */
   readonly reads: number;
+  /** The number of keys, without those of queues and locks. */
+  readonly keys: number;
+  /** The number of messages in all queues. */
+  readonly messages: number;
 }
 
 export function readGroupLoad(reader: pb.Reader): GroupLoad {
@@ -2533,6 +2537,8 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
   let $bytes: GroupLoad["bytes"] = 0;
   const $voters: GroupLoad["voters"][number][] = [];
   let $reads: GroupLoad["reads"] = 0;
+  let $keys: GroupLoad["keys"] = 0;
+  let $messages: GroupLoad["messages"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2556,10 +2562,18 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         $reads = reader.uint64("reads");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 88: {
+        $keys = reader.uint64("keys");
+        break;
+      }
+      case 96: {
+        $messages = reader.uint64("messages");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12]);
     }
   }
-  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads };
+  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, keys: $keys, messages: $messages };
 }
 
 export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
@@ -2577,6 +2591,12 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
   }
   if (message.reads !== 0) {
     writer.uint64(5, message.reads);
+  }
+  if (message.keys !== 0) {
+    writer.uint64(11, message.keys);
+  }
+  if (message.messages !== 0) {
+    writer.uint64(12, message.messages);
   }
 }
 

@@ -160,6 +160,8 @@ function databaseTable(databases: readonly Database[]): VNode {
       a({ href: href("keys", { database: name }) }, name),
       Math.max(1, shards.length),
       shards[0]?.replicas.length ?? "all nodes",
+      formatCount(database.keys),
+      formatCount(database.messages),
       shards.length > 0 ? size : "–",
       limits.filter(Boolean).join(", ") || "none",
       [
@@ -168,7 +170,15 @@ function databaseTable(databases: readonly Database[]): VNode {
       ],
     ];
   });
-  const headings = ["Name", "#Shards", "#Replicas", "#Size", "Quota"];
+  const headings = [
+    "Name",
+    "#Shards",
+    "#Replicas",
+    "#Keys",
+    "#Messages",
+    "#Size",
+    "Quota",
+  ];
   return grid([...headings, "_Actions"], rows);
 }
 

@@ -79,6 +79,8 @@ const DEFAULT: Database = {
   name: "default",
   isSharded: false,
   quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
+  keys: 0,
+  messages: 0,
   shards: [],
 };
 

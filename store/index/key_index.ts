@@ -22,6 +22,7 @@ import { DeadlineHeap } from "./deadline_heap.ts";
 import { inSteps, sortByKey } from "./key_sort.ts";
 import { HashIndex, hashOf } from "./hash_index.ts";
 import { KeyArena, KeyView } from "./key_arena.ts";
+import { type Contents, KeyCensus } from "./key_census.ts";
 import { KeyOrder } from "./key_order.ts";
 import { NumberTable } from "./number_table.ts";
 import { type Link, OlderVersions } from "./older_versions.ts";
@@ -72,6 +73,8 @@ const DEADLINE_BYTES = 24;
 
 /** All searches reuse this view of their key, so that they allocate nothing. */
 const sought = new KeyView();
+/** The reused view of the key that the census counts. */
+const counted = new KeyView();
 
 /** The leases of `CHUNK_RECORDS` consecutive ids. */
 interface LeaseChunk {
@@ -368,6 +371,7 @@ export class KeyIndex {
   #deadlines = this.#newDeadlines();
   /** The number of keys whose newest version is a put. */
   #live = 0;
+  #census = new KeyCensus();
   /**
    * False while keys are being loaded and {@linkcode sort} hasn't run. `#order` is empty until
    * then.
@@ -400,6 +404,7 @@ export class KeyIndex {
     this.#order = this.#newOrder();
     this.#deadlines = this.#newDeadlines();
     this.#live = 0;
+    this.#census = new KeyCensus();
   }
 
   /** Reads the records of keys by their ids. */
@@ -452,6 +457,12 @@ export class KeyIndex {
       }
     });
     this.#isSorted = true;
+  }
+
+  /** The keys of programs and the messages that exist now. */
+  get contents(): Contents {
+    const { keys, messages } = this.#census;
+    return { keys, messages };
   }
 
   /** The number of keys that exist now. */
@@ -513,7 +524,10 @@ export class KeyIndex {
     const id = this.#records.add(key, row);
     this.#hashIndex.add(key, id, hash);
     if (row.lease !== 0n) this.#deadlines.set(id, deadlineOf(row.lease));
-    if (row.version > 0) this.#live++;
+    if (row.version > 0) {
+      this.#live++;
+      this.#census.count(key, 1);
+    }
     if (!this.#isSorted) return id;
     this.#order.add(id);
     this.#order.markChanged(id, row.revision);
@@ -524,6 +538,9 @@ export class KeyIndex {
     const change = Number(row.version > 0) - Number(this.isLive(id));
     this.#records.append(id, row);
     this.#live += change;
+    if (change !== 0) {
+      this.#census.count(this.#records.keys.view(id, counted), change);
+    }
     if (row.lease !== 0n || this.#deadlines.size > 0) {
       this.#deadlines.set(id, deadlineOf(row.lease));
     }

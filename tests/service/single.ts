@@ -54,6 +54,7 @@ export function servicesOf(
     ...shared,
     nodes: [],
     mayReach: () => true,
+    contentsOf: () => group.store.contents,
     healthOf: () => ({ unavailable: [], lacksMajority: false }),
   });
   return { group, service, admin };

@@ -6,7 +6,9 @@ import { leaderlessOf, overviewOf } from "../../../cli/commands/databases.ts";
 import { statusTable } from "../../../cli/commands/status.ts";
 import { noResponseText } from "../../../cli/connection.ts";
 import { DEFAULT_ENDPOINTS } from "../../../client/transport/addresses.ts";
-import { clusterTest } from "../../harness/cluster.ts";
+import { clusterTest, eventuallyMatches } from "../../harness/cluster.ts";
+import { runOn } from "../../harness/dkv.ts";
+import { createDatabase } from "../../harness/kinds.ts";
 import { CommandLine, jsonLines } from "../command_line.ts";
 
 Deno.test("status: lag is counted from the highest index", () => {
@@ -38,6 +40,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     isReplicated: false,
     diskWarning: "",
     clockWarning: "",
+    messages: 0,
     timeMs: 0,
     clusterVersion: 2,
     clusterVersionMax: 2,
@@ -114,7 +117,14 @@ Deno.test("status: a node isn't drained while its last replica is being copied",
       unavailable: [],
       lacksMajority: false,
     }];
-    const databases = [{ name: "orders", isSharded: false, quota, shards }];
+    const databases = [{
+      name: "orders",
+      isSharded: false,
+      quota,
+      shards,
+      keys: 0,
+      messages: 0,
+    }];
     const list = { databases, drainingNodes: ["node1"] };
     assertEquals(leaderlessOf(list), ["no leader known for: orders"]);
     return overviewOf(list).at(-1);
@@ -181,5 +191,37 @@ clusterTest(
     await dkv.exits("get key --timeout 3s", 4, explained);
     assertMatch((await dkv.run("status")).out, explained);
     assertEquals(await cluster.stop(cluster.running()[0]!), clean);
+  },
+);
+
+clusterTest(
+  "status: counts the keys and the messages of every database, and no bookkeeping",
+  { inProcess: true },
+  async (cluster) => {
+    // With one replica of each shard, the node that lists the databases needs the others' reports.
+    const layouts = [{ name: "default" }, {
+      name: "sharded",
+      shards: 3,
+      replicas: 1,
+    }];
+    for (const layout of layouts) {
+      await using kv = await (await createDatabase(cluster, layout)).connect();
+      for (const key of ["a", "b", "c", "d", "e"]) await kv.put(key, "v");
+      await kv.delete("e");
+      await kv.queue("mail").enqueue("now");
+      await kv.queue("mail").enqueue("later", { delayMs: 3_600_000 });
+      await kv.queue("sms").enqueue("now");
+    }
+    const status = async (...flags: string[]) =>
+      (await runOn(cluster, "status", ...flags)).out;
+    await eventuallyMatches(
+      status,
+      /KEYS +MESSAGES[^]* leader +\d+ +\d+ +4 +3 [^]*\ndefault .* 4 +3 .*\nsharded .* 4 +3 /,
+    );
+    const [line = ""] = (await status("--json")).split("\n");
+    assertEquals(
+      JSON.parse(line).databases,
+      layouts.map(({ name }) => ({ name, keys: 4, messages: 3 })),
+    );
   },
 );
