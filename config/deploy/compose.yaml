@@ -14,6 +14,8 @@ x-node: &node
     certs: { condition: service_completed_successfully }
   restart: unless-stopped
   stop_grace_period: 30s
+  # A node sees its memory limit, and refuses writes before it would be killed.
+  mem_limit: 2g
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -38,13 +40,30 @@ services:
     <<: *image
     profiles: [tools]
     user: "0:0"
-    environment:
+    environment: &admin
       DKV_ENDPOINTS: node1,node2,node3
       DKV_CA: /certs/admin/ca.crt
       DKV_CERT: /certs/admin/client.crt
       DKV_KEY: /certs/admin/client.key
     volumes: ["../../data/compose:/certs", "../../data/backups:/backups"]
     working_dir: /backups
+
+  # Saves a backup once a day, in one file for each day of the week.
+  backup:
+    <<: *image
+    depends_on:
+      node1: { condition: service_healthy }
+    restart: unless-stopped
+    init: true
+    user: "0:0"
+    environment: *admin
+    entrypoint: [sh, -ec]
+    command:
+      - while true; do dkv backup /backups/$$(date +%a).backup; sleep 1d; done
+    volumes: [
+      "../../data/compose/admin:/certs/admin:ro",
+      "../../data/backups:/backups",
+    ]
 
   node1:
     <<: *node

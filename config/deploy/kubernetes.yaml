@@ -1,4 +1,5 @@
-# Three nodes with TLS. Create the Secrets dkv-0, dkv-1 and dkv-2 first: see docs/deployment.md.
+# Three nodes with TLS, and a daily backup. Create the Secrets dkv-0, dkv-1, dkv-2 and dkv-admin
+# first: see docs/deployment.md.
 
 # For clients: only nodes that are ready.
 apiVersion: v1
@@ -53,6 +54,14 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: { app: dkv }
+      # With three zones, the cluster survives the loss of one. DoNotSchedule would enforce that,
+      # but would place no pod on machines without the label.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: dkv }
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -68,6 +77,11 @@ spec:
             - name: DKV_ID
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
+            # Empty, for no zone, unless Kubernetes copies this label from the machine to the pod.
+            - name: DKV_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
             - name: DKV_NODES
               value: dkv-0=dkv-0.dkv-nodes:50051,dkv-1=dkv-1.dkv-nodes:50051,dkv-2=dkv-2.dkv-nodes:50051
             - { name: DKV_LISTEN_HTTP, value: "0.0.0.0:8051" }
@@ -90,9 +104,11 @@ spec:
             httpGet: { scheme: HTTPS, port: 50051, path: /livez }
             timeoutSeconds: 10
             failureThreshold: 6
+          # A node sees its memory limit, and refuses writes before it would be killed.
           # No CPU limit: a throttled leader misses its heartbeats.
           resources:
-            requests: { cpu: 500m, memory: 1Gi }
+            requests: { cpu: 500m, memory: 2Gi }
+            limits: { memory: 2Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -130,3 +146,75 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: { storage: 10Gi }
+---
+# Copy the backups elsewhere, too: this volume may be lost together with the cluster.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: { name: dkv-backups }
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: { storage: 80Gi }
+---
+# One file for each day of the week. A backup replaces the old file only when it is complete.
+apiVersion: batch/v1
+kind: CronJob
+metadata: { name: dkv-backup }
+spec:
+  schedule: "0 3 * * *"
+  timeZone: Etc/UTC
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      # A job that hangs would otherwise prevent all later backups.
+      activeDeadlineSeconds: 21600
+      template:
+        metadata:
+          # Not `app: dkv`, or the Services would send requests to this pod.
+          labels: { app: dkv-backup }
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            fsGroup: 10001
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: { type: RuntimeDefault }
+          containers:
+            - name: backup
+              # The same image as the nodes.
+              image: example.org/dkv
+              command: [sh, -ec, "exec dkv backup /backups/$(date +%a).backup"]
+              env:
+                - name: DKV_ENDPOINTS
+                  value: dkv-0.dkv-nodes,dkv-1.dkv-nodes,dkv-2.dkv-nodes
+                - { name: DKV_CA, value: /etc/dkv/admin/ca.crt }
+                - { name: DKV_CERT, value: /etc/dkv/admin/tls.crt }
+                - { name: DKV_KEY, value: /etc/dkv/admin/tls.key }
+              resources:
+                requests: { cpu: 100m, memory: 256Mi }
+                limits: { memory: 1Gi }
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: { drop: [ALL] }
+              volumeMounts:
+                - { name: data, mountPath: /backups }
+                - { name: certs, mountPath: /etc/dkv/admin, readOnly: true }
+          volumes:
+            - name: certs
+              projected:
+                defaultMode: 0440
+                sources:
+                  - secret:
+                      name: dkv-admin
+                      items:
+                        - { key: ca.crt, path: ca.crt }
+                        - { key: tls.crt, path: tls.crt }
+                        - { key: tls.key, path: tls.key }
+            - name: data
+              persistentVolumeClaim: { claimName: dkv-backups }

@@ -3,7 +3,7 @@
  * cluster.
  */
 
-import { assertEquals, assertStringIncludes } from "@std/assert";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { LISTENING, Subprocess } from "../../cli/launch/launcher.ts";
 import { freeAddresses } from "../harness/ports.ts";
@@ -17,6 +17,7 @@ import { type Container, type Machines, machinesTest } from "./machines.ts";
 import { writeSecretVolume } from "./secret_volume.ts";
 
 const DEPLOY = `${shellWord(ROOT)}config/deploy`;
+const ZONE_LABEL = "topology.kubernetes.io/zone";
 const IDS = ["node1", "node2", "node3"];
 
 function read(path: string): string {
@@ -110,6 +111,7 @@ machinesTest(
       return machines.run("node1", { command: ["sh", "-c", script] });
     };
     assertEquals(await analyze("verify"), "");
+    assert(unit("MemoryMax"), "the unit has no memory limit");
     await analyze("security --offline=true --threshold=20");
     const status =
       "dkv status --wait 1m --endpoints 10.0.0.1,10.0.0.2,10.0.0.3";
@@ -130,6 +132,7 @@ interface Service {
   readonly user?: string;
   readonly working_dir?: string;
   readonly read_only?: boolean;
+  readonly mem_limit?: string;
   readonly environment: Record<string, string>;
   readonly volumes: { source: string; target: string; read_only?: boolean }[];
   readonly ports: { target: number }[];
@@ -184,8 +187,15 @@ machinesTest(
     const backup = `${services["dkv"]!.working_dir}/all.backup`;
     await tool("dkv", { command: ["backup", backup] });
     await machines.shell("test -s data/backups/all.backup");
+    // The loop ends after its first backup. Compose replaces `$$` when it starts a container.
+    const [loop = ""] = services["backup"]!.command!;
+    await tool("backup", {
+      command: [loop.replace("$$", "$").replace("sleep 1d", "break")],
+    });
+    await machines.shell("test -s data/backups/[A-Z]??.backup");
     for (const id of IDS) {
-      const { healthcheck, ports } = services[id]!;
+      const { healthcheck, ports, mem_limit } = services[id]!;
+      assert(mem_limit, `${id} has no memory limit`);
       const check = container(id, {
         entrypoint: ["sh", "-c"],
         command: [healthcheck.test[1]],
@@ -207,10 +217,17 @@ interface PodSpec {
     "runAsUser" | "runAsGroup" | "fsGroup",
     number
   >;
+  readonly topologySpreadConstraints?: { topologyKey: string }[];
   readonly containers: [
     & Record<Probe, { httpGet: { scheme: string; port: number; path: string } }>
     & {
-      env: { name: string; value?: string }[];
+      command?: string[];
+      env: {
+        name: string;
+        value?: string;
+        valueFrom?: { fieldRef: { fieldPath: string } };
+      }[];
+      resources: { limits?: { memory?: string } };
       securityContext: { readOnlyRootFilesystem: boolean };
       volumeMounts: { name: string; mountPath: string; readOnly?: boolean }[];
     },
@@ -261,6 +278,13 @@ async function startWithKubeadm(
   );
 }
 
+async function backupPodOf(plane: ControlPlane): Promise<PodSpec> {
+  const { spec } = await plane.request<
+    { spec: { jobTemplate: { spec: { template: { spec: PodSpec } } } } }
+  >("GET", "/apis/batch/v1/namespaces/default/cronjobs/dkv-backup");
+  return spec.jobTemplate.spec.template.spec;
+}
+
 /** Prepares the volumes of a pod as the kubelet would, and returns its container. */
 async function podOf(
   id: string,
@@ -294,11 +318,19 @@ async function podOf(
     `mkdir -m 2775 ${id}/data; chgrp -R ${owner.fsGroup} ${id}`,
   );
   const { entrypoint, command, env } = image();
-  for (const { name, value = id } of container.env) {
-    env[name] = value.replace(/\$\((\w+)\)/, (_, other) => env[other]!);
+  // The first pod's machine has no zone, so its variable for the missing label is empty.
+  const fields: Record<string, string> = {
+    "metadata.name": id,
+    [`metadata.labels['${ZONE_LABEL}']`]: id === "dkv-0" ? "" : "eu-west-1a",
+  };
+  for (const { name, value = "", valueFrom } of container.env) {
+    env[name] = valueFrom
+      ? fields[valueFrom.fieldRef.fieldPath]!
+      : value.replace(/\$\((\w+)\)/, (_, other) => env[other]!);
   }
+  assert(container.resources.limits?.memory, `${id} has no memory limit`);
   return {
-    command: [...entrypoint, ...command],
+    command: container.command ?? [...entrypoint, ...command],
     env,
     user: `${owner.runAsUser}:${owner.runAsGroup}`,
     isReadOnly: container.securityContext.readOnlyRootFilesystem,
@@ -338,6 +370,12 @@ machinesTest(
         await podOf(`dkv-${at}`, { pod, plane, machines }),
       );
     }
+    assertEquals(pod.topologySpreadConstraints?.[0]?.topologyKey, ZONE_LABEL);
+    const backup = await podOf("backup", {
+      pod: await backupPodOf(plane),
+      plane,
+      machines,
+    });
     await stack.disposeAsync();
     const probe = (host: string, name: Probe) => {
       const { scheme, port, path } = pod.containers[0][name].httpGet;
@@ -369,5 +407,7 @@ machinesTest(
     await node.stop();
     await start(first);
     await passes(first, "readinessProbe");
+    await machines.run("admin", backup);
+    await machines.shell("test -s backup/data/[A-Z]??.backup");
   },
 );
