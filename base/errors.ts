@@ -192,6 +192,16 @@ export function attemptText(cause: unknown): string {
 }
 
 /**
+ * The error of a step that follows other changes, without its claim that nothing was changed.
+ *
+ * @internal
+ */
+export function errorOfStep(error: unknown): unknown {
+  if (!(error instanceof DkvError)) return error;
+  return new DkvError(error.code, attemptText(error), { cause: error });
+}
+
+/**
  * A write whose outcome is unknown: it may have been applied, or may still be applied later. The
  * client has retried it until the timeout; these retries can't apply it twice. Calling the method
  * again, however, is a second write. If the write must not be applied twice, add a check:

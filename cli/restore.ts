@@ -5,7 +5,7 @@
  * @module
  */
 
-import { attemptText, DkvError, hasCode } from "../base/errors.ts";
+import { errorOfStep, hasCode } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
 import { counted, formatTime } from "../base/text.ts";
 import { Users } from "../client/users.ts";
@@ -94,8 +94,7 @@ export async function restore(cli: Restoring): Promise<void> {
     note(
       `dkv: the restore ${state} the command, or undo it with dkv restore --cancel and the same connection options`,
     );
-    if (!(error instanceof DkvError)) throw error;
-    throw new DkvError(error.code, attemptText(error), { cause: error });
+    throw errorOfStep(error);
   });
   if (enablesAuthentication) {
     note(

@@ -357,7 +357,7 @@ function writeStore(
     dkv_watchers: ["Watches on this node.", watchers],
     ...mayCount && {
       dkv_keys: [
-        "The keys of the database default, without those of queues and locks.",
+        "The keys of the database default, without the bookkeeping of queues and locks.",
         keys,
       ],
       dkv_revision: ["The current revision.", main.revision],

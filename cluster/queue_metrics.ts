@@ -18,7 +18,7 @@ const QUEUES_MAX = 200;
 export interface LedKeys {
   readonly database: string;
   readonly ranges: KeyReader;
-  /** The number of keys, without those of queues and locks. */
+  /** The number of keys, without the bookkeeping of queues and locks. */
   readonly keyCount: number;
   /** The Unix time by which the group decides which messages are due. */
   readonly wallMs: number;

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { hasCode } from "../../base/errors.ts";
+import { errorOfStep, hasCode } from "../../base/errors.ts";
 import { replaceFile } from "../../base/files.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import type { Client, Entry, ListOptions } from "../../client/client.ts";
@@ -245,8 +245,9 @@ export const importing = command({
       const text = summary("imported", { records, seconds });
       await cli.print({ records, seconds }, text);
     } catch (error) {
-      if (!isFirst) note(`dkv: ${source.hint()}`);
-      throw error;
+      if (isFirst) throw error;
+      note(`dkv: ${source.hint()}`);
+      throw errorOfStep(error);
     }
   },
 });

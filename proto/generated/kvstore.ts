@@ -9110,7 +9110,10 @@ export interface StatusResponse {
   readonly compactRevision: number;
   /** A hash of the state. Nodes with the same applied index have the same hash. */
   readonly stateHash: string;
-  /** The number of keys, without those of queues and locks; 0 unless the user may read them all. */
+  /**
+   * The number of keys, without the bookkeeping of queues and locks; 0 unless the user may read
+   * them all.
+   */
   readonly keys: number;
   /** The size of the files of all databases on the node, in bytes, without the journal. */
   readonly diskBytes: number;
@@ -10868,8 +10871,8 @@ export interface Database {
   /** The node or zone where its leaders should be. Absent: anywhere. */
   readonly leaderPlace?: string | undefined;
   /**
-   * The number of keys in all shards, without those of queues and locks. It may be two seconds old,
-   * and is 0 unless the user may read all keys.
+   * The number of keys in all shards, without the bookkeeping of queues and locks. It may be two
+   * seconds old, and is 0 unless the user may read all keys.
    */
   readonly keys: number;
   /** The number of messages in all queues, in any state. It is counted like `keys`. */

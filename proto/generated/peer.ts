@@ -2525,7 +2525,7 @@ export interface GroupLoad {
   readonly voters: readonly (string)[];
   /** Reads per second of clients of this node. */
   readonly reads: number;
-  /** The number of keys, without those of queues and locks. */
+  /** The number of keys, without the bookkeeping of queues and locks. */
   readonly keys: number;
   /** The number of messages in all queues. */
   readonly messages: number;

@@ -2,7 +2,7 @@
 
 import { assertGreater, assertLess } from "@std/assert";
 import { SegmentFiles } from "../../../cluster/disk/journal_segments.ts";
-import { needs } from "../../harness/needs.ts";
+import { needs, tempDir } from "../../harness/needs.ts";
 
 const BLOCKED_MS = 200;
 
@@ -11,9 +11,9 @@ const BLOCKED_MS = 200;
  * sync. With `isCommit`, the event loop has waited for a commit meanwhile.
  */
 async function syncMsWhileBlocked({ isCommit }: { isCommit: boolean }) {
-  const folder = Deno.makeTempDirSync();
+  await using folder = await tempDir();
   let commitsMs = 0;
-  const segment = new SegmentFiles(`${folder}/a.db`, {
+  const segment = new SegmentFiles(`${folder.path}/a.db`, {
     commitsMs: () => commitsMs,
   }).open(1);
   try {
@@ -26,7 +26,6 @@ async function syncMsWhileBlocked({ isCommit }: { isCommit: boolean }) {
     return await promise;
   } finally {
     segment.close();
-    Deno.removeSync(folder, { recursive: true });
   }
 }
 
