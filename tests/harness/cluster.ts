@@ -60,6 +60,8 @@ export interface TestClusterOptions {
   readonly httpHosts?: readonly string[];
   /** `httpOrigins` in the configuration file. Default: none. */
   readonly httpOrigins?: readonly string[];
+  /** `zoneinfo` in the configuration file, as a name in the test's directory. Default: none. */
+  readonly zoneinfo?: string;
   /** `kvConnect` in the configuration file. If set, the nodes also serve HTTP. */
   readonly kvConnect?: object;
   /** `settings` in the configuration file. */
@@ -599,6 +601,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
       ...(allowedPeers.length > 0 && { allowedPeers }),
       httpOrigins: this.#options.httpOrigins,
       httpHosts: this.#options.httpHosts,
+      zoneinfo: this.#options.zoneinfo && this.path(this.#options.zoneinfo),
       kvConnect,
       settings,
     };
