@@ -1,5 +1,5 @@
 /**
- * Finds out whether a node is ready: it could serve a linearizable read now, accepts writes and
+ * Finds out whether a node is ready: it could serve a linearizable read now, gets writes committed and
  * isn't far behind. The node regularly makes such a read, and `readiness.ts` decides. Health
  * checks, metrics and `dkv status` all report the same result, because an operator may wait for any
  * of them before stopping the next node.
@@ -7,6 +7,9 @@
  * Stopping the next node is only safe when all replicas of this node vote. So after its start, a
  * node isn't ready until they do. From then on, only `default` counts: trouble in one database must
  * not take all nodes out of a load balancer.
+ *
+ * A full disk leaves a node ready. Disks of the same size fill up together, and an operator must
+ * still reach a node to delete keys.
  *
  * @see docs/decisions.md#all-health-checks-wait-for-the-replicas-once
  * @module
@@ -88,8 +91,6 @@ export interface NodeHealthOptions {
   /** The address of another node, for messages; undefined if it is unknown. */
   readonly addressOf: (nodeId: string) => string | undefined;
   readonly ownAddress: string;
-  /** Returns why the node refuses writes; null if it accepts them. */
-  readonly writeRefusal: () => string | null;
   readonly clock: Pick<Clock, "nowMs">;
   /** The shortest time after which a follower without heartbeats starts an election. */
   readonly electionTimeoutMs: number;
@@ -151,7 +152,7 @@ export class NodeHealth {
 
   /** Whether the node is ready at this moment. */
   get readiness(): Readiness {
-    const { main, writeRefusal } = this.#options;
+    const { main } = this.#options;
     // A lagging follower may not know that a restore has finished. So a follower reports a restore
     // only if its last linearizable read has seen that restore, too.
     const mayBeRestoring = main.isLeader || this.#wasRestoring;
@@ -164,7 +165,6 @@ export class NodeHealth {
         : null,
       isJoining: !this.#isComplete && this.#awaitsVote || !this.#isMember,
       isStalled: this.#nowMs - this.#progressMs > this.#readValidMs,
-      writeRefusal: writeRefusal(),
       awaited: this.#awaited,
       databaseWarning: this.#warning,
       restoring: mayBeRestoring ? main.restoring : [],

@@ -579,7 +579,6 @@ export class NodeHost<N extends Network = Network> {
       peers: this.peers,
       addressOf: (nodeId) => this.addresses.of(nodeId),
       ownAddress: nodeOf(config, identity.nodeId).address,
-      writeRefusal: () => this.writeRefusal,
       clock: this.#environment.clock,
       electionTimeoutMs: electionTicksMin * tickMs,
       onReady,

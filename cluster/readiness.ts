@@ -38,8 +38,6 @@ export interface NodeCondition {
   readonly isJoining: boolean;
   /** True if writes have waited for long, and nothing was committed meanwhile. */
   readonly isStalled: boolean;
-  /** Why the node refuses writes; null if it accepts them. */
-  readonly writeRefusal: string | null;
   /** The databases and shards that the node has been waiting for since its start; or null. */
   readonly awaited: string | null;
   /** The result of {@linkcode databaseWarning}. */
@@ -74,7 +72,6 @@ function unreadyReason(node: NodeCondition): string {
   if (node.isStalled) {
     return "writes are not committed: too few nodes acknowledge them";
   }
-  if (node.writeRefusal !== null) return node.writeRefusal;
   if (node.awaited === null) return "";
   return `the node is still opening or copying ${node.awaited}. Stop no other node yet`;
 }

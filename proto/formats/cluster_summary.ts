@@ -71,7 +71,7 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     { acceptsWrites: false, text: `${warned.nodeId}: ${warned.warning}` };
   if (isLimited(view)) {
     if (warning !== undefined) return warning;
-    const acceptsWrites = statuses.some(({ notReady }) => notReady === "");
+    const acceptsWrites = statuses.some(isWritable);
     const verb = acceptsWrites ? "accepts" : "does not accept";
     return { acceptsWrites, text: `${verb} writes; log in to see more` };
   }
@@ -90,8 +90,11 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     const text = `no majority: ${problemText(missing)}`;
     return { acceptsWrites: false, text };
   }
+  const full = voters.filter(({ nodeId }) =>
+    statuses.some((status) => status.nodeId === nodeId && status.writeRefusal)
+  );
   const acceptsWrites = view.writeRefusal === "" &&
-    statuses.some(({ notReady }) => notReady === "");
+    voters.length - full.length >= majority && statuses.some(isWritable);
   if (!acceptsWrites) {
     const text = `cannot accept writes: ${problems || view.writeRefusal}`;
     return { acceptsWrites, text };
@@ -124,6 +127,11 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     : Math.min(complete - majority, spareReplicas);
   const text = `survives the loss of ${counted(spare, "node")}${more}`;
   return { acceptsWrites, text, mayStopNode: true };
+}
+
+/** True if a node is ready, and has room for writes on its disk and in its memory. */
+function isWritable({ notReady, writeRefusal }: NodeStatus): boolean {
+  return notReady === "" && writeRefusal === "";
 }
 
 /** All members, as the best informed node knows them. Empty without a response or a login. */
@@ -215,8 +223,10 @@ function conditionOf(
   const percent = Math.floor(100 * index / view.lastIndex);
   const problem = isBehind
     ? `catching up, ${percent} %`
-    : own === undefined || own.notReady === ""
+    : own === undefined || isWritable(own)
     ? ""
+    : own.notReady === ""
+    ? `full (${own.writeRefusal})`
     : isVoter
     ? `not ready (${own.notReady})`
     : "not a voter yet";

@@ -84,6 +84,8 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
       leader,
       notReady,
       warning,
+      // `/health` shows everyone the alarm NOSPACE, but not the path or the limit in its cause.
+      writeRefusal: all.writeRefusal && "no space",
       shards,
       proxies,
       database,

@@ -10,7 +10,6 @@ import { simpleConfiguration } from "../../replicate/members.ts";
 const READY = {
   obstacle: null as string | null,
   isStopping: false,
-  writeRefusal: null as string | null,
   isMember: true,
   awaitsVote: false,
   hasLeader: true,
@@ -50,7 +49,7 @@ function groupIn(condition: NodeCondition): Omit<ProbedGroup, "probe"> {
 
 /** The readiness of a node that has been in a condition for a minute. */
 function readinessOf(condition: NodeCondition) {
-  const { unreachableVoters, silentVoters, refusal, writeRefusal } = condition;
+  const { unreachableVoters, silentVoters, refusal } = condition;
   const reads: ReadCallback[] = [];
   let nowMs = 0;
   const health = new NodeHealth({
@@ -65,7 +64,6 @@ function readinessOf(condition: NodeCondition) {
     },
     addressOf: (id) => id === "node2" ? "b:1" : "c:1",
     ownAddress: "a:1",
-    writeRefusal: () => writeRefusal,
     clock: { nowMs: () => nowMs },
     electionTimeoutMs: 500,
     onReady() {},
@@ -92,7 +90,6 @@ const CASES: readonly [string, Partial<NodeCondition>][] = [
     "writes are not committed: too few nodes acknowledge them",
     { isStalled: true },
   ],
-  ["the disk is full", { writeRefusal: "the disk is full" }],
   [
     "the node has the data, and becomes a voter within seconds",
     { awaitsVote: true },

@@ -110,8 +110,10 @@ async function allFull(small: SmallCluster): Promise<void> {
     }
     return await hasAlarms(3);
   });
-  // Reads, deletes and elections still work on every node.
+  // Reads, deletes and elections still work on every node, so load balancers must keep the nodes.
   for (const id of cluster.ids) {
+    assertEquals((await cluster.page(id, "/readyz")).status, 200);
+    assertStringIncludes((await cluster.page(id, "/health")).text, "NOSPACE");
     assert(await isThere(small.rpc(id), "kept"));
     const request = { key: bytes(`fill/${cluster.ids.indexOf(id)}`) };
     await small.rpc(id).call("KeyValue.Delete", request);

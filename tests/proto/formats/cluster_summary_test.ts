@@ -151,6 +151,20 @@ const CASES: readonly [readonly Node[], boolean, string][] = [
     false,
     "cannot accept writes: node1 and node2 are not ready (full)",
   ],
+  // Full nodes are ready. The leader has room, but needs a majority with room.
+  [
+    [UP, { notReady: "", writeRefusal: "no space" }, {
+      notReady: "",
+      writeRefusal: "no space",
+    }],
+    false,
+    "cannot accept writes: node2 and node3 are full (no space)",
+  ],
+  [
+    [UP, UP, { notReady: "", writeRefusal: "no space" }],
+    true,
+    "cannot lose another node: node3 is full (no space)",
+  ],
   [
     [UP, { notReady: "", warning: "different data" }, {}],
     false,
