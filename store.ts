@@ -18,6 +18,7 @@ import { stepBefore } from "./store/eras.ts";
 import { EventHistory } from "./store/event_history.ts";
 import type { Footprint } from "./store/footprint.ts";
 import type { Contents } from "./store/index/key_census.ts";
+import { VERSION_OVERHEAD_BYTES } from "./store/block_meta.ts";
 import type { KeyIndex } from "./store/index/key_index.ts";
 import { KeyLoader } from "./store/index/key_loader.ts";
 import { KeyHistory } from "./store/key_history.ts";
@@ -295,6 +296,12 @@ export class Store {
     return this.#index.bytes + this.#parts.compactor.bytes;
   }
 
+  /** About how many bytes a delete of all keys would write: each key once more, without a value. */
+  get deletionBytes(): number {
+    const { live, liveKeyBytes } = this.#index;
+    return liveKeyBytes + live * VERSION_OVERHEAD_BYTES;
+  }
+
   /**
    * True between two steps of a long log entry. Reads then see the state after its last complete
    * command.
@@ -357,7 +364,7 @@ export class Store {
     this.#parts.digest.number(term);
     const { keys, queues, sessions } = this.#parts;
     if (members !== undefined) this.#state.hosts = members;
-    queues.schedules.beginEntry(batch?.isFull ?? false);
+    queues.writer.isFull = batch?.isFull ?? false;
     if (batch !== null) this.#advance(batch);
     this.#parts.digest.number(this.#state.timeMs);
     for (let count = 0; count < LEASE_EXPIRIES_PER_ENTRY_MAX; count++) {

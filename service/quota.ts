@@ -212,7 +212,8 @@ export class QuotaCheck {
     for (const access of accesses) {
       if (access.type === "useQueue") added += access.addedBytes;
       if (access.type !== "store") continue;
-      const { key, valueBytes, from } = access;
+      const { key, valueBytes, rewritesValue } = access;
+      const from = rewritesValue ? key : access.from;
       const kept = from === undefined ? 0 : store.valueBytesOf(from);
       added += key.length + valueBytes + kept;
     }

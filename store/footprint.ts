@@ -46,8 +46,18 @@ export type Access =
     /** Change a queue. That needs the permission to write all keys that begin with its name. */
     readonly type: "useQueue";
     readonly queue: Key;
-    /** The size of the message that the request adds; 0 if it adds none. */
+    /**
+     * The most that a new message or schedule writes; 0 if the request adds none. Besides that, a
+     * change writes only a small record for its listener, and for each message that it moves.
+     */
     readonly addedBytes: number;
+    /** What the request writes only if the disk and the quota have room: the errors of a job. */
+    readonly optionalBytes?: number;
+    /**
+     * True if such changes can go on for ever without a new message, as the failures and retries of
+     * a job can. The queue doesn't grow, but its history does.
+     */
+    readonly mayRecur?: boolean;
   }
   | { readonly type: "grantLease" }
   | { readonly type: "renewLease"; readonly lease: bigint }
@@ -85,6 +95,8 @@ export interface StoreAccess {
    * old key for a rename. If it is another key, the request deletes that key.
    */
   readonly from?: Key;
+  /** True if the new value may be as large as the key's current value, as after a `touch`. */
+  readonly rewritesValue?: boolean;
 }
 
 /** A plain read of a range's entries in key order, without etcd's filters, sorting and count. */
@@ -193,6 +205,25 @@ export function growsStore(footprint: Footprint): boolean {
       needsRoom(access) ||
       access.type === "administer" && access.grows === true,
   );
+}
+
+/**
+ * Which disk space a request needs:
+ *
+ * - `free`: it adds to the state, so a full disk refuses it.
+ * - `reserved`: it adds only a little history, but any number of such requests can follow. A full
+ *   disk accepts it until the rest of the reserve is needed for deletes.
+ * - `none`: it removes something or changes something in place, and is always accepted.
+ */
+export type SpaceNeed = "free" | "reserved" | "none";
+
+export function spaceNeedOf(footprint: Footprint): SpaceNeed {
+  if (growsStore(footprint)) return "free";
+  return someOf(footprint, mayRecur) ? "reserved" : "none";
+}
+
+function mayRecur(access: Access): boolean {
+  return access.type === "useQueue" && access.mayRecur === true;
 }
 
 /** True if an access adds data, which a quota limits. */

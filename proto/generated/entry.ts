@@ -3423,6 +3423,39 @@ export function writeStoredMessage(writer: pb.Writer, message: StoredMessage): v
   }
 }
 
+/**
+ * The whole errors of a message's last failure, if its progress record has only their beginning.
+ */
+export interface StoredErrors {
+  /** The error, followed by its causes. */
+  readonly errors: readonly (imported.Failure)[];
+}
+
+export function readStoredErrors(reader: pb.Reader): StoredErrors {
+  const $errors: StoredErrors["errors"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($errors);
+        $errors.push(imported.readFailure(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { errors: $errors };
+}
+
+export function writeStoredErrors(writer: pb.Writer, message: StoredErrors): void {
+  for (const element of message.errors) {
+    const opened = writer.open(1);
+    imported.writeFailure(writer, element);
+    writer.close(opened);
+  }
+}
+
 /** A listener of a queue, as the value of a key. */
 export interface StoredListener {
   /** How many messages the listener may hold at a time; 0 while it is stopping or has no stream. */

@@ -371,6 +371,8 @@ export class KeyIndex {
   #deadlines = this.#newDeadlines();
   /** The number of keys whose newest version is a put. */
   #live = 0;
+  /** The sum of the lengths of these keys. */
+  #liveKeyBytes = 0;
   #census = new KeyCensus();
   /**
    * False while keys are being loaded and {@linkcode sort} hasn't run. `#order` is empty until
@@ -403,7 +405,7 @@ export class KeyIndex {
     this.#hashIndex = new HashIndex(this.#records.keys);
     this.#order = this.#newOrder();
     this.#deadlines = this.#newDeadlines();
-    this.#live = 0;
+    this.#live = this.#liveKeyBytes = 0;
     this.#census = new KeyCensus();
   }
 
@@ -470,6 +472,11 @@ export class KeyIndex {
     return this.#live;
   }
 
+  /** The sum of the lengths of the keys that exist now. */
+  get liveKeyBytes(): number {
+    return this.#liveKeyBytes;
+  }
+
   /**
    * About how much memory the keys and their versions take. The memory of removed keys is reused.
    */
@@ -524,10 +531,7 @@ export class KeyIndex {
     const id = this.#records.add(key, row);
     this.#hashIndex.add(key, id, hash);
     if (row.lease !== 0n) this.#deadlines.set(id, deadlineOf(row.lease));
-    if (row.version > 0) {
-      this.#live++;
-      this.#census.count(key, 1);
-    }
+    if (row.version > 0) this.#countLive(id, 1);
     if (!this.#isSorted) return id;
     this.#order.add(id);
     this.#order.markChanged(id, row.revision);
@@ -537,16 +541,20 @@ export class KeyIndex {
   #append(id: number, row: Version): void {
     const change = Number(row.version > 0) - Number(this.isLive(id));
     this.#records.append(id, row);
-    this.#live += change;
-    if (change !== 0) {
-      this.#census.count(this.#records.keys.view(id, counted), change);
-    }
+    if (change !== 0) this.#countLive(id, change);
     if (row.lease !== 0n || this.#deadlines.size > 0) {
       this.#deadlines.set(id, deadlineOf(row.lease));
     }
     if (!this.#isSorted) return;
     this.#order.markChanged(id, row.revision);
     if (change !== 0) this.#order.addLive(id, change as 1 | -1);
+  }
+
+  /** Counts a key that has come to exist (`change` is 1), or that was deleted (-1). */
+  #countLive(id: number, change: number): void {
+    this.#live += change;
+    this.#liveKeyBytes += change * this.#records.keys.bytesOf(id);
+    this.#census.count(this.#records.keys.view(id, counted), change);
   }
 
   /** Gives the newest version of a key another deadline. */
@@ -633,6 +641,7 @@ export class KeyIndex {
     }
     this.#records.assertInvariants(ids);
     let live = 0;
+    let liveKeyBytes = 0;
     let withDeadline = 0;
     for (const id of ids) {
       const { key, version, lease } = this.#records.get(id);
@@ -645,11 +654,13 @@ export class KeyIndex {
         `The heap has another deadline for ${key}`,
       );
       if (version > 0) live++;
+      if (version > 0) liveKeyBytes += key.length;
       if (deadlineOf(lease) < Infinity) withDeadline++;
     }
     const assertCount = (what: string, counted: number, found: number) =>
       assert(counted === found, `${counted} ${what} counted, ${found} found`);
     assertCount("existing keys", this.#live, live);
+    assertCount("bytes of existing keys", this.#liveKeyBytes, liveKeyBytes);
     assertCount("deadlines", this.#deadlines.size, withDeadline);
     assertCount("keys in order", this.#order.size, ids.length);
     assertCount("keys in the hash index", this.#hashIndex.size, ids.length);

@@ -123,9 +123,20 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
 function accessOf(mutation: Mutation, database: string): Access {
   const suffix = mutation.type === "setSuffixed" ? NEW_SUFFIX : "";
   const key = entryKey(database, mutation.key + suffix);
-  return mutation.type === "delete"
-    ? { type: "delete", range: rangeOf(key) }
-    : { type: "store", key, valueBytes: mutation.value.data.length, lease: 0n };
+  if (mutation.type === "delete") {
+    return { type: "delete", range: rangeOf(key) };
+  }
+  // A sum that is clamped stores one of its bounds.
+  const boundBytes = mutation.type === "sum"
+    ? Math.max(mutation.min.length, mutation.max.length)
+    : 0;
+  return {
+    type: "store",
+    key,
+    valueBytes: mutation.value.data.length + boundBytes,
+    lease: 0n,
+    rewritesValue: !("expireAtMs" in mutation),
+  };
 }
 
 function mutate(
@@ -189,7 +200,9 @@ function commit(
   // creates keys, and so changes no key twice.
   queues.writer.begin(revision);
   for (const message of enqueues) queues.messages.enqueue(message);
-  if (mvcc.revision === revision) return;
+  // A full disk or quota accepts any number of writes that change nothing, so they must then store
+  // nothing. Such a write gets the versionstamp of the last change.
+  if (mvcc.revision === revision || queues.writer.isFull) return;
   keys.put({ key: commitKey(database), value: NO_BYTES, lease: 0n }, revision);
 }
 

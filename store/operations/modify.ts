@@ -68,6 +68,7 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
       key,
       valueBytes: operand.length,
       lease,
+      rewritesValue: name !== "set",
     } as const;
     // `set` and `touch` reveal nothing of the current value. The results of the other functions do,
     // so these need the permission to read the key, which `from` also demands.

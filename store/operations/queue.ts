@@ -27,6 +27,15 @@ import { checkLease, checkRevision, printable } from "./validate.ts";
 
 const NAME_BYTES = [0, LIMITS.messageIdBytesMax] as const;
 const DURATION_MS = [0, LIMITS.leaseTtlMsMax] as const;
+/** The most bytes that a character takes in UTF-8. */
+const CHARACTER_BYTES_MAX = 3;
+/** The most bytes that a number takes in a stored record. */
+const NUMBER_BYTES_MAX = 9;
+/**
+ * While the disk or the quota is full, a listener for which its queue has no message can only start
+ * if the database has fewer leases than this. Listeners would otherwise grow without a limit.
+ */
+const FULL_LEASES_MAX = 1000;
 
 /** @throws {DkvError} MALFORMED */
 export function checkQueue(queue: Key): void {
@@ -63,6 +72,51 @@ function malformed(text: string): DkvError {
  */
 function use(queue: Key, addedBytes = 0): Footprint {
   return { type: "useQueue", queue, addedBytes };
+}
+
+/** The footprint of a change that can happen to the same messages again and again. */
+function useAgain(queue: Key, optionalBytes = 0): Footprint {
+  return {
+    type: "useQueue",
+    queue,
+    addedBytes: 0,
+    optionalBytes,
+    mayRecur: true,
+  };
+}
+
+/**
+ * The most that a message writes, apart from later changes of its state. It has up to four keys and
+ * two records (`store/queues/keys.ts`), and its value may end up in each of `keysIfUndelivered`.
+ */
+function bytesOfMessage(request: api.EnqueueRequest): number {
+  const { queue, value, id, orderKey, backoff, traceParent = "" } = request;
+  const keyBytes = 4 * queue.length + 3 * id.length + orderKey.length;
+  const recordBytes = MESSAGE_OVERHEAD_BYTES + 2 * orderKey.length +
+    CHARACTER_BYTES_MAX * traceParent.length +
+    NUMBER_BYTES_MAX * (backoff?.pausesMs.length ?? 0);
+  let bytes = keyBytes + 2 * recordBytes + value.length;
+  for (const key of request.keysIfUndelivered) {
+    bytes += queue.length + 2 * key.length + value.length + NUMBER_BYTES_MAX;
+  }
+  return bytes;
+}
+
+/** The footprint of adding a message, and `moreBytes` with it. */
+function add(message: api.EnqueueRequest, moreBytes = 0): Footprint {
+  const { queue, keysIfUndelivered } = message;
+  const change = use(queue, bytesOfMessage(message) + moreBytes);
+  if (keysIfUndelivered.length === 0) return change;
+  const database = denoKvDatabaseOf(queue) ?? "";
+  return all(change, { type: "useDenoKv", database });
+}
+
+function charactersOf(errors: readonly api.Failure[]): number {
+  return errors.reduce(
+    (sum, { name, message, stack }) =>
+      sum + name.length + message.length + stack.length,
+    0,
+  );
 }
 
 /**
@@ -112,14 +166,7 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
     );
   },
 
-  footprint({ queue, value, keysIfUndelivered: keys }) {
-    const bytes = 2 * queue.length + value.length + MESSAGE_OVERHEAD_BYTES;
-    if (keys.length === 0) return use(queue, bytes);
-    return all(
-      use(queue, keys.reduce((sum, key) => sum + key.length, bytes)),
-      { type: "useDenoKv", database: denoKvDatabaseOf(queue) ?? "" },
-    );
-  },
+  footprint: (request) => add(request),
 
   apply: (request, execution) =>
     execution.changeQueues(
@@ -135,17 +182,18 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
       0,
       LIMITS.messageErrorsMax,
     ]);
-    const characters = errors.flatMap((
-      error,
-    ) => [error.name, error.message, error.stack])
-      .reduce((sum, text) => sum + text.length, 0);
-    checkBetween("characters of errors", characters, [
+    checkBetween("characters of errors", charactersOf(errors), [
       0,
       LIMITS.messageErrorCharactersMax,
     ]);
   },
 
-  footprint: ({ queue }) => use(queue),
+  footprint({ queue, id, errors }) {
+    if (errors.length === 0) return use(queue);
+    const errorBytes = CHARACTER_BYTES_MAX * charactersOf(errors) +
+      MESSAGE_OVERHEAD_BYTES * errors.length;
+    return useAgain(queue, queue.length + id.length + errorBytes);
+  },
 
   apply(request, execution) {
     if (execution.queues.listeners.held(request) === undefined) {
@@ -169,7 +217,8 @@ export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
     throw malformed("Expected either an id or all_through_revision");
   },
 
-  footprint: ({ queue }) => use(queue),
+  footprint: ({ queue, action }) =>
+    action === "retry" ? useAgain(queue) : use(queue),
 
   apply: (request, execution) =>
     execution.changeQueues(
@@ -219,10 +268,11 @@ export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
     throw malformed(`The cron expression ${JSON.stringify(cron)} never occurs`);
   },
 
-  footprint: ({ message, everyMs, cron }) =>
+  // The name is in three keys and in the stored request.
+  footprint: ({ message, name, everyMs, cron, timeZone }) =>
     everyMs === 0 && cron === ""
       ? use(message.queue)
-      : ENQUEUE.footprint(message),
+      : add(message, 4 * name.length + cron.length + timeZone.length),
 
   apply: (request, execution) =>
     execution.changeQueues(
@@ -267,12 +317,23 @@ export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
   // Listening may create a lease, but the footprint says `renewLease`. A full disk refuses
   // `grantLease`, and then no listener could start to empty the queue.
   footprint: ({ request: { queue, lease } }) =>
-    all(use(queue), readQueue(queue), { type: "renewLease", lease }),
+    all(useAgain(queue), readQueue(queue), { type: "renewLease", lease }),
 
   *apply(command, context) {
     const { leases, queues } = context.store;
     const { lease, ttlMs } = command.request;
     const isNew = ttlMs !== 0 && leases.get(lease) === undefined;
+    // Only a listener with a lease of its own counts towards the number of leases.
+    const hasRoom = !queues.writer.isFull ||
+      queues.listeners.isNeeded(command) ||
+      leases.size < FULL_LEASES_MAX &&
+        (leases.get(lease) === undefined || leases.keys(lease).size === 0);
+    if (!hasRoom) {
+      const text = `The disk or the quota is full, so the queue ${
+        printable(command.request.queue)
+      } gets no more listeners than it has messages`;
+      return errorResult("QUOTA_EXCEEDED", text);
+    }
     const work = isNew
       ? GRANT.apply({ lease, ttlMs }, context)
       : leases.keepAlive(lease, context.at.timeMs);

@@ -5,8 +5,9 @@
  *
  * ```text
  *   m ID                      the message: a StoredMessage with the value. Written once
- *   s ID                      its progress: a StoredMessage without the value. If this key
- *                             exists, it has the current state
+ *   s ID                      its progress: a StoredMessage without its large parts. If this
+ *                             key exists, it has the current state
+ *   e ID                      StoredErrors: its last errors, if they are too long for its progress
  *
  *   r RANK SEQUENCE ID        ready        ┐
  *   b ORDER_KEY SEQUENCE ID   blocked      │
@@ -45,6 +46,7 @@ import { decodeRow } from "../decode_row.ts";
 export const KIND = {
   message: "m",
   progress: "s",
+  errors: "e",
   ready: "r",
   blocked: "b",
   delayed: "d",
@@ -60,7 +62,7 @@ export const KIND = {
 const QUEUE_KEYS = bookkeepingKey("queue", "");
 /**
  * About how many bytes the keys and the record of a message take, besides the name of its queue and
- * its value. Quotas count it.
+ * its value.
  */
 export const MESSAGE_OVERHEAD_BYTES = 200;
 const DIGITS = { rank: 5, time: 9, revision: 11, count: 5, lease: 13 } as const;
@@ -192,6 +194,12 @@ export const NO_QUEUE: Key = baseOf("/");
  */
 export class QueueWriter {
   readonly mvcc: Mvcc;
+  /**
+   * The `is_full` of the log entry that is being applied: the leader found no room in the quota or
+   * on the disks. The queues then leave out what no request could be refused for, such as the
+   * message of a schedule or the stack of an error.
+   */
+  isFull = false;
   readonly #keys: Keys;
   #revision = 0;
   /** How many sequences {@linkcode nextSequence} has returned in the current revision. */

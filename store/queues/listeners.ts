@@ -115,6 +115,15 @@ export class Listeners {
     if (cached !== undefined && key < cached.readyFrom) cached.readyFrom = key;
   }
 
+  /** True if a listener exists already, or if its queue has more messages than listeners. */
+  isNeeded({ request: { queue, lease } }: Listen): boolean {
+    const { mvcc } = this.#writer;
+    const base = baseOf(queue);
+    const count = (kind: string) => mvcc.count(rangeWith(base + kind), 0);
+    return mvcc.find(base + KIND.listener + listenerOf(lease)) !== undefined ||
+      count(KIND.message) > count(KIND.listener);
+  }
+
   /** Adds or replaces a listener. Its lease must exist. */
   listen({ request, stream }: Listen): void {
     const { queue, lease, concurrency, holder } = request;
@@ -140,6 +149,7 @@ export class Listeners {
       name,
       (record) => record.modRevision > sent && "unstarted",
     );
+    if (stored.concurrency === 0) return;
     this.#put(base, lease, { ...stored, concurrency: 0 });
   }
 
@@ -159,7 +169,10 @@ export class Listeners {
       ({ key }) => ids.has(idOf(base, key)) ? leave && "stopped" : "unstarted",
     );
     if (leave) this.#remove(base, name);
-    else this.#put(base, lease, { ...stored, concurrency: 0 });
+    // A repeated request must write nothing, because even a full disk accepts it.
+    else if (stored.concurrency > 0) {
+      this.#put(base, lease, { ...stored, concurrency: 0 });
+    }
     return count;
   }
 

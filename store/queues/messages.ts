@@ -21,8 +21,10 @@ import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import { encodeStoredValue } from "../../proto/formats/denokv_value.ts";
 import { denoKvDatabaseOf } from "../../proto/formats/queue_path.ts";
 import {
+  readStoredErrors,
   readStoredMessage,
   type StoredMessage,
+  writeStoredErrors,
   writeStoredMessage,
 } from "../../proto/generated/entry.ts";
 import type {
@@ -68,6 +70,12 @@ const CRASHES_MAX = 10;
 const SMALL_VALUE_BYTES_MAX = 2048;
 /** One operation cancels, drops or retries at most this many messages, so that it ends soon. */
 const PAGE_MESSAGES = 256;
+/**
+ * How many characters of an error a progress record holds. Every change of a message's state writes
+ * that record again, also on a full disk, so the record must stay small.
+ */
+const BRIEF_ERROR = { name: 40, message: 160 } as const;
+const NO_KEYS: readonly Key[] = [];
 const LOST: Failure = {
   name: "Error",
   message: "Its listener crashed or was cut off",
@@ -75,8 +83,9 @@ const LOST: Failure = {
 };
 
 /**
- * A stored message with its id, and the base (the key prefix) of its queue. `value` is empty if the
- * message was read from its progress record; {@linkcode readValue} gets the value then.
+ * A stored message with its id, and the base (the key prefix) of its queue. A message that was read
+ * from its progress record lacks its large parts: {@linkcode readValue}, {@linkcode readErrors} and
+ * {@linkcode readUndeliveredKeys} get them.
  */
 export interface Message extends StoredMessage {
   readonly base: Key;
@@ -113,6 +122,25 @@ export function readValue(
 ): Uint8Array {
   if (value.length > 0) return value;
   return readStored(mvcc, base + KIND.message + id, readStoredMessage)!.value;
+}
+
+/** The `keysIfUndelivered` of a message that exists. Progress records lack them. */
+export function readUndeliveredKeys(
+  mvcc: Pick<Mvcc, "find" | "read">,
+  { base, id }: Message,
+): readonly Key[] {
+  return readStored(mvcc, base + KIND.message + id, readStoredMessage)!
+    .keysIfUndelivered;
+}
+
+/** The errors of a message's last failure, as completely as the store has them. */
+export function readErrors(
+  mvcc: Pick<Mvcc, "find" | "read">,
+  { base, id, errors }: Message,
+): readonly Failure[] {
+  if (errors.length === 0) return errors;
+  return readStored(mvcc, base + KIND.errors + id, readStoredErrors)?.errors ??
+    errors;
 }
 
 export class Messages {
@@ -204,9 +232,34 @@ export class Messages {
   #save(message: Message): void {
     this.#writer.put(
       message.base + KIND.progress + message.id,
-      encode(writeStoredMessage, { ...message, value: NO_BYTES }),
+      encode(writeStoredMessage, {
+        ...message,
+        value: NO_BYTES,
+        keysIfUndelivered: NO_KEYS,
+      }),
     );
     this.#putPlace(message);
+  }
+
+  /**
+   * Replaces the errors of a message, and returns their beginning for its progress record. The
+   * whole errors get a key of their own, unless the disk or the quota is full: failures are
+   * accepted even then, and their errors would use up the space that deletes need.
+   */
+  #saveErrors({ base, id }: Message, errors: readonly Failure[]): Failure[] {
+    const writer = this.#writer;
+    const { name, message, stack } = errors[0]!;
+    const brief = {
+      name: name.slice(0, BRIEF_ERROR.name).toWellFormed(),
+      message: message.slice(0, BRIEF_ERROR.message).toWellFormed(),
+      stack: "",
+    };
+    const isWhole = errors.length === 1 && stack === "" &&
+      brief.name === name && brief.message === message;
+    const key = base + KIND.errors + id;
+    if (isWhole || writer.isFull) writer.delete(key);
+    else writer.put(key, encode(writeStoredErrors, { errors }));
+    return [brief];
   }
 
   #putPlace({ base, place, id, dueAtMs }: Message): void {
@@ -259,7 +312,7 @@ export class Messages {
     const pauseMs = (old.backoff?.pausesMs ?? BACKOFF_MS)[old.failures];
     const message = {
       ...old,
-      errors,
+      errors: this.#saveErrors(old, errors),
       attempts: old.attempts + 1,
       failures: old.failures + 1,
       dueAtMs: this.#writer.nowMs + (pauseMs ?? 0),
@@ -278,7 +331,8 @@ export class Messages {
     if (reason === "stopped") return this.#save({ ...old, attempts });
     const crashes = old.crashes + (reason === "guilty" ? 1 : 0);
     const place = SUSPECTS + old.place.slice(-SEQUENCE_DIGITS);
-    const message = { ...old, attempts, crashes, place, errors: [LOST] };
+    const errors = this.#saveErrors(old, [LOST]);
+    const message = { ...old, attempts, crashes, place, errors };
     if (crashes < CRASHES_MAX) this.#save(message);
     else this.#die(message);
   }
@@ -286,11 +340,16 @@ export class Messages {
   /**
    * Gives up on a message. It stays in the queue as dead, unless it is a message of Deno KV with
    * `keysIfUndelivered`: then its value is written to these keys, and the message is removed.
+   * Several keys would multiply the value, so without room for that, the message stays as dead.
    */
   #die(message: Message): void {
     const writer = this.#writer;
     const database = denoKvDatabaseOf(queueOf(message.base));
-    if (database === null || message.keysIfUndelivered.length === 0) {
+    const keys = new Set(
+      database === null ? [] : readUndeliveredKeys(writer.mvcc, message),
+    );
+    const lacksRoom = writer.isFull && keys.size > 1;
+    if (database === null || keys.size === 0 || lacksRoom) {
       const place = KIND.dead + writer.nextSequence();
       this.#save({ ...message, place, dueAtMs: writer.nowMs });
     } else {
@@ -300,14 +359,15 @@ export class Messages {
       // Begins a new revision, so that all these keys get the same, new versionstamp, as in Deno
       // KV.
       writer.begin();
-      for (const key of new Set(message.keysIfUndelivered)) {
+      for (const key of keys) {
         writer.put(entryKey(database, key), value);
       }
     }
     this.#passOrderKey(message);
   }
 
-  #remove({ base, id }: Message): void {
+  #remove({ base, id, errors }: Message): void {
+    if (errors.length > 0) this.#writer.delete(base + KIND.errors + id);
     this.#writer.delete(base + KIND.message + id);
     this.#writer.delete(base + KIND.progress + id);
   }

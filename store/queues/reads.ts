@@ -12,7 +12,7 @@ import type { KeyRecord } from "../index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import { firstKeys, idOf, KIND, queueOf, rangeWith, SUSPECTS } from "./keys.ts";
 import { listenersOf, readListener, runningRange } from "./listeners.ts";
-import { readMessage, readValue } from "./messages.ts";
+import { readErrors, readMessage, readValue } from "./messages.ts";
 import { readSchedule } from "./schedules.ts";
 import type { Key } from "../range.ts";
 
@@ -103,7 +103,7 @@ export function messageAt(
     priority: message.priority,
     orderKey: message.orderKey,
     traceParent: message.traceParent,
-    errors: message.errors,
+    errors: readErrors(mvcc, message),
     delivery: state === "running" ? modRevision : 0,
     holder: "",
   };

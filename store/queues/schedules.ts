@@ -131,19 +131,10 @@ function readTimer(mvcc: VisibleKeys, timer: Key): CronTimer {
 export class Schedules {
   readonly #writer: QueueWriter;
   readonly #messages: Messages;
-  #isFull = false;
 
   constructor(writer: QueueWriter, messages: Messages) {
     this.#writer = writer;
     this.#messages = messages;
-  }
-
-  /**
-   * Call before each log entry. `isFull` is the entry's `is_full`: the leader found no room in the
-   * quota or on the disks, so timers that expire during this entry must not enqueue messages.
-   */
-  beginEntry(isFull: boolean): void {
-    this.#isFull = isFull;
   }
 
   /**
@@ -186,7 +177,7 @@ export class Schedules {
     const name = timer.slice(base.length + 1);
     const { message, everyMs, pileUp } = readSchedule(mvcc, base, name)!;
     const { value } = mvcc.read(expired.position);
-    if (this.#isFull) {
+    if (this.#writer.isFull) {
       const retry = leaseOfDeadline(this.#writer.nowMs + FULL_RETRY_MS);
       return this.#writer.put(timer, value, retry);
     }

@@ -1,0 +1,567 @@
+/**
+ * Full disks and quotas know only the footprint of a request. These tests weigh the rows that
+ * random requests of every kind write, and compare them with the footprints.
+ */
+
+import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
+import { serialize } from "node:v8";
+import fc from "fast-check";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { commitKey } from "../../proto/formats/denokv_keys.ts";
+import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
+import type { Operation } from "../../proto/generated/kvstore.ts";
+import { EMPTY_STATE, Store } from "../../store.ts";
+import { ANONYMOUS } from "../../store/caller.ts";
+import type { Request } from "../../store/command.ts";
+import {
+  type Access,
+  accessesOf,
+  type Footprint,
+  growsStore,
+  largestSum,
+  spaceNeedOf,
+} from "../../store/footprint.ts";
+import { checkRequest } from "../../store/operations/table.ts";
+import {
+  baseOf,
+  baseOfKey,
+  idOf,
+  isQueueKey,
+  KIND,
+  listenerOf,
+} from "../../store/queues/keys.ts";
+import { isWithin } from "../../store/range.ts";
+import type { SettingRow, VersionRow } from "../../store/rows.ts";
+import {
+  catalogueChanges,
+  deletions,
+  puts,
+  rangeReads,
+  runs,
+  transactions,
+  userChanges,
+} from "./arbitrary.ts";
+import { FakeRows } from "./fake_rows.ts";
+import { messagesIn } from "./queues/queue_model.ts";
+import {
+  bytes,
+  encodeVersions,
+  enqueue,
+  get,
+  list,
+  outcome,
+  transact,
+} from "./requests.ts";
+
+/** What a value may have beyond its footprint, such as the carry of a sum or a tag of Deno KV. */
+const VALUE_SLACK_BYTES = 24;
+/**
+ * The most that one record of bookkeeping takes, with the longest ids and order keys: the progress
+ * or the state of a message, a listener, a timer, or the placement of a group.
+ */
+const RECORD_BYTES_MAX = 2000;
+/** Every part of a request that can be large is sometimes larger than a record of bookkeeping. */
+const LARGE_BYTES = 3 * RECORD_BYTES_MAX;
+
+// ---------------------------------------------------------------- requests
+
+const DENO_KV_QUEUE = denoKvQueuePath("d");
+const QUEUES = ["queue:jobs/", DENO_KV_QUEUE];
+const LONG_NAME = "n".repeat(LIMITS.messageIdBytesMax);
+
+const { constant, constantFrom, record } = fc;
+const key = constantFrom("a", "b", "k".repeat(500));
+const range = constantFrom({ start: "a", end: "b" }, { start: "", end: null });
+const value = constantFrom("", "1", "7".repeat(LARGE_BYTES)).map((text) =>
+  new Uint8Array(bytes(text))
+);
+const lease = constantFrom(1n, 2n);
+const queue = constantFrom(...QUEUES);
+const name = constantFrom("", "a", LONG_NAME);
+const message = record({
+  queue,
+  value,
+  id: name,
+  orderKey: name,
+  traceParent: name,
+  delayMs: constantFrom(0, 0, 15),
+  backoff: record({
+    pausesMs: constantFrom([], [], [0], [15], Array(100).fill(0)),
+  }),
+  keysIfUndelivered: constantFrom([], ["x", "y", "z".repeat(2048)], ["x", "y"]),
+}).map(({ queue, keysIfUndelivered: keys, ...rest }) =>
+  enqueue(queue, {
+    ...rest,
+    keysIfUndelivered: queue === DENO_KV_QUEUE ? keys : [],
+  })
+);
+const errorText = constantFrom("", "no", "€".repeat(LARGE_BYTES / 3));
+const failure = record({
+  name: errorText,
+  message: errorText,
+  stack: errorText,
+});
+const v8Value = constantFrom(1n, 2n ** 4000n).map((number) => ({
+  encoding: "v8" as const,
+  data: new Uint8Array(serialize(number)),
+}));
+const v8Bound = fc.oneof(constant(bytes("")), v8Value.map(({ data }) => data));
+const put = puts({ key, value, lease: constantFrom(0n, 0n, 1n) });
+
+type Kinds<Some extends { type: string }> = {
+  readonly [Kind in Some as Kind["type"]]: fc.Arbitrary<Some>;
+};
+
+/** The compiler rejects an operation that has no line here. */
+const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
+  changeMessages: record({
+    type: constant("changeMessages"),
+    queue,
+    action: constantFrom("cancel", "drop", "retry"),
+    id: constant(""),
+    allThroughRevision: constant(2 ** 40),
+  }),
+  delete: deletions(range),
+  enqueue: message,
+  // `withHeldMessages` fills in a message that the listener holds.
+  finish: record({
+    type: constant("finish"),
+    queue,
+    lease,
+    id: constant(""),
+    delivery: constant(0),
+    errors: fc.array(failure, { maxLength: 2 }),
+  }),
+  get: key.map(get),
+  list: constant(list()),
+  modify: fc.tuple(
+    record({
+      type: constant("modify" as const),
+      key,
+      encoding: constant("decimal" as const),
+      lease: constantFrom(undefined, 0n, 1n),
+      returnPrevious: fc.boolean(),
+    }),
+    fc.oneof(
+      record({ function: constantFrom("set", "append"), operand: value }),
+      record({
+        function: constantFrom("add", "min", "max"),
+        operand: constant(bytes("9")),
+      }),
+      record({
+        function: constantFrom("keep", "touch"),
+        operand: constant(bytes("")),
+      }),
+    ),
+  ).map(([target, change]) => ({ ...target, ...change })),
+  put,
+  range: rangeReads(range, fc.nat(2)),
+  rename: record({ type: constant("rename"), from: key, to: key }),
+  schedule: fc.tuple(
+    message,
+    constantFrom("s", "s".repeat(LIMITS.scheduleNameBytesMax)),
+    constantFrom(
+      { everyMs: 0, cron: "" },
+      { everyMs: LIMITS.scheduleEveryMsMin, cron: "" },
+      { everyMs: 0, cron: "0 0 * * *" },
+    ),
+  ).map(([message, name, timing]) => ({
+    type: "schedule",
+    message: { ...message, id: "", delayMs: 0 },
+    name,
+    timeZone: "",
+    pileUp: true,
+    ...timing,
+  })),
+  stopListening: record({
+    type: constant("stopListening"),
+    queue,
+    lease,
+    started: constantFrom([], ["a", LONG_NAME]),
+    leave: fc.boolean(),
+  }),
+};
+
+const RESTORE = { id: "r", databases: [], users: [], secret: "", quota: null };
+
+/** The compiler rejects a command that has no line here. */
+const COMMANDS: Kinds<Request> = {
+  atomicWrite: record({
+    type: constant("atomicWrite"),
+    database: constant("d"),
+    checks: constant([]),
+    mutations: fc.array(
+      fc.oneof(
+        record({
+          type: constantFrom("set", "setSuffixed"),
+          key,
+          value: v8Value,
+          expireAtMs: constant(0),
+        }),
+        record({ type: constant("delete"), key }),
+        record({ type: constantFrom("min", "max"), key, value: v8Value }),
+        record({
+          type: constant("sum"),
+          key,
+          value: v8Value,
+          min: v8Bound,
+          max: v8Bound,
+          clamp: constant(true),
+        }),
+      ),
+      { maxLength: 2 },
+    ),
+    enqueues: fc.array(message, { maxLength: 1 }),
+  }),
+  changeCatalogue: record({
+    type: constant("changeCatalogue"),
+    change: catalogueChanges({
+      database: constant("d1"),
+      host: constantFrom("n1", "n2", "n".repeat(LARGE_BYTES)),
+      group: constant("g1"),
+      member: constantFrom("n1/1", "n2/1"),
+      number: fc.nat(2),
+    }),
+  }),
+  changeUsers: record({
+    type: constant("changeUsers"),
+    change: userChanges(constant("ann")),
+  }),
+  compact: record({
+    type: constant("compact"),
+    revision: fc.nat(20),
+    raise: constant(false),
+  }),
+  delete: deletions(range),
+  endSessions: constant({ type: "endSessions", clients: ["c"] }),
+  grant: record({ type: constant("grant"), lease, ttlMs: constant(1000) }),
+  identify: constant({ type: "identify", clusterId: "c" }),
+  keepAlive: record({ type: constant("keepAlive"), lease }),
+  listen: record({
+    type: constant("listen"),
+    stream: constant(1),
+    request: record({
+      queue,
+      lease,
+      ttlMs: constant(1000),
+      concurrency: constant(2),
+      holder: name,
+    }),
+  }),
+  pauseListener: record({
+    type: constant("pauseListener"),
+    queue,
+    lease,
+    stream: constant(1),
+    sentThrough: constant(0),
+  }),
+  planSchedules: constant({ type: "planSchedules", occurrences: [] }),
+  put,
+  // After the step `begin`, the store would refuse all other requests.
+  restore: constant({
+    type: "restore",
+    step: {
+      ...RESTORE,
+      type: "load",
+      block: 0,
+      value: encodeVersions([]),
+      leases: [],
+    },
+  }),
+  revoke: record({ type: constant("revoke"), lease }),
+  transact: transactions(
+    record({ key, relation: constant("equal"), version: fc.nat(1) }),
+    {
+      operation: fc.oneof(...Object.values(OPERATIONS)),
+      comparesMax: 1,
+      operationsMax: 2,
+    },
+  ),
+};
+
+const request = fc.oneof(
+  ...Object.values(COMMANDS),
+  ...Object.values(OPERATIONS).map((kind) =>
+    kind.map((operation) => transact(operation))
+  ),
+  // A job only fails after an enqueue and a listen, so these three come more often.
+  { weight: 3, arbitrary: COMMANDS.listen },
+  {
+    weight: 12,
+    arbitrary: fc.oneof(OPERATIONS.enqueue, OPERATIONS.finish)
+      .map((operation) => transact(operation)),
+  },
+);
+
+/** Makes each `finish` name a running message, if there is one. */
+function withHeldMessages(request: Request, store: Store): Request {
+  if (request.type !== "transact") return request;
+  const [held] = QUEUES.flatMap((queue) =>
+    messagesIn(store, "running", queue).flatMap(({ id, delivery }) =>
+      [1n, 2n].map((lease) => ({ queue, id, delivery, lease }))
+    )
+  ).filter(({ queue, id, lease }) =>
+    store.ranges.find(runningKey(queue, lease, id))
+  );
+  const then = request.then.map((operation) =>
+    operation.type === "finish" ? { ...operation, ...held } : operation
+  );
+  return { ...request, then };
+}
+
+function runningKey(queue: string, lease: bigint, id: string): string {
+  return baseOf(queue) + KIND.running + listenerOf(lease) + id;
+}
+
+// ---------------------------------------------------------------- weighing
+
+/** Rows that list what is written to them. */
+class MeteredRows extends FakeRows {
+  versions: VersionRow[] = [];
+  settings: SettingRow[] = [];
+
+  override appendVersion(row: VersionRow): void {
+    super.appendVersion(row);
+    this.versions.push({ ...row, value: row.value.slice() });
+  }
+
+  override putSetting(row: SettingRow): void {
+    super.putSetting(row);
+    this.settings.push(row);
+  }
+}
+
+function bytesOf(rows: readonly VersionRow[]): number {
+  return rows.reduce((sum, row) => sum + row.key.length + row.value.length, 0);
+}
+
+/** The letter that says what a key of a queue holds; undefined for other keys. */
+function kindOf(key: string): string | undefined {
+  return isQueueKey(key) ? key[baseOfKey(key).length] : undefined;
+}
+
+/** The key of the message to which a progress record or a state key belongs; otherwise null. */
+function messageKeyOf(key: string): string | null {
+  const [base, kind] = [baseOfKey(key), kindOf(key)];
+  const { progress, ready, blocked, delayed, running, dead } = KIND;
+  if (kind === progress) {
+    return base + KIND.message + key.slice(base.length + 1);
+  }
+  const states: unknown[] = [ready, blocked, delayed, running, dead];
+  return states.includes(kind) ? base + KIND.message + idOf(base, key) : null;
+}
+
+/** A store that checks the rows of each request against its footprint. */
+class WeighedStore {
+  readonly #rows = new MeteredRows();
+  readonly store = Store.load(this.#rows, EMPTY_STATE, LIMITS);
+  /** The kinds of the keys of queues that were written, to show what the requests have reached. */
+  readonly kinds = new Set<string | undefined>();
+  /** What the footprints of messages have announced for `keysIfUndelivered`, and is unwritten. */
+  #undeliveredBytes = 0;
+  #timeMs = 1;
+
+  /** Applies a log entry. Returns the versions that it has written, and the outcomes. */
+  apply(requests: readonly Request[], isFull: boolean) {
+    const rows = this.#rows;
+    [rows.versions, rows.settings] = [[], []];
+    const commands = requests.map((request, id) => (
+      { origin: 1, id, caller: ANONYMOUS, writeId: null, request }
+    ));
+    const timeMs = this.#timeMs;
+    const { results } = this.store.apply({
+      index: this.store.appliedIndex + 1,
+      term: 1,
+      batch: { timeMs, wallTimeMs: timeMs, commands, isFull },
+    });
+    for (const { key } of rows.versions) this.kinds.add(kindOf(key));
+    const outcomes = results.map(({ result }) => outcome(result));
+    return { versions: rows.versions, outcomes };
+  }
+
+  /** Lets time pass. Without room, delays, timers and expiries may only write small records. */
+  wait(ms: number, isFull: boolean): void {
+    this.#timeMs += ms;
+    const { versions } = this.apply([], isFull);
+    for (const row of isFull ? versions : []) {
+      assert(kindOf(row.key) !== KIND.message, "A schedule adds a message");
+      assertLessOrEqual(bytesOf([row]), RECORD_BYTES_MAX);
+    }
+  }
+
+  check(request: Request, footprint: Footprint, isFull: boolean): void {
+    const allowedBytes = largestSum(
+      footprint,
+      (access) => this.#allowedBytes(access, isFull),
+    );
+    const leasesBefore = this.store.metrics.leases;
+    const { versions } = this.apply([request], isFull);
+    const accesses = accessesOf(footprint);
+    const added = new Set(versions.map(({ key }) => key));
+    const weighed = versions.filter((row) => {
+      assert(accesses.some((access) => covers(access, row)), row.key);
+      // The reserve of the disk has room for a delete of each key.
+      if (row.version === 0) return false;
+      if (row.key === commitKey("d") && !isFull) return false;
+      if (!isBookkeeping(row.key, added)) return true;
+      assertLessOrEqual(bytesOf([row]), RECORD_BYTES_MAX, "A record is large");
+      return false;
+    });
+    const undelivered = weighed.filter(({ key }) =>
+      /^denokv\/d\/[xyz]/.test(key)
+    );
+    assert(!isFull || undelivered.length === 0, "A value is multiplied");
+    const writtenBytes = bytesOf(weighed) - bytesOf(undelivered);
+    assertLessOrEqual(writtenBytes, allowedBytes, "It exceeds its footprint");
+    if (accesses.some(({ type }) => type === "useDenoKv")) {
+      this.#undeliveredBytes += allowedBytes - writtenBytes;
+    }
+    this.#undeliveredBytes -= bytesOf(undelivered);
+    assert(this.#undeliveredBytes >= 0, "keysIfUndelivered weren't announced");
+    if (growsStore(footprint)) return;
+    for (const { name, data } of this.#rows.settings) {
+      assertLessOrEqual(name.length + data.length, RECORD_BYTES_MAX);
+    }
+    const newLeases = this.store.metrics.leases - leasesBefore;
+    assertLessOrEqual(newLeases, Number(request.type === "listen"));
+  }
+
+  #allowedBytes(access: Access, isFull: boolean): number {
+    if (access.type === "useQueue") {
+      return access.addedBytes + (isFull ? 0 : access.optionalBytes ?? 0);
+    }
+    if (access.type !== "store") return 0;
+    const from = access.rewritesValue ? access.key : access.from;
+    const keptBytes = from === undefined ? 0 : this.store.valueBytesOf(from);
+    return access.key.length + access.valueBytes + keptBytes +
+      VALUE_SLACK_BYTES;
+  }
+}
+
+/**
+ * True for a key that a request may write without announcing its size: a listener, a kept id, an
+ * order key, or the state of a message. `written` has all keys that the request has written; the
+ * first state of a new message must be announced.
+ */
+function isBookkeeping(key: string, written: ReadonlySet<string>): boolean {
+  const { listener, keptId, orderKey, running } = KIND;
+  const kinds: unknown[] = [listener, keptId, orderKey, running];
+  if (kinds.includes(kindOf(key))) return true;
+  const messageKey = messageKeyOf(key);
+  return messageKey !== null && !written.has(messageKey);
+}
+
+/** True if an access announces a change of the row's key. */
+function covers(access: Access, { key, version }: VersionRow): boolean {
+  const isOfQueue = isQueueKey(key) || key.startsWith("denokv/d/");
+  switch (access.type) {
+    case "store":
+      // The footprint of `setSuffixed` has a placeholder for the end of the key.
+      return key.startsWith(access.key.replace(/\xff+$/, "")) ||
+        version === 0 && key === access.from;
+    case "delete":
+      return version === 0 && isWithin(access.range, key);
+    case "revokeLease":
+      return version === 0 || isOfQueue;
+    case "useQueue":
+      return isOfQueue;
+    case "useDenoKv":
+      return key === commitKey(access.database);
+    default:
+      return access.type === "administer" && isQueueKey(key);
+  }
+}
+
+/** Null for an invalid request, which never gets into the log. */
+function footprintOf(request: Request): Footprint | null {
+  try {
+    return checkRequest(request, LIMITS);
+  } catch (error) {
+    if (error instanceof DkvError) return null;
+    throw error;
+  }
+}
+
+// ---------------------------------------------------------------- tests
+
+Deno.test("footprints: every request writes within its footprint, also without room", () => {
+  const step = record({
+    request,
+    waitMs: constantFrom(0, 0, 10, 200),
+    isFull: constantFrom(false, false, true),
+  });
+  const kinds = new Set<string | undefined>();
+  const steps = fc.array(step, { maxLength: 60, size: "max" });
+  const property = fc.property(steps, (steps) => {
+    const weighed = new WeighedStore();
+    for (const { waitMs, isFull, ...step } of steps) {
+      weighed.wait(waitMs, isFull);
+      const request = withHeldMessages(step.request, weighed.store);
+      const footprint = footprintOf(request);
+      if (footprint === null || isFull && growsStore(footprint)) continue;
+      weighed.check(request, footprint, isFull);
+      if (spaceNeedOf(footprint) !== "none" || isCompound(request)) continue;
+      // No disk is too full for this request, so repeating it must not add to the history.
+      assertEquals(weighed.apply([request], true).versions, []);
+    }
+    for (const kind of weighed.kinds) kinds.add(kind);
+  });
+  fc.assert(property, runs(200));
+  const missed = Object.values(KIND).filter((kind) => !kinds.has(kind));
+  assertEquals(missed, [], "The requests must write every kind of key");
+});
+
+/** True for a transaction whose repetition may have other work to do, such as another branch. */
+function isCompound(request: Request): boolean {
+  return request.type === "transact" &&
+    (request.else.length > 0 || request.then.length > 1 ||
+      request.compares.length > 0 ||
+      request.then.some(({ type }) => type === "transact"));
+}
+
+Deno.test("footprints: without room, listeners are limited, but a backlog gets its listeners", () => {
+  const weighed = new WeighedStore();
+  const listen = (queue: string, lease: number): Request => ({
+    type: "listen",
+    request: {
+      queue: `queue:${queue}/`,
+      lease: BigInt(lease),
+      ttlMs: 1000,
+      concurrency: 1,
+      holder: "",
+    },
+    stream: 1,
+  });
+  const accepted = (requests: Request[]) =>
+    weighed.apply(requests, true).outcomes.filter((code) => code === "ok")
+      .length;
+  const many = Array.from({ length: 1100 }, (_, at) => at + 1);
+  const job = enqueue("queue:backlog/");
+  weighed.apply([transact(job, job)], false);
+  assertEquals(accepted(many.map((at) => listen(`shared${at}`, 9999))), 1);
+  assertEquals(accepted(many.map((at) => listen(`own${at}`, at))), 999);
+  assertEquals(accepted(many.map((at) => listen("backlog", 2000 + at))), 2);
+  assertEquals(accepted([listen("own1", 1)]), 1, "A listener reconnects");
+});
+
+Deno.test("footprints: a job keeps its whole error, but without room only the beginning", () => {
+  const error = { name: "Error", message: "x".repeat(500), stack: "at a" };
+  for (const isFull of [false, true]) {
+    const weighed = new WeighedStore();
+    const [queue = "", lease] = [QUEUES[0], 1n] as const;
+    const listener = { queue, lease, ttlMs: 1000, concurrency: 1, holder: "" };
+    weighed.apply([
+      transact(enqueue(queue, { backoff: { pausesMs: [] } })),
+      { type: "listen", request: listener, stream: 1 },
+    ], false);
+    const { id, delivery } = messagesIn(weighed.store, "running", queue)[0]!;
+    const held = { queue, lease, id, delivery };
+    const errors = [error, error];
+    weighed.apply([transact({ type: "finish", ...held, errors })], isFull);
+    assertEquals(
+      messagesIn(weighed.store, "dead", queue)[0]?.errors,
+      isFull ? [{ ...error, message: "x".repeat(160), stack: "" }] : errors,
+    );
+  }
+});
