@@ -66,7 +66,14 @@ export const FAULTS = {
   session: ["outlast sessions"],
   clock: ["clock ahead", "clock behind"],
   database: ["drain", "transfer database", "new database"],
-  data: ["full disk", "damage", "wipe", "wipe majority", "lose new node"],
+  data: [
+    "full disk",
+    "full disks",
+    "damage",
+    "wipe",
+    "wipe majority",
+    "lose new node",
+  ],
 } as const;
 
 export type FaultGroup = keyof typeof FAULTS;
@@ -161,7 +168,7 @@ export class Nemesis {
     const { random, databases, disks, shortSessions } = this.#options;
     const hasSeveral = databases.names.length > 1;
     const fits = (kind: FaultKind) =>
-      isSelected(kind) && (kind !== "full disk" || disks !== null) &&
+      isSelected(kind) && (!kind.startsWith("full disk") || disks !== null) &&
       (kind !== "outlast sessions" || shortSessions) &&
       (groupOf(kind) !== "database" || hasSeveral) &&
       (kind !== "lose new node" ||
@@ -263,6 +270,7 @@ export class Nemesis {
     "transfer database": this.#transferDatabase,
     "new database": this.#createAnother,
     "full disk": this.#fillDisk,
+    "full disks": this.#fillDisk,
     "damage": this.#destroyData,
     "wipe": this.#destroyData,
     "wipe majority": this.#wipeMajority,
@@ -507,16 +515,19 @@ export class Nemesis {
 
   // ---------------------------------------------------------------- data
 
-  async #fillDisk(): Promise<void> {
+  /** Fills the disks of a minority of the nodes, or with "full disks" of all nodes together. */
+  async #fillDisk(kind: "full disk" | "full disks"): Promise<void> {
     const { cluster, disks, onFault, random } = this.#options;
     assert(disks !== null, "This round has no small disks");
     const minority = Math.floor((cluster.ids.length - 1) / 2);
     const leader = await this.#probe.leader();
     const count = random.between(1, minority);
-    const victims = random.below(2) === 0
+    const victims = kind === "full disks"
+      ? cluster.ids
+      : random.below(2) === 0
       ? [leader]
       : random.sample(cluster.ids, count);
-    onFault("full disk", victims.join(", "));
+    onFault(kind, victims.join(", "));
     await this.#affecting(victims, async () => {
       for (const id of victims) disks.addBallast(id, FULL_FREE_BYTES);
       await this.#fill();
@@ -524,7 +535,7 @@ export class Nemesis {
       const states = await this.#probe.states();
       const full = victims.filter((id) => states.get(id)?.writeRefusal);
       if (full.length > 0) {
-        this.#options.onMore("full disk", `noticed by ${full}`);
+        this.#options.onMore(kind, `noticed by ${full}`);
       }
       for (const id of victims) disks.dropBallast(id);
       await eventually(
