@@ -2,6 +2,13 @@
  * The disk work of a node that no client waits for: commits of the SQLite files, releasing the
  * journal, and noticing when the disk becomes full or has space again.
  *
+ * As the free space shrinks, the node takes three steps:
+ *
+ * 1. The disk is _tight_: the node keeps its journal short, and returns unused space at once.
+ * 2. The disk is _full_: the node refuses writes that add data. Deletes and queues use the reserve.
+ * 3. The _reserve is low_: jobs of queues can't fail or start over either. The rest of the reserve
+ *    is for the deletes that end all this.
+ *
  * Each commit is a background job of the scheduler. The commits of shards with equal load are all
  * due at once. Run in a row, they would block the node for so long that its groups would elect
  * other leaders.
@@ -9,6 +16,7 @@
  * @module
  */
 
+import { MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
 import type { Scheduler, Steps } from "../base/scheduler.ts";
 import type { GroupId } from "../store/catalogue.ts";
@@ -28,21 +36,38 @@ const RELEASE_TICKS = 100;
  */
 const SPACE_RETRY_TICKS = 10;
 /**
- * For this long after its disk was full, a node counts as about to be full again, and avoids
- * leading. A nearly full disk recovers for some seconds whenever the node drops old log entries.
- * Without this time, leadership would move back and forth.
+ * For this long after its disk became full, a node counts as about to be full again, and avoids
+ * leading. Otherwise, leadership would move back and forth if the disk recovered only briefly.
  */
 const FILLING_TICKS = 600;
+/** Thresholds for the space that would be free after all pending commits, with a whole reserve. */
+const ROOM_BYTES = {
+  /**
+   * Below this, the disk is tight. A node that kept a long journal until the disk was full would
+   * then drop the journal, accept writes, and soon be full again.
+   */
+  tight: 64 * MIB,
+  /**
+   * A full disk needs this much to accept writes again. That is more than comes free by itself when
+   * the writes stop, so the state doesn't change back and forth while the disk fills up.
+   */
+  recovered: 24 * MIB,
+  /** Below this, the disk is full. The rest is for the writes in flight. */
+  full: 4 * MIB,
+  /** Below this, the reserve is low: so much of it is in use. */
+  reserveLow: -12 * MIB,
+} as const;
 /**
- * The disk counts as full below this much free space, which is left for the writes in flight. To
- * count as having space again, it needs twice as much, so that the state doesn't change with every
- * write.
+ * A full disk must have had room for this long before it accepts writes again. Space also comes
+ * free for moments, such as between the release of the reserve and the commit that needs it.
  */
-const SPARE_BYTES_MIN = 4 * 1024 * 1024;
+const RECOVERY_TICKS = 20;
 
 /** A running replica, as far as the upkeep of its file goes. */
 export interface MaintainedReplica {
   readonly disk: ReplicaStorage;
+  /** About how many bytes a delete of all keys of the replica would write. */
+  readonly deletionBytes: number;
   /** True once nothing more may be written. */
   readonly isHalted: boolean;
   /** Runs a function unless the replica has halted, and deals with the function's errors. */
@@ -54,12 +79,14 @@ export interface MaintainedReplica {
 export interface DiskMaintenanceOptions {
   /** The path of the data directory, for messages. */
   readonly directory: string;
-  readonly files: Pick<ReplicaFiles, "journal" | "spareBytes">;
+  readonly files: Pick<ReplicaFiles, "journal" | "spareBytes" | "reserve">;
   readonly scheduler: Scheduler;
   /** Returns the running replicas. */
   readonly replicas: () => readonly MaintainedReplica[];
   /** True while a replica can't be opened for lack of space. */
   readonly isReplicaWaiting: () => boolean;
+  /** True while a replica hasn't loaded all its keys. */
+  readonly isReplicaOpening: () => boolean;
   /** Asks these groups to give up their old records, so that the journal can shrink. */
   readonly releaseJournal: (holders: Iterable<GroupId>) => void;
   readonly logger: Pick<Logger, "info" | "warn">;
@@ -70,7 +97,11 @@ export class DiskMaintenance {
   /** The replicas whose commit is waiting in the scheduler. */
   readonly #scheduled = new WeakSet<MaintainedReplica>();
   #ticks = 0;
+  /** The last measurement of the space that {@linkcode ROOM_BYTES} has thresholds for. */
+  #roomBytes = Infinity;
   #isFull = false;
+  /** When the disk last lacked the room to accept writes. */
+  #lackTick = -Infinity;
   /** When the disk last became full. */
   #filledTick = -Infinity;
 
@@ -90,6 +121,18 @@ export class DiskMaintenance {
     return this.#ticks - this.#filledTick < FILLING_TICKS;
   }
 
+  /** True if the disk is full or nearly full, so that the groups should keep only a short log. */
+  get isTight(): boolean {
+    return this.#isFull || this.#roomBytes < ROOM_BYTES.tight;
+  }
+
+  /** True if the disk is full, and what is left of the reserved space is needed for deletes. */
+  get isReserveLow(): boolean {
+    return this.#isFull &&
+      (this.#roomBytes < ROOM_BYTES.reserveLow ||
+        this.#options.files.journal.exhausted);
+  }
+
   /** Call on every tick. */
   tick(): void {
     const all = this.#options.replicas();
@@ -98,12 +141,12 @@ export class DiskMaintenance {
     if (isCheckDue || this.#isFull || all.some(({ disk }) => disk.dirty)) {
       this.#checkSpace(all);
     }
-    if (this.#ticks % RELEASE_TICKS === 0) {
+    if (this.#ticks % RELEASE_TICKS === 0 || isCheckDue && this.isTight) {
       // All groups share the journal, so one old record of an idle group would keep a whole
       // segment, with the entries of all other groups, on the disk.
       const { journal } = this.#options.files;
       this.#options.releaseJournal(
-        journal.holders(journalBytesMax(this.#isFull)),
+        journal.holders(journalBytesMax(this.isTight)),
       );
     }
     const isRetryDue = this.#isFull && isCheckDue;
@@ -151,14 +194,19 @@ export class DiskMaintenance {
     this.#options.scheduler.schedule(() => {
       this.#scheduled.delete(replica);
       replica.guard(() =>
-        this.#isFull ? disk.makeSpace() : disk.commit({ inBackground: true })
+        this.isTight ? disk.makeSpace() : disk.commit({ inBackground: true })
       );
       return false;
     }, { priority: "background" });
   }
 
   #checkSpace(all: readonly MaintainedReplica[]): void {
-    const { files, isReplicaWaiting, logger } = this.#options;
+    const { files, isReplicaOpening, isReplicaWaiting, logger } = this.#options;
+    // The keys of an opening replica aren't counted yet, but their space must stay reserved.
+    files.reserve.provideFor(
+      all.reduce((sum, { deletionBytes }) => sum + deletionBytes, 0),
+      { mayShrink: () => !isReplicaOpening() },
+    );
     // The commits that are still to come need free space, too: with many groups, they need more
     // than the disk reserve. If they failed, the journal could drop nothing, and deleting keys
     // would free no space.
@@ -166,10 +214,12 @@ export class DiskMaintenance {
       (sum, { disk }) => sum + disk.rows.pendingBytes,
       0,
     );
-    const isFull = isReplicaWaiting() ||
-      all.some(({ disk }) => disk.full) ||
-      pendingBytes + SPARE_BYTES_MIN * (this.#isFull ? 2 : 1) >
-        files.spareBytes;
+    this.#roomBytes = files.spareBytes - pendingBytes;
+    const neededBytes = this.#isFull ? ROOM_BYTES.recovered : ROOM_BYTES.full;
+    const lacksRoom = this.#roomBytes < neededBytes || isReplicaWaiting() ||
+      all.some(({ disk }) => disk.full);
+    if (lacksRoom) this.#lackTick = this.#ticks;
+    const isFull = this.#ticks - this.#lackTick < RECOVERY_TICKS;
     if (isFull === this.#isFull) return;
     this.#isFull = isFull;
     if (isFull) {

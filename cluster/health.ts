@@ -1,6 +1,6 @@
 /**
- * Finds out whether a node is ready: it could serve a linearizable read now, gets writes committed and
- * isn't far behind. The node regularly makes such a read, and `readiness.ts` decides. Health
+ * Finds out whether a node is ready: it could serve a linearizable read now, gets writes committed
+ * and isn't far behind. The node regularly makes such a read, and `readiness.ts` decides. Health
  * checks, metrics and `dkv status` all report the same result, because an operator may wait for any
  * of them before stopping the next node.
  *

@@ -445,6 +445,7 @@ export class NodeHost<N extends Network = Network> {
       scheduler,
       replicas: () => this.replicas.all,
       isReplicaWaiting: () => this.replicas.lacksSpace,
+      isReplicaOpening: () => this.replicas.unavailable.opening !== undefined,
       releaseJournal: (holders) => this.replicas.releaseJournal(holders),
       logger,
     });
@@ -511,6 +512,8 @@ export class NodeHost<N extends Network = Network> {
         if (this.#slowDisk.isSlow) return "its disk is slow";
         return this.maintenance.isFilling ? "its disk is filling up" : null;
       },
+      isDiskTight: () => this.maintenance.isTight,
+      isReserveLow: () => this.maintenance.isReserveLow,
       refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
       usersChanged: () => this.replicas.checkPermissions(this.users),
     };

@@ -136,6 +136,8 @@ export type SharedOutputs = Required<
     | "timeZones"
     | "writeRefusal"
     | "unfitReason"
+    | "isDiskTight"
+    | "isReserveLow"
     | "refusalToRemove"
     | "usersChanged"
   >
@@ -213,6 +215,11 @@ export class HostedReplica {
   /** About how much memory the keys and their history take. */
   get indexBytes(): number {
     return this.group.store.indexBytes;
+  }
+
+  /** About how many bytes a delete of all keys would write. */
+  get deletionBytes(): number {
+    return this.group.store.deletionBytes;
   }
 
   /** Removes compacted versions as soon as there are this many of them for each key. */

@@ -64,6 +64,8 @@ export interface ReplicaFiles {
    * (`reserve.ts`) still lacks. Negative if the disk is too full to complete the reserve.
    */
   readonly spareBytes: number;
+  /** Sets aside the space for commits and deletes on a full disk. */
+  readonly reserve: Pick<DiskReserve, "provideFor">;
   /**
    * Reads the list that {@linkcode saveList} has saved: the groups for which this node has created
    * a replica, each with the member id of that replica. Null if there is no list.
@@ -110,9 +112,9 @@ export interface DataDirectoryOptions {
 export class DataDirectory implements ReplicaFiles {
   readonly path: string;
   readonly journal: Journal;
+  readonly reserve: DiskReserve;
   readonly workers = new SnapshotWorkers();
   readonly #options: DataDirectoryOptions;
-  readonly #reserve: DiskReserve;
   readonly #checkpoints: CheckpointThread;
   readonly #valueCache = new ValueCache(LIMITS.valueCacheBytes);
   /** For the path of each SQLite file, the callback that gets the errors of its checkpoints. */
@@ -135,7 +137,7 @@ export class DataDirectory implements ReplicaFiles {
       const file = `${path}/${name}`;
       translateErrors(file, () => checkFileFormat(file));
     }
-    this.#reserve = new DiskReserve(
+    this.reserve = new DiskReserve(
       `${path}/groups.reserve`,
       LIMITS.commitReserveBytes,
     );
@@ -151,7 +153,7 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   get spareBytes(): number {
-    return availableBytes(this.path) - this.#reserve.missingBytes;
+    return availableBytes(this.path) - this.reserve.missingBytes;
   }
 
   loadList(): Map<GroupId, MemberId> | null {
@@ -182,7 +184,7 @@ export class DataDirectory implements ReplicaFiles {
         path,
         group: id,
         journal: this.journal,
-        reserve: this.#reserve,
+        reserve: this.reserve,
         valueCache: this.#valueCache,
         checkpointer: this.#checkpoints.forFile(),
         commitTimes: this.#options.times.commit,
@@ -191,7 +193,7 @@ export class DataDirectory implements ReplicaFiles {
       ? open()
       : this.#usingReserve(open);
     this.#onFailure.set(path, options.onFailure);
-    this.#reserve.refill();
+    this.reserve.refill();
     return storage;
   }
 
@@ -281,7 +283,7 @@ export class DataDirectory implements ReplicaFiles {
       try {
         return open();
       } catch (error) {
-        if (!hasCode(error, "DISK_FULL") || !this.#reserve.release()) {
+        if (!hasCode(error, "DISK_FULL") || !this.reserve.release()) {
           throw error;
         }
       }

@@ -2,6 +2,9 @@
  * Disk space that a node sets aside, so that its groups can still commit when the disk is full. The
  * reserve is a file of zeros, which shrinks when a group needs space.
  *
+ * A delete writes each key once more before a compaction frees anything. So the reserve also grows
+ * with the keys of the node, and a full disk always has room to delete all of them.
+ *
  * Another program can take the released space first. So a group must be able to postpone its
  * commit; see `redo_log.ts`.
  *
@@ -20,17 +23,35 @@ const ZEROS = new Uint8Array(1024 * 1024);
  * checkpoint.
  */
 const RELEASE_BYTES = 4 * 1024 * 1024;
+/**
+ * The disk space that each byte of a delete may take. SQLite's pages can be half empty, and each
+ * page is in the write-ahead log and in the file at the same time.
+ */
+const DELETION_FACTOR = 4;
+/**
+ * While the disk has this much more free space than the deletes need, the file holds no space for
+ * them. Otherwise, every node would write zeros for each new key, however empty its disk is.
+ */
+const AMPLE_BYTES = 1024 * 1024 * 1024;
+/**
+ * The reserve grows by at most this much at a time, so that writing zeros doesn't block the node.
+ */
+const GROWTH_BYTES_MAX = 8 * 1024 * 1024;
 
 export class DiskReserve {
   readonly #path: string;
-  readonly #fullBytes: number;
+  /** The size of the reserve without the space for deletes. */
+  readonly #baseBytes: number;
+  /** The size that the file should have now. */
+  #fullBytes: number;
   #bytes: number;
 
   /** The first {@linkcode refill} creates the file. */
   constructor(path: string, bytes: number) {
     this.#path = path;
-    this.#fullBytes = bytes;
+    this.#baseBytes = bytes;
     this.#bytes = fileBytes(path);
+    this.#fullBytes = Math.max(bytes, this.#bytes);
   }
 
   /**
@@ -41,10 +62,31 @@ export class DiskReserve {
     return Math.max(0, this.#fullBytes - this.#bytes);
   }
 
-  /** True if the reserve is whole and, together with the free space, has room for `bytes`. */
+  /** True if the reserve and the free space together have room for `bytes`. */
   hasRoomFor(bytes: number): boolean {
-    return this.missingBytes === 0 &&
-      bytes <= this.#bytes + availableBytes(dirname(this.#path));
+    return bytes <= this.#bytes + availableBytes(dirname(this.#path));
+  }
+
+  /**
+   * Moves the size of the reserve towards what deletes of `deletionBytes` need. Call it regularly,
+   * because it grows in steps. With `mayShrink` false, the reserve keeps the space that it has.
+   */
+  provideFor(
+    deletionBytes: number,
+    { mayShrink }: { mayShrink: () => boolean },
+  ): void {
+    const steps = Math.floor(DELETION_FACTOR * deletionBytes / ZEROS.length);
+    const neededBytes = steps * ZEROS.length;
+    const isAmple = neededBytes === 0 ||
+      this.hasRoomFor(2 * neededBytes + AMPLE_BYTES);
+    const fullBytes = Math.min(
+      this.#baseBytes + (isAmple ? 0 : neededBytes),
+      this.#fullBytes + GROWTH_BYTES_MAX,
+    );
+    if (fullBytes === this.#fullBytes) return;
+    if (fullBytes < this.#fullBytes && !mayShrink()) return;
+    this.#fullBytes = fullBytes;
+    this.#resize(fullBytes);
   }
 
   /**

@@ -52,6 +52,7 @@ import type {
 } from "../../store/rows.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 import { corruptError, isFull, translateError } from "./errors.ts";
+import { fileBytes } from "./free_space.ts";
 import type { OnDurable } from "./journal.ts";
 import { RedoLog, type WriteStatement } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
@@ -107,6 +108,12 @@ const SAVED_NAMES = ["hard", "store", "configuration", "start"] as const;
 
 /** How many leases {@linkcode verifyDatabase} reads at a time. */
 const VERIFIED_LEASES = 4096;
+
+/**
+ * On a full disk, a commit is overdue at this size of the redo log. Removing rows changes up to
+ * four times as many bytes of pages, and these pages must fit into the reserve.
+ */
+const FULL_COMMIT_BYTES = 1024 * 1024;
 
 /** An open SQLite file. */
 export class SqliteRows implements Rows {
@@ -361,9 +368,10 @@ export class SqliteRows implements Rows {
     return this.#failure;
   }
 
-  /** True if the open transaction takes too much memory. */
+  /** True if the open transaction takes too much memory, or too much space for a full disk. */
   get isCommitOverdue(): boolean {
-    return this.#redo.isFull;
+    return this.#redo.isFull ||
+      this.#redo.bytes >= FULL_COMMIT_BYTES && this.full;
   }
 
   /**
@@ -377,7 +385,8 @@ export class SqliteRows implements Rows {
     this.#run(() => {
       const largeBytes = this.#redo.isFull ? this.#redo.bytes : 0;
       if (this.#end(onDurable)) {
-        this.#wal.checkpointIfDue(largeBytes);
+        if (this.full) this.#emptyWal();
+        else this.#wal.checkpointIfDue(largeBytes);
         this.#sql.begin.run();
       }
       this.#options.reserve?.refill();
@@ -394,7 +403,7 @@ export class SqliteRows implements Rows {
         this.#sql.shrink.run();
       }
       if (this.#end()) {
-        this.#wal.truncate();
+        this.#emptyWal();
         this.#sql.begin.run();
       }
       this.#options.reserve?.refill();
@@ -563,6 +572,20 @@ export class SqliteRows implements Rows {
     this.#clean();
     this.#wal.sync(onDurable);
     return true;
+  }
+
+  /**
+   * Copies the write-ahead log into the file, which may grow into the reserve for that, and frees
+   * the space of the log. The log is never smaller than the growth, so this loses no space. A log
+   * that stayed would grow with every commit, even with deletes, until the reserve was used up.
+   */
+  #emptyWal(): void {
+    const { reserve } = this.#options;
+    this.#wal.truncate();
+    if (!this.#wal.full || reserve === undefined) return;
+    const growthBytes = this.bytes - fileBytes(this.#path);
+    if (!reserve.hasRoomFor(growthBytes)) return;
+    if (reserve.release(growthBytes)) this.#wal.truncate();
   }
 
   /**

@@ -149,8 +149,8 @@ export class WriteAheadLog {
     if (restBytes <= this.#limitBytes) this.#extraBytes = 0;
     // Pages are at least half full, so a commit takes at most twice its size in the log.
     this.#extraBytes = Math.max(this.#extraBytes, 2 * largeBytes);
-    // After a checkpoint has failed on a full disk, commits don't try again, because each attempt
-    // costs more than the commit itself. `ReplicaStorage.makeSpace` retries instead.
+    // After a checkpoint has failed on a full disk, only `truncate` tries again, because its caller
+    // can release reserved space for the checkpoint.
     if (this.#full) return;
     const limitBytes = this.#limitBytes;
     const isLate =

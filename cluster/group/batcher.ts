@@ -14,7 +14,11 @@ import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { encodeCommandBatch } from "../../store/command.ts";
-import { ForwardedProposals, refusalError } from "./forwarded_proposals.ts";
+import {
+  ForwardedProposals,
+  isRefused,
+  refusalError,
+} from "./forwarded_proposals.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { Leadership } from "./leadership.ts";
@@ -27,7 +31,7 @@ export interface BatcherOptions {
   readonly member: MemberId;
   readonly budgets: Pick<GroupBudgets, "forwardedBytes">;
   readonly core: Pick<ReplicaStatus, "term" | "canPropose">;
-  readonly store: () => Pick<Store, "nextKeyDeadlineMs" | "clusterVersion">;
+  readonly store: () => Pick<Store, "clusterVersion">;
   readonly clock: Pick<
     GroupClock,
     "ticks" | "majorityWallMs" | "entryTimes" | "wrote"
@@ -37,7 +41,7 @@ export interface BatcherOptions {
     "queued" | "next" | "submitted" | "settle"
   >;
   readonly syncs: Pick<Syncs, "isBrieflyBusy">;
-  readonly leadership: Pick<Leadership, "lacksSpace">;
+  readonly leadership: Pick<Leadership, "lacksSpace" | "lacksReserve">;
   readonly outputs: Pick<GroupOutputs, "send" | "log">;
   /** The cluster version for the next entry. */
   readonly clusterVersion: () => number;
@@ -80,10 +84,9 @@ export class Batcher {
     const { member, core: { term, canPropose }, leadership, outputs } =
       this.#options;
     if (message.term !== term || !canPropose) return;
-    const isFull = leadership.lacksSpace;
     const { from: to, origin } = message;
     const head = { type: "forwardRefused", from: member, to } as const;
-    for (const refusal of this.#forwarded.accept(message, { isFull })) {
+    for (const refusal of this.#forwarded.accept(message, leadership)) {
       outputs.send({ ...head, term, origin, ...refusal });
     }
   }
@@ -123,14 +126,13 @@ export class Batcher {
 
   /** False if the core refuses the entry: too much is uncommitted, or a transfer is in progress. */
   #append(commands: readonly Uint8Array[], wallTimeMs: number): boolean {
-    const { id, clock, leadership, outputs, step, store } = this.#options;
+    const { id, clock, leadership, outputs, step } = this.#options;
     const times = clock.entryTimes(wallTimeMs);
     const { timeMs, clockStepMs } = times;
     const clusterVersion = this.#options.clusterVersion();
-    // `isFull` keeps schedules from adding messages to their queues. A schedule fires only in an
-    // entry in which a deadline passes, so other entries needn't ask for the quota.
-    const isFull = store().nextKeyDeadlineMs <= wallTimeMs &&
-      (leadership.lacksSpace || this.#options.isQuotaUsedUp());
+    // `isFull` keeps queues from storing what no request was refused for, such as the message of a
+    // schedule or the stack of an error.
+    const isFull = leadership.lacksSpace || this.#options.isQuotaUsedUp();
     const stamp = { clusterVersion, wallTimeMs, clockStepMs, isFull };
     const data = encodeCommandBatch(timeMs, commands, stamp);
     const effects = step({ type: "propose", data });
@@ -149,8 +151,9 @@ export class Batcher {
   #refuseGrowth(): void {
     const { leadership, proposals } = this.#options;
     if (!leadership.lacksSpace) return;
-    for (const { id, grows } of proposals.next(Infinity)) {
-      if (grows) proposals.settle(id, refusalError("diskFull"));
+    for (const { id, spaceNeed } of proposals.next(Infinity)) {
+      if (!isRefused(spaceNeed, leadership)) continue;
+      proposals.settle(id, refusalError("diskFull"));
     }
   }
 }

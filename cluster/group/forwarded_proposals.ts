@@ -22,7 +22,11 @@ import type { Budget } from "../../base/budget.ts";
 import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import type { Message } from "../../replicate/message.ts";
 import { oldest, type Proposal, type Proposals } from "./proposals.ts";
-import { type Footprint, growsStore } from "../../store/footprint.ts";
+import {
+  type Footprint,
+  type SpaceNeed,
+  spaceNeedOf,
+} from "../../store/footprint.ts";
 import { LIMITS } from "../../base/limits.ts";
 
 /** The proposals of a message that the leader refused. */
@@ -57,12 +61,12 @@ export class ForwardedProposals {
   }
 
   /**
-   * Queues the proposals of a message, unless they are duplicates or it refuses them. With
-   * `isFull`, it refuses proposals that need disk space.
+   * Queues the proposals of a message, unless they are duplicates or it refuses them, for example
+   * because they need the disk space that `shortage` says is lacking.
    */
   accept(
     message: Message & { type: "forward" },
-    { isFull }: { isFull: boolean },
+    shortage: Shortage,
   ): Refusal[] {
     const { origin, settledBelow } = message;
     const seen = this.#seen.get(origin) ?? { floor: 0, ids: new Set() };
@@ -77,7 +81,7 @@ export class ForwardedProposals {
       const { id, data } = proposal;
       if (id < seen.floor || seen.ids.has(id)) continue;
       seen.ids.add(id);
-      const code = this.#refusalOf(proposal, origin, isFull);
+      const code = this.#refusalOf(proposal, origin, shortage);
       if (code === null) {
         this.#queue.push(proposal);
         this.#bytes.charge(data.length);
@@ -89,7 +93,7 @@ export class ForwardedProposals {
   #refusalOf(
     { id, data }: ForwardedCommand,
     origin: number,
-    isFull: boolean,
+    shortage: Shortage,
   ): RefusalCode | null {
     let command: Command;
     let footprint: Footprint;
@@ -101,7 +105,7 @@ export class ForwardedProposals {
       throw error;
     }
     if (command.origin !== origin || command.id !== id) return "malformed";
-    if (isFull && growsStore(footprint)) return "diskFull";
+    if (isRefused(spaceNeedOf(footprint), shortage)) return "diskFull";
     return this.#bytes.lacking(data.length) === null ? null : "overloaded";
   }
 
@@ -133,6 +137,18 @@ export class ForwardedProposals {
   close(): void {
     this.remove(this.#queue);
   }
+}
+
+/** What the disks of a group lack: see the properties of `Leadership` with these names. */
+export interface Shortage {
+  readonly lacksSpace: boolean;
+  readonly lacksReserve: boolean;
+}
+
+/** True if the disks don't have what a write needs. */
+export function isRefused(need: SpaceNeed, shortage: Shortage): boolean {
+  if (need === "free") return shortage.lacksSpace;
+  return need === "reserved" && shortage.lacksReserve;
 }
 
 /** The error for a client whose write the leader refused. */

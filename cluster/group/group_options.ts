@@ -74,6 +74,10 @@ export interface GroupOutputs {
   refused(message: Message, reason: string): void;
   /** The reason if the disk is full and the leader must refuse writes, otherwise null. */
   writeRefusal(): string | null;
+  /** True if the disk is full or nearly full, so that the replica should keep only a short log. */
+  isDiskTight(): boolean;
+  /** True if the disk is full, and what is left of its reserved space is needed for deletes. */
+  isReserveLow(): boolean;
   /** True if the disk is so full that this replica cannot even accept entries from a leader. */
   diskExhausted(): boolean;
   /**

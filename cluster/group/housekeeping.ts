@@ -25,7 +25,7 @@ export interface HousekeepingOptions {
   readonly clock: Pick<GroupClock, "ticks">;
   readonly logClock: Pick<LogClock, "timeMs">;
   readonly jobs: Pick<Jobs, "run">;
-  readonly outputs: Pick<GroupOutputs, "writeRefusal">;
+  readonly outputs: Pick<GroupOutputs, "writeRefusal" | "isDiskTight">;
   /** Gives an input to the Raft core, and performs its effects. */
   readonly step: (input: Input) => void;
 }
@@ -61,7 +61,7 @@ export class Housekeeping {
     const unneeded = this.#logRetention.target(disk, {
       progress: core.progress(),
       entriesMax: settings.catchUpEntries,
-      isFull: outputs.writeRefusal() !== null,
+      isTight: outputs.isDiskTight(),
       tick: clock.ticks,
     });
     const target = Math.min(unneeded, core.stableIndex);

@@ -44,7 +44,10 @@ export interface LeadershipOptions {
   >;
   readonly clock: Pick<GroupClock, "givenTicks">;
   readonly stateCheck: Pick<StateCheck, "isDiverged" | "isOutvoted">;
-  readonly outputs: Pick<GroupOutputs, "writeRefusal" | "unfitReason">;
+  readonly outputs: Pick<
+    GroupOutputs,
+    "writeRefusal" | "isReserveLow" | "unfitReason"
+  >;
   /** Queues a transfer of leadership for the next Ready cycle. */
   readonly enqueue: (
     input: { type: "transfer"; target: MemberId | null },
@@ -58,6 +61,8 @@ export class Leadership {
   readonly #fit = new Set<MemberId>();
   /** The voters that have reported a full disk to this leader. */
   readonly #full = new Set<MemberId>();
+  /** The voters among them that have also reported that their reserved space runs low. */
+  readonly #lowOnReserve = new Set<MemberId>();
   /** The tick at which the role last changed, or at which this replica last tried a transfer. */
   #sinceTick = 0;
   /** The last transfer, and the pause before another transfer to the same replica. */
@@ -86,9 +91,22 @@ export class Leadership {
    * followers leave no majority that could store them.
    */
   get lacksSpace(): boolean {
-    const full = this.#full;
-    return this.#options.outputs.writeRefusal() !== null || full.size > 0 &&
-        !hasQuorum(this.#options.core.configuration, (id) => !full.has(id));
+    return this.#options.outputs.writeRefusal() !== null ||
+      this.#hasNoQuorumWithout(this.#full);
+  }
+
+  /**
+   * True if the leader must also refuse the writes that a full disk still accepts, unless they
+   * remove something: the reserved space runs low on its own disk, or on too many other disks.
+   */
+  get lacksReserve(): boolean {
+    return this.#options.outputs.isReserveLow() ||
+      this.#hasNoQuorumWithout(this.#lowOnReserve);
+  }
+
+  #hasNoQuorumWithout(voters: ReadonlySet<MemberId>): boolean {
+    return voters.size > 0 &&
+      !hasQuorum(this.#options.core.configuration, (id) => !voters.has(id));
   }
 
   /**
@@ -106,8 +124,13 @@ export class Leadership {
     if (message.type !== "heartbeatReply" || this.#unfitReason() === null) {
       return message;
     }
-    const isFull = this.#options.outputs.writeRefusal() !== null;
-    return { ...message, ...isFull && { diskFull: true }, unfit: true };
+    const { outputs } = this.#options;
+    return {
+      ...message,
+      ...outputs.writeRefusal() !== null && { diskFull: true },
+      ...outputs.isReserveLow() && { reserveLow: true },
+      unfit: true,
+    };
   }
 
   /** Call for every message from another member. */
@@ -115,10 +138,12 @@ export class Leadership {
     // A follower sends this message only to pass on the request of an operator.
     if (message.type === "transferLeadership") this.#reason = REQUESTED;
     if (message.type !== "heartbeatReply") return;
-    const { from, unfit, diskFull } = message;
+    const { from, unfit, diskFull, reserveLow } = message;
     const { configuration } = this.#options.core;
     if (diskFull && isVoter(configuration, from)) this.#full.add(from);
     else this.#full.delete(from);
+    if (reserveLow && this.#full.has(from)) this.#lowOnReserve.add(from);
+    else this.#lowOnReserve.delete(from);
     // A follower that has just restarted may not know yet that its data is wrong.
     const isWrong = this.#options.stateCheck.isOutvoted(from);
     if (unfit || diskFull || isWrong) this.#fit.delete(from);
@@ -129,6 +154,7 @@ export class Leadership {
   roleChanged(): void {
     this.#fit.clear();
     this.#full.clear();
+    this.#lowOnReserve.clear();
     this.#sinceTick = this.#ticks;
   }
 

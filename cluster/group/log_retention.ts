@@ -24,15 +24,41 @@ import type { Index, MemberId } from "../../replicate/message.ts";
  */
 const HOLD_TICKS_MAX = 1200;
 
-/** The bytes of log to keep on a full disk. That is enough for followers that are running. */
-const FULL_BYTES = 1024 * 1024;
+/** The bytes of log to keep on a nearly full disk. That is enough for running followers. */
+const TIGHT_BYTES = 1024 * 1024;
+
+/**
+ * On a nearly full disk, a leader still keeps up to this many bytes for followers that respond but
+ * lag. They would otherwise need a snapshot, for which the disks have no space.
+ */
+const TIGHT_LAG_BYTES_MAX = 16 * 1024 * 1024;
 
 /**
  * A group drops an applied entry once the journal has grown by this many bytes since the entry was
  * written. All groups of a node share the journal, so one old entry would keep much space in use.
  */
-export function journalBytesMax(isFull: boolean): number {
-  return isFull ? FULL_BYTES : LIMITS.logBytesMax;
+export function journalBytesMax(isTight: boolean): number {
+  return isTight ? TIGHT_BYTES : LIMITS.logBytesMax;
+}
+
+/** What a leader knows about a follower: its last entry, and whether it responds. */
+interface FollowerProgress {
+  readonly match: Index;
+  readonly isActive: boolean;
+}
+
+/** The last entry that no responding follower needs, unless that follower lags too far. */
+function beforeLagging(
+  disk: ReplicaStorage,
+  progress: ReadonlyMap<MemberId, FollowerProgress>,
+): Index {
+  const oldest = disk.beforeNewest({
+    entriesMax: Infinity,
+    bytesMax: TIGHT_LAG_BYTES_MAX,
+  });
+  return progress.values()
+    .filter(({ match, isActive }) => isActive && match >= oldest)
+    .reduce((index, { match }) => Math.min(index, match), Infinity);
 }
 
 /** Decides how much of the log a replica drops. Only a leader keeps entries for other members. */
@@ -57,15 +83,15 @@ export class LogRetention {
   /** The index up to which the log may be dropped. */
   target(
     disk: ReplicaStorage,
-    { progress, entriesMax, isFull, tick }: {
-      progress: ReadonlyMap<MemberId, { readonly match: Index }>;
+    { progress, entriesMax, isTight, tick }: {
+      progress: ReadonlyMap<MemberId, FollowerProgress>;
       entriesMax: number;
-      /** True if the disk is full: then the cluster needs the space. */
-      isFull: boolean;
+      /** True if the disk is full or nearly full: then the cluster needs the space. */
+      isTight: boolean;
       tick: number;
     },
   ): Index {
-    const spaceBytes = isFull ? FULL_BYTES : Infinity;
+    const spaceBytes = isTight ? TIGHT_BYTES : Infinity;
     const bytesMax = Math.min(LIMITS.catchUpBytesMax, spaceBytes);
     const target = this.limit(disk.beforeNewest({ entriesMax, bytesMax }), {
       matchOf: (member) => progress.get(member)?.match,
@@ -74,9 +100,12 @@ export class LogRetention {
     const { firstIndex, storeState: { appliedIndex } } = disk;
     // The groups of a node share one journal, which frees its space from the oldest end. So the old
     // entries of an idle group must go, or they would keep the newer entries of all groups on disk.
-    const outdated = disk.outdatedIndex(journalBytesMax(isFull));
+    const outdated = disk.outdatedIndex(journalBytesMax(isTight));
     if (disk.logBytes <= LIMITS.logBytesMax) {
-      return Math.max(target, Math.min(outdated, appliedIndex));
+      const unneeded = Math.max(target, Math.min(outdated, appliedIndex));
+      return isTight
+        ? Math.min(unneeded, beforeLagging(disk, progress))
+        : unneeded;
     }
     // The log is too large. Drop at least its oldest quarter, even if a member still needs it.
     const quarter = Math.floor((appliedIndex - firstIndex) / 4);

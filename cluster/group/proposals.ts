@@ -22,7 +22,7 @@ import type { GroupBudgets } from "../../base/resources.ts";
 import type { Caller } from "../../store/caller.ts";
 import { encodeCommand, type Request } from "../../store/command.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
-import { growsStore } from "../../store/footprint.ts";
+import { type SpaceNeed, spaceNeedOf } from "../../store/footprint.ts";
 import { commandOf } from "../../store/operations/table.ts";
 import { assert, DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -50,8 +50,8 @@ export interface WriteWaiter {
 /** A write without a result. */
 export interface Proposal {
   readonly id: number;
-  /** True if it needs disk space; see {@linkcode growsStore}. */
-  readonly grows: boolean;
+  /** Decides whether a full disk refuses the write. */
+  readonly spaceNeed: SpaceNeed;
   /** The command, encoded. */
   readonly data: Uint8Array;
   readonly waiter: WriteWaiter;
@@ -148,10 +148,10 @@ export class Proposals {
     this.#bytes += data.length;
     budgets.proposals.charge(1);
     budgets.proposalBytes.charge(data.length);
-    const grows = growsStore(commandOf(request).footprint(request));
+    const spaceNeed = spaceNeedOf(commandOf(request).footprint(request));
     const proposal = {
       id,
-      grows,
+      spaceNeed,
       data,
       waiter,
       deadlineTick,

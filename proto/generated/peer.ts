@@ -1233,6 +1233,7 @@ function readMessage_heartbeatReply(reader: pb.Reader) {
   let $readRound: HeartbeatReply["readRound"] = 0;
   let $diskFull: HeartbeatReply["diskFull"];
   let $unfit: HeartbeatReply["unfit"];
+  let $reserveLow: HeartbeatReply["reserveLow"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1247,10 +1248,14 @@ function readMessage_heartbeatReply(reader: pb.Reader) {
         $unfit = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 56: {
+        $reserveLow = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 7]);
     }
   }
-  return { type: "heartbeatReply" as const, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit };
+  return { type: "heartbeatReply" as const, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow };
 }
 
 function readMessage_vote(reader: pb.Reader) {
@@ -1761,12 +1766,15 @@ export interface HeartbeatReply {
   readonly diskFull?: boolean | undefined;
   /** The follower should not become the leader: its disk is full or slow, or its data is wrong. */
   readonly unfit?: boolean | undefined;
+  /** The follower's disk is full, and the rest of its reserved space is needed for deletes. */
+  readonly reserveLow?: boolean | undefined;
 }
 
 export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
   let $readRound: HeartbeatReply["readRound"] = 0;
   let $diskFull: HeartbeatReply["diskFull"];
   let $unfit: HeartbeatReply["unfit"];
+  let $reserveLow: HeartbeatReply["reserveLow"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1781,10 +1789,14 @@ export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
         $unfit = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 56: {
+        $reserveLow = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 7]);
     }
   }
-  return { readRound: $readRound, diskFull: $diskFull, unfit: $unfit };
+  return { readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow };
 }
 
 export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply): void {
@@ -1796,6 +1808,9 @@ export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply):
   }
   if (message.unfit !== undefined) {
     writer.boolean(3, message.unfit);
+  }
+  if (message.reserveLow !== undefined) {
+    writer.boolean(7, message.reserveLow);
   }
 }
 

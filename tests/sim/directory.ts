@@ -43,6 +43,7 @@ export function emptyDirectory(identity: Identity): Directory {
 export class SimFiles implements ReplicaFiles {
   readonly journal: Journal;
   readonly spareBytes = Infinity;
+  readonly reserve = { provideFor() {} };
   readonly process: Process;
   readonly directory: Directory;
   /** The open files. */

@@ -196,6 +196,39 @@ smallDiskTest(
 );
 
 smallDiskTest(
+  "reserve: commits that change the same pages again and again don't use it up",
+  ({ path, reserve, disks }) => {
+    const rows = new SqliteRows({ path, reserve });
+    disks.addBallast("a", 0);
+    // The file must grow for this row, or no later commit can leave the write-ahead log.
+    commitRow(rows, ROW_BYTES);
+    for (let round = 0; round < 50; round++) {
+      rows.save("hard", String(round % 10).repeat(RESERVE_BYTES / 40));
+      rows.commit();
+    }
+    assertEquals(rows.isCommitPostponed, false);
+    assert(reserve.missingBytes < MIB, `${reserve.missingBytes} bytes used`);
+    rows.close();
+  },
+);
+
+smallDiskTest(
+  "reserve: holds the space for deleting all keys, and keeps it while keys are uncounted",
+  ({ path, reserve }) => {
+    const sizeFor = (deletionBytes: number, mayShrink: boolean) => {
+      for (let step = 0; step < 3; step++) {
+        reserve.provideFor(deletionBytes, { mayShrink: () => mayShrink });
+      }
+      return fileBytes(`${path}.reserve`) - RESERVE_BYTES;
+    };
+    assertEquals(
+      [sizeFor(5 * MIB, true), sizeFor(0, false), sizeFor(0, true)],
+      [20 * MIB, 20 * MIB, 0],
+    );
+  },
+);
+
+smallDiskTest(
   "full disk: a snapshot that would fill the disk isn't started",
   async ({ path }) => {
     new ReplicaStorage({ path, bootstrap, journal: journalInMemory() }).close();

@@ -52,6 +52,7 @@ class World {
   readonly disks: ReadonlyMap<MemberId, ReplicaStorage>;
   readonly clock = new TestClock();
   readonly full = new Set<MemberId>();
+  readonly lowOnReserve = new Set<MemberId>();
   /** Members that do not run. */
   readonly dead = new Set<MemberId>();
   /** Every message that was sent. */
@@ -114,6 +115,8 @@ class World {
             if (level !== "info" || cause === undefined) return;
             this.causes.push(`${member} ${text}: ${cause}`);
           },
+          isDiskTight: () => this.full.has(member),
+          isReserveLow: () => this.lowOnReserve.has(member),
         },
       }),
     ]));
@@ -500,6 +503,30 @@ Deno.test("group: the leader refuses writes if the disks of most voters are full
   world.full.delete(follower.member);
   world.tick(10);
   assertEquals(outcomes(), ["done", "done"]);
+});
+
+Deno.test("group: when most reserves run low, the leader refuses to retry jobs, but still drops them", () => {
+  const { world, leader, follower, other } = elected();
+  const outcomes = () => {
+    const calls = (["retry", "drop"] as const).flatMap((action) => {
+      const change = { queue: "queue:a/", action, id: "a" };
+      const request = transact({
+        type: "changeMessages",
+        ...change,
+        allThroughRevision: 0,
+      });
+      return [leader, follower].map((node) => world.propose(node, request));
+    });
+    world.run();
+    return calls.map(({ outcome }) => outcome);
+  };
+  for (const { member } of [follower, other]) world.full.add(member);
+  world.lowOnReserve.add(follower.member);
+  world.tick(10);
+  assertEquals(outcomes(), ["done", "done", "done", "done"]);
+  world.lowOnReserve.add(other.member);
+  world.tick(10);
+  assertEquals(outcomes(), ["DISK_FULL", "DISK_FULL", "done", "done"]);
 });
 
 Deno.test("group: a leader with a full disk steps down, but only for a replica with space", () => {

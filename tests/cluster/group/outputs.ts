@@ -88,6 +88,8 @@ export function testOutputs(
     usersChanged: () => {},
     refused: () => {},
     writeRefusal: () => null,
+    isDiskTight: () => false,
+    isReserveLow: () => false,
     diskExhausted: () => false,
     unfitReason: () => null,
     refusalToRemove: () => null,

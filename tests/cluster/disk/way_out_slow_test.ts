@@ -1,0 +1,92 @@
+/** Disks that data alone has filled: the node says so once, and deleting the data ends it. */
+
+import { assert, assertEquals, assertGreater } from "@std/assert";
+import { hasCode } from "../../../base/errors.ts";
+import { LIMITS } from "../../../base/limits.ts";
+import { connect } from "../../../mod.ts";
+import { eventually, type TestCluster } from "../../harness/cluster.ts";
+import { runOn } from "../../harness/dkv.ts";
+import { smallDisksTest } from "../../harness/small_disks.ts";
+
+const MIB = 1024 * 1024;
+const TIMEOUT_MS = 30_000;
+
+/** Repeats a write, several at a time, until the disk is full. Returns how many have succeeded. */
+async function fill(write: (at: number) => Promise<unknown>): Promise<number> {
+  let [begun, done] = [0, 0];
+  await Promise.all(Array.from({ length: 32 }, async () => {
+    try {
+      for (;; done++) await write(begun++);
+    } catch (error) {
+      if (!hasCode(error, "DISK_FULL")) throw error;
+    }
+  }));
+  return done;
+}
+
+function timesFull(cluster: TestCluster): number {
+  return cluster.node("node1").output.split("the disk is full").length - 1;
+}
+
+smallDisksTest(
+  "full disk: one delete of more keys than the usual reserve holds frees it, also after a restart",
+  { nodes: 1, diskBytes: 250 * MIB },
+  async (cluster, disks) => {
+    const options = { timeoutMs: TIMEOUT_MS };
+    await using admin = await connect(cluster.addresses, options);
+    await admin.databases.create("events");
+    await using kv = await connect(cluster.addresses, {
+      ...options,
+      database: "events",
+    });
+    // Each of these keys needs a page of its own, which it fills only by half.
+    const keyBytes = 2100;
+    const count = await fill((at) =>
+      kv.put(`logs/${at}`.padEnd(keyBytes, "."), "")
+    );
+    assertGreater(count * keyBytes, LIMITS.commitReserveBytes / 2);
+    assertEquals(timesFull(cluster), 1);
+    disks.addBallast("node1", 0);
+    await cluster.kill("node1");
+    await cluster.restart("node1");
+
+    const database = ["--database", "events"];
+    const deleted = await runOn(
+      cluster,
+      "del",
+      "--prefix",
+      "logs/",
+      ...database,
+    );
+    assert(deleted.out.startsWith(`${count} keys deleted`), deleted.out);
+    assertEquals((await runOn(cluster, "compact", ...database)).code, 0);
+    await eventually("writes succeed", () => kv.put("a", ""), TIMEOUT_MS);
+  },
+);
+
+smallDisksTest(
+  "full disk: jobs that fail with long errors leave room to remove them",
+  { nodes: 1, diskBytes: 110 * MIB },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, {
+      timeoutMs: TIMEOUT_MS,
+    });
+    const queue = kv.queue("mail");
+    const count = await fill(() =>
+      queue.enqueue("x".repeat(50_000), { backoffMs: [0, 0, 0] })
+    );
+    const listener = await queue.listen(() => {
+      throw new Error("503 ".repeat(4000));
+    }, { concurrency: 64, onError() {} });
+    await eventually(
+      "all jobs are dead",
+      async () => (await queue.status()).dead === count,
+      TIMEOUT_MS,
+    );
+    await listener.stop();
+    assertEquals(timesFull(cluster), 1);
+    assertEquals(await queue.drop({ all: true }), count);
+    assertEquals((await runOn(cluster, "compact")).code, 0);
+    await eventually("writes succeed", () => kv.put("a", ""), TIMEOUT_MS);
+  },
+);
