@@ -151,7 +151,7 @@ export class Store {
     const index = this.#index = loader.keys;
     const versions = { rows, state, index, renewals };
     const mvcc = this.#mvcc = new Mvcc(versions);
-    const visible = this.#visible = new VisibleKeys(mvcc, renewals);
+    const visible = this.#visible = new VisibleKeys(mvcc);
     const forReaders = { ...versions, mvcc: visible };
     const compactor = new Compactor(versions);
     const keyHistory = this.keyHistory = new KeyHistory(forReaders);

@@ -12,7 +12,7 @@
 import { assert, DkvError } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
-import { isDeadline } from "../proto/formats/deadline.ts";
+import { isDeadline, leaseOfDeadline } from "../proto/formats/deadline.ts";
 import type { DeadlineHeap } from "./index/deadline_heap.ts";
 import type { KeyIndex, KeyRecord } from "./index/key_index.ts";
 import type { Pace } from "./pace.ts";
@@ -27,6 +27,7 @@ import {
   type ReadPoint,
   type StoredEntry,
 } from "./range.ts";
+import type { Renewals } from "./renewals.ts";
 import { entryBytes } from "./result.ts";
 import {
   EXPIRED,
@@ -135,14 +136,17 @@ export interface MvccNeeds {
     & Pick<StoreState, "compactRevision" | "physicalRevision" | "restore">;
   /** Must contain every version that `rows` has. */
   readonly index: KeyIndex;
+  readonly renewals: Pick<Renewals, "deadlineMsOf">;
 }
 
 export class Mvcc {
   readonly #rows: MvccNeeds["rows"];
   readonly #state: MvccNeeds["state"];
   readonly #index: KeyIndex;
+  readonly #renewals: MvccNeeds["renewals"];
 
-  constructor({ rows, state, index }: MvccNeeds) {
+  constructor({ rows, state, index, renewals }: MvccNeeds) {
+    this.#renewals = renewals;
     this.#rows = rows;
     this.#state = state;
     this.#index = index;
@@ -199,13 +203,19 @@ export class Mvcc {
     const row = this.#rows.readVersion(position);
     assert(row.type === "put", `Row ${position} is not a put`);
     const entry = toEntry(row);
-    if (!isDeadline(row.lease)) return entry;
-    // A row has the deadline with which the key was written. If it is the newest version, the index
-    // has the current deadline, which a renewal may have changed.
-    const newest = this.record(row.key);
-    return newest?.position === position
-      ? { ...entry, lease: newest.lease }
-      : entry;
+    const lease = this.#renewedLease(position, row.lease);
+    return lease === row.lease ? entry : { ...entry, lease };
+  }
+
+  /**
+   * A row has the deadline with which its key was written. This returns the deadline after the last
+   * renewal of that version. Otherwise, an export of a past revision would show a renewed key as
+   * long expired, and an import would skip the key.
+   */
+  #renewedLease(position: number, written: bigint): bigint {
+    if (!isDeadline(written)) return written;
+    const renewedMs = this.#renewals.deadlineMsOf(position);
+    return renewedMs === undefined ? written : leaseOfDeadline(renewedMs);
   }
 
   /** The keys with a TTL. */
@@ -536,7 +546,7 @@ export class Mvcc {
     const [row] = this.#rows.scanVersions(position, 1);
     assert(row?.position === position, () => `Row ${position} is missing`);
     const { createRevision, revision: modRevision, version, valueBytes } = row;
-    const { lease } = row;
+    const lease = this.#renewedLease(position, row.lease);
     const older = { createRevision, modRevision, version, valueBytes };
     return { ...newest, ...older, lease, position };
   }

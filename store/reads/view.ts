@@ -32,7 +32,7 @@ import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
 import type { VisibleKeys } from "./visible_keys.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { isDeadline } from "../../proto/formats/deadline.ts";
+import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 
 /** What a view reads from the store. */
 export interface ViewSource {
@@ -40,7 +40,7 @@ export interface ViewSource {
     & RangeSource
     & Pick<
       VisibleKeys,
-      "list" | "countAt" | "visitLeased" | "lastDeadlineMsOf"
+      "list" | "countAt" | "visitLeased"
     >;
   readonly keyHistory: Pick<KeyHistory, "visitChanged">;
 }
@@ -261,7 +261,7 @@ export class View implements RangeSource {
     if (keys !== null) return keys.has(key);
     if (!isDeadline(lease)) return false;
     const { ranges } = this.#source();
-    return ranges.lastDeadlineMsOf(ranges.metaAt(key, this.point)) <= untilMs;
+    return deadlineOf(ranges.metaAt(key, this.point).lease) <= untilMs;
   }
 }
 

@@ -8,11 +8,6 @@
  * @module
  */
 
-import {
-  deadlineOf,
-  isDeadline,
-  leaseOfDeadline,
-} from "../../proto/formats/deadline.ts";
 import type { KeyRecord } from "../index/key_index.ts";
 import {
   futureError,
@@ -29,21 +24,18 @@ import type {
   ReadPoint,
   StoredEntry,
 } from "../range.ts";
-import type { Renewals } from "../renewals.ts";
 
 /** The methods for readers. A method without a comment does what its namesake in `Mvcc` does. */
 export type KeyReader = Omit<VisibleKeys, "markComplete" | "pause" | "resume">;
 
 export class VisibleKeys {
   readonly #mvcc: Mvcc;
-  readonly #renewals: Pick<Renewals, "deadlineMsOf">;
   /** The state at the last call of {@linkcode markComplete}. */
   readonly #complete = { revision: 0, nextPosition: 0, size: 0 };
   #isPaused = false;
 
-  constructor(mvcc: Mvcc, renewals: Pick<Renewals, "deadlineMsOf">) {
+  constructor(mvcc: Mvcc) {
     this.#mvcc = mvcc;
-    this.#renewals = renewals;
   }
 
   // ---------------------------------------------------------------- for the store
@@ -90,26 +82,20 @@ export class VisibleKeys {
 
   find(key: Key): KeyRecord | undefined {
     if (!this.#isPaused) return this.#mvcc.find(key);
-    const record = this.#mvcc.findAt(key, this.revision);
-    return record && this.#withRenewal(record);
+    return this.#mvcc.findAt(key, this.revision);
   }
 
   visit(range: KeyRange, visit: (record: KeyRecord) => boolean): void {
     if (!this.#isPaused) return this.#mvcc.visit(range, visit);
-    this.#mvcc.visitAt(
-      range,
-      this.revision,
-      (record) => visit(this.#withRenewal(record)),
-    );
+    this.#mvcc.visitAt(range, this.revision, visit);
   }
 
   get(key: Key, revision: number): StoredEntry | null {
-    const entry = this.#mvcc.get(key, this.#visible(revision));
-    return entry && this.#withVisibleDeadline(entry);
+    return this.#mvcc.get(key, this.#visible(revision));
   }
 
   read(position: number): StoredEntry {
-    return this.#withVisibleDeadline(this.#mvcc.read(position));
+    return this.#mvcc.read(position);
   }
 
   count(range: KeyRange, revision: number): number {
@@ -119,21 +105,15 @@ export class VisibleKeys {
   list(range: KeyRange, options: ListOptions): ListPage {
     if (!this.#isPaused) return this.#mvcc.list(range, options);
     const revision = this.#visible(options.revision);
-    const page = this.#mvcc.list(range, { ...options, revision });
-    const entries = page.entries
-      .map((entry) => this.#withVisibleDeadline(entry));
-    return { ...page, entries };
+    return this.#mvcc.list(range, { ...options, revision });
   }
 
   scan(range: KeyRange, options: ScanOptions): ScanPart {
-    const part = this.#mvcc.scan(range, options);
-    if (!this.#isPaused) return part;
-    const metas = part.metas.map((meta) => this.#withVisibleDeadline(meta));
-    return { ...part, metas };
+    return this.#mvcc.scan(range, options);
   }
 
   metaAt(key: Key, at: ReadPoint): EntryMeta {
-    return this.#withVisibleDeadline(this.#mvcc.metaAt(key, at));
+    return this.#mvcc.metaAt(key, at);
   }
 
   values(metas: readonly EntryMeta[], at: ReadPoint): Uint8Array[] {
@@ -153,38 +133,10 @@ export class VisibleKeys {
     return this.#mvcc.visitLeased(visit);
   }
 
-  /** When the TTL of a version ends, with its renewals, also if the version has been replaced. */
-  lastDeadlineMsOf({ position, lease }: EntryMeta): number {
-    return this.#renewals.deadlineMsOf(position) ?? deadlineOf(lease);
-  }
-
   /** The revision to ask `Mvcc` for, to which 0 and the next revision would show too much. */
   #visible(revision: number): number {
     if (!this.#isPaused) return revision;
     if (revision > this.revision) throw futureError(revision, this.revision);
     return revision || this.revision;
-  }
-
-  /**
-   * The index has the renewed deadline of a key only for its newest version. If the paused command
-   * has replaced that version, the row would give the deadline of the put, which may be over.
-   */
-  #withRenewal(record: KeyRecord): KeyRecord {
-    if (!isDeadline(record.lease)) return record;
-    const renewedMs = this.#renewals.deadlineMsOf(record.position);
-    return renewedMs
-      ? { ...record, lease: leaseOfDeadline(renewedMs) }
-      : record;
-  }
-
-  /** Like `#withRenewal`, for a version of any revision. Only the visible version is renewed. */
-  #withVisibleDeadline<Version extends Omit<StoredEntry, "value">>(
-    version: Version,
-  ): Version {
-    if (!this.#isPaused || !isDeadline(version.lease)) return version;
-    const visible = this.find(version.key);
-    return visible?.modRevision === version.modRevision
-      ? { ...version, lease: visible.lease }
-      : version;
   }
 }
