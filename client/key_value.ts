@@ -482,8 +482,8 @@ export class KeyValue extends KeyReader {
    * Sets the time after which a key is deleted, instead of its previous TTL or lease. `null`
    * removes them, so that the key stays. Returns whether the key exists.
    *
-   * Replacing one TTL by another writes no new version: checks of the key still hold, and watches
-   * deliver nothing. Adding the first TTL, or removing it, is a write of the same value.
+   * Postponing the end of a TTL writes no new version: checks of the key still hold, and watches
+   * deliver nothing. Adding, shortening or removing a TTL is a write of the same value.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";

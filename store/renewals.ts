@@ -1,7 +1,8 @@
 /**
  * Renewals of TTLs. A version of a key has the deadline with which it was written
- * (`proto/formats/deadline.ts`). A renewal writes no new version: that would store the value again,
- * and would fail the transactions of other clients that compare the key's revision.
+ * (`proto/formats/deadline.ts`). A renewal postpones that deadline, and writes no new version: that
+ * would store the value again, and would fail the transactions of other clients that compare the
+ * key's revision.
  *
  * Instead, a renewal writes a small row with the new deadline to the table of leases. That row
  * stays until a compaction removes the version, because a revert to the version needs its last

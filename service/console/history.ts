@@ -9,6 +9,7 @@ import { type ComponentChildren, h, type VNode } from "preact";
 import { useState } from "preact/hooks";
 import type { ClientMethod } from "../../base/protobuf.ts";
 import { counted, formatCount } from "../../base/text.ts";
+import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
 import {
   type Difference,
@@ -300,8 +301,16 @@ function DifferenceRow(
       keyView(entry.key),
       span({ class: "note preview" }, text),
     ),
+    open && from && to && from.lease !== to.lease &&
+      note(`Expiry: ${endText(from.lease)} → ${endText(to.lease)}`),
     open && h(ValueDiff, { from, to }),
   );
+}
+
+/** When a key with this lease or deadline is deleted. */
+function endText(lease: bigint): string {
+  if (isDeadline(lease)) return timeText(deadlineOf(lease));
+  return lease === 0n ? "never" : `with lease ${lease}`;
 }
 
 function revertAction(span: Span): Action {
@@ -337,7 +346,10 @@ function RevertPreview({ span }: { span: Span }): ComponentChildren {
     ? `the keys that start with ${keyText(prefix)}`
     : "all keys";
   const keys = key === undefined ? folder : keyText(key);
-  return `For ${keys} in ${databaseOf(shards[0]!)}: ${text}`;
+  const untouched = key === undefined ? " Queues stay as they are." : "";
+  return `For ${keys} in ${databaseOf(shards[0]!)}: ${text}${
+    data ? untouched : ""
+  }`;
 }
 
 /**

@@ -117,7 +117,7 @@ export function ValueDiff(
   if (name === undefined) {
     return empty(
       from?.value === to?.value
-        ? "The values are equal. Only one of them expires."
+        ? "The values are equal."
         : `The values differ after the first ${sizeText(EDITED_BYTES_MAX)}.`,
     );
   }

@@ -27,7 +27,7 @@
 import { DkvError } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
-import { isDeadline } from "../../proto/formats/deadline.ts";
+import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import type {
   ModifyRequest,
   ModifyRequestEncoding as NumberEncoding,
@@ -103,8 +103,8 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
     };
     const error = execution.announcePut(write) ?? execution.spend(value.length);
     if (error !== null) return error;
-    const isRenewal = isDeadline(record?.lease ?? 0n) &&
-      onlyRenews(request, write);
+    const isRenewal = onlySetsExpiry(request) &&
+      postpones(write, { lease: record!.lease, nowMs: keys.wallTimeMs });
     const readPrevious = execution.selectPrevious(
       returnPrevious && rangeOf(key),
     );
@@ -128,14 +128,26 @@ function keepsValue({ function: name }: ModifyRequest): boolean {
   return name === "keep" || name === "touch";
 }
 
-/**
- * True if a request only gives its key a new deadline. If the key already has a deadline, that
- * needs no new version (`store/renewals.ts`).
- */
-function onlyRenews(request: ModifyRequest, write: KeyWrite): boolean {
+/** True if a request changes nothing but the TTL or the lease of a key that exists. */
+function onlySetsExpiry(request: ModifyRequest): boolean {
   return keepsValue(request) && request.lease !== undefined &&
-    !request.returnPrevious &&
-    (write.ttlMs !== undefined || isDeadline(write.lease));
+    !request.returnPrevious;
+}
+
+/**
+ * True if a key, whose record has `lease`, has a TTL, and a write gives the key the same or a later
+ * deadline. Such a renewal needs no new version (`store/renewals.ts`). An earlier deadline does: it
+ * deletes data sooner, so watches must report it, and a revert must be able to undo it.
+ */
+function postpones(
+  write: KeyWrite,
+  { lease, nowMs }: { lease: bigint; nowMs: number },
+): boolean {
+  if (!isDeadline(lease)) return false;
+  if (write.ttlMs !== undefined) {
+    return nowMs + write.ttlMs >= deadlineOf(lease);
+  }
+  return isDeadline(write.lease) && write.lease >= lease;
 }
 
 /** Returns an error if the operand is invalid regardless of the current value. */

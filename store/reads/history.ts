@@ -184,8 +184,8 @@ export class HistoryView {
         if (steps >= STEPS_MAX) return page(key);
         const difference = {
           key,
-          from: this.#store().get(key, from),
-          to: this.#store().get(key, toRevision),
+          from: this.#entryAt(key, from),
+          to: this.#entryAt(key, toRevision),
         };
         const bytes = differenceBytes(difference);
         if (!isSame(difference.from, difference.to)) {
@@ -194,16 +194,14 @@ export class HistoryView {
             const isFull = differences.length === query.limit ||
               differences.length > 0 && pageBytes > PAGE_BYTES;
             if (isFull) return page(key);
-            differences.push({
-              ...difference,
-              from: this.#withLastDeadline(difference.from),
-            });
+            differences.push(difference);
           }
           counts[
             !difference.from ? "created" : difference.to ? "changed" : "deleted"
           ]++;
         }
-        if ((stepBytes += bytes + READ_COST_BYTES) < PAGE_BYTES) continue;
+        stepBytes += bytes + readCostBytes(difference);
+        if (stepBytes < PAGE_BYTES) continue;
         stepBytes = 0;
         steps++;
         yield;
@@ -214,8 +212,12 @@ export class HistoryView {
     return page("");
   }
 
-  /** An old version has the deadline with which it was put. This gives it the renewed one. */
-  #withLastDeadline(entry: StoredEntry | null): StoredEntry | null {
+  /**
+   * The entry of a key at a revision, with the deadline that its TTL has reached through renewals.
+   * Renewals have no revision, so they count for both sides of a difference, and are never undone.
+   */
+  #entryAt(key: Key, revision: number): StoredEntry | null {
+    const entry = this.#store().get(key, revision);
     if (entry === null || !isDeadline(entry.lease)) return entry;
     const deadlineMs = this.#store().keyHistory.lastDeadlineMs(entry);
     return { ...entry, lease: leaseOfDeadline(deadlineMs) };
@@ -226,11 +228,16 @@ export function differenceBytes({ from, to }: Difference): number {
   return (from ? entryBytes(from) : 0) + (to ? entryBytes(to) : 0);
 }
 
-/** True for equal values that both expire, or both don't. */
+/** The work of reading both entries. A deadline takes further reads, of the later versions. */
+function readCostBytes({ from, to }: Difference): number {
+  const hasTtl = isDeadline(from?.lease ?? 0n) || isDeadline(to?.lease ?? 0n);
+  return hasTtl ? 4 * READ_COST_BYTES : READ_COST_BYTES;
+}
+
+/** True if two entries have equal values, and the same lease or deadline. */
 export function isSame(a: StoredEntry | null, b: StoredEntry | null): boolean {
   if (a === null || b === null) return a === b;
-  return (a.lease === 0n) === (b.lease === 0n) &&
-    compareBytes(a.value, b.value) === 0;
+  return a.lease === b.lease && compareBytes(a.value, b.value) === 0;
 }
 
 /**

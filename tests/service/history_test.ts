@@ -15,6 +15,7 @@ import {
   KEY_VALUE_METHODS,
 } from "../../proto/generated/kvstore_client.ts";
 import { type Client, connect, DkvError } from "../../client/client.ts";
+import { CommandLine } from "../cli/command_line.ts";
 import { untilCandidates } from "../client/helpers.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
@@ -23,6 +24,7 @@ import { ROOT } from "../harness/needs.ts";
 
 type State = ReadonlyMap<string, string>;
 type WireEntry = { key: Uint8Array; value: Uint8Array } | null;
+type User = { email: string };
 type Paged = { next: Uint8Array };
 
 const NONE = new Uint8Array(0);
@@ -289,6 +291,71 @@ clusterTest(
       (await kv.get("later"))?.text(),
       (await kv.get("session"))?.lease,
     ], ["newer", lease]);
+  },
+);
+
+clusterTest(
+  "history: diff and revert treat every change of a TTL as a change, except a renewal",
+  ONE_NODE,
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const dkv = new CommandLine(cluster);
+    const hourMs = 3_600_000;
+    const users = kv.json<User, User, "email">("user/", undefined, {
+      indexes: { email: { unique: true } },
+    });
+    await using lease = await kv.lease({ ttlMs: hourMs });
+    const undone: Record<string, (key: string) => Promise<unknown>> = {
+      "put with a shorter TTL": (key) => kv.put(key, "v", { ttlMs: 60_000 }),
+      "put with a longer TTL": (key) => kv.put(key, "v", { ttlMs: 9 * hourMs }),
+      "put without a TTL": (key) => kv.put(key, "v"),
+      "shortened": (key) => kv.expire(key, 60_000),
+      "shortened, and gone": (key) => kv.expire(key, 1),
+      "shortened, and renewed": (key) =>
+        Promise.all([kv.expire(key, 60_000), kv.expire(key, 120_000)]),
+      "removed": (key) => kv.expire(key, null),
+    };
+    for (const key of [...Object.keys(undone), "renewed", "leased"]) {
+      await kv.put(key, "v", { ttlMs: hourMs });
+      await kv.expire(key, 2 * hourMs);
+    }
+    await users.put("ann", { email: "a@b.c" }, { ttlMs: hourMs });
+    const { revision } = await kv.put("added", "v");
+    const expiries = async () =>
+      new Map(
+        await Array.fromAsync(kv.list(), ({ key, lease }) => [key, lease]),
+      );
+    const wanted = await expiries();
+
+    for (const [key, change] of Object.entries(undone)) await change(key);
+    await users.expire("ann", 60_000);
+    await kv.expire("added", 60_000);
+    await kv.expire("renewed", 3 * hourMs);
+    await kv.put("leased", "v", { lease: lease.id });
+    await eventually(
+      "the expiry",
+      async () => !await kv.get("shortened, and gone"),
+    );
+    wanted.set("renewed", (await kv.get("renewed"))!.lease);
+    wanted.set("leased", lease.id);
+    // A read of the past has the renewed deadline, not the deadline of the put.
+    const past = await kv.get("removed", { revision });
+    assertEquals(past?.lease, wanted.get("removed"));
+
+    const period = `--revision ${revision}`;
+    await dkv.prints(
+      `diff added ${period}`,
+      /^changed\tadded\tv \(does not expire\) -> v \(expires \S+Z\)\n$/,
+    );
+    await dkv.exits(`diff renewed ${period}`, 1, /Nothing has changed/);
+    const skipped = "1 left alone because of a lease, a TTL or their size\n";
+    // Besides the keys of `undone`: "added", the record of ann, and its index entry.
+    const count = Object.keys(undone).length + 3;
+    const revert = `revert --prefix= ${period}`;
+    await dkv.prints(revert, `${count} keys reverted; ${skipped}`);
+    assertEquals(await expiries(), wanted);
+    assertEquals(await Array.fromAsync(users.checkIndexes()), []);
+    await dkv.prints(revert, `0 keys reverted; ${skipped}`);
   },
 );
 
