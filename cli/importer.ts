@@ -18,7 +18,10 @@ import { readPieces, writeAll } from "../base/files.ts";
 import { toLatin1 } from "../base/latin1.ts";
 import { KIB, LIMITS } from "../base/limits.ts";
 import { allWrites } from "../base/outcome.ts";
+import { counted } from "../base/text.ts";
 import type { Client, PutOperation } from "../client/client.ts";
+import { leaseOfDeadline } from "../proto/formats/deadline.ts";
+import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
 import { CommandError, UsageError } from "./exit.ts";
 import { isPipe, openFile, streamOf } from "./input.ts";
 import {
@@ -272,6 +275,11 @@ export class BatchWriter implements AsyncDisposable {
   readonly #client: Client;
   readonly #source: Source;
   readonly #isSharded: boolean;
+  readonly #database: string;
+  /** The records that were skipped because their expiry time has passed. */
+  #expired = 0;
+  /** The imported entries of Deno KV whose keys name another database than `#database`. */
+  #foreignEntries = 0;
   /**
    * The cluster's Unix time minus this process's monotonic time. Adding `performance.now()` gives
    * the time of the cluster, by which keys expire. The clock of this machine may be wrong.
@@ -300,6 +308,7 @@ export class BatchWriter implements AsyncDisposable {
     this.#client = client;
     this.#source = source;
     this.#isSharded = status.shards > 0;
+    this.#database = status.database || "default";
     this.#originMs = status.timeMs - performance.now();
   }
 
@@ -309,9 +318,13 @@ export class BatchWriter implements AsyncDisposable {
    */
   add(record: KeyValueRecord, line: number): Promise<void> | void {
     const { key, value, expiresAtMs = Infinity } = record;
-    const ttlMs = Math.ceil(expiresAtMs - this.#originMs - performance.now());
-    if (ttlMs <= 0) return;
-    const expiry = ttlMs < Infinity && { ttlMs };
+    if (expiresAtMs <= this.#originMs + performance.now()) {
+      this.#expired++;
+      return;
+    }
+    // The key gets the exact deadline, not a TTL that starts whenever the put arrives. Otherwise, a
+    // record and the entries of its indexes would expire at different times.
+    const lease = expiresAtMs < Infinity ? leaseOfDeadline(expiresAtMs) : 0n;
     const name = toLatin1(key);
     const bytes = key.length + value.length;
     const isFull = this.#puts.length >= LIMITS.transactionOperationsMax ||
@@ -319,11 +332,29 @@ export class BatchWriter implements AsyncDisposable {
     if (isFull || this.#busy.has(name)) {
       return this.#makeRoom(name).then(() => this.add(record, line));
     }
-    this.#puts.push({ type: "put", key, value, ...expiry });
+    this.#puts.push({ type: "put", key, value, lease });
     this.#busy.add(name);
     this.#bytes += bytes;
     this.#line = line;
     this.records++;
+    const owner = parseEntryKey(name)?.database ?? this.#database;
+    if (owner !== this.#database) this.#foreignEntries++;
+  }
+
+  /** Describes the records that programs won't find after the import, for people. */
+  warnings(): string[] {
+    const warnings: string[] = [];
+    if (this.#expired > 0) {
+      warnings.push(`skipped ${counted(this.#expired, "expired record")}`);
+    }
+    if (this.#foreignEntries > 0) {
+      const keys = counted(this.#foreignEntries, "key");
+      warnings.push(
+        `Deno KV won't find ${keys} of other databases in ${this.#database}. ` +
+          "To rename a database of Deno KV, use dkv restore --as",
+      );
+    }
+    return warnings;
   }
 
   /** Sends the last transaction and waits for all of them. */
@@ -351,8 +382,8 @@ export class BatchWriter implements AsyncDisposable {
     const [puts, line] = [this.#puts.splice(0), this.#line];
     if (puts.length === 0) return;
     this.#bytes = 0;
-    const put = ({ key, value, ttlMs }: PutOperation) =>
-      this.#client.put(key, value, defined({ ttlMs }));
+    const put = ({ key, value, lease }: PutOperation) =>
+      this.#client.put(key, value, defined({ lease }));
     const writes = this.#isSharded
       ? allWrites(puts.map(put))
       : this.#client.transact({ then: puts });

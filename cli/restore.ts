@@ -64,7 +64,11 @@ export async function restore(cli: Restoring): Promise<void> {
     cli,
     wasProtected: whole.isAuthEnabled,
   });
-  const warnings = [...backup.warnings, ...users.warnings];
+  const warnings = [
+    ...backup.warnings,
+    ...users.warnings,
+    ...usersLeftOut(whole, backup),
+  ];
   for (const warning of warnings) note(`warning: ${warning}`);
 
   const groups = backup.databases.flatMap(({ groups }) => groups);
@@ -165,6 +169,21 @@ function checkSelection(
 async function clusterMs(cli: Invocation): Promise<number> {
   await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
   return (await client.status()).timeMs;
+}
+
+/** Warns if `part`, which has one database of the backup `whole`, lacks users or roles. */
+function usersLeftOut(whole: Backup, part: Backup): string[] {
+  const missing = (["user", "role"] as const).flatMap((kind) => {
+    const countIn = ({ users }: Backup) =>
+      users.filter((row) => row.kind === kind).length;
+    const count = countIn(whole) - countIn(part);
+    return count > 0 ? counted(count, kind) : [];
+  });
+  if (missing.length === 0) return [];
+  const text = missing.join(" and ");
+  return [
+    `The restore of one database leaves out ${text}, with their permissions`,
+  ];
 }
 
 function hasRootPassword({ users }: Backup): boolean {

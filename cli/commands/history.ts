@@ -9,6 +9,7 @@ import { counted, formatTime, printable, shortened } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
 import { rangeOf, type Target, toRange } from "../../client/keys.ts";
 import { bytesField, Entry } from "../../client/result.ts";
+import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import {
@@ -26,6 +27,7 @@ import { EXIT, notFound, UsageError } from "../exit.ts";
 import { defined, moment, number, toggle, unixMsOf } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
+import { QueueCounter } from "../left_out.ts";
 import {
   keyOf,
   KEYS_FLAGS,
@@ -74,7 +76,10 @@ function printVersion(
   { revision, timeMs, entry }: KeyVersion,
 ): Promise<void> {
   const time = timeMs === 0 ? undefined : formatTime(timeMs);
-  const change = entry ? `${green("put")}\t${shown(entry)}` : red("del");
+  const expiry = entry?.lease ? ` (${expiryText(entry)})` : "";
+  const change = entry
+    ? `${green("put")}\t${shown(entry)}${expiry}`
+    : red("del");
   return cli.print(
     { type: entry ? "put" : "delete", revision, time, ...jsonOf(entry) },
     `${dim(String(revision))}\t${time ?? "time unknown"}\t${change}`,
@@ -100,7 +105,7 @@ export const diff = command({
   usage: PERIOD_USAGE,
   about: "print what has changed since a moment",
   details: [
-    "Prints each key that was created, changed or deleted, with the beginning of its old and new value. --json prints the whole values. The exit code is 1 if nothing has changed.",
+    "Prints each key that was created, changed or deleted, with the beginning of its old and new value, and with their expiry if that differs. --json prints the whole values. The exit code is 1 if nothing has changed.",
   ],
   examples: ["dkv diff --prefix gre --revision 1"],
   flags: PERIOD_FLAGS,
@@ -126,7 +131,10 @@ function printDifference(
   const { key } = (from ?? to)!;
   const type = from === null ? "created" : to === null ? "deleted" : "changed";
   const paint = { created: green, deleted: red, changed: yellow }[type];
-  const values = [from, to].flatMap((entry) => entry ? shown(entry) : []);
+  const isExpiryChanged = from && to && from.lease !== to.lease;
+  const values = [from, to].filter((entry) => entry !== null).map((entry) =>
+    isExpiryChanged ? `${shown(entry)} (${expiryText(entry)})` : shown(entry)
+  );
   return cli.print({
     type,
     ...bytesField("key", key),
@@ -140,14 +148,15 @@ export const revert = command({
   usage: PERIOD_USAGE,
   about: "undo the changes since a moment",
   details: [
-    "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time or revision.",
-    "It leaves keys alone that have changed after --until, or while it runs; the exit code is then 1. It also leaves alone keys with a lease, and old values whose TTL has ended.",
+    "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted. Keys get their old values and expiry times back. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time or revision.",
+    "It leaves keys alone that have changed after --until, or while it runs; the exit code is then 1. It also leaves alone keys with a lease, and old values whose TTL has ended. It never changes queues, locks or users.",
   ],
   examples: ["dkv put draft oops", "dkv revert draft --last"],
   flags: { ...PERIOD_FLAGS, "dry-run": toggle("only print what would happen") },
   async run(cli) {
     const { "dry-run": dryRun = false } = cli.flags;
     const total = { reverted: 0, conflicts: 0, skipped: 0 };
+    const queues = new QueueCounter();
     await forEachPage(cli, async (shard, period) => {
       const request = { ...period, dryRun };
       const page = await shard.request(HISTORY_METHODS.Revert, request, {
@@ -156,6 +165,8 @@ export const revert = command({
       total.reverted += page.reverted;
       total.conflicts += page.conflicts;
       total.skipped += page.skipped;
+      const isLastOfShard = page.next.length === 0;
+      if (isLastOfShard) await queues.add(shard, boundsOf(targetOf(cli)));
       return page.next;
     });
     const { reverted, conflicts, skipped } = total;
@@ -166,9 +177,18 @@ export const revert = command({
       `${skipped} left alone because of a lease, a TTL or their size`,
     ];
     await cli.print(total, parts.filter(Boolean).join("; "));
+    const untouched = queues.describe();
+    if (untouched !== null) note(`dkv: a revert leaves out ${untouched}`);
     return conflicts > 0 ? EXIT.notFound : EXIT.done;
   },
 });
+
+/** The keys that `diff` compares, and `revert` changes. */
+function targetOf(cli: Invocation<typeof PERIOD_FLAGS>): Target {
+  // Unlike for `del`, an empty prefix is allowed, because a revert can be reverted.
+  const isAll = cli.flags.prefix === "" && selectsAll(cli);
+  return isAll ? { prefix: "" } : selectedKeys(cli);
+}
 
 /**
  * Calls `take` for each page of the keys, with the revisions of the period that the flags select.
@@ -178,11 +198,9 @@ async function forEachPage(
   cli: Invocation<typeof PERIOD_FLAGS>,
   take: (shard: Client, request: RevertRequest) => Promise<Uint8Array>,
 ): Promise<void> {
-  const { prefix, at: atMs, until: untilMs = 0, last: isLast } = cli.flags;
+  const { at: atMs, until: untilMs = 0, last: isLast } = cli.flags;
   let { revision } = cli.flags;
-  // Unlike for `del`, an empty prefix is allowed, because a revert can be reverted.
-  const isAll = prefix === "" && selectsAll(cli);
-  const target = isAll ? { prefix } : selectedKeys(cli);
+  const target = targetOf(cli);
   if ([atMs, revision, isLast].filter(Boolean).length !== 1) {
     throw new UsageError(`${cli.name} takes --at TIME, --revision N or --last`);
   }
@@ -316,6 +334,11 @@ function boundsOf(target: Target): Range {
 function shown({ key, value }: EntryMessage): string {
   const text = denoKvText(key, value)?.value ?? printable(value);
   return shortened(text, SHOWN_CHARACTERS);
+}
+
+function expiryText({ lease }: EntryMessage): string {
+  if (isDeadline(lease)) return `expires ${formatTime(deadlineOf(lease))}`;
+  return lease === 0n ? "does not expire" : `lease ${lease}`;
 }
 
 function jsonOf(entry: EntryMessage | null): object | null {

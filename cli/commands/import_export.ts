@@ -1,6 +1,6 @@
 /**
- * The commands `export` and `import`. `json_lines.ts` defines the format, and `importer.ts` reads
- * and writes the records of an import.
+ * The commands `export` and `import`. `json_lines.ts` defines the format, `exporter.ts` reads the
+ * records of an export, and `importer.ts` reads and writes the records of an import.
  *
  * @module
  */
@@ -8,7 +8,9 @@
 import { errorOfStep, hasCode } from "../../base/errors.ts";
 import { replaceFile } from "../../base/files.ts";
 import { counted, formatCount } from "../../base/text.ts";
-import type { Client, Entry, ListOptions } from "../../client/client.ts";
+import type { Client } from "../../client/client.ts";
+import { toRange } from "../../client/keys.ts";
+import type { Range } from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
 import {
   connect,
@@ -17,32 +19,23 @@ import {
   timeoutFlag,
 } from "../connection.ts";
 import { EXIT, exitCodeOf } from "../exit.ts";
+import { Exporter } from "../exporter.ts";
 import { defined, number, text, toggle } from "../flags.ts";
 import { BatchWriter, Source } from "../importer.ts";
 import type { Invocation } from "../invocation.ts";
-import {
-  ExportChecksum,
-  formatRecord,
-  type KeyValueRecord,
-} from "../json_lines.ts";
+import { ExportChecksum, formatRecord } from "../json_lines.ts";
+import { describeCluster, LockCounter, QueueCounter } from "../left_out.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
 import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
 
 /** Long enough to outlast an election. */
 const TIMEOUT_MS = 30_000;
 const PATIENT = { timeoutMs: TIMEOUT_MS };
-/** A short timeout, for calls that an export can do without if they fail. */
-const BRIEFLY = { timeoutMs: 3000 };
 /**
  * An import continues this many revisions after the export's revision, because the exported cluster
  * may have kept running after the export.
  */
 const LATER_REVISIONS = 1_000_000_000;
-/** How many expiry times an export asks for at once. */
-const TTL_CALLS_MAX = 32;
-
-const LEASES_LEFT_OUT =
-  "dkv: without a majority, the expiry times of leases are not exported. dkv backup --data keeps them";
 
 const PATIENT_FLAGS = { ...DATABASE_FLAGS, timeout: timeoutFlag(TIMEOUT_MS) };
 const { json: _, ...EXPORT_FLAGS } = PATIENT_FLAGS;
@@ -53,7 +46,7 @@ export const exporting = command({
   usage: ["[PREFIX]", "--from KEY --to KEY"],
   about: "write keys and values as JSON lines",
   details: [
-    "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Keys with a TTL or a lease get expiresAt. Other databases, locks, elections, users and roles are not exported: see dkv backup. The first line is the revision of the cluster, and the last line is a checksum. With --file, the file appears only when the export is complete.",
+    "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Keys with a TTL or a lease get expiresAt. Queues with their messages, leases, locks, elections, users, roles and other databases are not exported. The command prints how many it leaves out; dkv backup saves them. The first line is the revision of the cluster, and the last line is a checksum. With --file, the file appears only when the export is complete.",
   ],
   permissions: ["write"],
   examples: ["dkv export > all.jsonl", "dkv export gre --file greetings.jsonl"],
@@ -68,7 +61,7 @@ export const exporting = command({
   async run(cli) {
     const { out, flags: { file: path, revision, serializable } } = cli;
     const keys = listedKeys(cli);
-    const isAll = "prefix" in keys && keys.prefix === "";
+    const range = toRange(keys);
     await using client = await connect(cli, PATIENT);
     const stores = await mapShards(cli, async (shard) => {
       const status = await shard.status();
@@ -79,9 +72,13 @@ export const exporting = command({
     }, { client, ...PATIENT });
     const current = Math.max(...stores.map(({ revision }) => revision));
     const count = stores.reduce((sum, { keys }) => sum + keys, 0);
-    const total = isAll ? count : null;
+    const total = isEverything(range) ? count : null;
     const isHidden = path === undefined && out.isTerminal;
     const progress = new ProgressBar("exporting", { isHidden });
+    await using exporter = new Exporter(
+      client,
+      (shard) => connect(cli, { ...PATIENT, shard }),
+    );
     let records = 0;
     await writeTo(path, out, async (target) => {
       const listed = { ...keys, ...defined({ revision, serializable }) };
@@ -90,7 +87,7 @@ export const exporting = command({
         checksum.add(line);
         return target.line(line);
       };
-      for await (const record of recordsOf(client, listed)) {
+      for await (const record of exporter.records(listed)) {
         if (records === 0) await write(ExportChecksum.head(current));
         await write(formatRecord(record));
         records++;
@@ -99,71 +96,44 @@ export const exporting = command({
       if (records > 0) await write(checksum.tail(current));
     });
     note(summary("exported", { records, seconds: progress.end() }));
-    if (isAll) await noteOtherDatabases(client);
+    await noteLeftOut(cli, { client, exporter, range });
     return records > 0 ? EXIT.done : EXIT.notFound;
   },
 });
 
-/** Lists keys with their expiry times. Only a majority can tell when a lease expires. */
-async function* recordsOf(
-  client: Client,
-  options: ListOptions,
-): AsyncGenerator<KeyValueRecord> {
-  // The cluster's Unix time minus this process's monotonic time. Expiry times are computed from it,
-  // because the clock of this machine may be wrong.
-  const originMs = (await client.status()).timeMs - performance.now();
-  let hasMajority = true;
-  const expiryOf = async ({ keyBytes, lease, expiresAtMs }: Entry) => {
-    if (expiresAtMs !== null) return expiresAtMs;
-    if (lease === 0n || !hasMajority) return undefined;
-    try {
-      const patience = options.serializable ? BRIEFLY : {};
-      const leftMs = await client.ttl(keyBytes, patience) ?? 0;
-      if (leftMs === Infinity) return undefined;
-      return Math.round(originMs + performance.now() + leftMs);
-    } catch (error) {
-      if (!options.serializable) throw error;
-      if (hasMajority) note(LEASES_LEFT_OUT);
-      hasMajority = false;
-    }
-  };
-  const recordOf = async (entry: Entry) => {
-    const expiresAtMs = await expiryOf(entry);
-    return { key: entry.keyBytes, value: entry.value, expiresAtMs };
-  };
-  const entries: Entry[] = [];
-  const take = () => Promise.all(entries.splice(0).map(recordOf));
-  for await (const entry of client.list(options)) {
-    if (!isCandidate(entry) && entries.push(entry) === TTL_CALLS_MAX) {
-      yield* await take();
-    }
-  }
-  yield* await take();
+function isEverything({ start, end }: Range): boolean {
+  return start.length === 0 && end.length === 0;
 }
 
-async function noteOtherDatabases(client: Client): Promise<void> {
+/** Prints what an export of a range of keys doesn't contain, if there is anything. */
+async function noteLeftOut(
+  cli: Invocation,
+  { client, exporter, range }: {
+    client: Client;
+    exporter: Exporter;
+    range: Range;
+  },
+): Promise<void> {
+  const queues = new QueueCounter();
+  const locks = new LockCounter();
+  const count = (shard: Client) =>
+    Promise.all([queues.add(shard, range), locks.add(shard, range)]);
+  const [ofCluster] = await Promise.all([
+    isEverything(range) ? describeCluster(client) : [],
+    mapShards(cli, count, { client, ...PATIENT }),
+  ]);
+  const parts = [
+    ...ofCluster,
+    queues.describe(),
+    locks.describe(),
+    ...exporter.describeLeftOut(),
+  ].filter((part) => part !== null);
+  if (parts.length === 0) return;
   const own = (await client.status()).database || "default";
-  // Listing the databases needs a majority and the role root. If it fails, the note is less
-  // specific.
-  const list = await client.databases.list(BRIEFLY).catch(() => null);
-  const names = list?.databases.map(({ name }) => name);
-  const others = names?.filter((name) => name !== own).join(", ");
-  if (others === "") return;
-  const omitted = others ?? "any other databases";
+  const omitted = parts.join("; ");
   note(
     `dkv: this export of ${own} leaves out ${omitted}. dkv backup saves everything`,
   );
-}
-
-/**
- * True for the key of a program that holds a lock, leads an election, or waits for either. Such a
- * key ends in the id of its own lease. An export leaves it out: after an import, nobody would
- * delete the key, and `etcdctl lock` would wait for that.
- */
-function isCandidate({ key, lease }: Entry): boolean {
-  if (lease === 0n) return false;
-  const id = lease.toString(16);
-  return key.endsWith(`/${id}`) || key.endsWith(`/${id.padStart(16, "0")}`);
 }
 
 /** Writes to a temporary file and renames it, so that `path` is never a partial export. */
@@ -244,6 +214,7 @@ export const importing = command({
       const { records } = writer;
       const text = summary("imported", { records, seconds });
       await cli.print({ records, seconds }, text);
+      for (const warning of writer.warnings()) note(`dkv: ${warning}`);
     } catch (error) {
       if (isFirst) throw error;
       note(`dkv: ${source.hint()}`);

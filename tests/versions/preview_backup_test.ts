@@ -10,7 +10,7 @@
  *   urgent    ready, with priority 5
  *   ready     ready, with the order key "order"
  *   blocked   blocked by the message "ready"
- *   running   held by a listener, whose lease has up to three seconds left
+ *   running   held by a listener
  *   retried   delayed for ten minutes, after one failure
  *   delayed   delayed for ten minutes
  *   distant   delayed for a century

@@ -17,7 +17,7 @@ import { CommandLine, jsonLines } from "../command_line.ts";
 
 clusterTest("cli: export and import", ONE_NODE, async (cluster) => {
   const steps = [invalidLines, roundTrip, sharded, interrupted, repeated];
-  for (const step of [...steps, wrongClock]) {
+  for (const step of [...steps, leftOut, wrongClock]) {
     await step(new CommandLine(cluster), cluster);
   }
 });
@@ -180,6 +180,43 @@ async function repeated(dkv: CommandLine, cluster: TestCluster) {
   await dkv.exits(line, 4, /may be imported[^]*QUOTA_EXCEEDED/);
   await dkv.prints("database quota again --max-keys 0");
   await dkv.prints(line);
+}
+
+/** Both commands count what the target won't have, within the exported keys. */
+async function leftOut(dkv: CommandLine, cluster: TestCluster) {
+  const shop = dkv.with({ env: { DKV_DATABASE: "shop" } });
+  await dkv.prints("database create shop --shards 2");
+  for (const prefix of ["ann/", "ann/", "bob/", "eve/"]) {
+    await shop.prints(`queue add mail hello --prefix ${prefix}`);
+  }
+  const notes = async (keys: string) => (await shop.run(`export ${keys}`)).err;
+  assertMatch(await notes(""), /; 3 queues with 4 messages \(4 ready\), /);
+  assertMatch(await notes("ann/"), /leaves out 1 queue with 2 messages /);
+  assertMatch(await notes("ann/queue:mail/"), /1 queue with 2 messages /);
+  assertMatch(await notes("--from b --to f"), /2 queues with 2 messages /);
+  assertMatch(await notes("carl/"), /^0 records exported .*\n$/);
+
+  // The keys of a lease expire together, also if a key has left the lease since the revision.
+  const [{ lease }] = await shop.json("lease grant 1h --prefix ann/");
+  await shop.prints(`put ann/1 a --lease ${lease}`);
+  await shop.prints(`put ann/${BigInt(lease).toString(16)} a --lease ${lease}`);
+  const [{ revision }] = await shop.json(`put ann/2 a --lease ${lease}`);
+  await shop.prints("put ann/1 forever");
+  const { out, err } = await shop.run(`export ann/ --revision ${revision}`);
+  const [, first, second] = jsonLines(out);
+  assertEquals(first.expiresAt, second.expiresAt);
+  assertGreater(Date.parse(first.expiresAt), Date.now());
+  assertMatch(err, /; 1 lease, .*; 1 key ending in the id of their lease/);
+
+  const file = fileOf(cluster, [
+    '{"key":"code","value":"","expiresAt":"2001-01-01T00:00:00Z"}',
+    '{"key":"denokv/shop/x","value":""}',
+    '{"key":"denokv/default/x","value":""}',
+  ]);
+  assertMatch(
+    (await dkv.run(`import ${file}`)).err,
+    /^dkv: skipped 1 expired record\ndkv: Deno KV won't find 1 key of other /,
+  );
 }
 
 /**

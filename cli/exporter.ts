@@ -1,0 +1,164 @@
+/**
+ * Reads the records of `dkv export`. A file can't hold a lease, so a key with a lease gets the time
+ * at which its lease would expire.
+ *
+ * @module
+ */
+
+import { hasCode } from "../base/errors.ts";
+import { NO_BYTES } from "../base/protobuf.ts";
+import { counted } from "../base/text.ts";
+import type { Client, Entry, ListOptions } from "../client/client.ts";
+import type { NodeStatus } from "../proto/formats/node_status.ts";
+import { shardOf } from "../proto/formats/shard_key.ts";
+import { KEY_VALUE_METHODS } from "../proto/generated/kvstore_client.ts";
+import type { KeyValueRecord } from "./json_lines.ts";
+import { BRIEFLY } from "./left_out.ts";
+import { note } from "./terminal.ts";
+
+/** How many expiry times an export asks for at once. */
+const TTL_CALLS_MAX = 32;
+
+const LEASES_LEFT_OUT =
+  "dkv: without a majority, the expiry times of leases are not exported. dkv backup --data keeps them";
+
+/** What one export needs to find out when a lease expires. */
+interface Reading {
+  readonly status: NodeStatus;
+  /**
+   * The cluster's Unix time minus this process's monotonic time. Expiry times are computed from it,
+   * because the clock of this machine may be wrong.
+   */
+  readonly originMs: number;
+  readonly isSerializable: boolean;
+}
+
+export class Exporter implements AsyncDisposable {
+  readonly #client: Client;
+  readonly #connectShard: (name: string) => Promise<Client>;
+  /** The connections to the shards that have keys with leases, by the name of the shard. */
+  readonly #shards = new Map<string, Promise<Client>>();
+  /**
+   * The Unix time at which each lease expires, by shard and id. All keys of a lease get this one
+   * time, so that they still expire together after an import.
+   */
+  readonly #expiries = new Map<string, Promise<number | undefined>>();
+  /** How many keys were left out because they look like the keys of etcd's locks. */
+  #candidates = 0;
+  /** False once the cluster has failed to tell when a lease expires, which takes a majority. */
+  #hasMajority = true;
+
+  /** `connectShard` connects to a shard of the database of `client`, such as `events#3`. */
+  constructor(client: Client, connectShard: (name: string) => Promise<Client>) {
+    this.#client = client;
+    this.#connectShard = connectShard;
+  }
+
+  /** Lists keys with their values and expiry times. */
+  async *records(options: ListOptions): AsyncGenerator<KeyValueRecord> {
+    const status = await this.#client.status();
+    const reading = {
+      status,
+      originMs: status.timeMs - performance.now(),
+      isSerializable: options.serializable ?? false,
+    };
+    const recordOf = async (entry: Entry) => {
+      const expiresAtMs = await this.#expiryOf(entry, reading);
+      return { key: entry.keyBytes, value: entry.value, expiresAtMs };
+    };
+    const entries: Entry[] = [];
+    const take = () => Promise.all(entries.splice(0).map(recordOf));
+    for await (const entry of this.#client.list(options)) {
+      if (isCandidate(entry)) this.#candidates++;
+      else if (entries.push(entry) === TTL_CALLS_MAX) yield* await take();
+    }
+    yield* await take();
+  }
+
+  /** Describes what the records so far lack, as phrases that can follow "leaves out". */
+  describeLeftOut(): string[] {
+    const phrases: string[] = [];
+    if (this.#expiries.size > 0) {
+      const leases = counted(this.#expiries.size, "lease");
+      phrases.push(`${leases}, whose keys get a fixed expiry time`);
+    }
+    if (this.#candidates > 0) {
+      const keys = counted(this.#candidates, "key");
+      phrases.push(
+        `${keys} ending in the id of their lease, as etcd's locks do`,
+      );
+    }
+    return phrases;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    for (const shard of await Promise.allSettled(this.#shards.values())) {
+      if (shard.status === "fulfilled") {
+        await shard.value[Symbol.asyncDispose]();
+      }
+    }
+  }
+
+  /** The Unix time at which a key expires; undefined if it never does, or nobody can tell. */
+  #expiryOf(
+    { keyBytes, lease, expiresAtMs }: Entry,
+    reading: Reading,
+  ): Promise<number | undefined> | number | undefined {
+    if (expiresAtMs !== null) return expiresAtMs;
+    if (lease === 0n) return undefined;
+    const { database, shards } = reading.status;
+    const shard = shards > 0
+      ? `${database}#${shardOf(keyBytes, shards)}`
+      : null;
+    const id = `${shard} ${lease}`;
+    const expiry = this.#expiries.get(id) ??
+      this.#readExpiry({ shard, lease }, reading);
+    this.#expiries.set(id, expiry);
+    return expiry;
+  }
+
+  /**
+   * Asks for the lease, not for the key: since the exported revision, the key may have lost its
+   * lease, and would then be exported as a key that never expires.
+   */
+  async #readExpiry(
+    { shard, lease }: { shard: string | null; lease: bigint },
+    { originMs, isSerializable }: Reading,
+  ): Promise<number | undefined> {
+    if (!this.#hasMajority) return undefined;
+    const nowMs = () => Math.round(originMs + performance.now());
+    try {
+      const client = await this.#clientOf(shard);
+      const { remainingMs } = await client.request(
+        KEY_VALUE_METHODS.TimeToLive,
+        { lease, withKeys: false, key: NO_BYTES },
+        isSerializable ? BRIEFLY : {},
+      );
+      return nowMs() + remainingMs;
+    } catch (error) {
+      if (hasCode(error, "LEASE_NOT_FOUND")) return nowMs();
+      if (!isSerializable) throw error;
+      if (this.#hasMajority) note(LEASES_LEFT_OUT);
+      this.#hasMajority = false;
+    }
+  }
+
+  /** The connection to a shard; null stands for a database without shards. */
+  #clientOf(shard: string | null): Promise<Client> | Client {
+    if (shard === null) return this.#client;
+    const client = this.#shards.get(shard) ?? this.#connectShard(shard);
+    this.#shards.set(shard, client);
+    return client;
+  }
+}
+
+/**
+ * True for the key of a program that holds a lock, leads an election, or waits for either. Such a
+ * key ends in the id of its own lease. An export leaves it out: after an import, nobody would
+ * delete the key, and `etcdctl lock` would wait for that.
+ */
+function isCandidate({ key, lease }: Entry): boolean {
+  if (lease === 0n) return false;
+  const id = lease.toString(16);
+  return key.endsWith(`/${id}`) || key.endsWith(`/${id.padStart(16, "0")}`);
+}
