@@ -190,14 +190,26 @@ export class DiskMaintenance {
   #schedule(replica: MaintainedReplica): void {
     if (this.#scheduled.has(replica)) return;
     this.#scheduled.add(replica);
-    const { disk } = replica;
     this.#options.scheduler.schedule(() => {
-      this.#scheduled.delete(replica);
-      replica.guard(() =>
-        this.isTight ? disk.makeSpace() : disk.commit({ inBackground: true })
-      );
-      return false;
+      let hasMore = false;
+      replica.guard(() => hasMore = this.#commit(replica.disk));
+      if (!hasMore) this.#scheduled.delete(replica);
+      return hasMore;
     }, { priority: "background" });
+  }
+
+  /**
+   * Commits a replica. On a tight disk, it also returns some free pages of the replica's file to
+   * the file system. Returns true if the disk is full, and another call can return more pages.
+   */
+  #commit(disk: ReplicaStorage): boolean {
+    if (!this.isTight) {
+      disk.commit({ inBackground: true });
+      return false;
+    }
+    const freeBytes = disk.rows.freeBytes;
+    disk.makeSpace();
+    return this.#isFull && disk.rows.freeBytes < freeBytes;
   }
 
   #checkSpace(all: readonly MaintainedReplica[]): void {
