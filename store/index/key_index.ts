@@ -552,9 +552,10 @@ export class KeyIndex {
 
   /** Counts a key that has come to exist (`change` is 1), or that was deleted (-1). */
   #countLive(id: number, change: number): void {
+    const key = this.#records.keys.view(id, counted);
     this.#live += change;
-    this.#liveKeyBytes += change * this.#records.keys.bytesOf(id);
-    this.#census.count(this.#records.keys.view(id, counted), change);
+    this.#liveKeyBytes += change * key.length;
+    this.#census.count(key, change);
   }
 
   /** Gives the newest version of a key another deadline. */
