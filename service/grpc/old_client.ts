@@ -3,8 +3,9 @@
  * keeps queues and locks in ordinary keys. If its writes were accepted, no listener would get its
  * messages, and it would hold a lock at the same time as a newer client.
  *
- * Clients that are generated from `kvstore.proto` state no version either. So only the writes of
- * these queues and locks are refused, and only in a pipeline, which carries all writes of 0.2.0.
+ * Clients that are generated from `kvstore.proto` state no version either. So only the calls of
+ * these queues and locks are refused, and only in the two methods that 0.2.0 uses for them:
+ * `Pipeline` and `Watch`.
  *
  * @module
  */
@@ -14,6 +15,7 @@ import { RELEASE } from "../../base/version.ts";
 import { isOldQueueKey } from "../../cluster/backup/foreign_messages.ts";
 import type {
   PipelineOperation,
+  Range,
   TransactRequest,
 } from "../../proto/generated/kvstore.ts";
 
@@ -29,15 +31,46 @@ const LEASE_DIGITS = 16;
  *
  * @throws {DkvError} CONFIG_INVALID if the operation belongs to a queue or a lock of 0.2.0
  */
-export function refuseOldClient(operation: Operation): void {
-  const isLock = operation.type === "transact" && entersLock(operation);
-  if (!isLock && !writesToQueue(operation)) return;
-  throw new DkvError(
+export function refuseOldOperation(operation: Operation): void {
+  if (writesToQueue(operation)) throw refusalOf("queues");
+  if (operation.type !== "transact") return;
+  if (readsQueueStatus(operation)) throw refusalOf("queues");
+  if (entersLock(operation)) throw refusalOf("locks and elections");
+}
+
+/**
+ * Call for each watch whose client states no version. A listener of 0.2.0 writes nothing until its
+ * watch shows a message, so it would wait forever without an error.
+ *
+ * @throws {DkvError} CONFIG_INVALID if the range is the waiting messages of a queue of 0.2.0
+ */
+export function refuseOldWatch({ start, end }: Range): void {
+  const queue = queueOf(start, "delayed/");
+  if (queue !== null && end === `${queue}ready0`) throw refusalOf("queues");
+}
+
+function refusalOf(feature: string): DkvError {
+  return new DkvError(
     "CONFIG_INVALID",
-    `The ${isLock ? "locks and elections" : "queues"} of the client library ` +
-      `of dkv 0.2.0 don't work with dkv ${RELEASE}. Nothing was changed. ` +
-      `Upgrade the program's client library to ${RELEASE}`,
+    `The ${feature} of the client library of dkv 0.2.0 don't work with ` +
+      `dkv ${RELEASE}. Upgrade the program's client library to ${RELEASE}`,
   );
+}
+
+/** For the key `PREFIX queue:NAME/FOLDER`, returns the part before the folder; otherwise null. */
+function queueOf(key: string, folder: string): string | null {
+  if (!key.endsWith(`/${folder}`)) return null;
+  const queue = key.slice(0, -folder.length);
+  const lastPart = queue.slice(queue.lastIndexOf("/", queue.length - 2) + 1);
+  return lastPart.includes("queue:") ? queue : null;
+}
+
+/** True for the transaction that begins `queue.status()`, which would report an empty queue. */
+function readsQueueStatus({ then }: TransactRequest): boolean {
+  const [ready, delayed] = then;
+  if (ready?.type !== "list" || delayed?.type !== "list") return false;
+  const queue = queueOf(ready.range.start, "ready/");
+  return queue !== null && delayed.range.start === `${queue}delayed/`;
 }
 
 /** True for the operation with which 0.2.0 enqueues a message or registers a listener. */

@@ -39,7 +39,7 @@ import {
   sessionOf,
   toAtomicWrite,
 } from "./requests.ts";
-import { refuseOldClient } from "./old_client.ts";
+import { refuseOldOperation } from "./old_client.ts";
 import { API_VERSION_HEADER } from "../../proto/formats/api_version.ts";
 import { DkvError } from "../../base/errors.ts";
 import { expectResult, type Result, resultBytes } from "../../store/result.ts";
@@ -343,7 +343,7 @@ class PipelineStream {
     if (operation === null) {
       throw new DkvError("MALFORMED", `The operation ${id} is empty`);
     }
-    if (!this.#statesVersion) refuseOldClient(operation);
+    if (!this.#statesVersion) refuseOldOperation(operation);
     if (operation.type === "get" && received.after === 0) {
       checkKey(operation.key);
       checkRevision(operation.revision);

@@ -23,6 +23,8 @@ import {
 } from "../../store/operations/validate.ts";
 import { targetOf } from "../../store/range.ts";
 import { checkRange } from "./requests.ts";
+import { API_VERSION_HEADER } from "../../proto/formats/api_version.ts";
+import { refuseOldWatch } from "./old_client.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { WatchEvent } from "../../store.ts";
 import type { Caller } from "../../store/caller.ts";
@@ -69,9 +71,12 @@ class WatchStream {
   readonly #watches = new Map<WatchId, StreamWatch>();
   readonly #caller: Caller;
   readonly #begin: () => () => void;
+  /** False if the client may be the library of dkv 0.2.0. */
+  readonly #statesVersion: boolean;
 
   constructor(call: Call, context: Context, caller: Caller) {
     this.#begin = limitInFlight(call);
+    this.#statesVersion = call.header(API_VERSION_HEADER) !== undefined;
     this.#caller = caller;
     this.#context = context;
     this.#writer = new ResponseWriter(
@@ -106,6 +111,7 @@ class WatchStream {
     checkRevision(fromRevision);
     checkCount("number of events to skip", request.skipEvents);
     const range = checkRange(targetOf(request));
+    if (!this.#statesVersion) refuseOldWatch(range);
     const caller = this.#caller;
     const access = { type: "read", range } as const;
     const options = { caller, timeoutMs: null };

@@ -15,10 +15,21 @@ function put(key: string, lease = 0) {
   return { put: { key: Buffer.from(key), value: Buffer.from("x"), lease } };
 }
 
-/** The writes of the client library of 0.2.0, by the method that makes them. */
-const OLD_WRITES = {
+function range(start: string, end: string) {
+  return { range: { start: Buffer.from(start), end: Buffer.from(end) } };
+}
+
+/** The operations of the client library of 0.2.0, by the method that makes them. */
+const OLD_OPERATIONS = {
   "queue.enqueue": put(MESSAGE_KEY),
   "queue.listen": put("queue:mail/listeners/1234", LEASE),
+  "queue.status": {
+    transact: {
+      then: ["queue:mail/ready", "queue:mail/delayed"].map((folder) => ({
+        list: range(`${folder}/`, `${folder}0`),
+      })),
+    },
+  },
   "atomic.enqueue": { transact: { then: [put("a"), put(MESSAGE_KEY)] } },
   "lock": { transact: { then: [put(LOCK_KEY, LEASE)] } },
   "enqueue of Deno KV": {
@@ -45,7 +56,7 @@ clientSteps("versions of clients", {
   async "only the queues and locks of 0.2.0 are refused"(kv, cluster) {
     using rpc = await GrpcClient.open(cluster.addresses[0]!);
     await rpc.unary("KeyValue.Grant", { lease: LEASE, ttlMs: 600_000 });
-    for (const [method, operation] of Object.entries(OLD_WRITES)) {
+    for (const [method, operation] of Object.entries(OLD_OPERATIONS)) {
       const outcome = await submit(rpc, operation);
       const isRefused = /^CONFIG_INVALID: .*0\.2\.0.*Upgrade/.test(outcome);
       assertEquals(isRefused, true, `${method}: ${outcome}`);
@@ -66,6 +77,20 @@ clientSteps("versions of clients", {
     await kv.transact({
       then: [{ type: "put", key: LOCK_KEY, value: "", lease }],
     });
+  },
+
+  async "an idle listener of 0.2.0 is refused by its watch"(_, cluster) {
+    using rpc = await GrpcClient.open(cluster.addresses[0]!);
+    const watchUpTo = async (end: string) => {
+      const stream = rpc.duplex("KeyValue.Watch");
+      const target = range("queue:mail/delayed/", `queue:mail/${end}`);
+      stream.write({ create: { watchId: 1, ...target } });
+      const [{ cancelled }] = await once(stream, "data");
+      stream.end();
+      return cancelled?.error.code ?? "created";
+    };
+    assertEquals(await watchUpTo("ready0"), "CONFIG_INVALID");
+    assertEquals(await watchUpTo("delayed0"), "created");
   },
 
   async "a stated version must be in the node's range"(_, cluster) {

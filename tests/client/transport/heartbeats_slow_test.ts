@@ -1,10 +1,14 @@
 /** The heartbeats of calls, on real nodes of which one freezes. */
 
 import { assertEquals } from "@std/assert";
-import { connect } from "../../../client/client.ts";
+import { type Client, connect } from "../../../client/client.ts";
 import type { Channel } from "../../../client/transport/channel.ts";
 import { NodeConnection } from "../../../client/transport/connections.ts";
-import { KEY_VALUE_WATCH } from "../../../proto/generated/kvstore_client.ts";
+import { callOf, Endpoint } from "../../../client/transport/endpoints.ts";
+import {
+  KEY_VALUE_LOCK,
+  KEY_VALUE_WATCH,
+} from "../../../proto/generated/kvstore_client.ts";
 import { clusterTest, eventually, PATIENT } from "../../harness/cluster.ts";
 
 const timeoutMs = 60_000;
@@ -33,6 +37,24 @@ function openQuietStream(
     KEY_VALUE_WATCH.writeRequest(writer, { type: "cancel", watchId: 1 });
   }, 0);
   channel.flush();
+}
+
+/**
+ * Makes a unary call that waits for a lock until the returned function revokes its lease. That
+ * function returns how the call has ended.
+ */
+async function waitForLock(kv: Client, connection: NodeConnection) {
+  const { lease } = await kv.grant({ ttlMs: 10 * timeoutMs });
+  const call = callOf(KEY_VALUE_LOCK, {
+    ...{ name: "taken", lease, holder: "", value: "" },
+    ...{ ifFree: false, revision: 0 },
+  });
+  const ended = new Endpoint(connection).call(call, { timeoutMs: Infinity })
+    .catch((error) => error.code);
+  return async () => {
+    await kv.revoke(lease);
+    return await ended;
+  };
 }
 
 clusterTest(
@@ -69,6 +91,10 @@ clusterTest(
       for (const { channel } of connections) {
         openQuietStream(channel, { database: "single", events });
       }
+      await using _lock = await writer.lock("taken", { ttlMs: timeoutMs });
+      const waits = await Promise.all(
+        connections.map((connection) => waitForLock(writer, connection)),
+      );
       const watch = web.watch({ key: "price" });
       await watch.started();
       const jobs: string[] = [];
@@ -86,6 +112,7 @@ clusterTest(
       await eventually("the job arrives", () => jobs.length > 0);
       // The quiet streams are older than the watch, and so have outlasted the limit of silence.
       assertEquals(events, []);
+      for (const end of waits) assertEquals(await end(), "LEASE_NOT_FOUND");
     } finally {
       cluster.thaw(victim);
       for (const connection of connections) connection.close();
