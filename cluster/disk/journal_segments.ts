@@ -195,16 +195,22 @@ class SegmentFile implements Segment {
       }
       return end(null);
     }
-    // A busy event loop notices the end of the sync late, which must not look like a slow disk.
-    // Such a loop also misses the ticks of an interval timer. So the reported duration is at most
-    // the time that the ticks have counted, plus the time of commits. A commit misses ticks, too,
-    // but it waits for the same disk: without its time, a slow disk would hide itself.
+    // A busy event loop notices the end of the sync late, which must not look like a slow disk. So
+    // a timer notes when the sync was still running. Its last run proves nothing, because the end
+    // of the sync may have been waiting behind the timer.
+    let stillRunningMs = beganMs;
+    let lastTimerMs = beganMs;
+    const timer = setInterval(() => {
+      stillRunningMs = lastTimerMs;
+      lastTimerMs = runningMs();
+    }, TIMING_STEP_MS);
+    // A commit keeps the timer from running, too, but it waits for the same disk. Without the time
+    // of commits, a slow disk would hide itself.
     const commitsBeforeMs = this.#commitsMs();
-    let boundMs = TIMING_STEP_MS;
-    const timer = setInterval(() => boundMs += TIMING_STEP_MS, TIMING_STEP_MS);
     this.#file.syncData().then(() => null, (error) => error).then((error) => {
       clearInterval(timer);
-      end(error, boundMs + this.#commitsMs() - commitsBeforeMs);
+      const commitsMs = this.#commitsMs() - commitsBeforeMs;
+      end(error, stillRunningMs - beganMs + 2 * TIMING_STEP_MS + commitsMs);
     });
   }
 

@@ -1,39 +1,72 @@
-/** How long a sync in the background seems to take. */
+/** How long a sync in the background seems to take while the event loop is blocked. */
 
 import { assertGreater, assertLess } from "@std/assert";
+import { setTimeout as delay } from "node:timers/promises";
 import { SegmentFiles } from "../../../cluster/disk/journal_segments.ts";
 import { needs, tempDir } from "../../harness/needs.ts";
 
-const BLOCKED_MS = 200;
+function block(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}
 
 /**
- * Blocks the event loop during a sync in the background, and returns the reported duration of the
- * sync. With `isCommit`, the event loop has waited for a commit meanwhile.
+ * Returns the reported duration of a sync that lasts as long as the function `disk`. That function
+ * may call `commit`, which blocks the event loop as the commit of a SQLite file does.
  */
-async function syncMsWhileBlocked({ isCommit }: { isCommit: boolean }) {
+async function reportedMs(
+  disk: (commit: (ms: number) => void) => unknown,
+): Promise<number> {
   await using folder = await tempDir();
   let commitsMs = 0;
   const segment = new SegmentFiles(`${folder.path}/a.db`, {
     commitsMs: () => commitsMs,
   }).open(1);
+  const { syncData } = Deno.FsFile.prototype;
+  Deno.FsFile.prototype.syncData = async () => {
+    await delay(1);
+    await disk((ms) => {
+      block(ms);
+      commitsMs += ms;
+    });
+  };
   try {
+    // A sync runs in the background if the last write was large.
     segment.write(0, new Uint8Array(8192));
-    segment.sync(); // The measured sync then has nothing to write, and is fast on any disk.
-    const { promise, resolve } = Promise.withResolvers<number>();
-    segment.startSync((_error, durationMs) => resolve(durationMs));
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, BLOCKED_MS);
-    if (isCommit) commitsMs += BLOCKED_MS;
-    return await promise;
+    return await new Promise((resolve) =>
+      segment.startSync((_error, durationMs) => resolve(durationMs))
+    );
   } finally {
+    Deno.FsFile.prototype.syncData = syncData;
     segment.close();
   }
 }
 
 needs(
   ["read", "write"],
-  "segments: a commit that blocks hides no slow disk, and a busy event loop feigns none",
+  "segments: a sync that is noticed late doesn't look slow",
   async () => {
-    assertGreater(await syncMsWhileBlocked({ isCommit: true }), BLOCKED_MS - 1);
-    assertLess(await syncMsWhileBlocked({ isCommit: false }), BLOCKED_MS);
+    assertLess(await reportedMs(() => block(200)), 100);
+  },
+);
+
+needs(
+  ["read", "write"],
+  "segments: a commit that blocks doesn't hide a slow sync",
+  async () => {
+    assertGreater(await reportedMs((commit) => commit(200)), 190);
+  },
+);
+
+needs(
+  ["read", "write"],
+  "segments: a busy event loop doesn't hide a slow sync",
+  async () => {
+    const busyMs = await reportedMs(async () => {
+      for (let round = 0; round < 8; round++) {
+        block(40);
+        await delay(1);
+      }
+    });
+    assertGreater(busyMs, 200);
   },
 );
