@@ -21,13 +21,14 @@ import {
   someOf,
   type StoreAccess,
 } from "../store/footprint.ts";
+import { paysForItsBytes, paysForItsKeys } from "../store/queues/balance.ts";
+import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
+import type { KeyReader } from "../store/reads/visible_keys.ts";
 import { isOneKey } from "../store/range.ts";
 import type { Store } from "../store.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
-/** A message of a queue takes two keys: one for its content, and one for its state. */
-const KEYS_PER_MESSAGE = 2;
 
 const ALARM =
   "An administrator has raised the alarm NOSPACE. End it with: etcdctl alarm disarm";
@@ -38,7 +39,9 @@ export interface QuotaCheckOptions {
     CatalogueReader,
     "epoch" | "alarms" | "database"
   >;
-  readonly store: () => Pick<Store, "has" | "valueBytesOf" | "metrics">;
+  readonly store: () => Pick<Store, "has" | "valueBytesOf" | "metrics"> & {
+    readonly ranges: Pick<KeyReader, "find">;
+  };
   /** The size of the data on disk. */
   readonly bytes: () => number;
   /** Why the node has no memory for more keys or versions; null if it has. */
@@ -104,24 +107,24 @@ export class QuotaCheck {
   /**
    * Counts a write, and reserves room for it. Returns a function to call when the write has ended,
    * or null if nothing was reserved. A write that needs no room, such as a delete, is possible even
-   * in a full database.
+   * in a full database. So is a write that completes messages of a queue, and adds no more than
+   * they take (`store/queues/balance.ts`).
    *
    * @throws {DkvError} QUOTA_EXCEEDED
    */
   checkWrite(footprint: Footprint): (() => void) | null {
     this.#update();
-    const refusal = this.#hasAlarm ? ALARM : this.#options.memoryRefusal?.();
-    if (refusal && someOf(footprint, needsRoom)) {
-      throw new DkvError("QUOTA_EXCEEDED", refusal);
+    if (this.#hasAlarm && someOf(footprint, needsRoom)) {
+      throw new DkvError("QUOTA_EXCEEDED", ALARM);
     }
+    this.#checkMemory(footprint);
     const { bytes, keys, requestsPerSecond } = this.#limits;
     if (bytes + keys + requestsPerSecond === 0) return null;
-    const accesses = accessesOf(footprint);
-    if (accesses.some(isExempt)) return null;
+    if (someOf(footprint, isExempt)) return null;
     this.#takeToken();
-    if (!accesses.some(needsRoom)) return null;
+    if (!someOf(footprint, needsRoom)) return null;
     const newKeys = keys && this.#checkKeys(footprint, keys);
-    const newBytes = bytes && this.#checkBytes(accesses, bytes);
+    const newBytes = bytes && this.#checkBytes(footprint, bytes);
     this.#pendingKeys += newKeys;
     this.#pendingBytes += newBytes;
     return () => {
@@ -153,6 +156,16 @@ export class QuotaCheck {
       keys: part(quota.keys),
       requestsPerSecond: perSecond,
     };
+  }
+
+  /** Throws if a write would add to the data of a node that has no memory left. */
+  #checkMemory(footprint: Footprint): void {
+    const refusal = this.#options.memoryRefusal?.();
+    if (!refusal || !someOf(footprint, needsRoom)) return;
+    const { ranges } = this.#options.store();
+    const isPaid = paysForItsKeys(footprint, ranges) &&
+      paysForItsBytes(footprint, ranges);
+    if (!isPaid) throw new DkvError("QUOTA_EXCEEDED", refusal);
   }
 
   #takeToken(): void {
@@ -191,6 +204,7 @@ export class QuotaCheck {
       return -1;
     });
     if (keys + messageKeys + growth <= limit) return added;
+    if (paysForItsKeys(footprint, store.ranges)) return 0;
     throw this.#exceeded(
       `no room for ${counted(added, "more key")}, at most ${limit}`,
     );
@@ -206,10 +220,10 @@ export class QuotaCheck {
   }
 
   /** Throws if a write could exceed the limit of bytes. Returns the bytes that it may add. */
-  #checkBytes(accesses: readonly Access[], limit: number): number {
+  #checkBytes(footprint: Footprint, limit: number): number {
     const store = this.#options.store();
     let added = 0;
-    for (const access of accesses) {
+    for (const access of accessesOf(footprint)) {
       if (access.type === "useQueue") added += access.addedBytes;
       if (access.type !== "store") continue;
       const { key, valueBytes, rewritesValue } = access;
@@ -219,6 +233,7 @@ export class QuotaCheck {
     }
     const bytes = this.#measuredBytes() + this.#pendingBytes;
     if (bytes + added < limit) return added;
+    if (paysForItsBytes(footprint, store.ranges)) return added;
     throw this.#exceeded(`no room for ${added} more bytes, at most ${limit}`);
   }
 

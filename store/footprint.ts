@@ -12,6 +12,7 @@
  * @module
  */
 
+import type { FinishRequest } from "../proto/generated/kvstore.ts";
 import {
   isWithin,
   type Key,
@@ -58,6 +59,12 @@ export type Access =
      * a job can. The queue doesn't grow, but its history does.
      */
     readonly mayRecur?: boolean;
+    /** True if the id of the added message may stay stored after the message is completed. */
+    readonly keepsId?: boolean;
+    /** The running message that the request completes, and so removes. */
+    readonly completes?: FinishRequest;
+    /** True if the request may take running messages from their listener, but leave them stored. */
+    readonly releases?: boolean;
   }
   | { readonly type: "grantLease" }
   | { readonly type: "renewLease"; readonly lease: bigint }
@@ -210,7 +217,8 @@ export function growsStore(footprint: Footprint): boolean {
 /**
  * Which disk space a request needs:
  *
- * - `free`: it adds to the state, so a full disk refuses it.
+ * - `free`: it adds to the state, so a full disk refuses it, unless it also completes messages that
+ *   are as large (`queues/balance.ts`).
  * - `reserved`: it adds only a little history, but any number of such requests can follow. A full
  *   disk accepts it until the rest of the reserve is needed for deletes.
  * - `none`: it removes something or changes something in place, and is always accepted.

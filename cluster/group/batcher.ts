@@ -13,12 +13,11 @@ import type { MemberId, Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
-import { encodeCommandBatch } from "../../store/command.ts";
-import {
-  ForwardedProposals,
-  isRefused,
-  refusalError,
-} from "./forwarded_proposals.ts";
+import { decodeCommand, encodeCommandBatch } from "../../store/command.ts";
+import { type Footprint, spaceNeedOf } from "../../store/footprint.ts";
+import { commandOf } from "../../store/operations/table.ts";
+import { paysForItsBytes } from "../../store/queues/balance.ts";
+import { ForwardedProposals, refusalError } from "./forwarded_proposals.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { Leadership } from "./leadership.ts";
@@ -31,7 +30,7 @@ export interface BatcherOptions {
   readonly member: MemberId;
   readonly budgets: Pick<GroupBudgets, "forwardedBytes">;
   readonly core: Pick<ReplicaStatus, "term" | "canPropose">;
-  readonly store: () => Pick<Store, "clusterVersion">;
+  readonly store: () => Pick<Store, "clusterVersion" | "ranges">;
   readonly clock: Pick<
     GroupClock,
     "ticks" | "majorityWallMs" | "entryTimes" | "wrote"
@@ -81,12 +80,13 @@ export class Batcher {
    * they could be applied twice.
    */
   accept(message: Message & { type: "forward" }): void {
-    const { member, core: { term, canPropose }, leadership, outputs } =
-      this.#options;
+    const { member, core: { term, canPropose }, outputs } = this.#options;
     if (message.term !== term || !canPropose) return;
     const { from: to, origin } = message;
     const head = { type: "forwardRefused", from: member, to } as const;
-    for (const refusal of this.#forwarded.accept(message, leadership)) {
+    for (
+      const refusal of this.#forwarded.accept(message, this.#lacksSpaceFor)
+    ) {
       outputs.send({ ...head, term, origin, ...refusal });
     }
   }
@@ -151,9 +151,23 @@ export class Batcher {
   #refuseGrowth(): void {
     const { leadership, proposals } = this.#options;
     if (!leadership.lacksSpace) return;
-    for (const { id, spaceNeed } of proposals.next(Infinity)) {
-      if (!isRefused(spaceNeed, leadership)) continue;
+    for (const { id, data } of proposals.next(Infinity)) {
+      const { request } = decodeCommand(data);
+      if (!this.#lacksSpaceFor(commandOf(request).footprint(request))) continue;
       proposals.settle(id, refusalError("diskFull"));
     }
   }
+
+  /**
+   * True if the disks have no room for a write. The commit of a job may use the reserved space if
+   * it adds no more than its message takes, so that a backlog can drain.
+   */
+  readonly #lacksSpaceFor = (footprint: Footprint): boolean => {
+    const { leadership, store } = this.#options;
+    if (!leadership.lacksSpace) return false;
+    const need = spaceNeedOf(footprint);
+    if (need === "none") return false;
+    if (leadership.lacksReserve) return true;
+    return need === "free" && !paysForItsBytes(footprint, store().ranges);
+  };
 }

@@ -22,11 +22,7 @@ import type { Budget } from "../../base/budget.ts";
 import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import type { Message } from "../../replicate/message.ts";
 import { oldest, type Proposal, type Proposals } from "./proposals.ts";
-import {
-  type Footprint,
-  type SpaceNeed,
-  spaceNeedOf,
-} from "../../store/footprint.ts";
+import type { Footprint } from "../../store/footprint.ts";
 import { LIMITS } from "../../base/limits.ts";
 
 /** The proposals of a message that the leader refused. */
@@ -34,6 +30,9 @@ export interface Refusal {
   readonly ids: readonly number[];
   readonly code: RefusalCode;
 }
+
+/** Returns true if the disks have no room for a write with this footprint. */
+type SpaceTest = (footprint: Footprint) => boolean;
 
 /** The forwarded proposals of one term as leader. */
 export class ForwardedProposals {
@@ -62,11 +61,11 @@ export class ForwardedProposals {
 
   /**
    * Queues the proposals of a message, unless they are duplicates or it refuses them, for example
-   * because they need the disk space that `shortage` says is lacking.
+   * because `lacksSpaceFor` says that the disks have no room for them.
    */
   accept(
     message: Message & { type: "forward" },
-    shortage: Shortage,
+    lacksSpaceFor: SpaceTest,
   ): Refusal[] {
     const { origin, settledBelow } = message;
     const seen = this.#seen.get(origin) ?? { floor: 0, ids: new Set() };
@@ -81,7 +80,7 @@ export class ForwardedProposals {
       const { id, data } = proposal;
       if (id < seen.floor || seen.ids.has(id)) continue;
       seen.ids.add(id);
-      const code = this.#refusalOf(proposal, origin, shortage);
+      const code = this.#refusalOf(proposal, origin, lacksSpaceFor);
       if (code === null) {
         this.#queue.push(proposal);
         this.#bytes.charge(data.length);
@@ -93,7 +92,7 @@ export class ForwardedProposals {
   #refusalOf(
     { id, data }: ForwardedCommand,
     origin: number,
-    shortage: Shortage,
+    lacksSpaceFor: SpaceTest,
   ): RefusalCode | null {
     let command: Command;
     let footprint: Footprint;
@@ -105,7 +104,7 @@ export class ForwardedProposals {
       throw error;
     }
     if (command.origin !== origin || command.id !== id) return "malformed";
-    if (isRefused(spaceNeedOf(footprint), shortage)) return "diskFull";
+    if (lacksSpaceFor(footprint)) return "diskFull";
     return this.#bytes.lacking(data.length) === null ? null : "overloaded";
   }
 
@@ -137,18 +136,6 @@ export class ForwardedProposals {
   close(): void {
     this.remove(this.#queue);
   }
-}
-
-/** What the disks of a group lack: see the properties of `Leadership` with these names. */
-export interface Shortage {
-  readonly lacksSpace: boolean;
-  readonly lacksReserve: boolean;
-}
-
-/** True if the disks don't have what a write needs. */
-export function isRefused(need: SpaceNeed, shortage: Shortage): boolean {
-  if (need === "free") return shortage.lacksSpace;
-  return need === "reserved" && shortage.lacksReserve;
 }
 
 /** The error for a client whose write the leader refused. */

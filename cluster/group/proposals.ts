@@ -22,8 +22,6 @@ import type { GroupBudgets } from "../../base/resources.ts";
 import type { Caller } from "../../store/caller.ts";
 import { encodeCommand, type Request } from "../../store/command.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
-import { type SpaceNeed, spaceNeedOf } from "../../store/footprint.ts";
-import { commandOf } from "../../store/operations/table.ts";
 import { assert, DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Term } from "../../replicate/message.ts";
@@ -50,8 +48,6 @@ export interface WriteWaiter {
 /** A write without a result. */
 export interface Proposal {
   readonly id: number;
-  /** Decides whether a full disk refuses the write. */
-  readonly spaceNeed: SpaceNeed;
   /** The command, encoded. */
   readonly data: Uint8Array;
   readonly waiter: WriteWaiter;
@@ -148,10 +144,8 @@ export class Proposals {
     this.#bytes += data.length;
     budgets.proposals.charge(1);
     budgets.proposalBytes.charge(data.length);
-    const spaceNeed = spaceNeedOf(commandOf(request).footprint(request));
     const proposal = {
       id,
-      spaceNeed,
       data,
       waiter,
       deadlineTick,

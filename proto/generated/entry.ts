@@ -24,7 +24,8 @@ export interface CommandBatch {
   readonly clockStepMs?: number | undefined;
   /**
    * True if the leader knows that the disks or the quota are full. Schedules then enqueue no
-   * messages in this entry; their occurrences wait until there is room.
+   * messages in this entry; their occurrences wait until there is room. Failed jobs store only the
+   * beginning of their errors, and a write of Deno KV that changes nothing gets no new revision.
    */
   readonly isFull?: boolean | undefined;
 }

@@ -246,10 +246,11 @@ export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageRe
  * `stop_listening`. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL,
  * OVERLOADED or NO_LEADER, don't send `finish` with that error: it would use up a retry. Go on
  * renewing the lease, and try the job again after a pause. A listener may hold a message for any
- * time, and `stop_listening` gives it back without using up a retry. The field `queue` is always
- * PREFIX + "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions
- * and the shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the
- * clocks of the nodes.
+ * time, and `stop_listening` gives it back without using up a retry. Put the job's writes into the
+ * transaction of its `finish`: a used-up quota or a full disk accepts a transaction that adds no
+ * more than the messages that it completes. The field `queue` is always PREFIX + "queue:NAME/",
+ * with any PREFIX that doesn't contain "/\0". A queue has the permissions and the shard of the keys
+ * that begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes.
  */
 export const QUEUES_METHODS: {
   readonly Listen: typeof QUEUES_LISTEN;

@@ -16,14 +16,17 @@ import {
 } from "../../proto/formats/queue_path.ts";
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
-import { all, type Footprint } from "../footprint.ts";
+import { type Access, all, type Footprint } from "../footprint.ts";
 import { MESSAGE_OVERHEAD_BYTES, rangeWith } from "../queues/keys.ts";
+import { heldKey } from "../queues/listeners.ts";
 import type { Key } from "../range.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
 import { isSteps } from "../pace.ts";
 import { GRANT } from "./grant.ts";
 import { checkLease, checkRevision, printable } from "./validate.ts";
+
+type QueueAccess = Extract<Access, { type: "useQueue" }>;
 
 const NAME_BYTES = [0, LIMITS.messageIdBytesMax] as const;
 const DURATION_MS = [0, LIMITS.leaseTtlMsMax] as const;
@@ -67,15 +70,15 @@ function malformed(text: string): DkvError {
 }
 
 /**
- * The footprint of a change to a queue. `addedBytes` is the size of a new message. Without it,
- * neither a quota nor a full disk refuses the change, so that listeners can still empty the queue.
+ * The footprint of a change to a queue that adds no message. Neither a quota nor a full disk
+ * refuses such a change, so that listeners can still empty the queue.
  */
-function use(queue: Key, addedBytes = 0): Footprint {
-  return { type: "useQueue", queue, addedBytes };
+function use(queue: Key): QueueAccess {
+  return { type: "useQueue", queue, addedBytes: 0 };
 }
 
 /** The footprint of a change that can happen to the same messages again and again. */
-function useAgain(queue: Key, optionalBytes = 0): Footprint {
+function useAgain(queue: Key, optionalBytes = 0): QueueAccess {
   return {
     type: "useQueue",
     queue,
@@ -104,8 +107,13 @@ function bytesOfMessage(request: api.EnqueueRequest): number {
 
 /** The footprint of adding a message, and `moreBytes` with it. */
 function add(message: api.EnqueueRequest, moreBytes = 0): Footprint {
-  const { queue, keysIfUndelivered } = message;
-  const change = use(queue, bytesOfMessage(message) + moreBytes);
+  const { queue, id, keepIdMs, keysIfUndelivered } = message;
+  const change: QueueAccess = {
+    type: "useQueue",
+    queue,
+    addedBytes: bytesOfMessage(message) + moreBytes,
+    keepsId: id !== "" && keepIdMs !== 0,
+  };
   if (keysIfUndelivered.length === 0) return change;
   const database = denoKvDatabaseOf(queue) ?? "";
   return all(change, { type: "useDenoKv", database });
@@ -188,15 +196,19 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
     ]);
   },
 
-  footprint({ queue, id, errors }) {
-    if (errors.length === 0) return use(queue);
+  footprint(request) {
+    const { queue, id, errors } = request;
+    if (errors.length === 0) {
+      return { type: "useQueue", queue, addedBytes: 0, completes: request };
+    }
     const errorBytes = CHARACTER_BYTES_MAX * charactersOf(errors) +
       MESSAGE_OVERHEAD_BYTES * errors.length;
-    return useAgain(queue, queue.length + id.length + errorBytes);
+    const failure = useAgain(queue, queue.length + id.length + errorBytes);
+    return { ...failure, releases: true };
   },
 
   apply(request, execution) {
-    if (execution.queues.listeners.held(request) === undefined) {
+    if (heldKey(execution.mvcc, request) === undefined) {
       const text = `The listener doesn't hold the message ${
         printable(request.id)
       } any more. ${NOTHING_CHANGED}`;
@@ -229,7 +241,7 @@ export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
 
 export const STOP_LISTENING: OperationDefinition<api.StopListeningRequest> = {
   check: ({ queue }) => checkQueue(queue),
-  footprint: ({ queue }) => use(queue),
+  footprint: ({ queue }) => ({ ...use(queue), releases: true }),
 
   apply: (request, execution) =>
     execution.changeQueues(

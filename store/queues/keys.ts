@@ -65,6 +65,8 @@ const QUEUE_KEYS = bookkeepingKey("queue", "");
  * its value.
  */
 export const MESSAGE_OVERHEAD_BYTES = 200;
+/** A message takes at least two keys: one for its content, and one for its state. */
+export const KEYS_PER_MESSAGE = 2;
 const DIGITS = { rank: 5, time: 9, revision: 11, count: 5, lease: 13 } as const;
 export const SEQUENCE_DIGITS: number = DIGITS.revision + DIGITS.count;
 /**

@@ -87,6 +87,20 @@ export function listenersOf(
     .map(({ key }) => key.slice(base.length + 1));
 }
 
+/**
+ * The state key of the running message that a request wants to finish. Undefined if the listener no
+ * longer holds the message, or has received it again since: a delivery is identified by the
+ * revision that wrote this key.
+ */
+export function heldKey(
+  mvcc: Pick<Mvcc, "find">,
+  { queue, lease, id, delivery }: FinishRequest,
+): KeyRecord | undefined {
+  const key = baseOf(queue) + KIND.running + listenerOf(lease) + id;
+  const record = mvcc.find(key);
+  return record?.modRevision === delivery ? record : undefined;
+}
+
 export class Listeners {
   readonly #writer: QueueWriter;
   readonly #messages: Messages;
@@ -197,20 +211,9 @@ export class Listeners {
     }
   }
 
-  /**
-   * The state key of the running message that a request wants to finish. Undefined if the listener
-   * no longer holds the message, or has received it again since: a delivery is identified by the
-   * revision that wrote this key.
-   */
-  held({ queue, lease, id, delivery }: FinishRequest): KeyRecord | undefined {
-    const key = baseOf(queue) + KIND.running + listenerOf(lease) + id;
-    const record = this.#writer.mvcc.find(key);
-    return record?.modRevision === delivery ? record : undefined;
-  }
-
   /** Completes or fails a message. False if the listener doesn't hold it. */
   finish(request: FinishRequest): boolean {
-    const running = this.held(request);
+    const running = heldKey(this.#writer.mvcc, request);
     if (running === undefined) return false;
     const base = baseOf(request.queue);
     if (request.errors.length === 0) this.#messages.complete(base, running);

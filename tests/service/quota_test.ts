@@ -40,6 +40,7 @@ class Fixture {
       metrics: { keys: this.keys, sessions: 0, leases: 0 },
       has: (key) => key === "old",
       valueBytesOf: () => 0,
+      ranges: { find: () => undefined },
     }),
     bytes: () => {
       this.measured++;

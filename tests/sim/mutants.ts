@@ -80,9 +80,9 @@ export const MUTANTS: readonly Mutant[] = [
     name: "jobs-spend-last-reserve",
     test: "tests/cluster/group/group_test.ts",
     what: "failing jobs use up the reserved space that deletes need",
-    file: "cluster/group/forwarded_proposals.ts",
-    find: 'need === "reserved" && shortage.lacksReserve',
-    replace: "false",
+    file: "cluster/group/batcher.ts",
+    find: "if (leadership.lacksReserve) return true;",
+    replace: "",
   },
   {
     name: "full-disk-flaps",
@@ -688,6 +688,14 @@ export const MUTANTS: readonly Mutant[] = [
     file: "client/recipes/refused_messages.ts",
     find: 'if (kind !== "timeout") return kind === "refusal";',
     replace: 'if (kind !== "timeout") return false;',
+  },
+  {
+    name: "message-pays-twice",
+    test: "tests/store/queues/balance_test.ts",
+    what: "a transaction gets past the quota by completing one message twice",
+    file: "store/queues/balance.ts",
+    find: "if (!seen.has(key)) completed.set(",
+    replace: "completed.set(",
   },
   {
     name: "suspect-forgotten",

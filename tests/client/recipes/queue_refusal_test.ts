@@ -22,6 +22,26 @@ async function drained(queue: Pick<Queue, "status">): Promise<number> {
 }
 
 clientSteps("queue_refusal", {
+  "a backlog drains although it has used up the quotas": async (
+    admin,
+    cluster,
+  ) => {
+    await using kv = await create(cluster, "backlog");
+    const queue = kv.queue("invoices");
+    for (let count = 0; count < 20; count++) {
+      await queue.enqueue("x".repeat(4000), NO_RETRIES);
+    }
+    await admin.databases.setQuota("backlog", { bytes: 80_000, keys: 40 });
+    const errors: unknown[] = [];
+    await using _ = await queue.listen(
+      ({ id }, { atomic }) =>
+        atomic().put(`invoice/${id}`, "3 euros").increment("invoiced").commit(),
+      { concurrency: 8, onError: (error) => errors.push(error) },
+    );
+    assertEquals([await drained(queue), errors], [0, []]);
+    assertEquals(await kv.count({ prefix: "invoice/" }), 20);
+  },
+
   "refused jobs wait without a write, and go on in the order of their key":
     async (admin, cluster) => {
       await using kv = await create(cluster, "paused");

@@ -26,7 +26,8 @@ import { simpleConfiguration } from "../../../replicate/members.ts";
 import type { MemberId, Message } from "../../../replicate/message.ts";
 import { summaryOf } from "../../../cluster/replica_summary.ts";
 import { memberStatus } from "../../../cluster/status.ts";
-import { del, grant, transact } from "../../store/requests.ts";
+import { messagesIn } from "../../store/queues/queue_model.ts";
+import { del, enqueue, grant, transact } from "../../store/requests.ts";
 import { runCycle } from "./cycle.ts";
 import { TestClock, testOutputs } from "./outputs.ts";
 
@@ -527,6 +528,42 @@ Deno.test("group: when most reserves run low, the leader refuses to retry jobs, 
   world.lowOnReserve.add(other.member);
   world.tick(10);
   assertEquals(outcomes(), ["DISK_FULL", "DISK_FULL", "done", "done"]);
+});
+
+Deno.test("group: full disks accept the small result of a job, while their reserves last", () => {
+  const { world, leader, follower } = elected();
+  const queue = "queue:a/";
+  const message = enqueue(queue, { value: new Uint8Array(1000) });
+  world.propose(leader, transact(message, message, message));
+  const request = {
+    queue,
+    lease: 1n,
+    ttlMs: 60_000,
+    concurrency: 3,
+    holder: "",
+  };
+  world.propose(leader, { type: "listen", request, stream: 1 });
+  world.run();
+  const commit = (node: Group, resultBytes: number) => {
+    const { id, delivery } = messagesIn(leader.store, "running", queue)[0]!;
+    const call = world.propose(
+      node,
+      transact(
+        { type: "finish", queue, lease: 1n, id, delivery, errors: [] },
+        { ...put(id), value: new Uint8Array(resultBytes) },
+      ),
+    );
+    world.run();
+    return call.outcome;
+  };
+  const commits = (
+    bytes: number,
+  ) => [commit(leader, bytes), commit(follower, bytes)];
+  for (const member of MEMBERS) world.full.add(member);
+  assertEquals(commits(2000), ["DISK_FULL", "DISK_FULL"]);
+  assertEquals(commits(900), ["done", "done"]);
+  world.lowOnReserve.add(leader.member);
+  assertEquals(commits(900), ["DISK_FULL", "DISK_FULL"]);
 });
 
 Deno.test("group: a leader with a full disk steps down, but only for a replica with space", () => {
