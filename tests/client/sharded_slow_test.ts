@@ -106,7 +106,9 @@ clusterTest(
 
       await admin.databases.delete(database);
       await admin.databases.create(database, layout);
-      await rejectsWith("REVISION_COMPACTED", kv.watch({ from }).started());
+      await rejectsWith("DATABASE_REPLACED", kv.watch({ from }).started());
+      await using again = await connect(cluster.addresses, { database });
+      await rejectsWith("REVISION_COMPACTED", again.watch({ from }).started());
       await admin.databases.delete(database);
     }
   },

@@ -83,6 +83,8 @@ const SMALL_PAGE = {
 };
 /** A client gives up after this many attempts. */
 const ATTEMPTS_MAX = 6;
+/** How many results a client leaves unconfirmed in a run with late copies. */
+const UNCONFIRMED_MAX = 50;
 const LEASE_TTL_MS = [1000, 2000, 4000] as const;
 /** The largest difference between the wall clocks of nodes that receive Deno KV writes. */
 const WALL_CLOCK_MS = 500;
@@ -102,6 +104,8 @@ export class Client {
   #hasLostWrites = false;
   /** The highest applied index that the client has seen, for the `since` of its writes. */
   #index = 0;
+  /** The sequence number of the last write that ended without a result. */
+  #lastGivenUp = 0;
   #isStopped = false;
   /** The number of successful writes. */
   writes = 0;
@@ -399,12 +403,22 @@ export class Client {
       writeId = {
         client: this.#id,
         sequence,
-        doneBelow: sequence,
+        doneBelow: this.#doneBelow(),
         since: this.#since(),
       };
       leaseTimes.called(this.#id, sequence);
     }
     return history.begin({ client: this.name, request, query, writeId });
+  }
+
+  /**
+   * With late copies, a client confirms its results late, as if an older write were still in
+   * flight. Otherwise, `doneBelow` alone would refuse every late copy while the client has a
+   * session.
+   */
+  #doneBelow(): number {
+    if (this.#host.cluster.plan.lateCopies === null) return this.#sequence;
+    return Math.max(this.#sequence - UNCONFIRMED_MAX, this.#lastGivenUp + 1);
   }
 
   /** Asks the client's replica for its applied index. The replica may be far behind. */
@@ -475,6 +489,7 @@ export class Client {
           reply.error?.code === "PERMISSION_DENIED" ||
           operation.request !== null && operation.writeId === null;
         if (isFinal || attempts >= ATTEMPTS_MAX) {
+          this.#lastGivenUp = operation.writeId?.sequence ?? this.#lastGivenUp;
           history.gaveUp(operation, isUncertain ? "unknown" : "failed");
           return done(reply);
         }

@@ -219,8 +219,10 @@ clientSteps("local reads", {
       () => refusalOf(mirror) === "DATABASE_NOT_FOUND",
     );
     await kv.databases.create("flags");
-    await eventually("the mirror is fresh", () => !mirror.isStale);
-    assertEquals(mirror.list(), []);
+    await eventually(
+      "reads throw for good",
+      () => refusalOf(mirror) === "DATABASE_REPLACED",
+    );
   },
 
   async "they lose their keys with the permission"(kv, cluster) {

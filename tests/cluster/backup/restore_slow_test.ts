@@ -228,7 +228,9 @@ clusterTest(
     await kv.databases.delete("plain");
     await asRoot(cluster, "restore", path, "--database=plain");
     assertEquals(await wire.call("snapshot_read", READ), entries);
-    assert((await before.put("next", "")).revision > revision + 1000);
+    assertEquals(await codeOf(before.put("next", "")), "DATABASE_REPLACED");
+    await using after = await open(cluster, "plain", ROOT);
+    assert((await after.put("next", "")).revision > revision + 1000);
   },
 );
 
