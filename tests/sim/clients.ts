@@ -147,7 +147,8 @@ export class Client {
 
   #think(): void {
     if (this.#isStopped) return;
-    const waitMs = 1 + this.#random.below(this.#plan.thinkMsMax);
+    const waitMs = 1 + this.#random.below(this.#plan.thinkMsMax) +
+      this.#host.cluster.lateCopies.pauseMs();
     this.#host.clock.after(this.#host.cluster.idleMs + waitMs, () => {
       if (!this.#isStopped) this.#request();
     });

@@ -17,6 +17,7 @@ export interface LateCopyPlan {
 
 /** The longest waits of the copies that arrive during the run. */
 const HELD_MS_MAX = [300, 3000, 10_000] as const;
+const PAUSE_MS_MAX = 3000;
 /** How many copies wait until the end of the run. */
 const KEPT_MAX = 20;
 /** The time between two of these copies. At once, they would look like a leak of requests. */
@@ -47,6 +48,15 @@ export class LateCopies {
       this.#kept.push(deliver);
     } else this.#clock.after(random.below(random.pick(HELD_MS_MAX)), deliver);
     return true;
+  }
+
+  /**
+   * An extra pause before a client's next request; usually 0. The store may forget the client
+   * meanwhile, so that the copies of its writes meet a new session.
+   */
+  pauseMs(): number {
+    const isPausing = this.#plan !== null && this.#random.chance(30);
+    return isPausing ? this.#random.below(PAUSE_MS_MAX) : 0;
   }
 
   /**

@@ -274,7 +274,7 @@ function drawLateCopies(
     load: ReturnType<typeof drawLoad>;
     changes: PlanChanges;
   },
-): Pick<Plan, "lateCopies" | "limits"> {
+): Pick<Plan, "lateCopies" | "limits"> & { client?: ClientPlan } {
   const random = new Random(seed, "late copies");
   const { heldHours } = changes;
   if (heldHours !== undefined) {
@@ -296,7 +296,8 @@ function drawLateCopies(
   // Clients that never pause would keep all sessions, and lock the other clients out for good.
   if (sessionIdleMsMin > 0) limits.sessionsMax += 2;
   const perMille = random.pick([30, 200]);
-  return { lateCopies: { perMille, quietMs: 3000 }, limits };
+  const client = { ...load.client, renewals: random.pick([10, 50]) };
+  return { lateCopies: { perMille, quietMs: 3000 }, limits, client };
 }
 
 function drawIdle(random: Random): IdlePlan {
