@@ -374,7 +374,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "new-session-knows-all",
     options: "--groups 1 --only crash,pause",
-    seed: 3,
+    seed: 39,
     what:
       "a client's new session vouches for the writes of its forgotten session",
     file: "store/sessions.ts",
@@ -383,8 +383,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "closed-client-is-new",
-    options: "--groups 1 --only crash,pause",
-    seed: 3,
+    test: "tests/store/store_test.ts",
     what: "a late copy is applied again after its client has closed",
     file: "store/sessions.ts",
     find: "if (session === undefined && this.#ended.has(client)) {",
@@ -393,7 +392,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "restart-forgets-known-since",
     options: "--groups 1 --only crash,pause",
-    seed: 3,
+    seed: 39,
     what:
       "after a restart, a session vouches for the writes of its forgotten predecessor",
     file: "store/sessions.ts",
