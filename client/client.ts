@@ -488,8 +488,9 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   async #close(): Promise<void> {
     const { connections } = this.#endpoints;
-    // Writes that wait for their turn (`turns.ts`) aren't in the pipeline yet, which would refuse
-    // them once it is closing.
+    connections.isClosing = true;
+    // Writes that wait for their turn (`turns.ts`) aren't in the pipeline yet, so `finish` wouldn't
+    // wait for them.
     const { pending } = this.#requests.shards.turns;
     if (pending.length > 0) await Promise.all(pending);
     const writes = connections.finish();

@@ -12,7 +12,7 @@ import type * as api from "../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_COUNT } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import { Contender } from "./contenders.ts";
-import type { Connections } from "./transport/connections.ts";
+import { closedError, type Connections } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
 import type { FullTarget, Key } from "./keys.ts";
 import { list, listedKeys, merge, type ScanOptions } from "./list.ts";
@@ -110,6 +110,7 @@ export class Requests {
     options: CallOptions & { targets: readonly FullTarget[] },
     call: (requests: Requests, deadline: Deadline) => Promise<Result>,
   ): Promise<Result> {
+    if (this.connections.isClosing) throw closedError();
     const deadline = this.deadline(options);
     const turn = this.shards.turns.take(options.targets);
     try {
@@ -136,15 +137,17 @@ export class Requests {
   ): Promise<Result> {
     const mustWait = options.checked ||
       !this.hasTurn && this.shards.turns.isTaken(options.targets);
-    if (!mustWait) return pipeline.submit(request, options);
+    if (!mustWait) {
+      const marked = this.hasTurn ? { ...options, hasTurn: true } : options;
+      return pipeline.submit(request, marked);
+    }
     const [copy, targets] = copyOf([request, options.targets] as const);
     return this.inTurn(options, async (_, deadline) => {
       if (options.checked) await deadline.wait(options.checked);
+      const left = { ...options, targets, hasTurn: true, ...deadline.left() };
       // The array keeps `inTurn` from awaiting the response. The turn can end now, because from
       // here on the pipeline keeps the order.
-      return [
-        pipeline.submit(copy, { ...options, targets, ...deadline.left() }),
-      ];
+      return [pipeline.submit(copy, left)];
     }).then(([result]) => result!);
   }
 

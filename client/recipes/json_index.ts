@@ -30,6 +30,8 @@ import { listedKeys, type ScanOptions } from "../list.ts";
 import type { Expiry, GetOptions } from "../operation.ts";
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
+import type { CallOptions } from "../arguments.ts";
+import type { Deadline } from "../transport/deadline.ts";
 
 /** What an index can sort. Records with `null`, or without the field, are not in the index. */
 export type IndexValue = string | number | boolean | Date;
@@ -70,6 +72,8 @@ export interface Source {
   list(options: ScanOptions): AsyncIterable<Entry>;
   count(options: ScanOptions): Promise<number>;
   pin(options: ScanOptions): Promise<GetOptions>;
+  /** Missing in a transaction, whose own deadline limits all its steps. */
+  deadline?(limits: CallOptions): Deadline;
 }
 
 /**

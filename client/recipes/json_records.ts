@@ -112,7 +112,7 @@ export class JsonReader<
     checkBytes("key", key);
     if (options !== undefined) checkOptions(options, this.#readKinds);
     const entry = await this.#source.get(key, options);
-    return entry && await parseJson(entry, this.#definition.schema);
+    return entry && await this.#valueOf(entry, options);
   }
 
   /** Iterates over keys and values, like `Client.list`. */
@@ -175,13 +175,13 @@ export class JsonReader<
     scan: Scan,
   ): AsyncGenerator<JsonRecord<Output>, void, undefined> {
     for await (const { record } of this.#rows(scan)) {
-      yield await this.#parse(record);
+      yield await this.#parse(record, scan);
     }
   }
 
   async #page(scan: Scan): Promise<Page<JsonRecord<Output>>> {
     const { entries, cursor } = await page((part) => this.#rows(part), scan);
-    const records = entries.map(({ record }) => this.#parse(record));
+    const records = entries.map(({ record }) => this.#parse(record, scan));
     return { entries: await Promise.all(records), cursor };
   }
 
@@ -199,9 +199,19 @@ export class JsonReader<
     }
   }
 
-  async #parse(entry: Entry): Promise<JsonRecord<Output>> {
-    const value = await parseJson(entry, this.#definition.schema);
-    return { key: entry.key, value };
+  async #parse(entry: Entry, scan: Scan): Promise<JsonRecord<Output>> {
+    return { key: entry.key, value: await this.#valueOf(entry, scan) };
+  }
+
+  /**
+   * What the schema makes of an entry. An asynchronous schema gets the timeout and the signal of
+   * the read; otherwise, a schema that hangs would hang the read.
+   */
+  #valueOf(entry: Entry, limits?: GetOptions): Output | Promise<Output> {
+    const value = parseJson(entry, this.#definition.schema);
+    if (!(value instanceof Promise)) return value;
+    const deadline = this.#source.deadline?.(limits ?? {});
+    return deadline?.wait(value, "The schema did not check the value") ?? value;
   }
 }
 

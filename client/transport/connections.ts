@@ -255,12 +255,8 @@ export class Connections {
     if (--this.#writes === 0) this.#onWritten();
   }
 
-  /**
-   * Makes the client refuse new calls. Returns a promise that resolves when all writes are settled,
-   * or null if no write is pending.
-   */
+  /** Returns a promise that resolves when all writes are settled, or null if none is pending. */
   finish(): Promise<void> | null {
-    this.isClosing = true;
     if (this.#writes === 0) return null;
     return new Promise((resolve) => this.#onWritten = resolve);
   }

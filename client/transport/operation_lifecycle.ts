@@ -43,6 +43,11 @@ export interface SubmitOptions<Response, Result> extends CallOptions {
   /** The operation takes effect after the client's earlier operations on these keys. */
   readonly targets: readonly FullTarget[];
   /**
+   * True for a step of a call that has begun earlier (`client/turns.ts`). A closing client refuses
+   * new calls, but still sends such steps.
+   */
+  readonly hasTurn?: boolean;
+  /**
    * Turns the node's response into the caller's result. Doing that in a `then` would cost each call
    * another promise.
    */

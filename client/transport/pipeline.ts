@@ -160,7 +160,7 @@ export class Pipeline {
     operation: Request,
     options: SubmitOptions<unknown, unknown>,
   ): Promise<unknown> {
-    return this.#isClosed || this.#connections.isClosing
+    return this.#isClosed || this.#connections.isClosing && !options.hasTurn
       ? Promise.reject(closedError())
       : this.#lifecycle.begin(operation, options);
   }

@@ -1,0 +1,56 @@
+/** Views whose asynchronous schema takes long. */
+
+import { assertEquals } from "@std/assert";
+import { connect } from "../../../client/client.ts";
+import type { StandardSchema } from "../../../client/recipes/json_schema.ts";
+import { clusterTest, ONE_NODE } from "../../harness/cluster.ts";
+import { rejectsWith } from "../helpers.ts";
+
+interface Seat {
+  readonly row: number;
+}
+
+clusterTest(
+  "view: a slow schema neither outlasts a read's timeout, nor keeps a closing client open for calls",
+  ONE_NODE,
+  async (cluster) => {
+    const checked = Promise.withResolvers<void>();
+    const schema: StandardSchema<Seat> = {
+      "~standard": {
+        validate: (value) =>
+          checked.promise.then(() => ({ value: value as Seat })),
+      },
+    };
+    await using other = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const plain = kv.json("plain/", schema);
+    const indexed = kv.json("indexed/", schema, { indexes: { row: {} } });
+    await kv.put("plain/old", '{"row":0}');
+    const limits = { timeoutMs: 300 };
+    await Promise.all([
+      rejectsWith("DEADLINE_EXCEEDED", plain.get("old", limits)),
+      rejectsWith("DEADLINE_EXCEEDED", plain.page(limits)),
+    ]);
+
+    const writes = Promise.all([
+      plain.put("a", { row: 1 }),
+      indexed.put("a", { row: 2 }),
+      kv.append("plain/a", " "),
+    ]);
+    const closed = kv.close();
+    await Promise.all([
+      rejectsWith("CANCELLED", kv.put("new", "1")),
+      rejectsWith("CANCELLED", kv.put("plain/a", "1")),
+      rejectsWith("CANCELLED", plain.put("b", { row: 3 })),
+      rejectsWith("CANCELLED", kv.count()),
+    ]);
+    checked.resolve();
+    await Promise.all([writes, closed]);
+    const entries = await other.getMany(["plain/a", "indexed/a", "new"]);
+    assertEquals(entries.map((entry) => entry?.text()), [
+      '{"row":1} ',
+      '{"row":2}',
+      undefined,
+    ]);
+  },
+);
