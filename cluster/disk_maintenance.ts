@@ -48,10 +48,12 @@ const ROOM_BYTES = {
    */
   tight: 64 * MIB,
   /**
-   * A full disk needs this much to accept writes again. That is more than comes free by itself when
+   * With this much, a full disk accepts writes again. That is more than comes free by itself when
    * the writes stop, so the state doesn't change back and forth while the disk fills up.
    */
   recovered: 24 * MIB,
+  /** A full disk also accepts writes again once it has this much more than came free by itself. */
+  gained: 8 * MIB,
   /** Below this, the disk is full. The rest is for the writes in flight. */
   full: 4 * MIB,
   /** Below this, the reserve is low: so much of it is in use. */
@@ -62,6 +64,11 @@ const ROOM_BYTES = {
  * free for moments, such as between the release of the reserve and the commit that needs it.
  */
 const RECOVERY_TICKS = 20;
+/**
+ * For this long after the disk has become full, space comes free by itself: the pending commits
+ * end, and the journal shrinks.
+ */
+const SETTLE_TICKS = 60;
 
 /** A running replica, as far as the upkeep of its file goes. */
 export interface MaintainedReplica {
@@ -100,6 +107,8 @@ export class DiskMaintenance {
   /** The last measurement of the space that {@linkcode ROOM_BYTES} has thresholds for. */
   #roomBytes = Infinity;
   #isFull = false;
+  /** The room that the full disk had when no more space came free by itself; at least 0. */
+  #settledBytes = 0;
   /** When the disk last lacked the room to accept writes. */
   #lackTick = -Infinity;
   /** When the disk last became full. */
@@ -227,7 +236,14 @@ export class DiskMaintenance {
       0,
     );
     this.#roomBytes = files.spareBytes - pendingBytes;
-    const neededBytes = this.#isFull ? ROOM_BYTES.recovered : ROOM_BYTES.full;
+    if (this.#ticks - this.#filledTick <= SETTLE_TICKS) {
+      this.#settledBytes = Math.max(0, this.#roomBytes);
+    }
+    const recoveredBytes = Math.min(
+      ROOM_BYTES.recovered,
+      this.#settledBytes + ROOM_BYTES.gained,
+    );
+    const neededBytes = this.#isFull ? recoveredBytes : ROOM_BYTES.full;
     const lacksRoom = this.#roomBytes < neededBytes || isReplicaWaiting() ||
       all.some(({ disk }) => disk.full);
     if (lacksRoom) this.#lackTick = this.#ticks;

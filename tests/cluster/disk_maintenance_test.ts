@@ -47,6 +47,15 @@ Deno.test("disk maintenance: a full disk stays full until it has had much room f
   assertEquals(log, ["full", "space"]);
 });
 
+Deno.test("disk maintenance: a little space is enough if it hasn't come free by itself", () => {
+  const { log, run } = node();
+  run(0, 100);
+  run(7, 100);
+  assertEquals(log, ["full"]);
+  run(9, 20);
+  assertEquals(log, ["full", "space"]);
+});
+
 Deno.test("disk maintenance: a node saves space first, then refuses data, then protects its reserve", () => {
   const { maintenance, run } = node();
   const steps = [500, 40, 0, -20, 0].map((spareMib) => {

@@ -89,7 +89,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/cluster/disk_maintenance_test.ts",
     what: "a full disk accepts writes as soon as a little space comes free",
     file: "cluster/disk_maintenance.ts",
-    find: "this.#isFull ? ROOM_BYTES.recovered : ROOM_BYTES.full",
+    find: "this.#isFull ? recoveredBytes : ROOM_BYTES.full",
     replace: "ROOM_BYTES.full",
   },
   {

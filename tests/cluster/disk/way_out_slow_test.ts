@@ -58,7 +58,7 @@ smallDisksTest(
       "logs/",
       ...database,
     );
-    assert(deleted.out.startsWith(`${count} keys deleted`), deleted.out);
+    assert(deleted.out.startsWith(`${count} keys deleted`), deleted.err);
     assertEquals((await runOn(cluster, "compact", ...database)).code, 0);
     await eventually("writes succeed", () => kv.put("a", ""), TIMEOUT_MS);
   },
