@@ -1,6 +1,6 @@
 /** Disks that data alone has filled: the node says so once, and deleting the data ends it. */
 
-import { assert, assertEquals, assertGreater } from "@std/assert";
+import { assertEquals, assertGreater } from "@std/assert";
 import { hasCode } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { connect } from "../../../mod.ts";
@@ -50,16 +50,12 @@ smallDisksTest(
     await cluster.kill("node1");
     await cluster.restart("node1");
 
-    const database = ["--database", "events"];
-    const deleted = await runOn(
-      cluster,
-      "del",
-      "--prefix",
-      "logs/",
-      ...database,
-    );
-    assert(deleted.out.startsWith(`${count} keys deleted`), deleted.err);
-    assertEquals((await runOn(cluster, "compact", ...database)).code, 0);
+    // The client waits longer than the command line would, while the node opens the database.
+    assertEquals(await kv.count(), count);
+    await kv.delete({ prefix: "logs/" });
+    assertEquals(await kv.count(), 0);
+    const compacted = await runOn(cluster, "compact", "--database", "events");
+    assertEquals(compacted.code, 0, compacted.err);
     await eventually("writes succeed", () => kv.put("a", ""), TIMEOUT_MS);
   },
 );
