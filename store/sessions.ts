@@ -142,10 +142,7 @@ export class Sessions {
 
   constructor(store: SessionsNeeds) {
     this.#store = store;
-    const sessions = store.rows.sessions().map(decodeSession);
-    sessions.sort((a, b) =>
-      a.active.index - b.active.index || a.active.offset - b.active.offset
-    );
+    const sessions = store.rows.sessions().map(decodeSession).sort(byActivity);
     for (const session of sessions) {
       const list = session.isEnded ? this.#ended : this.#sessions;
       list.set(session.client, session);
@@ -392,10 +389,16 @@ export class Sessions {
   }
 
   /**
-   * Ends the session of a client that has received all its results and doesn't write again. A proxy
-   * or a browser may have made copies of its writes, so the store remembers that it has closed.
+   * Ends the sessions of clients that have received all their results and don't write again. A
+   * proxy or a browser may have made copies of their writes, so the store remembers these clients.
    */
-  end(client: string, at: LogPosition): void {
+  end(clients: readonly string[], at: LogPosition): void {
+    // A replica that restarts puts these sessions in the order of their ids (`byActivity`). With
+    // any other order here, the replicas would later forget different sessions.
+    for (const client of clients.toSorted()) this.#end(client, at);
+  }
+
+  #end(client: string, at: LogPosition): void {
     const session = this.#sessions.get(client);
     if (session === undefined) return;
     this.#release(session);
@@ -483,6 +486,12 @@ export class Sessions {
     this.#store.digest.number(session.clientHash);
     this.#store.digest.number(givenUp);
   }
+}
+
+/** Sorts the longest-idle session first, and sessions that one command has ended by their ids. */
+function byActivity(a: Session, b: Session): number {
+  return a.active.index - b.active.index || a.active.offset - b.active.offset ||
+    (a.client < b.client ? -1 : 1);
 }
 
 /**

@@ -193,7 +193,7 @@ export function serve<
  * The context for the database that the client has chosen.
  *
  * @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_REPLACED and others; without a login,
- *   without a login, AUTH_REQUIRED
+ *   AUTH_REQUIRED
  */
 function contextOf<C extends UnaryContext>(context: C, call: ServerCall): C {
   if (context.inDatabase === null) return context;

@@ -14,7 +14,7 @@ export const END_SESSIONS: CommandDefinition<EndSessions, "done"> = {
   footprint: () => ({ type: "administer", action: "send endSessions" }),
 
   apply({ clients }, { store, at }) {
-    for (const client of clients) store.sessions.end(client, at);
+    store.sessions.end(clients, at);
     return { type: "done" };
   },
 };

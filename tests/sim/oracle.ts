@@ -172,7 +172,7 @@ export class Oracle {
     const before = model.revision;
     const result = ofQueues ?? model.apply(request, command.caller) as Result;
     if (request.type === "endSessions") {
-      for (const client of request.clients) {
+      for (const client of request.clients.toSorted()) {
         this.#sessions.end(client, this.#now);
       }
     }

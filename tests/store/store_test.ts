@@ -690,6 +690,21 @@ Deno.test("store: the largest sequence number of a client can be stored, larger 
   assertEquals(test.store.revision, 1);
 });
 
+Deno.test("store: a restarted replica forgets clients that have closed together in the same order", () => {
+  for (const clients of ["abc", "acb", "bac", "bca", "cab", "cba"]) {
+    const [running, restarted] = [false, true].map((reloads) => {
+      const test = new TestStore({ endedSessionsMax: 3 });
+      for (const client of "abcd") test.send(write(client, 1));
+      test.do({ type: "endSessions", clients: [...clients] });
+      if (reloads) test.reload();
+      test.do({ type: "endSessions", clients: ["d"] });
+      const kept = test.rows.sessions().map(({ name }) => name).sort();
+      return { kept, hash: test.store.state.hash };
+    });
+    assertEquals(restarted, running, clients);
+  }
+});
+
 Deno.test("store: clients can end their sessions", () => {
   const test = new TestStore({ sessionsMax: 2, endedSessionsMax: 3 });
   for (let at = 0; at < 10; at++) {
