@@ -477,7 +477,9 @@ export class QueueListener implements AsyncDisposable {
 
   /**
    * Tells the store that a handler has returned or failed. Once the signal is aborted, it tells
-   * nothing, because the handler may have returned without doing its work.
+   * nothing, because the handler may have returned without doing its work. A full disk can refuse
+   * a failure until an operator makes room, so a listener that is being stopped doesn't wait for
+   * that: it gives the message back when it leaves.
    */
   async #finish(
     change: api.Operation,
@@ -490,7 +492,13 @@ export class QueueListener implements AsyncDisposable {
       } catch (error) {
         if (hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) return;
         this.#report(error, message);
-        await delay(backoffMs(attempts, { random: Math.random() }), signal);
+        const random = Math.random();
+        if (hasCode(error, "DISK_FULL")) {
+          const { signal: stopping } = this.#stopping;
+          const pauseMs = backoffMs(attempts, { cause: "refusal", random });
+          await delay(pauseMs, stopping);
+          if (stopping.aborted) return;
+        } else await delay(backoffMs(attempts, { random }), signal);
       }
     }
   }

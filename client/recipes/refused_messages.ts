@@ -19,6 +19,7 @@ const REFUSALS: readonly ErrorCode[] = [
   "DISK_FULL",
   "OVERLOADED",
   "OUT_OF_ORDER",
+  "SESSION_EXPIRED",
   "NO_LEADER",
   "NOT_LEADER",
   "SHUTTING_DOWN",

@@ -23,6 +23,7 @@ Deno.test("refused messages: a refusal is recognized inside other errors, and no
       full,
       errorOf("QUOTA_EXCEEDED"),
       errorOf("OVERLOADED"),
+      errorOf("SESSION_EXPIRED"),
       wrapped(wrapped(errorOf("NO_LEADER"))),
       new OutcomeUnknownError(errorOf("UNREACHABLE")),
       new AggregateError([full, wrapped(full)]),
