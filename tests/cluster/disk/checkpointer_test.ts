@@ -211,9 +211,12 @@ needs(
     assertEquals(checkpointer.state, "failed");
     commit(rows);
     assertEquals([checkpointer.state, rows.full], ["idle", true]);
-    // Until the disk has space, it is not started again, and commits use the reserve.
+    // The next commit lets the file grow into the reserve, and frees the space of the log.
+    commit(rows);
+    assertEquals([checkpointer.state, rows.full], ["idle", false]);
+    assertEquals(Deno.statSync(`${path}-wal`).size, 0);
     for (let commits = 0; commits < 100; commits++) commit(rows);
-    assertEquals([checkpointer.state, rows.exhausted], ["idle", false]);
+    assertEquals(rows.exhausted, false);
     disks.dropBallast("a");
     rows.checkpoint();
     assertEquals(rows.full, false);
