@@ -23,8 +23,11 @@ import { heldKey } from "./listeners.ts";
 
 type KeyFinder = Pick<Mvcc, "find">;
 
-/** About how many bytes a version takes on the disk, besides its key and its value. */
-const VERSION_OVERHEAD_BYTES = 32;
+/**
+ * What each version weighs in the balance, besides its key and its value: about how many more bytes
+ * it takes on the disk. `VERSION_OVERHEAD_BYTES` counts only the version's numbers within a block.
+ */
+const VERSION_WEIGHT_BYTES = 32;
 
 /**
  * A new message weighs this many times its size. A completed message stays on the disk until the
@@ -43,7 +46,7 @@ export function paysForItsBytes(
     const message = completed.get(access);
     if (message !== undefined) {
       // The message's state key is about as long as the key of its record.
-      const keyBytes = message.key.length + VERSION_OVERHEAD_BYTES;
+      const keyBytes = message.key.length + VERSION_WEIGHT_BYTES;
       return -(message.valueBytes + KEYS_PER_MESSAGE * keyBytes);
     }
     if (access.type === "useQueue") return SUCCESSOR_WEIGHT * access.addedBytes;
@@ -51,7 +54,7 @@ export function paysForItsBytes(
     const { key, valueBytes, rewritesValue } = access;
     const from = rewritesValue ? key : access.from;
     const keptBytes = from === undefined ? 0 : keys.find(from)?.valueBytes ?? 0;
-    return key.length + valueBytes + keptBytes + VERSION_OVERHEAD_BYTES;
+    return key.length + valueBytes + keptBytes + VERSION_WEIGHT_BYTES;
   };
   return completed.size > 0 && largestSum(footprint, growthOf) <= 0;
 }
