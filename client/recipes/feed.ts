@@ -17,7 +17,7 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
 import { after, delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { OptionKinds } from "../arguments.ts";
@@ -226,7 +226,10 @@ export class Feed {
     });
   }
 
-  /** Follows one watch after the other, until the copy is closed. */
+  /**
+   * Follows one watch after the other, until the copy is closed. If the database was replaced, no
+   * watch of this client can open again, so the feed ends and the copy stays stale.
+   */
   async run(): Promise<void> {
     const { copy, closing: { signal } } = this.#feeds;
     let failures = 0;
@@ -235,6 +238,7 @@ export class Feed {
       if (this.freshUntilMs > -Infinity) failures = 0;
       this.stop();
       copy.lose(this, error);
+      if (hasCode(error, "DATABASE_REPLACED")) return;
       await delay(backoffMs(++failures, { random: Math.random() }), signal);
     }
   }

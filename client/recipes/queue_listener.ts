@@ -91,7 +91,8 @@ export interface ListenOptions {
   readonly leaseTtlMs?: number;
   /**
    * Called with each error of a handler and its message, and with errors of the cluster, after
-   * which the listener tries again. Default: a warning of the process.
+   * which the listener tries again. Only DATABASE_REPLACED is final: the listener reports it once,
+   * aborts the signals of its handlers, and ends. Default: a warning of the process.
    */
   readonly onError?: (error: unknown, message?: QueueMessage) => void;
   /**
@@ -173,6 +174,8 @@ export class QueueListener implements AsyncDisposable {
   #handlers = 0;
   /** True once the timeout of `stop` has passed. */
   #isOverdue = false;
+  /** True once the listener has reported that its database was replaced. */
+  #isReplaced = false;
   readonly #state = new Condition();
 
   private constructor(requests: Requests, options: Options) {
@@ -279,7 +282,7 @@ export class QueueListener implements AsyncDisposable {
         if (session && hasCode(error, "LEASE_NOT_FOUND")) {
           return this.#lose(session, error);
         }
-        this.#report(error);
+        this.#onClusterError(error);
         await delay(backoffMs(attempts, { random: Math.random() }), signal);
       }
     }
@@ -356,6 +359,9 @@ export class QueueListener implements AsyncDisposable {
   }
 
   #lose(session: ListenerSession, reason: unknown): void {
+    // A lease whose database was replaced ends with LEASE_NOT_FOUND, and names the cause.
+    const cause = reason instanceof DkvError ? reason.cause ?? reason : reason;
+    if (hasCode(cause, "DATABASE_REPLACED")) this.#endAsReplaced(cause);
     const isNews = !session.lost.signal.aborted;
     if (isNews && hasCode(reason, "LEASE_NOT_FOUND")) this.#report(reason);
     session.closed.abort();
@@ -491,7 +497,7 @@ export class QueueListener implements AsyncDisposable {
         return;
       } catch (error) {
         if (hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) return;
-        this.#report(error, message);
+        this.#onClusterError(error, message);
         const random = Math.random();
         if (hasCode(error, "DISK_FULL")) {
           const { signal: stopping } = this.#stopping;
@@ -516,11 +522,29 @@ export class QueueListener implements AsyncDisposable {
           .call(QUEUES_GET_MESSAGE, { queue, id }, { signal });
         return message?.delivery === delivery;
       } catch (error) {
-        if (!signal.aborted) this.#report(error);
+        if (!signal.aborted) this.#onClusterError(error);
         await delay(backoffMs(attempts, { random: Math.random() }), signal);
       }
     }
     return false;
+  }
+
+  /** Reports the failure of one of the listener's own calls. */
+  #onClusterError(error: unknown, message?: QueueMessage): void {
+    if (hasCode(error, "DATABASE_REPLACED")) this.#endAsReplaced(error);
+    else this.#report(error, message);
+  }
+
+  /**
+   * Ends the listener, because no call of this client can succeed again. The stream, the lease and
+   * each handler's call may all find that out, but only the first error is reported.
+   */
+  #endAsReplaced(error: unknown): void {
+    if (this.#isReplaced) return;
+    this.#isReplaced = true;
+    this.#report(error);
+    this.#stopping.abort();
+    this.#lose(this.#session, error);
   }
 
   #report(error: unknown, message?: QueueMessage): void {
