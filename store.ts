@@ -548,6 +548,13 @@ export class Store {
     return this.isRestoring ? [] : unplannedTimers(this.#visible, limit);
   }
 
+  /**
+   * The last revision at which a schedule found no room; 0 if none has since the store was loaded.
+   */
+  get overdueScheduleRevision(): number {
+    return this.#parts.queues.schedules.overdueRevision;
+  }
+
   /** The timers of all schedules, with null after each queue. The store may change in between. */
   cronTimers(): Iterator<CronTimer | null> {
     return allTimers(() => this.#visible);

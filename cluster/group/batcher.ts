@@ -114,6 +114,11 @@ export class Batcher {
     }
   }
 
+  /** True if the quota or the disks have no room. Each entry tells the replicas this value. */
+  get isFull(): boolean {
+    return this.#options.leadership.lacksSpace || this.#options.isQuotaUsedUp();
+  }
+
   /** Appends an entry without commands, which only tells the replicas the time and the version. */
   appendStamp(): void {
     this.#append([], this.#options.clock.majorityWallMs ?? 0);
@@ -126,13 +131,13 @@ export class Batcher {
 
   /** False if the core refuses the entry: too much is uncommitted, or a transfer is in progress. */
   #append(commands: readonly Uint8Array[], wallTimeMs: number): boolean {
-    const { id, clock, leadership, outputs, step } = this.#options;
+    const { id, clock, outputs, step } = this.#options;
     const times = clock.entryTimes(wallTimeMs);
     const { timeMs, clockStepMs } = times;
     const clusterVersion = this.#options.clusterVersion();
     // `isFull` keeps queues from storing what no request was refused for, such as the message of a
     // schedule or the stack of an error.
-    const isFull = leadership.lacksSpace || this.#options.isQuotaUsedUp();
+    const { isFull } = this;
     const stamp = { clusterVersion, wallTimeMs, clockStepMs, isFull };
     const data = encodeCommandBatch(timeMs, commands, stamp);
     const effects = step({ type: "propose", data });

@@ -136,7 +136,11 @@ export function createParts(
         ...shared,
         batcher,
         timeline: (isReached) => disk.rows.searchTimeline(isReached),
-        planner: new SchedulePlanner({ ...shared, propose }),
+        planner: new SchedulePlanner({
+          ...shared,
+          propose,
+          isFull: () => batcher.isFull,
+        }),
         propose,
       });
       return { batcher, duties };

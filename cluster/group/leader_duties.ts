@@ -73,8 +73,8 @@ export class LeaderDuties {
   }
 
   /**
-   * True if the passing of time calls for an entry, or new rules of time zones may do so. A
-   * quiescent group must then wake up.
+   * True if the passing of time calls for an entry, or new rules of time zones or overdue
+   * schedules may do so. A quiescent group must then wake up.
    */
   get isEntryDue(): boolean {
     const { clock, planner } = this.#options;

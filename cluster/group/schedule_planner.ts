@@ -9,6 +9,9 @@
  * If the leader lacks the zone of a schedule, it logs a warning, and the schedule has no next time
  * until a review by a leader that has the zone.
  *
+ * A schedule that was due while the quota or the disks were full is "overdue". When there is room
+ * again, the leader searches all timers for overdue ones, and proposes that they occur.
+ *
  * @see docs/decisions.md#the-leader-computes-the-occurrences-of-cron-expressions
  * @module
  */
@@ -31,17 +34,24 @@ const SCHEDULES_PER_TICK_MAX = 20;
 const QUEUES_PER_TICK_MAX = 500;
 /**
  * A review leaves a timer alone if it expires within this time. The timer may belong to an
- * occurrence that is overdue, or is waiting for room on the disk, and a new time would lose it.
+ * occurrence whose time has already come, and a new time would lose that occurrence.
  */
 const IMMINENT_MS = 60_000;
 
 export interface SchedulePlannerOptions {
   readonly store: () => Pick<
     Store,
-    "state" | "revision" | "isRestoring" | "unplannedSchedules" | "cronTimers"
+    | "state"
+    | "revision"
+    | "isRestoring"
+    | "unplannedSchedules"
+    | "cronTimers"
+    | "overdueScheduleRevision"
   >;
   readonly clock: Pick<GroupClock, "majorityWallMs">;
   readonly outputs: Pick<GroupOutputs, "log" | "timeZones">;
+  /** True while the quota or the disks have no room for the message of a schedule. */
+  readonly isFull: () => boolean;
   /** Proposes a command in the name of this node, and logs a failure. */
   readonly propose: (request: Request) => void;
 }
@@ -60,6 +70,23 @@ interface Review {
   mustRepeat: boolean;
 }
 
+/** Takes the timers that fit into one tick from a pass over all timers. */
+function takeForTick(
+  pass: Iterator<CronTimer | null>,
+): { timers: CronTimer[]; hasEnded: boolean } {
+  const timers: CronTimer[] = [];
+  let queues = 0;
+  while (
+    timers.length < SCHEDULES_PER_TICK_MAX && queues < QUEUES_PER_TICK_MAX
+  ) {
+    const { done, value: timer } = pass.next();
+    if (done) return { timers, hasEnded: true };
+    if (timer === null) queues++;
+    else timers.push(timer);
+  }
+  return { timers, hasEnded: false };
+}
+
 /** Plans the schedules during one term of leadership. */
 export class SchedulePlanner {
   readonly #options: SchedulePlannerOptions;
@@ -67,15 +94,28 @@ export class SchedulePlanner {
   #review: Review | null = null;
   /** The zones that the log has a warning about. Each review warns once for each zone. */
   readonly #warnedZones = new Set<string>();
+  /** The timers that the search for overdue schedules hasn't seen yet; null between searches. */
+  #search: Iterator<CronTimer | null> | null = null;
+  /** The revision of the store when the latest search began. */
+  #searchRevision = 0;
+  /**
+   * True if an overdue timer was seen since the latest search began. Another search must follow,
+   * even if the timer has been proposed, because proposals can fail.
+   */
+  #hasSeenOverdue = false;
 
   constructor(options: SchedulePlannerOptions) {
     this.#options = options;
   }
 
-  /** True if a review is due or running. It needs ticks, so a quiescent group must wake up. */
+  /**
+   * True if a review is due or running, or if schedules may be overdue. Both need ticks, so a
+   * quiescent group must wake up.
+   */
   get isReviewing(): boolean {
     return !this.#options.store().isRestoring &&
-      (this.#isReviewDue || this.#review?.rest !== null);
+      (this.#isReviewDue || this.#review?.rest !== null ||
+        this.#mayHaveOverdue);
   }
 
   /** Call on each tick. Proposing the same time again has no effect. */
@@ -86,6 +126,7 @@ export class SchedulePlanner {
     const occurrences = store.unplannedSchedules(SCHEDULES_PER_TICK_MAX)
       .map((timer) => this.#plan(timer));
     occurrences.push(...this.#continueReview(this.#review!));
+    occurrences.push(...this.#continueSearch());
     if (occurrences.length === 0) return;
     this.#options.propose({ type: "planSchedules", occurrences });
   }
@@ -94,6 +135,34 @@ export class SchedulePlanner {
     const { outputs, store } = this.#options;
     return this.#review?.version !== outputs.timeZones().version ||
       this.#review.restoreId !== store().state.restore?.id;
+  }
+
+  get #mayHaveOverdue(): boolean {
+    return this.#search !== null || this.#hasSeenOverdue ||
+      this.#options.store().overdueScheduleRevision > this.#searchRevision;
+  }
+
+  /**
+   * Returns the overdue occurrences among the next few timers. Without room, the search pauses and
+   * keeps its place, so that the last schedules get their turn even if room is scarce.
+   */
+  #continueSearch(): PlannedOccurrence[] {
+    if (!this.#mayHaveOverdue || this.#options.isFull()) return [];
+    if (this.#search === null) {
+      const store = this.#options.store();
+      this.#search = store.cronTimers();
+      this.#searchRevision = store.revision;
+      this.#hasSeenOverdue = false;
+    }
+    const { timers, hasEnded } = takeForTick(this.#search);
+    if (hasEnded) this.#search = null;
+    const overdue = timers.filter(({ overdueMs }) => overdueMs !== 0);
+    if (overdue.length > 0) this.#hasSeenOverdue = true;
+    return overdue.map((
+      { timer, revision, overdueMs, localMs, timeZoneVersion },
+    ) => (
+      { timer, revision, atMs: overdueMs, localMs, timeZoneVersion }
+    ));
   }
 
   #beginReview(): void {
@@ -110,31 +179,26 @@ export class SchedulePlanner {
 
   /** Reviews the next few timers, and returns the new times that they need. */
   #continueReview(review: Review): PlannedOccurrence[] {
-    const plans: PlannedOccurrence[] = [];
-    let [schedules, queues] = [0, 0];
-    while (
-      review.rest !== null && schedules < SCHEDULES_PER_TICK_MAX &&
-      queues < QUEUES_PER_TICK_MAX
-    ) {
-      const { done, value: timer } = review.rest.next();
-      if (done) {
-        const store = this.#options.store();
-        review.rest = review.mustRepeat ? store.cronTimers() : null;
-        review.mustRepeat = false;
-        break;
-      }
-      if (timer === null) queues++;
-      else {
-        schedules++;
-        const plan = this.#reviewTimer(timer, review);
-        if (plan !== null) plans.push(plan);
-      }
+    if (review.rest === null) return [];
+    const { timers, hasEnded } = takeForTick(review.rest);
+    const plans = timers.flatMap((timer) =>
+      this.#reviewTimer(timer, review) ?? []
+    );
+    if (hasEnded) {
+      const store = this.#options.store();
+      review.rest = review.mustRepeat ? store.cronTimers() : null;
+      review.mustRepeat = false;
     }
     return plans;
   }
 
   /** The new time that a timer needs, if any. */
   #reviewTimer(timer: CronTimer, review: Review): PlannedOccurrence | null {
+    if (timer.overdueMs !== 0) {
+      // `overdueScheduleRevision` doesn't cover timers from before a restart or a restore.
+      this.#hasSeenOverdue = true;
+      return null;
+    }
     if (timer.cron === "") return null;
     const nowMs = this.#options.clock.majorityWallMs;
     // A time that this leader has computed with its previous rules may be on its way to the log.

@@ -3174,7 +3174,10 @@ export interface PlannedOccurrence {
    * ignores this occurrence.
    */
   readonly revision: number;
-  /** The next occurrence, as Unix time in milliseconds; 0 if the leader can't compute it. */
+  /**
+   * The next occurrence, as Unix time in milliseconds; 0 if the leader can't compute it. If the
+   * timer is overdue, the store ignores this time, and enqueues the overdue occurrence.
+   */
   readonly atMs: number;
   /** As in ScheduleTimer. */
   readonly localMs: number;
@@ -3520,6 +3523,11 @@ export interface ScheduleTimer {
    * later release computes the deadline again. Empty if it is unknown.
    */
   readonly timeZoneVersion: string;
+  /**
+   * The occurrence that was due while the quota or the disks were full, and that waits for room; 0
+   * if none does. The key has no deadline meanwhile.
+   */
+  readonly overdueMs: number;
 }
 
 export function readScheduleTimer(reader: pb.Reader): ScheduleTimer {
@@ -3527,6 +3535,7 @@ export function readScheduleTimer(reader: pb.Reader): ScheduleTimer {
   let $lastMs: ScheduleTimer["lastMs"] = 0;
   let $localMs: ScheduleTimer["localMs"] = 0;
   let $timeZoneVersion: ScheduleTimer["timeZoneVersion"] = "";
+  let $overdueMs: ScheduleTimer["overdueMs"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3545,10 +3554,14 @@ export function readScheduleTimer(reader: pb.Reader): ScheduleTimer {
         $timeZoneVersion = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $overdueMs = reader.int64("overdueMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { afterMs: $afterMs, lastMs: $lastMs, localMs: $localMs, timeZoneVersion: $timeZoneVersion };
+  return { afterMs: $afterMs, lastMs: $lastMs, localMs: $localMs, timeZoneVersion: $timeZoneVersion, overdueMs: $overdueMs };
 }
 
 export function writeScheduleTimer(writer: pb.Writer, message: ScheduleTimer): void {
@@ -3563,6 +3576,9 @@ export function writeScheduleTimer(writer: pb.Writer, message: ScheduleTimer): v
   }
   if (message.timeZoneVersion !== "") {
     writer.string(4, message.timeZoneVersion);
+  }
+  if (message.overdueMs !== 0) {
+    writer.int64(5, message.overdueMs);
   }
 }
 

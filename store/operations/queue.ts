@@ -374,8 +374,8 @@ export const PAUSE_LISTENER: CommandDefinition<entry.PauseListener, "done"> = {
 };
 
 /**
- * Sets the timers of cron schedules to the occurrences that the leader has computed. Only leaders
- * send this command.
+ * Sets the timers of cron schedules to the occurrences that the leader has computed, and lets
+ * overdue schedules occur. Only leaders send this command.
  */
 export const PLAN_SCHEDULES: CommandDefinition<entry.PlanSchedules, "done"> = {
   result: "done",

@@ -7,10 +7,19 @@
 
 import { deadlineOf } from "../../proto/formats/deadline.ts";
 import { MESSAGE_STATES } from "../../proto/formats/queue_path.ts";
+import { readScheduleTimer } from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import type { KeyRecord } from "../index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
-import { firstKeys, idOf, KIND, queueOf, rangeWith, SUSPECTS } from "./keys.ts";
+import {
+  firstKeys,
+  idOf,
+  KIND,
+  queueOf,
+  rangeWith,
+  readStored,
+  SUSPECTS,
+} from "./keys.ts";
 import { listenersOf, readListener, runningRange } from "./listeners.ts";
 import { readErrors, readMessage, readValue } from "./messages.ts";
 import { readSchedule } from "./schedules.ts";
@@ -75,7 +84,9 @@ export function queueSchedules(
   return timers.map(({ key, lease }) => {
     const name = key.slice(base.length + 1);
     const { everyMs, cron, timeZone } = readSchedule(mvcc, base, name)!;
-    const nextAtMs = lease === 0n ? 0 : deadlineOf(lease);
+    const nextAtMs = lease === 0n
+      ? readStored(mvcc, key, readScheduleTimer)!.overdueMs
+      : deadlineOf(lease);
     return { name, everyMs, cron, timeZone, nextAtMs };
   });
 }

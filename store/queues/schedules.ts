@@ -7,6 +7,10 @@
  * So the timer of a cron expression is "unplanned" at first: it has no deadline until the leader
  * has computed the next occurrence, and proposed it with `planSchedules`.
  *
+ * A timer that expires while the quota or the disks are full becomes "overdue". It is written once
+ * more, without a deadline, and then waits until the leader sees room and names it in
+ * `planSchedules`. Retries at fixed times would use up the disk space that is reserved for deletes.
+ *
  * @see docs/decisions.md#the-leader-computes-the-occurrences-of-cron-expressions
  * @module
  */
@@ -45,17 +49,13 @@ import { type Messages, readMessage } from "./messages.ts";
 import type { Key } from "../range.ts";
 import { decodeRow } from "../decode_row.ts";
 
-/**
- * If the quota or a disk is full when a schedule is due, its message is enqueued after this pause.
- */
-const FULL_RETRY_MS = 10_000;
-
 /** The value of a timer whose schedule has never occurred. */
 const NEW_TIMER: ScheduleTimer = {
   afterMs: 0,
   lastMs: 0,
   localMs: 0,
   timeZoneVersion: "",
+  overdueMs: 0,
 };
 
 /**
@@ -131,10 +131,20 @@ function readTimer(mvcc: VisibleKeys, timer: Key): CronTimer {
 export class Schedules {
   readonly #writer: QueueWriter;
   readonly #messages: Messages;
+  #overdueRevision = 0;
 
   constructor(writer: QueueWriter, messages: Messages) {
     this.#writer = writer;
     this.#messages = messages;
+  }
+
+  /**
+   * The last revision at which a timer became overdue; 0 if none has since the store was loaded.
+   * It tells the leader when to search for overdue timers. Keys that list these timers would count
+   * towards the quota of keys, and could keep that quota used up for ever.
+   */
+  get overdueRevision(): number {
+    return this.#overdueRevision;
   }
 
   /**
@@ -167,21 +177,30 @@ export class Schedules {
   }
 
   /**
-   * Enqueues the message of a schedule whose timer has expired, and sets the timer again. It skips
-   * the message if the previous occurrence hasn't started yet, unless the schedule has `pileUp`.
-   * `expired` has the row position and the deadline of the timer, whose key is already deleted.
+   * Lets a schedule occur whose timer has expired, or marks the timer as overdue if there is no
+   * room. `expired` has the row position and the deadline of the timer, whose key is already
+   * deleted.
    */
   occur(timer: Key, expired: { position: number; atMs: number }): void {
+    const writer = this.#writer;
+    const { value } = writer.mvcc.read(expired.position);
+    const stored = decodeRow(readScheduleTimer, value);
+    if (!writer.isFull) return this.#enqueue(timer, stored, expired.atMs);
+    const overdue = { ...stored, overdueMs: expired.atMs };
+    writer.put(timer, encode(writeScheduleTimer, overdue));
+    this.#overdueRevision = writer.mvcc.find(timer)!.modRevision;
+  }
+
+  /**
+   * Enqueues the message of the occurrence at `atMs`, and sets the timer again. It skips the
+   * message if the previous occurrence hasn't started yet, unless the schedule has `pileUp`.
+   */
+  #enqueue(timer: Key, stored: ScheduleTimer, atMs: number): void {
     const { mvcc } = this.#writer;
     const base = baseOfKey(timer);
     const name = timer.slice(base.length + 1);
     const { message, everyMs, pileUp } = readSchedule(mvcc, base, name)!;
-    const { value } = mvcc.read(expired.position);
-    if (this.#writer.isFull) {
-      const retry = leaseOfDeadline(this.#writer.nowMs + FULL_RETRY_MS);
-      return this.#writer.put(timer, value, retry);
-    }
-    let { lastMs, localMs } = decodeRow(readScheduleTimer, value);
+    let { lastMs, localMs } = stored;
     const last = readMessage(mvcc, base, `${name}@${lastMs}`);
     const isWaiting = last?.attempts === 0 &&
       mvcc.find(base + last.place + last.id) !== undefined;
@@ -190,7 +209,7 @@ export class Schedules {
     const pileBytes = (message.value.length + MESSAGE_OVERHEAD_BYTES) *
       mvcc.count(rangeWith(`${base}${KIND.message}${name}@`), 0);
     if (!isWaiting || pileUp && pileBytes < LIMITS.pileBytesMax) {
-      lastMs = expired.atMs;
+      lastMs = atMs;
       // Takes the queue's name from the timer's key and not from the stored request, because a
       // restore may have moved the queue to another prefix.
       const [queue, id] = [queueOf(base), `${name}@${lastMs}`];
@@ -232,7 +251,7 @@ export class Schedules {
   /**
    * Gives a timer the deadline that the leader has computed, or none if the leader couldn't compute
    * it. Does nothing if the timer has changed since the leader read it, because the deadline may
-   * then be wrong.
+   * then be wrong. An overdue timer occurs instead, unless the room is gone again.
    */
   plan(occurrence: PlannedOccurrence): void {
     const { timer, revision, atMs, localMs, timeZoneVersion } = occurrence;
@@ -240,6 +259,10 @@ export class Schedules {
     if ((writer.mvcc.find(timer)?.modRevision ?? 0) !== revision) return;
     writer.delete(NO_QUEUE + timer);
     const stored = readStored(writer.mvcc, timer, readScheduleTimer);
+    if (stored !== null && stored.overdueMs !== 0) {
+      if (!writer.isFull) this.#enqueue(timer, stored, stored.overdueMs);
+      return;
+    }
     if (stored === null || atMs === 0) return;
     const planned = { ...stored, localMs, timeZoneVersion };
     writer.put(

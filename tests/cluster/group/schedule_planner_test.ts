@@ -1,11 +1,13 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { fixedZone, type TimeZones } from "../../../base/time_zone.ts";
 import { SchedulePlanner } from "../../../cluster/group/schedule_planner.ts";
+import { Store } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import { baseOf } from "../../../store/queues/keys.ts";
 import { queueSchedules } from "../../../store/queues/reads.ts";
-import { emptyStore } from "../../store/fake_rows.ts";
+import { emptyStore, TEST_LIMITS } from "../../store/fake_rows.ts";
 import { messagesIn, QUEUE } from "../../store/queues/queue_model.ts";
+import { ANONYMOUS } from "../../../store/caller.ts";
 import { applyEntry, enqueue, transact } from "../../store/requests.ts";
 
 const HOUR_MS = 3_600_000;
@@ -19,7 +21,10 @@ function release(version: string, hours: number): TimeZones {
 
 /** A store, and the planner of its current leader. All times are hours since `START_MS`. */
 class Leader {
-  readonly store = emptyStore().store;
+  readonly #disk = emptyStore();
+  store = this.#disk.store;
+  /** True while the quota or the disks have no room. */
+  isFull = false;
   readonly warnings: string[] = [];
   /** The proposals that haven't reached the log yet. */
   proposals: Request[] = [];
@@ -38,11 +43,17 @@ class Leader {
     this.planner = this.#newPlanner();
   }
 
+  /** Loads the store again from its rows, as a node does that restarts or gets a snapshot. */
+  reload(): void {
+    this.store = Store.load(this.#disk.rows, this.store.state, TEST_LIMITS);
+    this.planner = this.#newPlanner();
+  }
+
   declare(
     cron: string,
-    { name = "job", timeZone = "Here", queue = QUEUE } = {},
+    { name = "job", timeZone = "Here", queue = QUEUE, everyMs = 0 } = {},
   ): void {
-    const timing = { cron, timeZone, everyMs: 0, pileUp: true };
+    const timing = { cron, timeZone, everyMs, pileUp: true };
     const message = enqueue(queue);
     const request = transact({ type: "schedule", message, name, ...timing });
     applyEntry(this.store, [request], this.#nowMs);
@@ -50,15 +61,20 @@ class Leader {
 
   /** Sets the clock, and ticks until the planner has nothing left to do. */
   settleAt(hours: number): void {
-    this.#nowMs = START_MS + hours * HOUR_MS;
     for (let ticks = 0; ticks < 100; ticks++) {
-      applyEntry(this.store, this.proposals.splice(0), this.#nowMs);
-      // A timer that has just got a deadline in the past expires with the next entry.
-      applyEntry(this.store, [], this.#nowMs);
-      this.planner.tick();
+      this.tickAt(hours);
       if (this.proposals.length === 0 && !this.planner.isReviewing) return;
     }
     assert(false, "the planner never rests, so its group could not quiesce");
+  }
+
+  /** Sets the clock, applies the waiting proposals, and ticks once. */
+  tickAt(hours: number): void {
+    this.#nowMs = START_MS + hours * HOUR_MS;
+    this.#apply(this.proposals.splice(0));
+    // A timer that has just got a deadline in the past expires with the next entry.
+    this.#apply([]);
+    this.planner.tick();
   }
 
   /** The next time of each schedule of a queue; null if it has none. */
@@ -73,10 +89,21 @@ class Leader {
       .map(({ id }) => (Number(id.split("@")[1]) - START_MS) / HOUR_MS);
   }
 
+  #apply(requests: readonly Request[]): void {
+    const { store, isFull } = this;
+    const commands = requests.map((request, id) => (
+      { origin: 1, id, caller: ANONYMOUS, writeId: null, request }
+    ));
+    const times = { timeMs: this.#nowMs, wallTimeMs: this.#nowMs };
+    const batch = { ...times, commands, isFull };
+    store.apply({ index: store.appliedIndex + 1, term: 1, batch });
+  }
+
   #newPlanner(): SchedulePlanner {
     const nowMs = () => this.#nowMs;
     return new SchedulePlanner({
       store: () => this.store,
+      isFull: () => this.isFull,
       clock: {
         get majorityWallMs() {
           return nowMs();
@@ -173,4 +200,73 @@ Deno.test("schedule planner: schedules wait for a leader that has their zone, an
     ...Array(30).fill(32),
   ]);
   assertEquals(leader.nextHours(), [...Array(30).fill(56), 47]);
+});
+
+/** A leader without room, with 30 cron schedules due at hour 9, and 30 intervals due at 24. */
+function leaderWithOverdueSchedules(): Leader {
+  const leader = new Leader(release("2026a", 0));
+  leader.settleAt(1);
+  for (let index = 0; index < 30; index++) {
+    leader.declare("0 9 * * *", { name: `cron${index}` });
+    const interval = { everyMs: 24 * HOUR_MS, timeZone: "" };
+    leader.declare("", { ...interval, name: `interval${index}` });
+  }
+  leader.settleAt(1);
+  leader.isFull = true;
+  leader.tickAt(24);
+  return leader;
+}
+
+const OVERDUE_HOURS = [...Array(30).fill(9), ...Array(30).fill(24)];
+
+/** Makes room, and checks that each overdue schedule occurs once, and then goes on. */
+function assertOccursOnce(leader: Leader, nextCronHours = 105): void {
+  leader.isFull = false;
+  leader.settleAt(100);
+  assertEquals(leader.enqueuedHours.sort((a, b) => a - b), OVERDUE_HOURS);
+  assertEquals(leader.nextHours(), [
+    ...Array(30).fill(nextCronHours),
+    ...Array(30).fill(120),
+  ]);
+}
+
+Deno.test("schedule planner: overdue schedules write nothing until there is room", () => {
+  const leader = leaderWithOverdueSchedules();
+  const { revision } = leader.store;
+  for (let hours = 25; hours < 100; hours++) {
+    leader.tickAt(hours);
+    assertEquals([leader.store.revision, leader.proposals], [revision, []]);
+    assert(leader.planner.isReviewing, "the group would not notice the room");
+  }
+  // More keys could keep a quota of keys used up for ever.
+  assertEquals(leader.store.metrics.keys, 2 * 60);
+  assertEquals(leader.nextHours(), OVERDUE_HOURS);
+  assertOccursOnce(leader);
+});
+
+Deno.test("schedule planner: overdue schedules outlast a restart and new rules of time zones", () => {
+  for (const ticksWithoutRoom of [0, 10]) {
+    const leader = leaderWithOverdueSchedules();
+    leader.zones = release("2026b", 1);
+    leader.reload();
+    for (let tick = 0; tick < ticksWithoutRoom; tick++) leader.tickAt(50);
+    assertOccursOnce(leader, 104);
+  }
+});
+
+Deno.test("schedule planner: a lost, late or repeated proposal neither loses nor repeats an overdue schedule", () => {
+  const leader = leaderWithOverdueSchedules();
+  const { revision } = leader.store;
+  leader.isFull = false;
+  leader.tickAt(100);
+  // The room is gone again before the proposal reaches the log.
+  leader.isFull = true;
+  leader.tickAt(100);
+  assertEquals(leader.store.revision, revision);
+  leader.isFull = false;
+  leader.tickAt(100);
+  leader.proposals = [];
+  leader.tickAt(100);
+  leader.proposals.push(...leader.proposals);
+  assertOccursOnce(leader);
 });
