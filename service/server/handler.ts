@@ -200,8 +200,11 @@ function contextOf<C extends UnaryContext>(context: C, call: ServerCall): C {
   const own = contextByName(context, call);
   const wanted = call.header(DATABASE_ID_HEADER);
   const refusal = refusalOfDatabaseId(wanted, own.service);
-  if (refusal !== null) throw refusal;
-  return own;
+  if (refusal === null) return own;
+  // A call that names no database goes to the database of its user, but to `default` if its login
+  // has expired. The client must then be told to log in again, not that its database is gone.
+  const caller = callerOf(call, context);
+  throw context.service.admission.refusalOfUnauthenticated(caller) ?? refusal;
 }
 
 /** The context for the database that has the name in the call's metadata now. */
