@@ -9,7 +9,7 @@
  * - `ordinary`: `NAME_test.ts`, for `deno task test`.
  * - `slow`: `NAME_slow_test.ts`, for `deno task test:slow`. Faults and limits on real nodes.
  * - `interop`: `NAME_interop_test.ts`, for `deno task test:interop`. dkv together with other
- *   people's programs, and the packages as users install them.
+ *   people's programs, the packages as users install them, and the procedures for operators.
  */
 export type Suite = "ordinary" | "slow" | "interop";
 
