@@ -17,7 +17,25 @@ export type Suite = "ordinary" | "slow" | "interop";
  * The files that run longest, which start first. A long file that started last would run alone
  * while the other cores are idle. `deno task test --times` prints the time of every file.
  */
-export const LONGEST_FILES: readonly string[] = [];
+export const LONGEST_FILES: readonly string[] = [
+  "tests/service/history_test.ts",
+  "tests/client/transport/session_test.ts",
+  "tests/sim/sim_test.ts",
+  "tests/client/client_test.ts",
+  "tests/service/etcd/permission_table_test.ts",
+  "tests/versions/backup_test.ts",
+  "tests/service/denokv/kv_connect_slow_test.ts",
+  "tests/cluster/backup/backup_slow_test.ts",
+  "tests/base/tls/tls_slow_test.ts",
+  "tests/cluster/backup/restore_slow_test.ts",
+  "tests/events/events_slow_test.ts",
+  "tests/torture/torture_slow_test.ts",
+  "tests/versions/upgrade_slow_test.ts",
+  "tests/torture/restart_slow_test.ts",
+  "tests/service/console/browser_interop_test.ts",
+  "tests/service/etcd/kubernetes_interop_test.ts",
+  "tests/pack/pack_interop_test.ts",
+];
 
 /** Returns the suite of a file, or null if the file has no tests. */
 export function suiteOf(path: string): Suite | null {
