@@ -104,6 +104,7 @@ export class Oracle {
     if (entry.type === "configuration") {
       model.catalogue.hosts = futureMembersOf(entry.configuration);
     }
+    model.isFull = batch?.isFull ?? false;
     const before = [...model.leases.keys()];
     model.tick(batch?.timeMs ?? 0);
     for (const lease of before) {

@@ -35,10 +35,11 @@ const CODES: readonly DenoKvEncoding[] = ["v8", "u64", "bytes"];
 /** Computes the changes of an atomic write; `revision` is its own. */
 export function modelAtomicWrite(
   { database, checks, mutations }: AtomicWriteRequest,
-  { entries, revision, valueBytesMax }: {
+  { entries, revision, valueBytesMax, isFull }: {
     entries: ReadonlyMap<string, StoredEntry>;
     revision: number;
     valueBytesMax: number;
+    isFull: boolean;
   },
 ): ModelOutcome {
   const entry = (key: string) => entries.get(`denokv/${database}/${key}`);
@@ -76,7 +77,8 @@ export function modelAtomicWrite(
     const lease = next?.expireAtMs ? leaseOfDeadline(next.expireAtMs) : 0n;
     return [[`denokv/${database}/${key}`, next && unparse(next), lease]];
   });
-  if (changes.length === 0) {
+  // A write that changes nothing still takes a versionstamp of its own, unless there is no room.
+  if (changes.length === 0 && !isFull) {
     changes.push([`denokv.commits/${database}`, new Uint8Array(0)]);
   }
   return { changes };

@@ -78,6 +78,8 @@ export class Model {
   compactRevision = 0;
   timeMs = 0;
   wallTimeMs = 0;
+  /** True if the current log entry says that a disk is full, or the quota is used up. */
+  isFull = false;
   readonly permissions = new PermissionModel();
 
   readonly catalogue: CatalogueModel;
@@ -229,6 +231,7 @@ export class Model {
       entries: this.now,
       revision: this.revision + 1,
       valueBytesMax: this.#valueBytesMax,
+      isFull: this.isFull,
     });
     if ("error" in outcome) fail(outcome.error);
     if ("changes" in outcome) {
