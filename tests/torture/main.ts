@@ -248,7 +248,8 @@ async function torture(): Promise<boolean> {
     const share = (seconds - spent) / (rounds - round);
     const loadMs = 1000 * Math.max(LOAD_SECONDS_MIN, share - AROUND_SECONDS);
     // Small disks are in memory, where a sync takes no time, so most rounds use the real disk.
-    const smallDisks = mounts && round % 3 === 1;
+    const smallDisks = mounts &&
+      (round % 3 === 1 || only.some((kind) => kind.startsWith("full disk")));
     const shortSessions = round % 2 === 0 || only.includes("outlast sessions");
     const result = await playRound({
       round,
