@@ -562,14 +562,18 @@ export class Node {
       ...context,
       sampler: this.#sampler,
       activity: (sinceMs) => this.#activity.since(sinceMs),
-      status: async (database = DEFAULT) => ({
+      status: async (database = DEFAULT, { isConnecting }) => ({
         ...statusOf(host.statusFacts, config),
         databaseId: router.idOf(DEFAULT),
         uptimeMs: Math.round(performance.now() - this.#startedMs),
         timeZoneVersion: this.#timeZones.current.version,
         certificateWarning: this.#certificate?.warning ?? "",
         ...database !== DEFAULT &&
-          await databaseStatus(database, { router, replicas: host.replicas }),
+          await databaseStatus(database, {
+            router,
+            replicas: host.replicas,
+            isConnecting,
+          }),
       }),
     }, etcd.definitions);
     return { ...context, grpc, etcd, denoKv: new KvConnect(context) };
@@ -772,12 +776,13 @@ function checkAbsent(config: Config, absent: readonly string[]): void {
 /** The fields of the status that differ if a client uses another database than `default`. */
 async function databaseStatus(
   name: string,
-  { router, replicas }: {
+  { router, replicas, isConnecting }: {
     router: DatabaseRouter;
     replicas: Pick<Replicas, "get">;
+    isConnecting: boolean;
   },
 ): Promise<Partial<Omit<StatusResponse, "header">>> {
-  await router.learnOf(name);
+  await router.learnOf(name, { isConnecting });
   const shards = router.shardsOf(name), databaseId = router.idOf(name);
   // A sharded database has no single log or leader. The client asks about each shard separately.
   if (shards > 0) return { shards, database: name, databaseId };

@@ -13,6 +13,7 @@ import { DkvError } from "../base/errors.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import {
   type CatalogueReader,
+  type Database,
   DEFAULT,
   epochOf,
   type GroupId,
@@ -116,14 +117,30 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   }
 
   /**
-   * Resolves at once if this node knows the database or shard. Otherwise, it resolves when the node
-   * knows all databases that were created before this call.
+   * Resolves when this node may answer a question about a database or shard. If the node doesn't
+   * know the name, it first learns of all databases that were created before this call.
+   *
+   * It also does so for a client that `isConnecting`, because that client keeps the database's id
+   * for good. A node that is behind could give it the id of a database that has just been replaced,
+   * and all its calls would fail. While `default` has no leader, the node answers from what it
+   * knows, so that the other databases stay available. A database that is being restored is the
+   * exception: only the restore connects to it, and may just have replaced it.
    *
    * @throws {DkvError} NO_LEADER
    */
-  async learnOf(name: string): Promise<void> {
-    if (this.#knownGroup(name) !== null || this.shardsOf(name) > 0) return;
-    await this.serviceOf(DEFAULT).catchUp();
+  async learnOf(
+    name: string,
+    { isConnecting }: { isConnecting: boolean },
+  ): Promise<void> {
+    const main = this.serviceOf(DEFAULT);
+    const isKnown = this.#knownGroup(name) !== null || this.shardsOf(name) > 0;
+    if (!isKnown) return await main.catchUp();
+    if (!isConnecting) return;
+    if (this.#databaseOf(name)?.isRestoring) return await main.catchUp();
+    if (main.leader === "") return;
+    await main.catchUp().catch((error) => {
+      if (!(error instanceof DkvError)) throw error;
+    });
   }
 
   /** @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_INVALID, NO_LEADER */
@@ -277,9 +294,14 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
    * doesn't know the database.
    */
   idOf(name: string): string {
-    const database = this.#options.catalogue().database(name.split("#", 1)[0]!);
+    const database = this.#databaseOf(name);
     if (database?.name === DEFAULT) return this.serviceOf(DEFAULT).databaseId;
     return database === null ? "" : idOfDatabase(database);
+  }
+
+  /** The database with that name, or with that shard; null if this node knows none. */
+  #databaseOf(name: string): Database | null {
+    return this.#options.catalogue().database(name.split("#", 1)[0]!);
   }
 
   /** The number of shards of a database; 0 if it isn't sharded. */

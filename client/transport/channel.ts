@@ -306,7 +306,7 @@ export function metadataOf(
   const token = isLogin ? "" : connecting.token;
   const clusterId = connecting.cluster?.id;
   // A restore of `default` gives that database a new id, and must go on all the same.
-  const isPinned = databaseId && !path.endsWith("/Restore");
+  const isPinned = databaseId && !restoresDefault(path, databaseId);
   return {
     constant: [
       API_VERSION_HEADER,
@@ -358,4 +358,9 @@ function decodeMessage(text: string): string {
   } catch {
     return text;
   }
+}
+
+/** True if a call to the method at `path` is a step of a restore, sent to the group `default`. */
+export function restoresDefault(path: string, databaseId: string): boolean {
+  return path.endsWith("/Restore") && databaseId.startsWith("default/");
 }

@@ -12,7 +12,7 @@
  */
 
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
-import type { Method } from "./channel.ts";
+import { type Method, restoresDefault } from "./channel.ts";
 
 /**
  * How long an index serves a client that may have no session. Within this time, `endedSessionsMax`
@@ -86,11 +86,9 @@ export class LogPositions {
   /** The position in the log that the writes of a method go to. */
   of({ path }: Method): LogPosition {
     // A restore of `default` changes the id of that database, after which `own` learns no more.
-    const restoresDefault = path.endsWith("/Restore") &&
-      this.#home.database.id.startsWith("default/");
-    return restoresDefault || CLUSTER_WRITE_REGEXP.test(path)
-      ? this.#default
-      : this.own;
+    const isOfDefault = restoresDefault(path, this.#home.database.id) ||
+      CLUSTER_WRITE_REGEXP.test(path);
+    return isOfDefault ? this.#default : this.own;
   }
 
   /** Takes the indexes from the status of a node, unless they belong to other logs. */

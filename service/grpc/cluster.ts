@@ -33,6 +33,7 @@ import {
 import { DEFAULT } from "../../store/catalogue.ts";
 import { type MemberInfo, refuse } from "../membership.ts";
 import { joinTops, type Top } from "../top.ts";
+import { DATABASE_ID_HEADER } from "../server/call.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
 import type { CallProxy, OwnCall } from "../server/proxy.ts";
 
@@ -52,9 +53,11 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
   async Status(
     _request,
     { admin, service, status, header },
-    { caller, reader: { info: { database: name, credentials } } },
+    { caller, reader: call },
   ) {
-    const all = await status(name);
+    const { database: name, credentials } = call.info;
+    const isConnecting = call.header(DATABASE_ID_HEADER) === undefined;
+    const all = await status(name, { isConnecting });
     const mayUse = (database = DEFAULT) =>
       admin.authentication.mayUse(credentials, database);
     const mayLook = service.admission.isAllowed({ type: "look" }, caller);

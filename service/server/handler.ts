@@ -69,9 +69,13 @@ export interface ApiOptions {
 /** What the handlers of dkv's own API need. */
 export interface GrpcOptions extends ApiOptions {
   readonly backups: BackupService;
-  /** With a database, `role` and `leader` refer to the database's group. */
+  /**
+   * With a database, `role` and `leader` refer to the database's group. A client `isConnecting`
+   * while it doesn't know the id of its database.
+   */
   status(
-    database?: string,
+    database: string | undefined,
+    client: { readonly isConnecting: boolean },
   ): Promise<Omit<StatusResponse, "header"> & { revision: number }>;
   activity(sinceMs: number): ActivityResponse;
   readonly sampler: RequestSampler;

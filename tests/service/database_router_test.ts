@@ -1,6 +1,11 @@
 /** How a node finds the data of a database. */
 
-import { assertEquals, assertStrictEquals, assertThrows } from "@std/assert";
+import {
+  assertEquals,
+  assertRejects,
+  assertStrictEquals,
+  assertThrows,
+} from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import {
   DatabaseRouter,
@@ -63,6 +68,50 @@ Deno.test("router: a node that may lack the newest databases doesn't say that a 
   assertEquals(databases.serviceOf("default"), main);
   readiness = { isReady: true, reason: "" };
   assertEquals(codeOf("orders"), "DATABASE_NOT_FOUND");
+});
+
+/** A node that knows `orders` as the group g1, and learns that it is g2 when it catches up. */
+function behind(
+  { leader, isRestoring = false }: { leader: string; isRestoring?: boolean },
+): DatabaseRouter<RoutedService> {
+  let orders: Database = { ...databaseOf("orders", "g1"), isRestoring };
+  const databases = new DatabaseRouter<RoutedService>({
+    nodeId: "node3",
+    requestTimeoutMs: 60_000,
+    catalogue: () => ({
+      epoch: 0,
+      database: (name) => name === "orders" ? orders : null,
+      group: () => null,
+    }),
+    isConnected: () => true,
+    addressOf: () => undefined,
+    readiness: () => ({ isReady: true, reason: "" }),
+  });
+  const catchUp = () => {
+    if (leader === "") {
+      return Promise.reject(new DkvError("NO_LEADER", "default has no leader"));
+    }
+    orders = databaseOf("orders", "g2");
+    return Promise.resolve();
+  };
+  databases.add("default", serviceWith({ leader, catchUp }));
+  return databases;
+}
+
+Deno.test("router: a client that connects doesn't get the id of a replaced database", async () => {
+  const idFor = async (
+    databases: DatabaseRouter<RoutedService>,
+    isConnecting: boolean,
+  ) => {
+    await databases.learnOf("orders#0", { isConnecting });
+    return databases.idOf("orders#0");
+  };
+  assertEquals(await idFor(behind({ leader: "node1" }), true), "orders/2");
+  assertEquals(await idFor(behind({ leader: "node1" }), false), "orders/1");
+  // Other databases stay available without a leader of `default`, but a restore must wait.
+  assertEquals(await idFor(behind({ leader: "" }), true), "orders/1");
+  const restoring = behind({ leader: "", isRestoring: true });
+  await assertRejects(() => idFor(restoring, true), DkvError, "no leader");
 });
 
 /** What a node does while `orders` moves from a to d, in epoch 9. */
