@@ -90,6 +90,11 @@ export class Lease implements AsyncDisposable {
   /** When the lease counts as lost, by `performance.now()`. Each renewal moves it forward. */
   #expiresMs = 0;
   #isRevoked = false;
+  /**
+   * False for good once the lease is lost or `revoke` was called, even if that call has failed. A
+   * renewal that was in flight would otherwise start the next, and keep a released lock forever.
+   */
+  #isRenewing = true;
 
   /**
    * Use `Client.lease`. `sentMs` is the time at which the grant was sent, by `performance.now()`.
@@ -164,24 +169,25 @@ export class Lease implements AsyncDisposable {
     try {
       const timeoutMs = Math.max(1, this.#expiresMs - sentMs);
       await this.#keys.keepAlive(this.id, { timeoutMs });
-      if (!this.#isRevoked && !this.signal.aborted) this.#renewed(sentMs);
+      if (this.#isRenewing) this.#renewed(sentMs);
     } catch (error) {
-      if (this.#isRevoked || this.signal.aborted) return;
+      if (!this.#isRenewing) return;
       if (hasCode(error, "DATABASE_REPLACED")) {
         const text = `Lease ${this.id} is gone: ${error.message}`;
         return this.fail(
           new DkvError("LEASE_NOT_FOUND", text, { cause: error }),
         );
       }
-      if (hasCode(error, "LEASE_NOT_FOUND", "CANCELLED")) this.fail(error);
+      if (hasCode(error, "LEASE_NOT_FOUND", "CANCELLED")) {
+        return this.fail(error);
+      }
       // The attempts end when the timer `#expiry` fires.
-      else {this.#renewIn(
-          backoffMs(++this.#failures, { random: Math.random() }),
-        );}
+      this.#renewIn(backoffMs(++this.#failures, { random: Math.random() }));
     }
   }
 
   #stop(): void {
+    this.#isRenewing = false;
     clearTimeout(this.#renewal);
     clearTimeout(this.#expiry);
     this.#dependents.delete(this.#dependent);

@@ -90,3 +90,26 @@ Deno.test("lease: it is renewed, and lost one TTL after the last successful rene
   await time.advance(1);
   assertEquals(lease.signal.reason.code, "LEASE_NOT_FOUND");
 });
+
+for (const outcome of ["succeeds", "fails"]) {
+  Deno.test(`lease: after a failed revoke it expires, even if a renewal in flight ${outcome}`, async () => {
+    using time = new FakeTime();
+    const away = new DkvError("UNREACHABLE", "away");
+    const renewal = Promise.withResolvers<void>();
+    let renewals = 0;
+    const lease = new Lease(
+      {
+        keepAlive: () => ++renewals === 1 ? renewal.promise : Promise.resolve(),
+        revoke: () => Promise.reject(away),
+      },
+      { id: 1n, ttlMs: 3000, sentMs: 0 },
+      { dependents: new Set() },
+    );
+    await time.advance(1000);
+    await assertRejects(() => lease.revoke(), DkvError, "away");
+    if (outcome === "succeeds") renewal.resolve();
+    else renewal.reject(away);
+    await time.advance(10_000);
+    assertEquals({ renewals, timers: time.timers }, { renewals: 1, timers: 0 });
+  });
+}
