@@ -463,14 +463,21 @@ export class ShardWatch {
 
   /**
    * For `withCurrent`: lists the entries at the revision before `first`, and hands them to `take`
-   * one at a time. If the list fails, the watch ends without delivering any later change.
+   * one at a time. The list has no timeout, because a watch outlasts every outage. If the list
+   * fails, as after a compaction, the watch ends without delivering any later change.
    */
   async #readCurrent(first: number): Promise<void> {
     if (!this.isInCurrent) return;
     const { signal } = this, { target, prefix, onReady } = this.#options;
     this.#consumed.revision = first;
-    const options = { prefix, range: rangeOf(target), revision: first - 1 };
-    for await (const entry of list(this.#endpoints, { ...options, signal })) {
+    const entries = list(this.#endpoints, {
+      prefix,
+      range: rangeOf(target),
+      revision: first - 1,
+      timeoutMs: Infinity,
+      signal,
+    });
+    for await (const entry of entries) {
       if (this.#skipped > 0 && this.#skipped--) continue;
       signal.throwIfAborted();
       this.#current = changeOf(entry, { type: "put", previous: null });

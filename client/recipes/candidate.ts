@@ -231,9 +231,11 @@ export abstract class Holding implements AsyncDisposable {
     const signal = AbortSignal.any([this.signal, this.#left.signal]);
     const { contest: { candidates }, key, token } = this.#candidate;
     const open = () => candidates.watch({ key, noPuts: true, signal });
+    // The lease decides how long an outage may last, not the timeout of the client.
+    const limits = { signal, timeoutMs: Infinity };
     try {
       for await (const deletion of promptsOf(open)) {
-        const entry = deletion ? null : await candidates.get(key, { signal });
+        const entry = deletion ? null : await candidates.get(key, limits);
         if (entry?.createRevision !== token) break;
       }
       const text = `${this.name} was lost: its lease ${this.lease} has ended`;

@@ -91,13 +91,14 @@ export class Election {
   /**
    * Yields the entry of the current leader, and then the new entry whenever the leader or its
    * description changes; null while there is no leader. Leaders that succeed each other quickly may
-   * be skipped. `timeoutMs` applies to each read, not to the iteration.
+   * be skipped. Like a watch, it outlasts every outage, unless you pass `timeoutMs`, which applies
+   * to each read.
    */
   async *observe(
     options: CallOptions = {},
   ): AsyncGenerator<Entry | null, void, undefined> {
     checkOptions(options, CALL_OPTIONS);
-    const { signal } = options;
+    const { signal, timeoutMs = Infinity } = options;
     const open = () => this.#contest.candidates.watch({ signal });
     let last: Entry | null | undefined;
     for await (const change of promptsOf(open)) {
@@ -105,7 +106,7 @@ export class Election {
       const isIrrelevant = change && last &&
         (change.key !== last.key || change.revision <= last.modRevision);
       if (isIrrelevant) continue;
-      const leader = await this.leader(options);
+      const leader = await this.leader({ signal, timeoutMs });
       if (last === undefined || leader?.modRevision !== last?.modRevision) {
         yield last = leader;
       }
