@@ -40,7 +40,10 @@ export interface BatcherOptions {
     "queued" | "next" | "submitted" | "settle"
   >;
   readonly syncs: Pick<Syncs, "isBrieflyBusy">;
-  readonly leadership: Pick<Leadership, "lacksSpace" | "lacksReserve">;
+  readonly leadership: Pick<
+    Leadership,
+    "lacksSpace" | "lacksReserve" | "isHandingOver"
+  >;
   readonly outputs: Pick<GroupOutputs, "send" | "log">;
   /** The cluster version for the next entry. */
   readonly clusterVersion: () => number;
@@ -82,6 +85,8 @@ export class Batcher {
   accept(message: Message & { type: "forward" }): void {
     const { member, core: { term, canPropose }, outputs } = this.#options;
     if (message.term !== term || !canPropose) return;
+    // The follower sends the proposals again, to this leader or to the next leader.
+    if (this.#options.leadership.isHandingOver) return;
     const { from: to, origin } = message;
     const head = { type: "forwardRefused", from: member, to } as const;
     for (
@@ -99,6 +104,7 @@ export class Batcher {
     // While an fsync runs, let proposals gather: fewer, larger entries cost less. But wait only
     // until the next tick. If this disk hangs, the followers can commit entries without it.
     if (!core.canPropose || syncs.isBrieflyBusy) return;
+    if (this.#options.leadership.isHandingOver) return;
     this.#refuseGrowth();
     if (!this.hasProposals) return;
     // Wait until the time of day is known. With a wrong time, a write could see an expired key, or

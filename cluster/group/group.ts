@@ -632,6 +632,7 @@ export class Group {
     requests.tick();
     this.stateCheck.tick(this, (message) => this.#out.send(message));
     this.#leading?.duties.tick();
+    if (this.#leading !== null) this.leadership.tick();
     const isDue = clock.ticks % HOUSEKEEPING_TICKS === 0;
     if (isDue) housekeeping.dropLog();
     if (isDue && this.#leading !== null) {

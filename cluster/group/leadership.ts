@@ -30,6 +30,11 @@ const BACKOFF_FACTOR = 8;
 const PAUSE_TICKS_MAX = 6000;
 /** While its node stops, a leader tries a transfer this often. */
 const RESIGN_TICKS = 10;
+/**
+ * A leader whose disk has become full holds up writes for at most this long, while it looks for a
+ * follower that can take over. Deletes and renewals of leases wait, too, so the time is short.
+ */
+const HOLD_TICKS_MAX = 20;
 
 // Reasons for a transfer. In the log, each follows the words "NODE handed over, because".
 export const STOPPING = "it is stopping";
@@ -65,6 +70,10 @@ export class Leadership {
   readonly #lowOnReserve = new Set<MemberId>();
   /** The tick at which the role last changed, or at which this replica last tried a transfer. */
   #sinceTick = 0;
+  /** The tick at which the role last changed, or at which this leader last had disk space. */
+  #spaceTick = 0;
+  /** True if the disk was full at this replica's last tick as leader. */
+  #wasFull = false;
   /** The last transfer, and the pause before another transfer to the same replica. */
   #last = { target: "", tick: -Infinity, pauseTicks: 0 };
   /** Why the newest transfer was started. */
@@ -102,6 +111,17 @@ export class Leadership {
   get lacksReserve(): boolean {
     return this.#options.outputs.isReserveLow() ||
       this.#hasNoQuorumWithout(this.#lowOnReserve);
+  }
+
+  /**
+   * True if the leader's own disk has just become full, and the other voters may be a majority with
+   * room. The leader then neither appends nor refuses writes. They wait for the next leader, so
+   * that programs see a pause instead of DISK_FULL.
+   */
+  get isHandingOver(): boolean {
+    return this.#options.outputs.writeRefusal() !== null &&
+      this.#ticks - this.#spaceTick < HOLD_TICKS_MAX &&
+      !this.#hasNoQuorumWithout(new Set(this.#full).add(this.#options.core.id));
   }
 
   #hasNoQuorumWithout(voters: ReadonlySet<MemberId>): boolean {
@@ -155,7 +175,18 @@ export class Leadership {
     this.#fit.clear();
     this.#full.clear();
     this.#lowOnReserve.clear();
-    this.#sinceTick = this.#ticks;
+    this.#sinceTick = this.#spaceTick = this.#ticks;
+  }
+
+  /** Call on each tick of the leader. While writes wait for a transfer, starts it without delay. */
+  tick(): void {
+    const isFull = this.#options.outputs.writeRefusal() !== null;
+    // Disks of equal size fill up together, so wait for new reports of the followers. A transfer to
+    // a follower that has just become full, too, would gain nothing.
+    if (isFull && !this.#wasFull) this.#fit.clear();
+    this.#wasFull = isFull;
+    if (!isFull) this.#spaceTick = this.#ticks;
+    else if (this.isHandingOver) this.stepDownIfUnfit();
   }
 
   /**

@@ -456,7 +456,8 @@ Deno.test("group: sessions of closed clients end with other writes, or soon", ()
 Deno.test("group: a write that a full disk refused is not applied later", () => {
   const { world, leader, follower } = elected();
   assertEquals(world.write(follower, "kept").outcome, "done");
-  world.full.add(leader.member);
+  for (const member of MEMBERS) world.full.add(member);
+  world.tick(10);
   const own = world.put(leader, "a");
   const forwarded = world.write(follower, "a");
   assertEquals([own.outcome, forwarded.outcome], ["DISK_FULL", "DISK_FULL"]);
@@ -474,10 +475,12 @@ Deno.test("group: a write that a full disk refused is not applied later", () => 
 
 Deno.test("group: a late refusal doesn't count for a write that has gone to the next leader", () => {
   const { world, leader, follower, other: next } = elected();
-  world.full.add(leader.member);
+  for (const member of MEMBERS) world.full.add(member);
+  world.tick(10);
   world.lost = ({ type }) => type === "forwardRefused";
   const write = world.write(follower, "a");
   const refusal = world.sent.find(({ type }) => type === "forwardRefused")!;
+  world.full.clear();
   world.lost = ({ type }) => type === "forward";
   leader.transferLeadership(next.member);
   world.tickUntil(() => world.forwards().at(-1)?.to === next.member);
@@ -485,6 +488,40 @@ Deno.test("group: a late refusal doesn't count for a write that has gone to the 
   next.receive(world.forwards().at(-1)!);
   world.run();
   assertEquals([write.outcome, world.version("a")], ["done", 1]);
+});
+
+Deno.test("group: writes wait while a full leader hands over to a majority with room", () => {
+  for (const isJustElected of [false, true]) {
+    const { world, leader: first, follower, other } = elected();
+    const leader = isJustElected ? other : first;
+    // A new leader hasn't heard yet which followers have room.
+    if (isJustElected) first.transferLeadership(leader.member);
+    else world.tick(100);
+    world.full.add(leader.member);
+    world.run();
+    assertEquals(world.leader, leader);
+    const calls = [world.put(leader, "a"), world.put(follower, "b")];
+    world.tick(5);
+    assertEquals(calls.map(({ outcome }) => outcome), ["done", "done"]);
+    assertEquals([world.version("a"), world.version("b")], [1, 1]);
+    assert(world.leader !== leader);
+  }
+});
+
+Deno.test("group: a full leader that finds no successor soon refuses writes and accepts deletes", () => {
+  const { world, leader, follower, other } = elected();
+  for (const { member } of [follower, other]) world.unfit.set(member, "slow");
+  world.tick(10);
+  world.full.add(leader.member);
+  const calls = [leader, follower].flatMap((node) => [
+    world.put(node, "a"),
+    world.propose(node, del("b")),
+  ]);
+  world.tick(40);
+  assertEquals(
+    calls.map(({ outcome }) => outcome),
+    ["DISK_FULL", "done", "DISK_FULL", "done"],
+  );
 });
 
 Deno.test("group: the leader refuses writes if the disks of most voters are full", () => {
@@ -560,6 +597,7 @@ Deno.test("group: full disks accept the small result of a job, while their reser
     bytes: number,
   ) => [commit(leader, bytes), commit(follower, bytes)];
   for (const member of MEMBERS) world.full.add(member);
+  world.tick(10);
   assertEquals(commits(2000), ["DISK_FULL", "DISK_FULL"]);
   assertEquals(commits(900), ["done", "done"]);
   world.lowOnReserve.add(leader.member);
