@@ -59,6 +59,8 @@ export type Access =
      * a job can. The queue doesn't grow, but its history does.
      */
     readonly mayRecur?: boolean;
+    /** Set if the request starts a listener: how many messages the listener may hold at a time. */
+    readonly takes?: number;
     /** True if the id of the added message may stay stored after the message is completed. */
     readonly keepsId?: boolean;
     /** The running message that the request completes, and so removes. */

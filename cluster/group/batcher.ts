@@ -21,6 +21,7 @@ import { ForwardedProposals, refusalError } from "./forwarded_proposals.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { Leadership } from "./leadership.ts";
+import { ListenerAllowance } from "./listener_allowance.ts";
 import type { Proposals } from "./proposals.ts";
 import type { Syncs } from "./syncs.ts";
 
@@ -57,6 +58,7 @@ export interface BatcherOptions {
 export class Batcher {
   readonly #options: BatcherOptions;
   readonly #forwarded: ForwardedProposals;
+  readonly #listenerAllowance = new ListenerAllowance();
   /** The cluster version in this leader's last entry; 0 before its first batch. */
   #writtenVersion = 0;
 
@@ -161,7 +163,7 @@ export class Batcher {
   /** If the disks are full, refuses this node's proposals that need space. Deletes still pass. */
   #refuseGrowth(): void {
     const { leadership, proposals } = this.#options;
-    if (!leadership.lacksSpace) return;
+    if (!leadership.lacksSpace) return this.#listenerAllowance.renew();
     for (const { id, data } of proposals.next(Infinity)) {
       const { request } = decodeCommand(data);
       if (!this.#lacksSpaceFor(commandOf(request).footprint(request))) continue;
@@ -171,14 +173,17 @@ export class Batcher {
 
   /**
    * True if the disks have no room for a write. The commit of a job may use the reserved space if
-   * it adds no more than its message takes, so that a backlog can drain.
+   * it adds no more than its message takes, and a listener may even start when the reserve is low,
+   * so that a backlog can drain.
    */
   readonly #lacksSpaceFor = (footprint: Footprint): boolean => {
     const { leadership, store } = this.#options;
     if (!leadership.lacksSpace) return false;
     const need = spaceNeedOf(footprint);
     if (need === "none") return false;
-    if (leadership.lacksReserve) return true;
+    if (leadership.lacksReserve) {
+      return !this.#listenerAllowance.admit(footprint, store().ranges);
+    }
     return need === "free" && !paysForItsBytes(footprint, store().ranges);
   };
 }

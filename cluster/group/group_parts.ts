@@ -12,6 +12,7 @@
  * | `leader_duties.ts`      | proposes what no client asks for, such as expiry and compaction   |
  * | `schedule_planner.ts`   | computes when cron schedules run next, on the leader              |
  * | `membership_changes.ts` | brings changes of the members to the leader                       |
+ * | `listener_allowance.ts` | on the leader, limits new listeners while the reserve is low      |
  * | `leadership.ts`         | hands leadership to another replica                               |
  * | `leader_changes.ts`     | logs each change of the leader, with its cause                    |
  * | `housekeeping.ts`       | drops old log entries and compacted rows                          |

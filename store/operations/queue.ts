@@ -328,8 +328,11 @@ export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
 
   // Listening may create a lease, but the footprint says `renewLease`. A full disk refuses
   // `grantLease`, and then no listener could start to empty the queue.
-  footprint: ({ request: { queue, lease } }) =>
-    all(useAgain(queue), readQueue(queue), { type: "renewLease", lease }),
+  footprint: ({ request: { queue, lease, concurrency } }) =>
+    all({ ...useAgain(queue), takes: concurrency }, readQueue(queue), {
+      type: "renewLease",
+      lease,
+    }),
 
   *apply(command, context) {
     const { leases, queues } = context.store;

@@ -81,8 +81,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/cluster/group/group_test.ts",
     what: "failing jobs use up the reserved space that deletes need",
     file: "cluster/group/batcher.ts",
-    find: "if (leadership.lacksReserve) return true;",
-    replace: "",
+    find: "if (leadership.lacksReserve) {",
+    replace: "if (false) {",
   },
   {
     name: "full-disk-flaps",

@@ -604,6 +604,49 @@ Deno.test("group: full disks accept the small result of a job, while their reser
   assertEquals(commits(900), ["DISK_FULL", "DISK_FULL"]);
 });
 
+Deno.test("group: with low reserves, listeners start and drain a backlog, but don't restart for ever", () => {
+  const { world, leader, follower } = elected();
+  const queue = "queue:a/";
+  world.propose(leader, transact(...Array(100).fill(enqueue(queue))));
+  world.run();
+  const setFull = (isFull: boolean) => {
+    for (const members of [world.full, world.lowOnReserve]) {
+      for (const member of MEMBERS) members[isFull ? "add" : "delete"](member);
+    }
+    world.tick(10);
+  };
+  const outcomeOf = (node: Group, request: Request) => {
+    const call = world.propose(node, request);
+    world.run();
+    return call.outcome;
+  };
+  const lease = 1n;
+  const listen = (node: Group, queue: string) =>
+    outcomeOf(node, {
+      type: "listen",
+      request: { queue, lease, ttlMs: 60_000, concurrency: 100, holder: "" },
+      stream: 1,
+    });
+  setFull(true);
+  assertEquals(listen(leader, "queue:empty/"), "done");
+  assertEquals(listen(follower, queue), "done");
+  const { id, delivery } = messagesIn(leader.store, "running", queue)[0]!;
+  const held = { queue, lease, id, delivery };
+  outcomeOf(leader, transact({ type: "finish", ...held, errors: [] }));
+  assertEquals(messagesIn(leader.store, "running", queue).length, 99);
+
+  const leave = { queue, lease, started: [], leave: true };
+  let restarts = 0;
+  do outcomeOf(leader, transact({ type: "stopListening", ...leave })); while (
+    listen(leader, queue) === "done" && ++restarts < 50
+  );
+  assertGreater(restarts, 10);
+  assertEquals(listen(follower, queue), "DISK_FULL");
+  setFull(false);
+  setFull(true);
+  assertEquals(listen(follower, queue), "done");
+});
+
 Deno.test("group: a leader with a full disk steps down, but only for a replica with space", () => {
   const { world, leader, follower } = elected();
   for (const member of MEMBERS) world.full.add(member);

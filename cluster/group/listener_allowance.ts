@@ -1,0 +1,48 @@
+/**
+ * Lets listeners of queues start although the reserved disk space runs low. Without listeners, the
+ * backlog that has filled the disks could never drain. But each start writes to the history, so a
+ * program that crashes and restarts for ever would use up the space that deletes need. Therefore a
+ * leader accepts listeners only until they have written a fixed number of bytes.
+ *
+ * @see docs/decisions.md#a-full-disk-keeps-the-way-out-open
+ * @module
+ */
+
+import { MIB } from "../../base/limits.ts";
+import { findIn, type Footprint } from "../../store/footprint.ts";
+import type { Mvcc } from "../../store/mvcc.ts";
+import { baseOf, KIND, rangeWith } from "../../store/queues/keys.ts";
+
+/** Enough for about 2,000 messages that listeners take and give back. */
+const ALLOWANCE_BYTES = 1 * MIB;
+/** Taking a message and giving it back each delete one key and write another key. */
+const VERSIONS_PER_MESSAGE = 4;
+/** About the size of such a version, without the name of its queue. */
+const VERSION_BYTES = 100;
+
+/** What the listeners of one group may still write while the reserve is low. */
+export class ListenerAllowance {
+  #leftBytes = ALLOWANCE_BYTES;
+
+  /** Call while the disks have room. Restores the whole allowance. */
+  renew(): void {
+    this.#leftBytes = ALLOWANCE_BYTES;
+  }
+
+  /**
+   * True if a request starts a listener, and some of the allowance is left. The listener is then
+   * charged for its own record, and for the messages that it takes at once.
+   */
+  admit(footprint: Footprint, keys: Pick<Mvcc, "count">): boolean {
+    const listener = findIn(
+      footprint,
+      (access) => access.type === "useQueue" && access.takes ? access : null,
+    );
+    if (listener === null || this.#leftBytes <= 0) return false;
+    const { queue, takes = 0 } = listener;
+    const stored = keys.count(rangeWith(baseOf(queue) + KIND.message), 0);
+    const versions = VERSIONS_PER_MESSAGE * (1 + Math.min(takes, stored));
+    this.#leftBytes -= versions * (queue.length + VERSION_BYTES);
+    return true;
+  }
+}
