@@ -364,7 +364,7 @@ export class Store {
     this.#parts.digest.number(term);
     const { keys, queues, sessions } = this.#parts;
     if (members !== undefined) this.#state.hosts = members;
-    queues.writer.isFull = batch?.isFull ?? false;
+    queues.writer.isFull = sessions.isFull = batch?.isFull ?? false;
     if (batch !== null) this.#advance(batch);
     this.#parts.digest.number(this.#state.timeMs);
     for (let count = 0; count < LEASE_EXPIRIES_PER_ENTRY_MAX; count++) {

@@ -37,6 +37,7 @@ import {
 import type { WriteId } from "../proto/generated/kvstore.ts";
 import { Digest } from "./digest.ts";
 import { DkvError, isErrorCode } from "../base/errors.ts";
+import { MIB } from "../base/limits.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { entryWith, type StoredEntry } from "./range.ts";
 import {
@@ -76,6 +77,11 @@ const RESULT_GONE = errorResult(
   "SEQUENCE_STALE",
   "The write was applied, but the store no longer has the entries of its result",
 );
+/**
+ * Takes the place of `sessionBytesMax` while the disks or the quota are full. Results are also
+ * stored on the disk, where they must not use up the space that is reserved for deletes.
+ */
+const FULL_BYTES_MAX = 2 * MIB;
 /** How many sessions can expire with one log entry. This bounds the time to apply it. */
 const EXPIRIES_PER_ENTRY_MAX = 100;
 
@@ -139,6 +145,8 @@ export class Sessions {
   #latest: Session | null = null;
   /** The estimated memory of all results. */
   #bytes = 0;
+  /** True if the current log entry says that the disks or the quota are full. */
+  isFull = false;
 
   constructor(store: SessionsNeeds) {
     this.#store = store;
@@ -153,6 +161,12 @@ export class Sessions {
 
   get size(): number {
     return this.#sessions.size;
+  }
+
+  /** The limit for the estimated memory of all results. */
+  get #bytesMax(): number {
+    const { sessionBytesMax } = this.#store.limits;
+    return Math.min(sessionBytesMax, this.isFull ? FULL_BYTES_MAX : Infinity);
   }
 
   /**
@@ -234,7 +248,7 @@ export class Sessions {
         `Write ${sequence} of the client arrived before write ${after}, which it must follow`,
       );
     }
-    const { sessionBytesMax } = this.#store.limits;
+    const sessionBytesMax = this.#bytesMax;
     // Frees memory, or refuses the write. A client's oldest unconfirmed write is never refused: the
     // client can only confirm later results after that write, so their memory would never be freed.
     while (this.#bytes >= sessionBytesMax && sequence > floor) {
@@ -361,7 +375,7 @@ export class Sessions {
     if (bytes === 0) return result;
     if (bytes <= REMEMBERED_BYTES_MAX) return copyResult(result);
     const kept = copyResult(result, withoutValue);
-    const roomBytes = this.#store.limits.sessionBytesMax / 2 - this.#bytes;
+    const roomBytes = this.#bytesMax / 2 - this.#bytes;
     const fits = resultBytes(kept) <= REMEMBERED_BYTES_MAX ||
       memoryBytes(kept) <= roomBytes;
     return fits ? kept : RESULT_GONE;

@@ -296,8 +296,9 @@ export class SqliteRows implements Rows {
     return this.#run(() => this.#timeline.search(isReached));
   }
 
-  pruneTimeline(horizon: TimelineHorizon): void {
-    if (this.#run(() => this.#timeline.prune(horizon))) this.#dirty = true;
+  pruneTimeline(horizon: TimelineHorizon, { isDiskFull = false } = {}): void {
+    const prune = () => this.#timeline.prune(horizon, { isDiskFull });
+    if (this.#run(prune)) this.#dirty = true;
   }
 
   // ---------------------------------------------------------------- values saved with the rows

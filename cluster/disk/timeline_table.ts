@@ -11,7 +11,7 @@
  */
 
 import { crc32 } from "node:zlib";
-import { LIMITS } from "../../base/limits.ts";
+import { KIB, LIMITS } from "../../base/limits.ts";
 import { Reader } from "../../base/protobuf.ts";
 import type { StoreState } from "../../store/rows.ts";
 import { corruptError } from "./errors.ts";
@@ -53,6 +53,11 @@ const BLOCK_EVENTS = 256;
 const ROW_BYTES = 40;
 /** The most blocks that one call of `prune` removes, so that it takes only a few milliseconds. */
 const PRUNE_BLOCKS_MAX = 512;
+/**
+ * How much the table may grow after the disk has become full. A full disk still accepts renewals of
+ * leases, and their events would otherwise use up the space that is reserved for deletes.
+ */
+const FULL_GROWTH_BYTES_MAX = 256 * KIB;
 
 export class TimelineTable {
   readonly #sql: Statements;
@@ -67,6 +72,8 @@ export class TimelineTable {
   #oldest: TimelineBlock | null | undefined;
   /** The `offsetBytes` of the next block; undefined until it is needed. */
   #endBytes: number | undefined;
+  /** The size of the table when the disk became full; null while the disk has space. */
+  #bytesWhenFull: number | null = null;
 
   constructor(sql: Statements, path: string) {
     this.#sql = sql;
@@ -167,16 +174,25 @@ export class TimelineTable {
   /**
    * Removes some of the oldest blocks, if they are before the horizon or the table exceeds its size
    * limit. The last block before the horizon stays, because it says which revision was current at
-   * the horizon. Returns true if the table has changed.
+   * the horizon. On a full disk, the limit is only a little above the size that the table had.
+   * Returns true if the table has changed.
    */
-  prune({ revision, timeMs }: TimelineHorizon): boolean {
+  prune(
+    { revision, timeMs }: TimelineHorizon,
+    { isDiskFull }: { isDiskFull: boolean },
+  ): boolean {
+    this.#bytesWhenFull = isDiskFull ? this.#bytesWhenFull ?? this.bytes : null;
+    const bytesMax = Math.min(
+      LIMITS.timelineBytesMax,
+      (this.#bytesWhenFull ?? Infinity) + FULL_GROWTH_BYTES_MAX,
+    );
     const isNeeded = (block: TimelineBlock) =>
       block.revision >= revision && block.timeMs >= timeMs;
     let lastIndex = 0;
     for (let count = 0; count < PRUNE_BLOCKS_MAX; count++) {
       const first = this.#first;
       if (first === null) break;
-      const isSmall = this.bytes <= LIMITS.timelineBytesMax;
+      const isSmall = this.bytes <= bytesMax;
       if (isSmall && isNeeded(first)) break;
       const second = this.after(first.lastIndex);
       if (isSmall && (second === null || isNeeded(second))) break;

@@ -77,7 +77,7 @@ export class Housekeeping {
     disk.rows.pruneTimeline({
       revision: store().state.physicalRevision,
       timeMs: logClock.timeMs - settings.historyMs,
-    });
+    }, { isDiskFull: outputs.writeRefusal() !== null });
     rowRemoval.timeMs = logClock.timeMs;
     if (!rowRemoval.isDue(store())) return;
     let stepsLeft = rowRemoval.stepsInTick(store());

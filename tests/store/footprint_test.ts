@@ -7,10 +7,11 @@ import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
 import { serialize } from "node:v8";
 import fc from "fast-check";
 import { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
 import { commitKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
-import type { Operation } from "../../proto/generated/kvstore.ts";
+import type { RestoreStep } from "../../proto/generated/entry.ts";
+import type { Operation, WriteId } from "../../proto/generated/kvstore.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
@@ -20,6 +21,7 @@ import {
   type Footprint,
   growsStore,
   largestSum,
+  type SpaceNeed,
   spaceNeedOf,
 } from "../../store/footprint.ts";
 import { checkRequest } from "../../store/operations/table.ts";
@@ -51,6 +53,7 @@ import {
   get,
   list,
   outcome,
+  put as putRequest,
   transact,
 } from "./requests.ts";
 
@@ -258,7 +261,8 @@ const COMMANDS: Kinds<Request> = {
   }),
   planSchedules: constant({ type: "planSchedules", occurrences: [] }),
   put,
-  // After the step `begin`, the store would refuse all other requests.
+  // After the step `begin`, the store would refuse all other requests. So a whole restore has a
+  // test of its own.
   restore: constant({
     type: "restore",
     step: {
@@ -362,12 +366,30 @@ class WeighedStore {
   #undeliveredBytes = 0;
   #timeMs = 1;
 
+  /** The size of the stored sessions. */
+  get sessionBytes(): number {
+    return this.#rows.sessions().reduce(
+      (sum, { data }) => sum + data.length,
+      0,
+    );
+  }
+
   /** Applies a log entry. Returns the versions that it has written, and the outcomes. */
-  apply(requests: readonly Request[], isFull: boolean) {
+  apply(
+    requests: readonly Request[],
+    isFull: boolean,
+    writeIds: readonly WriteId[] = [],
+  ) {
     const rows = this.#rows;
     [rows.versions, rows.settings] = [[], []];
     const commands = requests.map((request, id) => (
-      { origin: 1, id, caller: ANONYMOUS, writeId: null, request }
+      {
+        origin: 1,
+        id,
+        caller: ANONYMOUS,
+        writeId: writeIds[id] ?? null,
+        request,
+      }
     ));
     const timeMs = this.#timeMs;
     const { results } = this.store.apply({
@@ -543,6 +565,72 @@ Deno.test("footprints: without room, listeners are limited, but a backlog gets i
   assertEquals(accepted(many.map((at) => listen(`own${at}`, at))), 999);
   assertEquals(accepted(many.map((at) => listen("backlog", 2000 + at))), 2);
   assertEquals(accepted([listen("own1", 1)]), 1, "A listener reconnects");
+});
+
+Deno.test("footprints: without room, unconfirmed results take little space, and clients go on", () => {
+  const weighed = new WeighedStore();
+  weighed.apply([putRequest("a", "v".repeat(900))], false);
+  /** Sends transactions that only read, and whose results the client never confirms. */
+  const send = (client: string, isFull: boolean) => {
+    const writeIds = Array.from(
+      { length: 3000 },
+      (_, at) => ({ client, sequence: at + 1, doneBelow: 1 }),
+    );
+    const reads = writeIds.map(() => transact(get("a")));
+    return weighed.apply(reads, isFull, writeIds).outcomes;
+  };
+  assertEquals(new Set(send("c", true)), new Set(["ok", "OVERLOADED"]));
+  assertEquals(send("d", true).slice(0, 2), ["ok", "OVERLOADED"]);
+  assertLessOrEqual(weighed.sessionBytes, 1.1 * MIB);
+  assertEquals(new Set(send("e", false)), new Set(["ok"]));
+});
+
+Deno.test("footprints: a restore writes what its steps carry, and a full disk can still cancel it", () => {
+  const version = record({ key, value });
+  const blocks = fc.array(fc.array(version, { minLength: 1, maxLength: 3 }));
+  const property = fc.property(blocks, fc.boolean(), (blocks, isCancelled) => {
+    const weighed = new WeighedStore();
+    /** Applies a step, and returns the bytes of the versions that it has written. */
+    const run = (step: RestoreStep, need: SpaceNeed) => {
+      const request = { type: "restore", step } as const;
+      assertEquals(spaceNeedOf(checkRequest(request, LIMITS)), need);
+      const { versions, outcomes } = weighed.apply([request], need === "none");
+      assertEquals(outcomes, ["ok"]);
+      return bytesOf(versions);
+    };
+    assertEquals(run({ ...RESTORE, type: "begin", revision: 1000 }, "free"), 0);
+    let revision = 1;
+    for (const [block, entries] of blocks.entries()) {
+      const value = encodeVersions(entries.map((entry) => ({
+        ...entry,
+        type: "put",
+        revision: ++revision,
+        createRevision: 2,
+        version: 1,
+        lease: 0n,
+      })));
+      const load = {
+        ...RESTORE,
+        type: "load",
+        block,
+        value,
+        leases: [],
+      } as const;
+      const carriedBytes = entries.reduce(
+        (sum, { key, value }) => sum + key.length + value.length,
+        0,
+      );
+      assertEquals(run(load, "free"), carriedBytes);
+      assertEquals(run(load, "free"), 0, "A repeated step writes again");
+    }
+    const endBytes = isCancelled
+      ? run({ ...RESTORE, type: "cancel" }, "none")
+      : run({ ...RESTORE, type: "commit", blocks: blocks.length }, "free");
+    assertEquals(endBytes, 0);
+    const keys = new Set(blocks.flat().map(({ key }) => key));
+    assertEquals(weighed.store.metrics.keys, isCancelled ? 0 : keys.size);
+  });
+  fc.assert(property, runs(30));
 });
 
 Deno.test("footprints: a job keeps its whole error, but without room only the beginning", () => {

@@ -5,6 +5,8 @@
 
 import {
   assertEquals,
+  assertGreater,
+  assertLess,
   assertNotEquals,
   assertRejects,
   assertThrows,
@@ -371,6 +373,40 @@ Deno.test("backup/section: changes are void if the timeline has a gap or was pru
   assertEquals(await sections(), [0, 0, 1, 1]);
   replica.rows.pruneTimeline({ revision: 0, timeMs: 5 * ENTRY_MS });
   assertEquals(await sections(), [0, 0, 0, 1]);
+});
+
+Deno.test("backup/timeline: on a full disk, renewals of leases replace the oldest entries", () => {
+  using replica = new Replica();
+  const leases = Array.from({ length: 100 }, (_, at) => BigInt(at + 1) << 50n);
+  replica.apply(
+    leases.map((lease) => ({ type: "grant", lease, ttlMs: 60_000 })),
+  );
+  const renewals = leases.map((lease) =>
+    ({ type: "keepAlive", lease }) as const
+  );
+  /** Renews all leases many times, and returns the size of the timeline in KiB. */
+  const kibAfterRenewals = (isDiskFull: boolean) => {
+    for (let round = 0; round < 400; round++) {
+      replica.apply(renewals);
+      replica.rows.pruneTimeline({ revision: 0, timeMs: 0 }, { isDiskFull });
+    }
+    let bytes = 0;
+    let block = replica.rows.timelineAfter(0);
+    for (
+      ;
+      block !== null;
+      block = replica.rows.timelineAfter(block.lastIndex)
+    ) {
+      bytes += block.data.length;
+    }
+    return bytes / 1024;
+  };
+  const beforeKib = kibAfterRenewals(false);
+  const fullKib = kibAfterRenewals(true);
+  assertGreater(beforeKib, 300);
+  assertGreater(fullKib, beforeKib);
+  assertLess(fullKib, beforeKib + 260);
+  assertGreater(kibAfterRenewals(false), fullKib + 300);
 });
 
 Deno.test("backup/scan: refuses every truncation, changed byte and lost frame, and a newer format", async () => {
