@@ -1,11 +1,13 @@
 /** Disks that data alone has filled: the node says so once, and deleting the data ends it. */
 
-import { assertEquals, assertGreater } from "@std/assert";
+import { assertEquals, assertGreater, assertStringIncludes } from "@std/assert";
+import { randomBytes } from "node:crypto";
 import { hasCode } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { connect } from "../../../mod.ts";
-import { eventually, type TestCluster } from "../../harness/cluster.ts";
+import { eventually, TestCluster } from "../../harness/cluster.ts";
 import { runOn } from "../../harness/dkv.ts";
+import { tempDir } from "../../harness/needs.ts";
 import { smallDisksTest } from "../../harness/small_disks.ts";
 
 const MIB = 1024 * 1024;
@@ -84,5 +86,61 @@ smallDisksTest(
     assertEquals(await queue.drop({ all: true }), count);
     assertEquals((await runOn(cluster, "compact")).code, 0);
     await eventually("writes succeed", () => kv.put("a", ""), TIMEOUT_MS);
+  },
+);
+
+smallDisksTest(
+  "full disk: a restore that doesn't fit fills the disk once, and succeeds with more space",
+  { nodes: 1, diskBytes: 300 * MIB },
+  async (cluster, disks) => {
+    await using dir = await tempDir();
+    const file = `${dir.path}/backup.dkv`;
+    {
+      await using source = await TestCluster.start({ nodes: 1 });
+      await using kv = await connect(source.addresses, {
+        timeoutMs: TIMEOUT_MS,
+      });
+      for (let at = 0; at < 80; at++) {
+        await kv.put(`${at}`, randomBytes(MIB / 2));
+      }
+      assertEquals((await runOn(source, "backup", file)).code, 0);
+    }
+    disks.addBallast("node1", 10 * MIB);
+    const refused = await runOn(cluster, "restore", file);
+    assertStringIncludes(refused.err, "DISK_FULL");
+    assertEquals(timesFull(cluster), 1);
+    disks.dropBallast("node1");
+    await eventually(
+      "the node has space",
+      () => cluster.node("node1").output.includes("has space again"),
+      TIMEOUT_MS,
+    );
+    const restored = await runOn(cluster, "restore", file);
+    assertEquals([restored.code, timesFull(cluster)], [0, 1], restored.err);
+  },
+);
+
+smallDisksTest(
+  "full disk: writes go on when the leader's disk fills, and deletes free that node",
+  { nodes: 3, diskBytes: 300 * MIB },
+  async (cluster, disks) => {
+    await using kv = await connect(cluster.addresses, {
+      timeoutMs: TIMEOUT_MS,
+    });
+    const id = await cluster.leader();
+    const hasLogged = (text: string) => cluster.node(id).output.includes(text);
+    let count = 0;
+    const put = () => kv.put(`logs/${count++}`, randomBytes(MIB / 4));
+    while (count < 120) await put();
+    disks.addBallast(id, 0);
+    while (!hasLogged("the disk is full")) await kv.put("small", "");
+    for (let more = 0; more < 10; more++) await put();
+    await kv.delete({ prefix: "logs/" });
+    assertEquals((await runOn(cluster, "compact")).code, 0);
+    await eventually(
+      "the node has space",
+      () => hasLogged("has space again"),
+      TIMEOUT_MS,
+    );
   },
 );
