@@ -436,7 +436,6 @@ export class Store {
     this.#visible.markComplete();
     yield* steps;
     yield* this.#parts.queues.followExpiries();
-    this.#parts.keys.finishExpiry();
   }
 
   /**
@@ -562,18 +561,12 @@ export class Store {
 
   /** The Unix time at which the next key expires; Infinity if none does. */
   get nextKeyDeadlineMs(): number {
-    if (this.isRestoring) return Infinity;
-    const first = this.#parts.keys.expiring[0];
-    return first
-      ? deadlineOf(first.lease)
-      : this.#mvcc.deadlines.firstDeadlineMs;
+    return this.isRestoring ? Infinity : this.#visible.firstDeadlineMs;
   }
 
   /** At most `countMax` of the keys that have expired at a Unix time and aren't deleted yet. */
   expiredKeys(wallMs: number, countMax: number): Key[] {
-    const hidden = this.#parts.keys.expiring.slice(0, countMax)
-      .filter(({ lease }) => deadlineOf(lease) <= wallMs).map(({ key }) => key);
-    return hidden.concat(this.#mvcc.keysDue(wallMs, countMax - hidden.length));
+    return this.#visible.keysDue(wallMs, countMax);
   }
 
   /**

@@ -7,7 +7,6 @@
  */
 
 import { assert } from "../base/errors.ts";
-import { LIMITS } from "../base/limits.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
@@ -63,7 +62,6 @@ export class Keys {
   readonly pace = new Pace();
   #events: WatchEvent[] = [];
   readonly #endedBookkeeping: KeyRecord[] = [];
-  readonly #expiring: KeyRecord[] = [];
   readonly #mvcc: KeysNeeds["mvcc"];
   readonly #leases: KeysNeeds["leases"];
   readonly #renewals: KeysNeeds["renewals"];
@@ -101,20 +99,6 @@ export class Keys {
    */
   takeEndedBookkeeping(): KeyRecord[] {
     return this.#endedBookkeeping.splice(0);
-  }
-
-  /**
-   * The first keys that an unfinished {@linkcode Keys.expire} has deleted. Reads between its steps
-   * still see these keys, but the index no longer has their deadlines. Without this list, the reads
-   * couldn't tell that the keys have expired.
-   */
-  get expiring(): readonly KeyRecord[] {
-    return this.#expiring;
-  }
-
-  /** Call when the deletes of {@linkcode Keys.expire} become visible to reads. */
-  finishExpiry(): void {
-    this.#expiring.length = 0;
   }
 
   /** The error if {@linkcode Keys.put} must not be called with this write, otherwise null. */
@@ -216,9 +200,6 @@ export class Keys {
     while (this.isExpiryDue) {
       while (!this.pace.take()) yield;
       const record = this.#mvcc.nextToExpire;
-      if (this.#expiring.length <= LIMITS.expiredKeysSkippedMax) {
-        this.#expiring.push(record);
-      }
       this.#deleteDetached(record, { revision, isExpired: true });
       if (isBookkeeping(record.key)) this.#endedBookkeeping.push(record);
     }

@@ -27,6 +27,7 @@ import {
   type ReadPoint,
   type StoredEntry,
 } from "./range.ts";
+import { ReplacedTtls } from "./replaced_ttls.ts";
 import type { Renewals } from "./renewals.ts";
 import { entryBytes } from "./result.ts";
 import {
@@ -140,6 +141,8 @@ export interface MvccNeeds {
 }
 
 export class Mvcc {
+  /** `VisibleKeys` reads this list, and clears it before each command. */
+  readonly replacedTtls: ReplacedTtls = new ReplacedTtls();
   readonly #rows: MvccNeeds["rows"];
   readonly #state: MvccNeeds["state"];
   readonly #index: KeyIndex;
@@ -322,6 +325,7 @@ export class Mvcc {
       lease,
       value,
     };
+    if (old !== undefined) this.replacedTtls.add(old);
     this.#rows.appendVersion(row);
     this.#index.append(row, record);
     this.#state.position = position;

@@ -45,6 +45,7 @@ export class VisibleKeys {
     this.#complete.revision = this.#mvcc.revision;
     this.#complete.nextPosition = this.#mvcc.nextPosition;
     this.#complete.size = this.#mvcc.size;
+    this.#mvcc.replacedTtls.clear();
   }
 
   /** Hides the changes since {@linkcode markComplete}. Nothing may change until `resume`. */
@@ -74,6 +75,20 @@ export class VisibleKeys {
 
   get size(): number {
     return this.#isPaused ? this.#complete.size : this.#mvcc.size;
+  }
+
+  /** The Unix time at which the next key expires; Infinity if none does. */
+  get firstDeadlineMs(): number {
+    const { deadlines, replacedTtls } = this.#mvcc;
+    if (!this.#isPaused) return deadlines.firstDeadlineMs;
+    return Math.min(deadlines.firstDeadlineMs, replacedTtls.firstDeadlineMs);
+  }
+
+  keysDue(wallMs: number, countMax: number): Key[] {
+    if (!this.#isPaused) return this.#mvcc.keysDue(wallMs, countMax);
+    const replaced = this.#mvcc.replacedTtls.keysDue(wallMs, countMax);
+    const others = this.#mvcc.keysDue(wallMs, countMax - replaced.length);
+    return replaced.concat(others);
   }
 
   pointOf(revision: number): ReadPoint {

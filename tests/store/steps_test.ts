@@ -46,6 +46,7 @@ function readAll(store: Store) {
     ) => [store.get(key, 0), store.has(key), store.leaseOfKey(key)]),
     visited,
     expired,
+    nextDeadlineMs: store.nextKeyDeadlineMs,
   };
 }
 
@@ -83,6 +84,10 @@ const ENTRIES: Record<
       ...transact(put("a"), delRange(OF_KEYS), put("z")),
       compares: [COMPARED],
     }],
+  },
+  "a transaction that removes TTLs": {
+    requests: [transact(put("k9"), delRange({ start: "k", end: "k9" }))],
+    hasTtl: true,
   },
   "a revoked lease": { requests: [{ type: "revoke", lease: 1n }] },
   "an expired lease": { requests: [], timeMs: LATE_MS },

@@ -1,0 +1,23 @@
+import { assertEquals } from "@std/assert";
+import fc from "fast-check";
+import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
+import { ReplacedTtls } from "../../store/replaced_ttls.ts";
+import { smallerLimits } from "../harness/limits.ts";
+
+Deno.test("store/replaced TTLs: a read learns all expired keys, or that they are too many", () => {
+  using _limits = smallerLimits({ expiredKeysSkippedMax: 3 });
+  const time = fc.integer({ min: 1, max: 100 });
+  const times = fc.array(time, { maxLength: 40, size: "max" });
+  fc.assert(fc.property(times, time, (deadlinesMs, nowMs) => {
+    const replaced = new ReplacedTtls();
+    replaced.add({ key: "without a TTL", lease: 0n });
+    for (const ms of deadlinesMs) {
+      replaced.add({ key: `${ms}`, lease: leaseOfDeadline(ms) });
+    }
+    assertEquals(replaced.firstDeadlineMs, Math.min(...deadlinesMs));
+    const due = deadlinesMs.filter((ms) => ms <= nowMs).map(String);
+    const found = replaced.keysDue(nowMs, 4);
+    if (due.length > 3) assertEquals(found.length, 4);
+    else assertEquals(found.sort(), due.sort());
+  }));
+});
