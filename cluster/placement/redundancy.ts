@@ -211,12 +211,16 @@ export class Redundancy {
    * counts as available until a report or a lost connection shows otherwise.
    */
   healthOf(group: GroupPlacement): GroupHealth {
+    const isNew = this.#isNew(group);
     const unavailable = [...group.replicas, ...group.former].filter(
       (replica) => {
         const { host } = replica;
-        // During a move, it is normal that the new replica doesn't vote yet, or that the old
-        // replica no longer votes. So these two only count as unavailable if their node is down.
-        return isReplacement(replica, group) || group.former.includes(replica)
+        // It is normal that the replicas of a new group don't vote yet. During a move, the same
+        // goes for the new replica, and the old replica may no longer vote. So all these replicas
+        // only count as unavailable if their node is down.
+        const mayNotVote = isNew || isReplacement(replica, group) ||
+          group.former.includes(replica);
+        return mayNotVote
           ? !this.#options.isUp(host)
           : this.#votes(group.id, { host, epoch: epochOf(replica) }) === false;
       },

@@ -140,8 +140,8 @@ Deno.test("redundancy: no node waits for a lost group, or for an ordinary move",
   assertEquals(redundancy.awaitedGroups(), []);
 });
 
-Deno.test("redundancy: a new database has time to open its replicas before it lacks a majority", () => {
-  const { redundancy, catalogue, report } = clusterOf("a b c");
+Deno.test("redundancy: a new database has time to open its replicas before they count as missing", () => {
+  const { redundancy, catalogue, report, up } = clusterOf("a b c");
   redundancy.tick();
   catalogue.apply({
     type: "createDatabase",
@@ -155,9 +155,12 @@ Deno.test("redundancy: a new database has time to open its replicas before it la
   for (const host of ["a", "b", "c"]) report(host, id);
   const stateAfter = (ticks: number) => {
     for (let tick = 0; tick < ticks; tick++) redundancy.tick();
-    const { lacksMajority } = redundancy.healthOf(catalogue.group(id)!);
-    return [redundancy.weakest!.spareReplicas, lacksMajority];
+    const health = redundancy.healthOf(catalogue.group(id)!);
+    const { spareReplicas } = redundancy.weakest!;
+    return [spareReplicas, health.lacksMajority, health.unavailable];
   };
-  assertEquals(stateAfter(100), [0, false]);
-  assertEquals(stateAfter(100), [-2, true]);
+  assertEquals(stateAfter(99), [0, false, []]);
+  up.delete("c");
+  assertEquals(stateAfter(1), [0, false, ["c"]]);
+  assertEquals(stateAfter(100), [-2, true, ["a", "b", "c"]]);
 });
