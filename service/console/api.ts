@@ -11,6 +11,7 @@ import { fromLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, encode } from "../../base/protobuf.ts";
 import { FetchChannel } from "../../client/transport/fetch_channel.ts";
 import { responseReader } from "../../client/transport/messages.ts";
+import { Session } from "../../client/transport/session.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import { formatWriteId } from "../../proto/formats/write_id.ts";
 import {
@@ -61,23 +62,16 @@ const WRITE_REGEXP = /\/(Change\w+|Delete|Transact|Revert|TransferLeadership)$/;
 
 /**
  * The state for write ids, by which a node recognizes a write that arrives twice. The console never
- * retries a write, but browsers and proxies do when a connection breaks.
+ * retries a write, but browsers and proxies do when a connection breaks. The ids also tell the
+ * store which writes the console has given up, so that such a write can't replace a later write.
  */
-const writes = { client: crypto.getRandomValues(new Uint8Array(16)), last: 0 };
-/**
- * A write counts as finished once this many later writes have begun, so that the node can forget
- * its result. A person never has that many writes in flight.
- */
-const PENDING_WRITES_MAX = 100;
+const writes = new Session();
 
 /**
- * The id for a write of this method. It has the current index of the log that the write goes to, so
- * that the store refuses a copy that arrives after it has forgotten the console's session.
+ * The current index of the log that a write of this method goes to. With this index in the write
+ * id, the store refuses a copy that arrives after it has forgotten the console's session.
  */
-async function nextWriteId(
-  path: string,
-  options: CallOptions,
-): Promise<string> {
+async function logIndexOf(path: string, options: CallOptions): Promise<number> {
   let status = await call(CLUSTER_METHODS.Status, {}, options);
   const isOfCluster = /\/Change\w+$/.test(path);
   // A node without a replica doesn't know the index, but names a node with a replica as leader.
@@ -87,10 +81,7 @@ async function nextWriteId(
       nodeId: status.leader,
     });
   }
-  const since = isOfCluster ? status.defaultAppliedIndex : status.appliedIndex;
-  const sequence = ++writes.last;
-  const doneBelow = Math.max(0, sequence - PENDING_WRITES_MAX);
-  return formatWriteId({ client: writes.client, sequence, doneBelow, since });
+  return isOfCluster ? status.defaultAppliedIndex : status.appliedIndex;
 }
 
 /**
@@ -109,14 +100,35 @@ export async function call<Request extends object, Response>(
 
 /** Calls a method with a stream of responses. */
 export async function* stream<Request extends object, Response>(
-  { path, writeRequest, readResponse }: ClientMethod<Request, Response>,
+  method: ClientMethod<Request, Response>,
   request: NoInfer<Request>,
   options: CallOptions,
 ): AsyncGenerator<Response> {
-  const { database = "", nodeId = "", signal, timeoutMs = Infinity } = options;
-  signal?.throwIfAborted();
-  const isWrite = WRITE_REGEXP.test(path) && !("dryRun" in request);
-  const writeId = isWrite && { writeId: await nextWriteId(path, options) };
+  options.signal?.throwIfAborted();
+  const isWrite = WRITE_REGEXP.test(method.path) && !("dryRun" in request);
+  if (!isWrite) return yield* send(method, request, options);
+  const since = await logIndexOf(method.path, options);
+  const sequence = writes.begin();
+  const { client, doneBelow, givenUp } = writes;
+  const id = { client, sequence, doneBelow, givenUp, since };
+  try {
+    yield* send(method, request, { ...options, writeId: formatWriteId(id) });
+  } catch (error) {
+    if (!(error instanceof DkvError && error.noEffect)) writes.giveUp();
+    throw error;
+  } finally {
+    writes.unsettled.delete(sequence);
+  }
+}
+
+/** Sends a request once, and yields its responses. Only a write has a `writeId`. */
+async function* send<Request extends object, Response>(
+  { path, writeRequest, readResponse }: ClientMethod<Request, Response>,
+  request: NoInfer<Request>,
+  options: CallOptions & { readonly writeId?: string },
+): AsyncGenerator<Response> {
+  const { database = "", nodeId = "", timeoutMs = Infinity } = options;
+  const isWrite = options.writeId !== undefined;
   const received: (Uint8Array | DkvError | null)[] = [];
   let wake = () => {};
   const add = (item: Uint8Array | DkvError | null) => {
@@ -124,7 +136,7 @@ export async function* stream<Request extends object, Response>(
     call.pause();
     wake();
   };
-  const settings = { database, nodeId, signal, timeoutMs, ...writeId };
+  const settings = { ...options, database, nodeId, timeoutMs };
   const call = channel.call({ path }, { onMessage: add, onEnd: add }, settings);
   call.send(encode(writeRequest, request));
   try {

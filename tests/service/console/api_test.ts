@@ -1,0 +1,108 @@
+/** Writes over `fetch` that a proxy delays or repeats, from the console and from the library. */
+
+import { assertEquals } from "@std/assert";
+import { hasCode } from "../../../base/errors.ts";
+import { connect } from "../../../client/client.ts";
+import { clusterTest, ONE_NODE, PATIENT } from "../../harness/cluster.ts";
+import { smallerLimits } from "../../harness/limits.ts";
+import { consoleApiAt } from "./api.ts";
+import { rejectsWith } from "../../client/helpers.ts";
+
+type Send = () => Promise<Response>;
+
+/** A proxy for HTTP that leaves it to a test when, and how often, a write reaches the node. */
+class WriteProxy implements AsyncDisposable {
+  /** Handles the next write. Later writes are passed on as usual. */
+  onNextWrite: ((send: Send) => Promise<Response>) | null = null;
+  readonly #server: Deno.HttpServer<Deno.NetAddr>;
+
+  constructor(address: string) {
+    const options = { hostname: "127.0.0.1", port: 0, onListen() {} };
+    this.#server = Deno.serve(options, async (request) => {
+      const { pathname } = new URL(request.url);
+      const { method } = request;
+      const headers = new Headers(request.headers);
+      const body = await request.bytes();
+      const send = async () => {
+        const url = `http://${address}${pathname}`;
+        const response = await fetch(url, { method, headers, body });
+        return new Response(await response.bytes(), response);
+      };
+      const { onNextWrite } = this;
+      if (pathname.endsWith("/Status") || !onNextWrite) return await send();
+      this.onNextWrite = null;
+      return await onNextWrite(send);
+    });
+  }
+
+  get url(): string {
+    return `http://127.0.0.1:${this.#server.addr.port}`;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#server.shutdown();
+  }
+}
+
+clusterTest(
+  "console: a late or repeated write has no effect",
+  { ...ONE_NODE, settings: PATIENT },
+  async (cluster) => {
+    const [address = ""] = cluster.addresses;
+    await using kv = await connect(address, { timeoutMs: 30_000 });
+    await using proxy = new WriteProxy(address);
+    const api = await consoleApiAt(proxy.url);
+    const put = (value: string) =>
+      api.writeIf([], [{
+        type: "put",
+        ...{ key: "price", value, lease: 0n, returnPrevious: false },
+      }], { database: "default", refusal: "" });
+    /** Makes a put that times out in the proxy. Returns the function that delivers the put. */
+    const delayedPut = async (value: string) => {
+      const delayed = Promise.withResolvers<Send>();
+      proxy.onNextWrite = (send) => {
+        delayed.resolve(send);
+        return Promise.resolve(new Response("timed out", { status: 504 }));
+      };
+      await rejectsWith("OUTCOME_UNKNOWN", put(value));
+      return await delayed.promise;
+    };
+    const price = async () => (await kv.get("price"))?.text();
+
+    const sendGivenUp = await delayedPut("given up");
+    await put("later");
+    await sendGivenUp();
+    assertEquals(await price(), "later");
+
+    // Each write of one client now makes the store forget the other client.
+    using _limits = smallerLimits({ sessionsMax: 1, sessionIdleMsMin: 0 });
+    const sendCopy = await delayedPut("copied");
+    await sendCopy();
+    assertEquals(await price(), "copied");
+    await kv.put("price", "of another client");
+    await sendCopy();
+    assertEquals(await price(), "of another client");
+    await put("after its session");
+    assertEquals(await price(), "after its session");
+  },
+);
+
+clusterTest(
+  "fetch: SESSION_EXPIRED for a first attempt may be the response to a silent second copy",
+  { ...ONE_NODE, settings: PATIENT },
+  async (cluster) => {
+    using _limits = smallerLimits({ sessionsMax: 1, sessionIdleMsMin: 0 });
+    const [address = ""] = cluster.addresses;
+    await using direct = await connect(address, { timeoutMs: 30_000 });
+    await using proxy = new WriteProxy(address);
+    await using web = await connect(proxy.url, { timeoutMs: 30_000 });
+    proxy.onNextWrite = async (send) => {
+      await send();
+      await direct.put("evicts the session", "");
+      return await send();
+    };
+    const error = await rejectsWith("OUTCOME_UNKNOWN", web.increment("count"));
+    assertEquals(hasCode(error.cause, "SESSION_EXPIRED"), true);
+    assertEquals(await web.increment("count"), 2);
+  },
+);
