@@ -26,6 +26,7 @@ import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
 import { KvConnect } from "./service/denokv/kv_connect.ts";
 import { addEtcdServices, type EtcdServices } from "./service/etcd/services.ts";
+import { refuseLateUnlock, UNLOCK_PATH } from "./service/etcd/late_unlock.ts";
 import type { Space } from "./service/etcd/handler.ts";
 import type { Credentials } from "./service/authentication.ts";
 import { NodeRoutes } from "./service/server/node_routes.ts";
@@ -331,6 +332,10 @@ export class Node {
     // This node refuses a call without a login itself. Passed on, such calls would use up the
     // limited room for proxied calls, which other clients need.
     if (target === null || admin.isUnauthenticated(credentials)) return null;
+    // The other node can't know that a call has waited in this node.
+    if (path === UNLOCK_PATH) {
+      refuseLateUnlock({ receivedMs: performance.now() });
+    }
     const isUnverified = !admin.authentication.mayUse(credentials, database);
     const renewToken = () => admin.authentication.renew(credentials);
     return { ...target, isUnverified, renewToken };

@@ -64,6 +64,8 @@ let witness: Witness | null = null;
 const listeners = new Set<(frozenMs: number) => void>();
 /** The total duration of all freezes so far. */
 let totalFrozenMs = 0;
+/** The value of {@linkcode lastThawMs}. */
+let thawMs = -Infinity;
 
 /**
  * Like `performance.now()`, but the clock stands still while the process is frozen. Use it to
@@ -75,9 +77,16 @@ export function runningMs(): number {
   const frozenMs = witness?.takeFrozenMs(nowMs) ?? 0;
   if (frozenMs > 0) {
     totalFrozenMs += frozenMs;
+    thawMs = nowMs;
     for (const listener of listeners) listener(Math.round(frozenMs));
   }
   return nowMs - totalFrozenMs;
+}
+
+/** When the end of the last freeze was noticed, by `performance.now()`; -Infinity without any. */
+export function lastThawMs(): number {
+  runningMs(); // Looks for a freeze that has only just ended.
+  return thawMs;
 }
 
 /** Calls `onFreeze` after each freeze of half a second or more, with the approximate duration. */

@@ -45,9 +45,10 @@ interface Claim {
 /**
  * For each replica, the `createRevision` of the latest keys with which its calls have got a lock.
  * No failed call can delete such a key anymore, so a holder that asks for its lock again needn't
- * write the key. It then sees the same revisions as with etcd.
+ * write the key. It then sees the same revisions as with etcd. The value for each revision is the
+ * time at which the lock was granted, by `performance.now()`.
  */
-const held = new WeakMap<LockClient["service"], Set<number>>();
+const held = new WeakMap<LockClient["service"], Map<number, number>>();
 const HELD_MAX = 1000;
 
 /** One call's part in the queue. */
@@ -85,10 +86,11 @@ export class Candidate {
 
   /** Call just before the client is told that it holds the lock. */
   hold(): void {
-    const revisions = held.get(this.#client.service) ?? new Set();
+    const revisions = held.get(this.#client.service) ??
+      new Map<number, number>();
     held.set(this.#client.service, revisions);
-    revisions.add(this.#claim!.createRevision);
-    const [oldest] = revisions;
+    revisions.set(this.#claim!.createRevision, performance.now());
+    const [oldest] = revisions.keys();
     if (revisions.size > HELD_MAX) revisions.delete(oldest!);
   }
 
@@ -158,6 +160,14 @@ export class Candidate {
     };
     return place;
   }
+}
+
+/** When a replica last granted the lock whose key has this `createRevision`, if it remembers. */
+export function grantedMsOf(
+  service: LockClient["service"],
+  createRevision: number,
+): number | undefined {
+  return held.get(service)?.get(createRevision);
 }
 
 /** Runs an operation if all comparisons hold. */

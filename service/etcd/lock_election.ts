@@ -10,6 +10,7 @@
  * A `Lock` or `Unlock` request can wait in the socket of a frozen node, while its client cancels it
  * and takes the lock through another node, with the same key. So both calls begin with a
  * linearizable read. By the end of that round trip, the node has also read the cancellation.
+ * `late_unlock.ts` covers an `Unlock` whose cancellation never arrives.
  *
  * @module
  */
@@ -37,8 +38,10 @@ import {
   Candidate,
   deletionOf,
   type EnteredPlace,
+  grantedMsOf,
   writeIf,
 } from "./candidate.ts";
+import { refuseLateUnlock } from "./late_unlock.ts";
 import {
   changesOf,
   createdAt,
@@ -77,12 +80,17 @@ export const LOCK: EtcdHandlers<typeof etcd.LOCK_METHODS> = {
   },
 
   async Unlock({ key }, { service }, options) {
+    const receivedMs = performance.now();
     const remove = deletionOf(key);
     await service.admit(checkRequest(remove, service.settings), options);
     // The caller may delete the key, and needs no permission to read or compare it.
     const write = { caller: TRUSTED, timeoutMs: options.timeoutMs };
     const held = await service.reads.get(key, { ...write, serializable: true });
     if (options.reader.cancelled) throw new EtcdError("watchCanceled");
+    if (held !== null) {
+      const grantedMs = grantedMsOf(service, held.createRevision);
+      refuseLateUnlock({ receivedMs, grantedMs });
+    }
     // If the node freezes now, the comparison protects a key that the client creates meanwhile.
     const isSame = createdAt(key, held?.createRevision ?? 0);
     await writeIf({ service, write }, [isSame], remove);

@@ -1,6 +1,8 @@
 /** Lock calls that their client cancels at a frozen node, and then repeats at another node. */
 
 import { assert, assertEquals } from "@std/assert";
+import { setTimeout as delay } from "node:timers/promises";
+import { connect } from "../../../client/client.ts";
 import { clusterTest, eventually, PATIENT } from "../../harness/cluster.ts";
 import { bytes } from "../../harness/load.ts";
 import { EtcdClient } from "./client.ts";
@@ -83,5 +85,55 @@ clusterTest(
       "sent/2",
       "unlocked/2",
     ]);
+  },
+);
+
+clusterTest(
+  "etcd: an Unlock that has waited in a frozen node is refused, even without a cancellation",
+  { settings: PATIENT },
+  async (cluster) => {
+    const leader = await cluster.leader();
+    await using kv = await connect(cluster.address(leader));
+    await kv.databases.create("single", { replicas: 1 });
+    const { databases } = await kv.databases.list();
+    const [owner] = databases.find(({ name }) => name === "single")!
+      .shards[0]!.nodes;
+    // The frozen node has a replica of `default`, and passes the calls for `single` on.
+    const frozen = cluster.ids.find((id) => id !== leader && id !== owner)!;
+    using late = await EtcdClient.open(cluster.address(frozen));
+    using client = await EtcdClient.open(cluster.address(leader));
+    const places = ["default", "single"].map((name) => ({
+      metadata: { "dkv-database": name },
+    }));
+    const key = keyOf("lock", OWN);
+    for (const place of places) {
+      await client.call("KV.Range", key, place);
+      await client.call("Lease.LeaseGrant", { ID: OWN, TTL: 600 }, place);
+      await late.call("Lock.Lock", lock("lock", OWN), place);
+    }
+
+    cluster.freeze(frozen);
+    const unlocks = places.map((place) =>
+      late.tryCall("Lock.Unlock", key, place)
+    );
+    // A node notices only freezes of half a second or more.
+    const longEnough = delay(1000);
+    for (const place of places) {
+      await client.call("Lock.Unlock", key, place);
+      await client.call("Lock.Lock", lock("lock", OWN), place);
+    }
+    await longEnough;
+    cluster.thaw(frozen);
+
+    for (const outcome of await Promise.all(unlocks)) {
+      assertEquals("error" in outcome && outcome.error.code, "UNAVAILABLE");
+    }
+    for (const place of places) {
+      const { kvs } = await client.call("KV.Range", key, place);
+      assertEquals((kvs as unknown[]).length, 1);
+      await eventually("the node accepts a repeated Unlock", async () => {
+        return !("error" in await late.tryCall("Lock.Unlock", key, place));
+      });
+    }
   },
 );

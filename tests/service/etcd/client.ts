@@ -63,8 +63,12 @@ export class EtcdClient implements Disposable {
   }
 
   /** Resolves with the response; rejects if the call fails. */
-  async call(name: string, request: object = {}): Promise<Message> {
-    const outcome = await this.tryCall(name, request);
+  async call(
+    name: string,
+    request: object = {},
+    options: CallOptions = {},
+  ): Promise<Message> {
+    const outcome = await this.tryCall(name, request, options);
     if ("response" in outcome) return outcome.response;
     const { code, message } = outcome.error;
     throw new Error(`${this.address}: ${name}: ${code}: ${message}`);
