@@ -1,15 +1,21 @@
 /** The heartbeats of calls, on real nodes of which one freezes. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertLess } from "@std/assert";
+import { fetchBackup } from "../../../cli/backup.ts";
 import { type Client, connect } from "../../../client/client.ts";
 import type { Channel } from "../../../client/transport/channel.ts";
 import { NodeConnection } from "../../../client/transport/connections.ts";
 import { callOf, Endpoint } from "../../../client/transport/endpoints.ts";
+import { FULL_BACKUP } from "../../../cluster/backup/request.ts";
+import { ORIGIN } from "../../../cluster/disk/timeline_block.ts";
+import { KEY_VALUE_METHODS } from "../../../proto/generated/console.ts";
 import {
   KEY_VALUE_LOCK,
   KEY_VALUE_WATCH,
 } from "../../../proto/generated/kvstore_client.ts";
 import { clusterTest, eventually, PATIENT } from "../../harness/cluster.ts";
+import { consoleApiAt } from "../../service/console/api.ts";
+import { rejectsWith } from "../helpers.ts";
 
 const timeoutMs = 60_000;
 
@@ -119,6 +125,54 @@ clusterTest(
       await web.close();
       await cluster.killAll();
       await balancer.shutdown();
+    }
+  },
+);
+
+clusterTest(
+  "heartbeats: a backup, the console and a proxied stream notice a frozen node",
+  { settings: PATIENT },
+  async (cluster) => {
+    const victim = await cluster.leader();
+    const [other = ""] = await cluster.followers();
+    await using kv = await connect(cluster.addresses, { timeoutMs });
+    await kv.databases.create("spread", { shards: 3, replicas: 1 });
+    const { databases } = await kv.databases.list();
+    const shard = databases.find(({ name }) => name === "spread")!.shards
+      .findIndex(({ nodes }) => nodes.includes(victim));
+    /** Opens a watch as the console does, and waits until it has begun. */
+    const watchAt = async (id: string) => {
+      const api = await consoleApiAt(`http://${cluster.address(id)}`);
+      const request = {
+        type: "create",
+        range: api.keyRange("price"),
+        ...{ watchId: 1, fromRevision: 0, skipEvents: 0, withPrevious: false },
+        ...{ noPuts: false, noDeletes: false },
+      } as const;
+      const responses = api.stream(KEY_VALUE_METHODS.Watch, request, {
+        database: `spread#${shard}`,
+        signal: AbortSignal.timeout(timeoutMs),
+      });
+      await responses.next();
+      return responses;
+    };
+    const watches = [await watchAt(victim), await watchAt(other)];
+
+    cluster.freeze(victim);
+    try {
+      // The client sends an incremental backup, as `backup --follow` asks for, to the leader.
+      const cursors = new Map([["default", ORIGIN]]);
+      const backup = fetchBackup(kv, { request: { ...FULL_BACKUP, cursors } });
+      const startMs = performance.now();
+      await Promise.all([
+        ...watches.map((watch) =>
+          rejectsWith("UNREACHABLE", Array.fromAsync(watch))
+        ),
+        backup.next().finally(() => backup.return(undefined)),
+      ]);
+      assertLess(performance.now() - startMs, timeoutMs / 2);
+    } finally {
+      await cluster.killAll();
     }
   },
 );
