@@ -759,7 +759,7 @@ function checkSecurity(config: Config, id: string): void {
 /**
  * Checks the nodes without which the operator wants to bootstrap a cluster.
  *
- * @throws {DkvError} CONFIG_INVALID if a node is unknown, or the others are no majority.
+ * @throws {DkvError} CONFIG_INVALID if a node is unknown, or the other nodes don't form a majority.
  */
 function checkAbsent(config: Config, absent: readonly string[]): void {
   const { nodes } = config;

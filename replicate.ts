@@ -404,7 +404,7 @@ export class Replica implements ReplicaStatus {
       if (message.preVote) return true; // A pre-vote changes no state.
     }
     // A granted pre-vote carries the term in which this replica would campaign. Nobody is in that
-    // term yet, so it is no reason to step down.
+    // term yet, so this replica needn't step down.
     if (message.type === "voteReply" && message.preVote && message.granted) {
       return true;
     }

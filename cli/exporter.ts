@@ -143,7 +143,7 @@ export class Exporter implements AsyncDisposable {
     }
   }
 
-  /** The connection to a shard; null stands for a database without shards. */
+  /** The connection to a shard. Pass null if the database has no shards. */
   #clientOf(shard: string | null): Promise<Client> | Client {
     if (shard === null) return this.#client;
     const client = this.#shards.get(shard) ?? this.#connectShard(shard);

@@ -23,7 +23,7 @@ const RATE_MS = 3000;
 const encoder = new TextEncoder();
 
 /**
- * A random text that stands for the escape character in dkv's own colors until they are printed. So
+ * A random text that replaces the escape character in dkv's own colors until they are printed. So
  * {@linkcode forTerminal} can neutralize all real escape characters, which may come from stored
  * data, and still keep the colors. Stored data can't contain this text, because it can't be
  * guessed.

@@ -33,7 +33,7 @@ export type ConflictQueues = Map<string, ConflictQueue>;
 export class Contender {
   readonly #queues: ConflictQueues;
   readonly #deadline: Deadline;
-  /** The client's timeout, which stands in for the time left if the call has no time limit. */
+  /** The client's timeout, which is used as the time left if the call has no time limit. */
   readonly #timeoutMs: number;
   /** The names of the keys whose queues this call has joined, sorted. */
   #names: readonly string[] = [];

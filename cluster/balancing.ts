@@ -179,7 +179,7 @@ export class Balancing {
     const members = futureMembersOf(this.#main.appliedConfiguration);
     return members.filter((host) => !isInvited(host)).map((host) => {
       const nodeId = nodeOfMember(host);
-      // A member whose address is unknown must be listed, too, so its id stands in for the address.
+      // A member whose address is unknown must be listed, too, so its id is used as the address.
       // If the member were missing, the balancer would take it for removed, and drop its replicas.
       const address = nodeId === nodeOfMember(this.#main.member)
         ? ownAddress

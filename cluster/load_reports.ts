@@ -60,7 +60,7 @@ export interface LoadReportsOptions {
   /** Whether this node refuses writes for lack of space. */
   readonly isDiskFull: () => boolean;
   /**
-   * Returns the work of each running replica. The key is an object that stands for the replica: a
+   * Returns the work of each running replica. The key is an object that identifies the replica: a
    * replica that replaces another replica of its group has a new key.
    */
   readonly work: () => ReadonlyMap<object, ReplicaWork>;

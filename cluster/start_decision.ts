@@ -282,8 +282,8 @@ function bootstrapTogether(
 }
 
 /**
- * Returns a message for the operator if the voters that still have their data are no majority, so
- * that they can never elect a leader. Otherwise returns null.
+ * Returns a message for the operator if the voters that still have their data don't form a
+ * majority, so that they can never elect a leader. Otherwise returns null.
  *
  * @param empty The ids of the nodes that have lost their data.
  */

@@ -175,8 +175,8 @@ export class Log {
 
   /**
    * True if a log that ends in `last` is at least as up-to-date as this log: its last term is
-   * higher, or the same and the log is no shorter. Only such a candidate gets a vote (Raft thesis,
-   * 3.6.1).
+   * higher, or the same and the log is at least as long. Only such a candidate gets a vote (Raft
+   * thesis, 3.6.1).
    */
   isUpToDate(last: Position): boolean {
     return last.term > this.lastTerm ||

@@ -139,7 +139,7 @@ export async function aheadOf(
 }
 
 /**
- * True if `position` is in the queue, and before `other`; null stands for the end of the queue. A
+ * True if `position` is in the queue, and before `other`; null means the end of the queue. A
  * key without a lease is not in the queue.
  */
 export function isBefore(position: Position, other: Position | null): boolean {

@@ -227,7 +227,7 @@ class Sums {
   }
 
   /**
-   * Adds a sample, which stands for many requests. But the first sample of a key counts as one
+   * Adds a sample, which represents many requests. But the first sample of a key counts as one
    * request: otherwise, a key that was used once and happened to be sampled would seem busy.
    */
   addSample(row: BusyKey): void {

@@ -13,7 +13,7 @@ export const ANONYMOUS: Caller = { type: "anonymous" };
 export const TRUSTED: Caller = { type: "trusted" };
 
 /**
- * True if the caller has shown a client certificate for the user root; credential 0 stands for a
+ * True if the caller has shown a client certificate for the user root; credential 0 means a
  * certificate. While authentication is enabled, such a caller may do everything.
  */
 export function isRootCertificate(caller: Caller): boolean {

@@ -108,7 +108,7 @@ export class EventHistory {
    *
    * That is always so from the compact revision on. After automatic compactions, it also holds for
    * an older revision if the range didn't change between that revision and the compact revision. A
-   * put at `fromRevision` itself is no obstacle, because the compaction has then kept it. That
+   * put at `fromRevision` itself is allowed, because the compaction has then kept it. That
    * matters because etcd's client for Go resumes a watch that has had no events from there.
    */
   hasChangesFrom(range: KeyRange, fromRevision: number): boolean {

@@ -192,7 +192,7 @@ export class Leases {
 
   /**
    * Notes that a restore has loaded a version of a key with the lease `to`, or replaced a version
-   * with the lease `from`. The key is attached when the lease itself is loaded. 0n stands for no
+   * with the lease `from`. The key is attached when the lease itself is loaded. 0n means no
    * lease.
    */
   moveOrphan(key: Key, { from, to }: { from: bigint; to: bigint }): void {

@@ -379,7 +379,7 @@ export class Mvcc {
   }
 
   /**
-   * Checks that a revision can be read, and returns it as a point to read at; 0 stands for the
+   * Checks that a revision can be read, and returns it as a point to read at; 0 means the
    * current revision. As in transactions of etcd, a negative revision counts as compacted.
    */
   pointOf(revision: number): ReadPoint {

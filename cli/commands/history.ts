@@ -270,7 +270,8 @@ async function compactAll(client: Client): Promise<number> {
   const read = { type: "get", key: "any" } as const;
   const { revision } = await client.transact({ then: [read] });
   await client.compact(revision).catch((error) => {
-    // REVISION_COMPACTED is no failure here: nothing has changed since the last compaction.
+    // REVISION_COMPACTED isn't an error here. It means that nothing has changed since the last
+    // compaction.
     if (!hasCode(error, "REVISION_COMPACTED")) throw error;
   });
   return revision;

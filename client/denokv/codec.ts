@@ -152,7 +152,7 @@ export function versionstampOf(revision: number): string {
 }
 
 /**
- * The bytes of a versionstamp; empty for null, which stands for an absent key.
+ * The bytes of a versionstamp; empty for null, which means that the key doesn't exist.
  *
  * @throws {TypeError} if it isn't a versionstamp.
  */

@@ -78,7 +78,8 @@ export interface Source {
 
 /**
  * What a scan has found. `entry` is the scanned key: a record, or the entry of an index. `record`
- * is the record that it stands for; null if the index entry is stale, or belongs to another view.
+ * is the scanned record, or the record that the index entry points to; null if the index entry is
+ * stale, or belongs to another view.
  *
  * @internal
  */

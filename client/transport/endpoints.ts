@@ -470,7 +470,7 @@ export class Endpoints {
           });
           if (isSent) maybeApplied = next.maybeApplied;
           this.session.hasLostWrites ||= maybeApplied;
-          // An aborted attempt fails with UNREACHABLE, but that is no reason to avoid its node.
+          // An aborted attempt fails with UNREACHABLE, but its node may well be healthy.
           signal?.throwIfAborted();
           if (next.avoidsNode) this.avoid(endpoint, error);
           if (next.type === "fail") throw error;

@@ -565,7 +565,7 @@ export class Pipeline {
       // Without a node, the queue doesn't move, and operations that have timed out would fill it.
       this.#queue.dropSettled();
     } else if (this.#inFlight === 0 && this.#queue.next !== undefined) {
-      // The queue may have stopped for an old write of the session that is no operation of the
+      // The queue may have stopped for an old write of the session that doesn't go through the
       // pipeline, such as the grant of a lease. Nothing tells the pipeline when that write ends.
       this.#schedule();
     }

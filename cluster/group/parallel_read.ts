@@ -50,7 +50,7 @@ export function ownStatement(group: ParallelReader): string {
  * Call on the leader when it reads. Returns the statements that its followers would make if they
  * still follow it. If a witness made one of them after the read began, no later leader existed
  * then, and the value is linearizable. Empty if this replica may lack an acknowledged write, or if
- * it and one follower are no majority. The read then needs a read index.
+ * this replica and one follower don't form a majority. The read then needs a read index.
  */
 export function confirmingStatements(group: ParallelReader): string[] {
   const { core, store, member } = group;

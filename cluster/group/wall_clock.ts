@@ -25,8 +25,8 @@ export interface ClockReadings {
   readonly wallMsOf: (member: MemberId, isAlone?: boolean) => number | null;
   /**
    * A time that has certainly been reached: the time of day in the last applied entry, plus the log
-   * time since. It stands in for missing readings. Otherwise, one clock that is behind would decide
-   * while a node is down.
+   * time since. It is used for each member whose clock reading is missing. Otherwise, one clock
+   * that is behind would decide while a node is down.
    */
   readonly reachedMs: number;
 }

@@ -30,7 +30,7 @@ import {
 
 /**
  * A group counts as new for one to two periods of this many ticks. Its nodes need some time to
- * create their replicas, and it is no fault that these replicas don't vote meanwhile.
+ * create their replicas, and it is normal that these replicas don't vote meanwhile.
  */
 const NEW_GROUP_TICKS = 100;
 

@@ -191,7 +191,7 @@ export const HISTORY_VERSIONS: pb.ClientMethod<VersionsRequest, VersionsResponse
 
 /**
  * Returns one page of the keys that differ between two revisions, in their value, their lease or
- * the end of their TTL. A renewal, which only postpones that end, is no difference.
+ * the end of their TTL. A renewal, which only postpones that end, doesn't count as a difference.
  */
 export const HISTORY_DIFF: pb.ClientMethod<DiffRequest, DiffResponse, "unary"> = {
   path: "/kvstore.v1.History/Diff",

@@ -304,7 +304,7 @@ export const HISTORY_VERSIONS: pb.ServerMethod<VersionsRequest, VersionsResponse
 
 /**
  * Returns one page of the keys that differ between two revisions, in their value, their lease or
- * the end of their TTL. A renewal, which only postpones that end, is no difference.
+ * the end of their TTL. A renewal, which only postpones that end, doesn't count as a difference.
  */
 export const HISTORY_DIFF: pb.ServerMethod<DiffRequest, DiffResponse, "unary"> = {
   path: "/kvstore.v1.History/Diff",

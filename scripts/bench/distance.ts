@@ -115,7 +115,8 @@ async function tasksOf(regions: Regions): Promise<Tasks> {
 
 /**
  * From when a restarted follower opens its port until it has the last of the writes that it has
- * missed. The first response is no start: a member of etcd responds only after it has caught up.
+ * missed. The measurement can't begin at the first response, because a member of etcd responds only
+ * after it has caught up.
  */
 async function catchUpMs(
   regions: Regions,

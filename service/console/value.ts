@@ -103,7 +103,7 @@ export function ValueView({ entry }: { entry: Value }): VNode {
 
 /**
  * Shows the lines that differ between two values, in the most readable form that suits both and
- * shows a difference. Null stands for a key that doesn't exist.
+ * shows a difference. Null means that the key doesn't exist.
  */
 export function ValueDiff(
   { from, to }: { from: Value | null; to: Value | null },

@@ -1,5 +1,5 @@
 /**
- * Finds the database and the user that a token of Deno KV stands for. Tokens belong to users
+ * Finds the database and the user to which a token of Deno KV belongs. Tokens belong to users
  * (`service/authentication.ts`). A cluster on one machine also accepts a built-in token.
  *
  * @module
@@ -35,9 +35,9 @@ export interface Access {
 }
 
 /**
- * The access that {@linkcode DEVELOPMENT_TOKEN} gives. The token is no secret, so the result is
- * null if other machines can reach any node. It isn't enough that this node is unreachable, because
- * nodes proxy requests to each other.
+ * The access that {@linkcode DEVELOPMENT_TOKEN} gives. The token is publicly known, so the result
+ * is null if other machines can reach any node. It isn't enough that this node is unreachable,
+ * because nodes proxy requests to each other.
  */
 export function developmentAccess(config: Config): Access | null {
   if (!config.nodes.every(isLocal) || isBehindProxy(config)) return null;

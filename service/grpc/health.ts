@@ -23,8 +23,8 @@ type HealthCall = DuplexStream<never, HealthCheckResponse>;
 export type SetServing = (isServing: boolean) => void;
 
 /**
- * The services that a health check may name. They all have the same status. The empty name stands
- * for the whole node.
+ * The services that a health check may name. They all have the same status. The empty name means
+ * the whole node.
  */
 const SERVICES = ["", "kvstore.v1.KeyValue", "kvstore.v1.Cluster"];
 

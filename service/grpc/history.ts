@@ -307,7 +307,7 @@ async function undoAll(
 
 /**
  * Counts the conflicts among the keys that a revert has left alone because they have changed since
- * `to`. A key that already equals `from` again is no conflict.
+ * `to`. A key that already equals `from` again doesn't count as a conflict.
  */
 function* countConflicts(
   keys: View,

@@ -183,7 +183,7 @@ function toPermission(permission: api.Permission | null): Permission {
   return { access, key, rangeEnd, database: toDatabase(database) };
 }
 
-/** A database as a stored permission names it: undefined stands for `default`. */
+/** A database as a stored permission names it: undefined means `default`. */
 function toDatabase(name: string): string | undefined {
   return name === "" || name === DEFAULT ? undefined : toName(name);
 }

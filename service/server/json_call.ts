@@ -48,9 +48,9 @@ const EMPTY: Uint8Array = new Uint8Array(0);
 const decoder = new TextDecoder();
 
 /**
- * The headers of the gRPC call that a plain HTTP request stands for. As in grpc-gateway, metadata
- * can have the prefix `Grpc-Metadata-`. Only the listed names pass, so a client can't forge the
- * headers with which nodes pass calls on.
+ * The headers of the gRPC call to which a plain HTTP request is converted. As in grpc-gateway,
+ * metadata can have the prefix `Grpc-Metadata-`. Only the listed names pass, so a client can't
+ * forge the headers with which nodes pass calls on.
  */
 export function callHeadersOf(
   { header }: HttpRequest,

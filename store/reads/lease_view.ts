@@ -47,7 +47,8 @@ export class LeaseView {
     if (!isDeadline(lease)) {
       return this.#source().leaseInfo(lease, clocks.logTimeMs);
     }
-    // The store keeps only the deadline of a TTL, so the remaining time stands in for its length.
+    // The store keeps only the deadline of a TTL, so the remaining time is reported as the TTL's
+    // length.
     const remainingMs = Math.max(0, deadlineOf(lease) - clocks.wallMs);
     return { lease, ttlMs: Math.max(1, remainingMs), remainingMs };
   }
