@@ -1,4 +1,8 @@
-/** Loads the console's calls (`service/console/api.ts`) without a browser. */
+/**
+ * Loads the console's calls (`service/console/api.ts`) without a browser.
+ *
+ * @module
+ */
 
 type ConsoleApi = typeof import("../../../service/console/api.ts");
 
