@@ -5,7 +5,7 @@
  * A replica is _unfit_ to lead if its disk is full, filling up or slow, or if its data is wrong.
  * Followers say so in their responses to heartbeats. An unfit leader steps down in favor of a fit
  * follower, and a leader hands over to the replica that the balancer prefers only if that replica
- * is fit.
+ * is fit. A leader with a full disk also hands over to an unfit follower that can store writes.
  *
  * @see docs/decisions.md#followers-say-whether-they-can-lead
  * @module
@@ -64,6 +64,8 @@ export class Leadership {
   readonly #options: LeadershipOptions;
   /** The voters that have told this leader that they could lead. */
   readonly #fit = new Set<MemberId>();
+  /** The unfit voters that could still store writes as the leader, which a full disk can't. */
+  readonly #standIns = new Set<MemberId>();
   /** The voters that have reported a full disk to this leader. */
   readonly #full = new Set<MemberId>();
   /** The voters among them that have also reported that their reserved space runs low. */
@@ -144,10 +146,14 @@ export class Leadership {
     if (message.type !== "heartbeatReply" || this.#unfitReason() === null) {
       return message;
     }
-    const { outputs } = this.#options;
+    const { outputs, stateCheck } = this.#options;
+    const isFull = outputs.writeRefusal() !== null;
+    const canStandIn = !isFull && !stateCheck.isDiverged &&
+      outputs.unfitReason() !== STOPPING;
     return {
       ...message,
-      ...outputs.writeRefusal() !== null && { diskFull: true },
+      ...isFull && { diskFull: true },
+      ...canStandIn && { canStandIn },
       ...outputs.isReserveLow() && { reserveLow: true },
       unfit: true,
     };
@@ -158,7 +164,7 @@ export class Leadership {
     // A follower sends this message only to pass on the request of an operator.
     if (message.type === "transferLeadership") this.#reason = REQUESTED;
     if (message.type !== "heartbeatReply") return;
-    const { from, unfit, diskFull, reserveLow } = message;
+    const { from, unfit, diskFull, reserveLow, canStandIn } = message;
     const { configuration } = this.#options.core;
     if (diskFull && isVoter(configuration, from)) this.#full.add(from);
     else this.#full.delete(from);
@@ -168,14 +174,22 @@ export class Leadership {
     const isWrong = this.#options.stateCheck.isOutvoted(from);
     if (unfit || diskFull || isWrong) this.#fit.delete(from);
     else if (configuration.voters.includes(from)) this.#fit.add(from);
+    if (canStandIn && !isWrong && configuration.voters.includes(from)) {
+      this.#standIns.add(from);
+    } else this.#standIns.delete(from);
   }
 
   /** Call when the role or the term changes. The followers report their fitness to each leader. */
   roleChanged(): void {
-    this.#fit.clear();
+    this.#forgetCandidates();
     this.#full.clear();
     this.#lowOnReserve.clear();
     this.#sinceTick = this.#spaceTick = this.#ticks;
+  }
+
+  #forgetCandidates(): void {
+    this.#fit.clear();
+    this.#standIns.clear();
   }
 
   /** Call on each tick of the leader. While writes wait for a transfer, starts it without delay. */
@@ -183,7 +197,7 @@ export class Leadership {
     const isFull = this.#options.outputs.writeRefusal() !== null;
     // Disks of equal size fill up together, so wait for new reports of the followers. A transfer to
     // a follower that has just become full, too, would gain nothing.
-    if (isFull && !this.#wasFull) this.#fit.clear();
+    if (isFull && !this.#wasFull) this.#forgetCandidates();
     this.#wasFull = isFull;
     if (!isFull) this.#spaceTick = this.#ticks;
     else if (this.isHandingOver) this.stepDownIfUnfit();
@@ -191,13 +205,15 @@ export class Leadership {
 
   /**
    * Call regularly on the leader. If this replica is unfit, hands over to a fit follower. Without
-   * such a follower, the leader stays.
+   * such a follower, the leader stays, unless its disk is full and another voter has room.
    */
   stepDownIfUnfit(): void {
     const reason = this.#unfitReason();
     if (reason === null) return;
     if (this.#ticks - this.#last.tick < PAUSE_TICKS_MIN) return;
-    const target = [...this.#fit].find((id) => this.#mayTransferTo(id));
+    const isFull = this.#options.outputs.writeRefusal() !== null;
+    const candidates = [...this.#fit, ...isFull ? this.#standIns : []];
+    const target = candidates.find((id) => this.#mayTransferTo(id));
     if (target !== undefined) this.#transfer(target, reason);
   }
 
@@ -209,6 +225,7 @@ export class Leadership {
     // Wait a while after an election. The preferred replica may just have lost its leadership, for
     // a reason that still holds.
     if (this.#ticks - this.#sinceTick < PAUSE_TICKS_MIN) return;
+    if (!this.#fit.has(target)) return;
     if (this.#mayTransferTo(target)) this.#transfer(target, PREFERRED);
   }
 
@@ -244,11 +261,10 @@ export class Leadership {
     return true;
   }
 
-  /** True if the target is fit, responds and has caught up, and hasn't been tried too recently. */
+  /** True if the target responds and has caught up, and hasn't been tried too recently. */
   #mayTransferTo(target: MemberId): boolean {
     const { core } = this.#options;
     const last = this.#last;
-    if (!this.#fit.has(target)) return false;
     if (target === last.target && this.#ticks - last.tick < last.pauseTicks) {
       return false;
     }

@@ -1234,6 +1234,7 @@ function readMessage_heartbeatReply(reader: pb.Reader) {
   let $diskFull: HeartbeatReply["diskFull"];
   let $unfit: HeartbeatReply["unfit"];
   let $reserveLow: HeartbeatReply["reserveLow"];
+  let $canStandIn: HeartbeatReply["canStandIn"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1252,10 +1253,14 @@ function readMessage_heartbeatReply(reader: pb.Reader) {
         $reserveLow = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 7]);
+      case 64: {
+        $canStandIn = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8]);
     }
   }
-  return { type: "heartbeatReply" as const, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow };
+  return { type: "heartbeatReply" as const, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn };
 }
 
 function readMessage_vote(reader: pb.Reader) {
@@ -1768,6 +1773,11 @@ export interface HeartbeatReply {
   readonly unfit?: boolean | undefined;
   /** The follower's disk is full, and the rest of its reserved space is needed for deletes. */
   readonly reserveLow?: boolean | undefined;
+  /**
+   * The follower is unfit only because its disk is slow or was lately full. It can store writes, so
+   * it is still a better leader than a replica with a full disk.
+   */
+  readonly canStandIn?: boolean | undefined;
 }
 
 export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
@@ -1775,6 +1785,7 @@ export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
   let $diskFull: HeartbeatReply["diskFull"];
   let $unfit: HeartbeatReply["unfit"];
   let $reserveLow: HeartbeatReply["reserveLow"];
+  let $canStandIn: HeartbeatReply["canStandIn"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1793,10 +1804,14 @@ export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
         $reserveLow = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 7]);
+      case 64: {
+        $canStandIn = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8]);
     }
   }
-  return { readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow };
+  return { readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn };
 }
 
 export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply): void {
@@ -1811,6 +1826,9 @@ export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply):
   }
   if (message.reserveLow !== undefined) {
     writer.boolean(7, message.reserveLow);
+  }
+  if (message.canStandIn !== undefined) {
+    writer.boolean(8, message.canStandIn);
   }
 }
 

@@ -18,6 +18,7 @@ import { LIMITS } from "../../../base/limits.ts";
 import type { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { Group } from "../../../cluster/group/group.ts";
+import { STOPPING } from "../../../cluster/group/leadership.ts";
 import { Membership } from "../../../service/membership.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { put, putEntry } from "../../harness/put_entry.ts";
@@ -508,9 +509,26 @@ Deno.test("group: writes wait while a full leader hands over to a majority with 
   }
 });
 
+Deno.test("group: only a full leader hands over to a follower whose disk was lately full", () => {
+  const { world, leader, follower } = elected();
+  for (const member of MEMBERS) {
+    world.unfit.set(member, "its disk is filling up");
+  }
+  world.tick(100);
+  assertEquals(world.leader.member, leader.member);
+  world.full.add(leader.member);
+  const calls = [world.put(leader, "a"), world.put(follower, "b")];
+  world.tick(5);
+  assertEquals(calls.map(({ outcome }) => outcome), ["done", "done"]);
+  const { term } = world.leader.core;
+  world.full.clear();
+  world.tick(200);
+  assertEquals(world.leader.core.term, term);
+});
+
 Deno.test("group: a full leader that finds no successor soon refuses writes and accepts deletes", () => {
   const { world, leader, follower, other } = elected();
-  for (const { member } of [follower, other]) world.unfit.set(member, "slow");
+  for (const { member } of [follower, other]) world.unfit.set(member, STOPPING);
   world.tick(10);
   world.full.add(leader.member);
   const calls = [leader, follower].flatMap((node) => [
