@@ -510,7 +510,7 @@ export class NodeHost<N extends Network = Network> {
       unfitReason: () => {
         if (this.#isStopping) return STOPPING;
         if (this.#slowDisk.isSlow) return "its disk is slow";
-        return this.maintenance.isFilling ? "its disk is filling up" : null;
+        return this.maintenance.isFilling ? "its disk was full lately" : null;
       },
       isDiskTight: () => this.maintenance.isTight,
       isReserveLow: () => this.maintenance.isReserveLow,

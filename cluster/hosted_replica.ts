@@ -229,11 +229,14 @@ export class HostedReplica {
 
   /**
    * Tells the group about a broken connection: "unreachable" if messages to the node may have been
-   * lost, "disconnected" if the node's connection to this node has ended.
+   * lost, "disconnected" if the node's connection to this node has ended, "silent" if that
+   * connection is open but the node has stopped responding.
    */
-  lost(nodeId: string, how: "unreachable" | "disconnected"): void {
+  lost(nodeId: string, how: "unreachable" | "disconnected" | "silent"): void {
     for (const member of membersOf(this.group.core.configuration)) {
-      if (nodeOfMember(member) === nodeId) this.group[how](member);
+      if (nodeOfMember(member) !== nodeId) continue;
+      if (how === "unreachable") this.group.unreachable(member);
+      else this.group.disconnected(member, { isSilent: how === "silent" });
     }
   }
 

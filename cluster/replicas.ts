@@ -326,7 +326,7 @@ export class Replicas {
    */
   nodeFellSilent(nodeId: string): void {
     for (const replica of this.all) {
-      if (replica !== this.main) replica.lost(nodeId, "disconnected");
+      if (replica !== this.main) replica.lost(nodeId, "silent");
     }
   }
 

@@ -151,6 +151,11 @@ export type Input =
      */
     readonly type: "disconnected";
     readonly member: MemberId;
+    /**
+     * True if the connection is still open, but the member's node has stopped responding. The
+     * replica acts the same; only the cause in the node's log differs.
+     */
+    readonly isSilent?: boolean;
   }
   | {
     /**

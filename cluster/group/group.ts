@@ -298,9 +298,9 @@ export class Group {
   }
 
   /** Call when the connection from a member has ended, or its whole node has fallen silent. */
-  disconnected(member: MemberId): void {
+  disconnected(member: MemberId, { isSilent = false } = {}): void {
     if (member !== this.#core.leader) return;
-    this.#input({ type: "disconnected", member });
+    this.#input({ type: "disconnected", member, isSilent });
   }
 
   /**

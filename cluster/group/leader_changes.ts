@@ -18,7 +18,7 @@
 import type { Settings } from "../../base/config.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import { isVoter } from "../../replicate/members.ts";
-import type { MemberId, Message } from "../../replicate/message.ts";
+import type { MemberId, Message, Term } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { nodeOfMember } from "../peer/identity.ts";
@@ -40,6 +40,8 @@ export class LeaderChanges {
   readonly #options: LeaderChangesOptions;
   /** The current leader, which may be this replica; null while this replica knows no leader. */
   #leader: MemberId | null = null;
+  /** The term in which `#leader` leads. */
+  #term: Term = 0;
   /** Why this replica has lost its last leader. */
   #cause: string;
   /** The tick in which the last heartbeat or append of the leader arrived. */
@@ -73,6 +75,7 @@ export class LeaderChanges {
       this.#cause = this.#causeOfLoss(this.#leader, input);
     }
     this.#leader = leader;
+    this.#term = term;
     this.#heardTick = clock.ticks;
     if (role === "leader") {
       outputs.log("info", "became leader", { term, cause: this.#cause });
@@ -98,7 +101,7 @@ export class LeaderChanges {
     } else if (
       input.type === "message" && isVoter(core.configuration, member)
     ) {
-      this.#cause = laterTermCause(member, input.message);
+      this.#cause = this.#laterTermCause(member, input.message);
     } else this.#cause = `${own} was removed from the group`;
     outputs.log(level, "stopped leading", { cause: this.#cause });
   }
@@ -108,23 +111,29 @@ export class LeaderChanges {
     const { clock, settings } = this.#options;
     const node = nodeOfMember(leader);
     if (input.type === "disconnected") {
-      return `the connection from ${node} ended`;
+      return input.isSilent
+        ? `${node} stopped responding`
+        : `the connection from ${node} ended`;
     }
     if (input.type === "message") {
       const { message } = input;
       // A follower takes part in an ordinary election only if it has missed the heartbeats, too.
       const isElection = message.type === "vote" && !message.transfer;
-      if (!isElection) return laterTermCause(leader, message);
+      if (!isElection) return this.#laterTermCause(leader, message);
     }
     const silentMs = (clock.ticks - this.#heardTick) * settings.tickMs;
     return `no heartbeat from ${node} for ${silentMs} ms`;
   }
-}
 
-/** Why the term of `leader` has ended, according to a message of a later term. */
-function laterTermCause(leader: MemberId, message: Message): string {
-  const sender = nodeOfMember(message.from);
-  return message.type === "vote" && message.transfer
-    ? `${nodeOfMember(leader)} began a transfer to ${sender}`
-    : `${sender} was in a later term than ${nodeOfMember(leader)}`;
+  /** Why the term of `leader` has ended, according to a message of a later term. */
+  #laterTermCause(leader: MemberId, message: Message): string {
+    const sender = nodeOfMember(message.from);
+    // A transfer raises the term by one. If the term is higher still, this replica has missed an
+    // election, for example while it was frozen, and a later leader has begun the transfer.
+    const isTransfer = message.type === "vote" && message.transfer &&
+      message.term === this.#term + 1;
+    return isTransfer
+      ? `${nodeOfMember(leader)} began a transfer to ${sender}`
+      : `${sender} was in a later term than ${nodeOfMember(leader)}`;
+  }
 }

@@ -709,6 +709,12 @@ Deno.test("group: the new leader logs why the leader has changed", () => {
       world.dead.add(leader.member);
       for (const group of world.followers) group.disconnected(leader.member);
     }, "the connection from LEADER ended"],
+    [({ world, leader }) => {
+      world.dead.add(leader.member);
+      for (const group of world.followers) {
+        group.disconnected(leader.member, { isSilent: true });
+      }
+    }, "LEADER stopped responding"],
     [
       ({ leader }) => leader.transferLeadership(null),
       handedOver("an operator asked for it"),
@@ -766,6 +772,29 @@ Deno.test("group: a leader that is cut off logs that it has lost its majority", 
     world.causes.at(-1),
     `${member} stopped leading: ${member} lost its majority, which didn't respond for 500 ms`,
   );
+});
+
+Deno.test("group: a leader doesn't log a transfer of a later leader as its own", () => {
+  for (const terms of [1, 2]) {
+    const { world, leader, follower } = elected();
+    const [to, from] = [leader.member, follower.member];
+    const { term, lastIndex } = leader.core;
+    leader.receive({
+      type: "vote",
+      from,
+      to,
+      term: term + terms,
+      lastIndex,
+      lastTerm: term,
+      preVote: false,
+      transfer: true,
+    });
+    world.tick();
+    const cause = terms === 1
+      ? `${to} began a transfer to ${from}`
+      : `${from} was in a later term than ${to}`;
+    assertEquals(world.causes[1], `${to} stopped leading: ${cause}`);
+  }
 });
 
 Deno.test("group: hashes are compared if ticks come in pairs, as on an idle node", () => {

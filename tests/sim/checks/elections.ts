@@ -18,6 +18,7 @@ const CAUSES = [
   /^no leader was heard since this replica started$/,
   /^no heartbeat from \S+ for [1-9]\d* ms$/,
   /^the connection from \S+ ended$/,
+  /^\S+ stopped responding$/,
   /^\S+ handed over, because (it|its|an operator|the balancer) /,
   /^\S+ (lost its majority|was removed|began a transfer|was in a later term)/,
 ];
