@@ -16,6 +16,7 @@ import type { Endpoint } from "../client/transport/endpoints.ts";
 import { isTransient } from "../client/transport/retry.ts";
 import { Archive } from "../cluster/backup/archive.ts";
 import { isBolt } from "../cluster/backup/bbolt.ts";
+import type { Section } from "../cluster/backup/frame.ts";
 import { follow } from "../cluster/backup/follower.ts";
 import {
   type BackupRequest,
@@ -25,6 +26,7 @@ import {
 } from "../cluster/backup/request.ts";
 import { copyBackup, saveBackup, type Saved } from "../cluster/backup/save.ts";
 import { CLUSTER_METHODS } from "../proto/generated/kvstore_client.ts";
+import type { Contents } from "../store/index/key_census.ts";
 import { connect } from "./connection.ts";
 import { CommandError } from "./exit.ts";
 import { isPipe, streamOf } from "./input.ts";
@@ -66,17 +68,31 @@ async function save(
     throw new CommandError("The pipe was closed before the end of the backup");
   });
   const { sections, warnings, bytes } = saved;
-  const keys = sections.reduce((sum, { keys }) => sum + keys, 0);
+  const counts = sections.map(countsOf);
+  const keys = counts.reduce((sum, { keys }) => sum + keys, 0);
+  const messages = counts.reduce((sum, { messages }) => sum + messages, 0);
+  const contents = counted(keys, "key") +
+    (messages > 0 ? ` and ${counted(messages, "message")}` : "");
   const names = new Set(sections.map(({ name }) => name.split("#")[0]));
   const databases = names.size;
   const seconds = bar.end().toFixed(1);
   const text = `Saved ${counted(databases, "database")} with ` +
-    `${counted(keys, "key")}, ${formatBytes(bytes)}, in ${seconds} s. ` +
+    `${contents}, ${formatBytes(bytes)}, in ${seconds} s. ` +
     "Each database or shard is consistent by itself.";
   for (const warning of warnings) note(`warning: ${warning}`);
   if (path === "-") note(text);
-  else await cli.print({ databases, keys, bytes, warnings }, text);
+  else await cli.print({ databases, keys, messages, bytes, warnings }, text);
   return saved;
+}
+
+/**
+ * The keys and messages of a database or shard, as `dkv status` counts them. An older backup has
+ * only the number of all stored keys, in which each message counts as several keys.
+ */
+function countsOf(
+  { keys, contents }: Pick<Section, "keys" | "contents">,
+): Contents {
+  return contents ?? { keys, messages: 0 };
 }
 
 /** Saves the data directories of stopped nodes. */
@@ -143,31 +159,43 @@ export async function verify(cli: Invocation, name: string): Promise<void> {
     await (archive === null ? openBackup(path) : backupOf(archive));
   const isFollowed = archive !== null && Deno.statSync(path).isDirectory;
   const groups = contents.databases.flatMap(({ name, isSharded, groups }) =>
-    groups.map(({ id, keys, revision }, shard) => ({
+    groups.map((group, shard) => ({
       name: isSharded ? `${name}#${shard}` : name,
-      keys,
-      revision,
-      ...isFollowed && { restorable: describePeriods(archive, id) },
+      ...countsOf(group),
+      revision: group.revision,
+      ...isFollowed && { restorable: describePeriods(archive, group.id) },
     }))
   );
   const current = contents.databases.flatMap(({ groups }) => groups);
   for (const [id, sections] of isFollowed ? archive.sections : []) {
     if (current.some((group) => group.id === id)) continue;
-    const { name, keys, end: { revision } } = sections.at(-1)!;
+    const last = sections.at(-1)!;
+    const { name, end: { revision } } = last;
     const restorable = `${describePeriods(archive!, id)}, then deleted`;
-    groups.push({ name, keys, revision, restorable });
+    groups.push({ name, ...countsOf(last), revision, restorable });
   }
   const users = contents.users.filter(({ kind }) => kind === "user").length;
   const roles = contents.users.length - users;
   const time = formatTime(wallTimeMs);
+  const hasMessages = groups.some(({ messages }) => messages > 0);
   const text = [
     `Intact backup of ${time}, with ${counted(users, "user")} and ` +
     counted(roles, "role"),
     ...table(
-      ["DATABASE", "KEYS", "REVISION", ...isFollowed ? ["RESTORABLE"] : []],
-      groups.map((
-        { name, keys, revision, restorable = "" },
-      ) => [name, formatCount(keys), String(revision), restorable]),
+      [
+        "DATABASE",
+        "KEYS",
+        ...hasMessages ? ["MESSAGES"] : [],
+        "REVISION",
+        ...isFollowed ? ["RESTORABLE"] : [],
+      ],
+      groups.map(({ name, keys, messages, revision, restorable = "" }) => [
+        name,
+        formatCount(keys),
+        ...hasMessages ? [formatCount(messages)] : [],
+        String(revision),
+        restorable,
+      ]),
     ),
     ...warnings.map((warning) => `warning: ${warning}`),
   ];

@@ -182,6 +182,6 @@ function append(sections: ArchivedSection[], next: ArchivedSection): void {
   for (const type of ["timeline", "versions"] as const) {
     (last.extents[type] ??= []).push(...next.extents[type] ?? []);
   }
-  const { end, keys, confirmedMs } = next;
-  sections[sections.length - 1] = { ...last, end, keys, confirmedMs };
+  const { end, keys, contents, confirmedMs } = next;
+  sections[sections.length - 1] = { ...last, end, keys, contents, confirmedMs };
 }

@@ -11,6 +11,7 @@ import {
   type GroupId,
   UNLIMITED,
 } from "../../store/catalogue.ts";
+import type { Contents } from "../../store/index/key_census.ts";
 import type { SettingRow, VersionRow } from "../../store/rows.ts";
 import type { LeaseInfo } from "../../store.ts";
 import type { Block } from "../disk/version_block.ts";
@@ -54,6 +55,11 @@ export interface BackupGroup {
    * an earlier point in time.
    */
   readonly keys: number;
+  /**
+   * The keys of programs and the messages, as users count them, whereas `keys` includes the keys in
+   * which the store keeps queues and locks. Undefined if the source doesn't tell them apart.
+   */
+  readonly contents?: Contents | undefined;
   /**
    * The retained versions in the order of their revisions, in pages of about 256 KiB or one value.
    * The last version of a key is its state. Because of compaction, a key's first version can be a

@@ -30,6 +30,7 @@ import { readPieces } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { GroupId } from "../../store/catalogue.ts";
+import type { Contents } from "../../store/index/key_census.ts";
 
 /**
  * The format that this release writes; dkv 0.2.0 wrote format 1. Every later format must keep the
@@ -83,7 +84,10 @@ export interface Section extends GroupName {
   readonly sinceIndex: number | null;
   /** The last entry that the section includes. */
   readonly end: Point;
+  /** All keys in the store, including the keys in which it keeps queues and locks. */
   readonly keys: number;
+  /** The keys of programs and the messages, as users count them. Older backups lack this field. */
+  readonly contents?: Contents | undefined;
 }
 
 /** A group that was deleted, or that an incremental or offline backup could not read. */

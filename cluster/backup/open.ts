@@ -274,10 +274,11 @@ async function findRevision(
 }
 
 function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
-  const { group: id, keys } = chain.sectionOf(stop);
+  const { group: id, keys, contents } = chain.sectionOf(stop);
   const group: BackupGroup = {
     id,
     keys,
+    contents,
     revision: stop.revision,
     newestRevision: archive.sections.get(id)!
       .reduce((newest, { end }) => Math.max(newest, end.revision), 0),

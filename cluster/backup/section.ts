@@ -17,6 +17,7 @@ import {
   type Point,
   type SettingRow,
 } from "../disk/timeline_block.ts";
+import type { Contents } from "../../store/index/key_census.ts";
 import type { LeaseRow, StoreState } from "../../store/rows.ts";
 import { divide, settingBytes } from "./backup.ts";
 import { describe, type Frame, frameOf, type GroupName } from "./frame.ts";
@@ -27,6 +28,7 @@ export interface SectionSource extends GroupName {
   readonly store: {
     readonly state: StoreState;
     readonly metrics: { readonly keys: number };
+    readonly contents: Contents;
     /** Returns the current leases. Later changes of leases don't affect the result. */
     leaseRows(): Iterable<LeaseRow>;
   };
@@ -147,7 +149,8 @@ function begin(
     shiftMs,
   };
   const { keys } = store.metrics;
-  return describe("section", { group, name, sinceIndex, end, keys });
+  const { contents } = store;
+  return describe("section", { group, name, sinceIndex, end, keys, contents });
 }
 
 /**
