@@ -156,7 +156,8 @@ async function describeDatabases(client: Client): Promise<string[]> {
     .filter((name) => name !== own);
   const { shards = [], quota = {} } =
     databases.find(({ name }) => name === own) ?? {};
-  const phrases = others.length > 0 ? [others.join(", ")] : [];
+  const noun = others.length === 1 ? "database" : "databases";
+  const phrases = others.length > 0 ? [`the ${noun} ${others.join(", ")}`] : [];
   if (shards.length > 1) {
     phrases.push(`its division into ${shards.length} shards`);
   }

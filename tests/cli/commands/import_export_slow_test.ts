@@ -127,7 +127,11 @@ async function sharded(dkv: CommandLine, cluster: TestCluster) {
   const [{ lease }] = await events.json("lease grant 60s --prefix ann/");
   await events.prints(`put ann/online yes --lease ${lease}`);
   await events.prints("put ann/code 4711 --ttl 1h");
-  await events.exits(`export --file ${file}`, 0, /leaves out default, orders/);
+  await events.exits(
+    `export --file ${file}`,
+    0,
+    /leaves out the databases default, orders/,
+  );
   await orders.prints(`import ${file}`);
   await orders.prints("ttl ann/online", /^[1-5]?\d{4} ms left\n$/);
   await orders.prints("ttl ann/code", /^35\d{5} ms left\n$/);
