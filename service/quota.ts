@@ -234,7 +234,9 @@ export class QuotaCheck {
     const bytes = this.#measuredBytes() + this.#pendingBytes;
     if (bytes + added < limit) return added;
     if (paysForItsBytes(footprint, store.ranges)) return added;
-    throw this.#exceeded(`no room for ${added} more bytes, at most ${limit}`);
+    // A write without keys, such as the grant of a lease, needs room although `added` is 0.
+    const more = added === 0 ? "more bytes" : counted(added, "more byte");
+    throw this.#exceeded(`no room for ${more}, at most ${limit}`);
   }
 
   /**

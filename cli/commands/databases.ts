@@ -12,6 +12,7 @@ import type {
   DatabaseList,
   Quota,
 } from "../../client/client.ts";
+import { KEYS_PER_MESSAGE } from "../../store/queues/keys.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
 import { UsageError } from "../exit.ts";
@@ -21,6 +22,8 @@ import { table } from "../terminal.ts";
 
 /** It may take a while until all shards of a new database have elected their leaders. */
 const TIMEOUT_MS = 30_000;
+/** A database gets a line below the table once it uses this much of a quota. */
+const QUOTA_WARNING_PERCENT = 90;
 
 const FLAGS = {
   shards: number(
@@ -37,7 +40,7 @@ const FLAGS = {
     "create, quota: limit per second and node; 0 for none",
   ),
   at: text("PLACE", "leaders: the node or zone for them; default: anywhere"),
-  yes: toggle("del: really delete all keys"),
+  yes: toggle("del: really delete all keys and messages"),
   ...CLIENT_FLAGS,
   timeout: timeoutFlag(TIMEOUT_MS),
 };
@@ -63,7 +66,7 @@ const ACTIONS: Actions<Action> = {
   "del NAME --yes": ({ databases }, name, { flags }) => {
     if (flags.yes) return databases.delete(name);
     throw new UsageError(
-      `This deletes all keys of the database ${name}. Add --yes if you mean it`,
+      `This deletes all keys and messages of the database ${name}. Add --yes if you mean it`,
     );
   },
 };
@@ -121,6 +124,7 @@ export function overviewOf(list: DatabaseList): string[] {
       const trouble = troubleOf(shards);
       return trouble === null ? [] : [`${name}: ${trouble}`];
     }),
+    ...list.databases.flatMap(quotaWarningsOf),
     ...list.databases.flatMap(({ name, leaderPlace }) =>
       leaderPlace ? [`${name}: leaders belong at ${leaderPlace}`] : []
     ),
@@ -145,6 +149,34 @@ function troubleOf(shards: DatabaseInfo["shards"]): string | null {
     ? ""
     : ` for ${lost} of ${shards.length} shards`;
   return `no majority${share}; ${where}`;
+}
+
+/**
+ * A line for each quota of a database that is nearly used up. The table alone doesn't show that:
+ * each shard has only its part of the quota, and messages count towards the quota of keys.
+ */
+function quotaWarningsOf(
+  { name, shards, quota, keys, messages }: DatabaseInfo,
+): string[] {
+  const largestBytes = Math.max(0, ...shards.map(({ bytes }) => bytes));
+  const where = shards.length > 1 ? " in its largest shard" : "";
+  const uses = [
+    {
+      used: largestBytes * shards.length,
+      limit: quota.bytes,
+      unit: `bytes${where}`,
+    },
+    {
+      used: keys + KEYS_PER_MESSAGE * messages,
+      limit: quota.keys,
+      unit: "keys",
+    },
+  ];
+  return uses.flatMap(({ used, limit, unit }) => {
+    const percent = limit === 0 ? 0 : Math.floor(100 * used / limit);
+    if (percent < QUOTA_WARNING_PERCENT) return [];
+    return [`${name}: uses ${percent} % of its quota of ${unit}`];
+  });
 }
 
 /** A line that names the databases with a shard without a known leader, if there are any. */

@@ -165,7 +165,7 @@ async function databases(dkv: CommandLine): Promise<void> {
   assertEquals((await dkv.json("database list"))[0].databases.length, 3);
   await dkv.prints("user list", await dkv.prints("user"));
   await dkv.prints("member drain node1 --undo");
-  await dkv.exits("database del orders", 2, /all keys of the database orders/);
+  await dkv.exits("database del orders", 2, /messages of the database orders/);
   await dkv.prints("database del orders --yes", "");
   await orders.exits("get a", 4, /DATABASE_NOT_FOUND/);
 }

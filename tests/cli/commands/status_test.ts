@@ -136,6 +136,45 @@ Deno.test("status: a node isn't drained while its last replica is being copied",
   assertEquals(lastLine([]), "node1 is drained");
 });
 
+Deno.test("status: names the quotas that are nearly used up", () => {
+  const warnings = (
+    { sizes = [0], keys = 0, messages = 0 },
+    quota = { bytes: 1000, keys: 100, requestsPerSecond: 0 },
+  ) => {
+    const shards = sizes.map((bytes) => ({
+      group: "g1",
+      leader: "node1",
+      nodes: ["node1"],
+      leaving: [],
+      unavailable: [],
+      isMoving: false,
+      lacksMajority: false,
+      loadPercent: 0,
+      bytes,
+    }));
+    const isSharded = shards.length > 1;
+    const databases = [{
+      name: "shop",
+      isSharded,
+      quota,
+      shards,
+      keys,
+      messages,
+    }];
+    return overviewOf({ databases, drainingNodes: [] }).slice(2);
+  };
+  assertEquals(warnings({ sizes: [899], keys: 89 }), []);
+  assertEquals(warnings({ sizes: [1500], keys: 10, messages: 45 }), [
+    "shop: uses 150 % of its quota of bytes",
+    "shop: uses 100 % of its quota of keys",
+  ]);
+  assertEquals(warnings({ sizes: [10, 450] }), [
+    "shop: uses 90 % of its quota of bytes in its largest shard",
+  ]);
+  const unlimited = { bytes: 0, keys: 0, requestsPerSecond: 0 };
+  assertEquals(warnings({ sizes: [1500], keys: 500 }, unlimited), []);
+});
+
 clusterTest(
   "status: shows unreachable nodes too; transfer-leader moves the leadership",
   {},
@@ -222,6 +261,17 @@ clusterTest(
     assertEquals(
       JSON.parse(line).databases,
       layouts.map(({ name }) => ({ name, keys: 4, messages: 3 })),
+    );
+
+    // A backup counts in the same way.
+    const path = cluster.path("all.backup");
+    assertMatch(
+      (await runOn(cluster, "backup", path)).out,
+      /^Saved 2 databases with 8 keys and 6 messages, /,
+    );
+    assertMatch(
+      (await runOn(cluster, "backup", "--verify", path)).out,
+      /KEYS +MESSAGES +REVISION\ndefault +4 +3 /,
     );
   },
 );
