@@ -48,13 +48,11 @@ import base_http2_headers_ts from "../../base/http2/headers.ts" with { type: "te
 import base_http2_message_reader_ts from "../../base/http2/message_reader.ts" with { type: "text" };
 import base_latin1_ts from "../../base/latin1.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
-import base_sliding_map_ts from "../../base/sliding_map.ts" with { type: "text" };
 import base_text_ts from "../../base/text.ts" with { type: "text" };
 import base_timer_ts from "../../base/timer.ts" with { type: "text" };
 import client_transport_channel_ts from "../../client/transport/channel.ts" with { type: "text" };
 import client_transport_fetch_channel_ts from "../../client/transport/fetch_channel.ts" with { type: "text" };
 import client_transport_messages_ts from "../../client/transport/messages.ts" with { type: "text" };
-import client_transport_session_ts from "../../client/transport/session.ts" with { type: "text" };
 import client_transport_silence_ts from "../../client/transport/silence.ts" with { type: "text" };
 import client_transport_worker_requests_ts from "../../client/transport/worker_requests.ts" with { type: "text" };
 import proto_formats_api_version_ts from "../../proto/formats/api_version.ts" with { type: "text" };
@@ -100,13 +98,11 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/http2/message_reader.ts": base_http2_message_reader_ts,
   "base/latin1.ts": base_latin1_ts,
   "base/protobuf.ts": base_protobuf_ts,
-  "base/sliding_map.ts": base_sliding_map_ts,
   "base/text.ts": base_text_ts,
   "base/timer.ts": base_timer_ts,
   "client/transport/channel.ts": client_transport_channel_ts,
   "client/transport/fetch_channel.ts": client_transport_fetch_channel_ts,
   "client/transport/messages.ts": client_transport_messages_ts,
-  "client/transport/session.ts": client_transport_session_ts,
   "client/transport/silence.ts": client_transport_silence_ts,
   "client/transport/worker_requests.ts": client_transport_worker_requests_ts,
   "proto/formats/api_version.ts": proto_formats_api_version_ts,

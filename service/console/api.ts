@@ -11,7 +11,6 @@ import { fromLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, encode } from "../../base/protobuf.ts";
 import { FetchChannel } from "../../client/transport/fetch_channel.ts";
 import { responseReader } from "../../client/transport/messages.ts";
-import { Session } from "../../client/transport/session.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import { formatWriteId } from "../../proto/formats/write_id.ts";
 import {
@@ -65,7 +64,16 @@ const WRITE_REGEXP = /\/(Change\w+|Delete|Transact|Revert|TransferLeadership)$/;
  * retries a write, but browsers and proxies do when a connection breaks. The ids also tell the
  * store which writes the console has given up, so that such a write can't replace a later write.
  */
-const writes = new Session();
+const writes = {
+  client: crypto.getRandomValues(new Uint8Array(16)),
+  sequence: 0,
+  givenUp: 0,
+};
+/**
+ * A write counts as finished once this many later writes have begun, so that the node can forget
+ * its result. A person never has that many writes in flight.
+ */
+const PENDING_WRITES_MAX = 100;
 
 /**
  * The current index of the log that a write of this method goes to. With this index in the write
@@ -108,16 +116,13 @@ export async function* stream<Request extends object, Response>(
   const isWrite = WRITE_REGEXP.test(method.path) && !("dryRun" in request);
   if (!isWrite) return yield* send(method, request, options);
   const since = await logIndexOf(method.path, options);
-  const sequence = writes.begin();
-  const { client, doneBelow, givenUp } = writes;
-  const id = { client, sequence, doneBelow, givenUp, since };
+  const doneBelow = Math.max(0, ++writes.sequence - PENDING_WRITES_MAX);
+  const writeId = formatWriteId({ ...writes, doneBelow, since });
   try {
-    yield* send(method, request, { ...options, writeId: formatWriteId(id) });
+    yield* send(method, request, { ...options, writeId });
   } catch (error) {
-    if (!(error instanceof DkvError && error.noEffect)) writes.giveUp();
+    if (!(error instanceof DkvError && error.noEffect)) writes.givenUp++;
     throw error;
-  } finally {
-    writes.unsettled.delete(sequence);
   }
 }
 
