@@ -1,0 +1,79 @@
+import { assert, assertEquals, assertThrows } from "@std/assert";
+import fc from "fast-check";
+import {
+  decodeExtendedJson,
+  encodeExtendedJson,
+  UnencodableError,
+} from "../../../proto/formats/extended_json.ts";
+
+Deno.test("extended JSON: dates, bigints and bytes have MongoDB's forms", () => {
+  const forms: [unknown, string][] = [
+    [new Date(0), '{"$date":"1970-01-01T00:00:00.000Z"}'],
+    [new Date(-1), '{"$date":{"$numberLong":"-1"}}'],
+    [-(2n ** 63n), '{"$numberLong":"-9223372036854775808"}'],
+    [2n ** 63n, '{"$bigint":"9223372036854775808"}'],
+    [Uint8Array.of(1, 2), '{"$binary":{"base64":"AQI=","subType":"00"}}'],
+    [{ $ref: "\ud800", list: [null] }, '{"$ref":"\\ud800","list":[null]}'],
+  ];
+  for (const [value, text] of forms) {
+    assertEquals(encodeExtendedJson(value), text);
+    assertEquals(decodeExtendedJson(text), value);
+  }
+  assert(Object.is(decodeExtendedJson(encodeExtendedJson(-0)), -0));
+  assertEquals(encodeExtendedJson({ absent: undefined }), "{}");
+});
+
+Deno.test("extended JSON: every value comes back equal", () => {
+  const values = fc.anything({
+    key: fc.constantFrom("a", "b", "$c", "toJSON", ""),
+    values: [
+      fc.string({ unit: "binary" }),
+      fc.double({ noNaN: true, noDefaultInfinity: true }),
+      fc.constantFrom(null, true, false),
+      fc.bigInt(),
+      fc.date({ noInvalidDate: true }),
+      fc.uint8Array(),
+    ],
+  });
+  fc.assert(fc.property(values, (value) => {
+    assertEquals(decodeExtendedJson(encodeExtendedJson(value)), value);
+  }));
+});
+
+Deno.test("extended JSON: what wouldn't come back is refused, with its path", () => {
+  const cycle: unknown[] = [];
+  cycle.push(cycle);
+  const refused: [unknown, ...(string | number)[]][] = [
+    [NaN],
+    [-Infinity],
+    [new Date(NaN)],
+    [new Map()],
+    [new URL("http://localhost")],
+    [new Uint16Array(1)],
+    [() => {}],
+    [{ [Symbol()]: 1 }],
+    [{ $date: 5n, absent: undefined }],
+    [[1, undefined], 1],
+    [new Array(1), 0],
+    [cycle, 0],
+  ];
+  for (const [field, ...path] of refused) {
+    const encode = () => encodeExtendedJson({ field });
+    const error = assertThrows(encode, UnencodableError);
+    assertEquals(error.path, ["field", ...path]);
+  }
+});
+
+Deno.test("extended JSON: an invalid wrapper stays an object, and __proto__ a field", () => {
+  for (
+    const text of [
+      '{"$date":"tomorrow"}',
+      '{"$numberLong":"1.5"}',
+      '{"$numberLong":"1","other":2}',
+      '{"$binary":{"base64":"A===","subType":"00"}}',
+      '{"$binary":{"base64":"AQI=","subType":"04"}}',
+    ]
+  ) assertEquals(decodeExtendedJson(text), JSON.parse(text));
+  const text = '{"__proto__":{"$numberLong":"1"}}';
+  assertEquals(encodeExtendedJson(decodeExtendedJson(text)), text);
+});
