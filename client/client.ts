@@ -161,7 +161,6 @@ export type { Tx, TxFunction, TxListOptions } from "./transaction.ts";
 export type {
   IndexField,
   IndexOptions,
-  IndexProblem,
   IndexRange,
   IndexValue,
 } from "./recipes/json_index.ts";

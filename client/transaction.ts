@@ -157,6 +157,19 @@ export class Tx {
     this.run.guards.push(holding.guard);
   }
 
+  /**
+   * Runs a step of a view's write once the earlier steps on the same key have ended. A step may wait
+   * for a schema or a read, and a later write of the key would otherwise overtake it.
+   *
+   * @internal
+   */
+  async inOrder<Result>(
+    key: Key,
+    step: () => Promise<Result>,
+  ): Promise<Result> {
+    return await this.run.inOrder(this.#full(key), step);
+  }
+
   #queue(name: string): QueueTarget<unknown> {
     checkQueueName(name);
     const encode = (stored: unknown) => {

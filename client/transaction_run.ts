@@ -100,8 +100,6 @@ export class TransactionRun {
   isOvertaken = false;
   /** True once the function has returned or failed. Further calls of its `Tx` then throw. */
   isOver = false;
-  /** The revision of the commit; 0 without a commit. */
-  committedAt = 0;
   readonly #deadline: Deadline;
   /** The writes that wait for the commit, by the name of their key; null for a delete. */
   readonly #writes = new Map<string, Write>();
@@ -130,8 +128,8 @@ export class TransactionRun {
   #firstGet: Promise<unknown> | null = null;
   #pinning: Promise<unknown> | null = null;
   #revision = 0;
-  /** The last step that was passed to `inOrder`; null once it has ended. */
-  #step: Promise<unknown> | null = null;
+  /** By the name of a key: the last step that `inOrder` got for it, until that step has ended. */
+  readonly #steps = new Map<string, Promise<unknown>>();
   /** The writes of views that are still running, or have failed. */
   readonly #unfinished = new Set<WritePromise<unknown>>();
 
@@ -252,14 +250,13 @@ export class TransactionRun {
     yield* ownWhile(() => true);
   }
 
-  /**
-   * Runs a step of a view's write after all earlier steps have ended. Otherwise, two writes could
-   * both read before either has written, and for example both take the same unique value.
-   */
-  inOrder<Result>(step: () => Promise<Result>): Promise<Result> {
-    const result = this.#step?.then(step, step) ?? step();
-    const done = () => this.#step === result && (this.#step = null);
-    this.#step = result;
+  /** See `Tx.inOrder`. */
+  inOrder<Result>(key: Key, step: () => Promise<Result>): Promise<Result> {
+    const name = nameOf(key);
+    const result = this.#steps.get(name)?.then(step, step) ?? step();
+    const done = () =>
+      this.#steps.get(name) === result && this.#steps.delete(name);
+    this.#steps.set(name, result);
     result.then(done, done);
     return result;
   }
@@ -306,9 +303,8 @@ export class TransactionRun {
       if (write === null) atomic.delete(keyOf(name));
       else atomic.put(keyOf(name), write.value, write.expiry);
     }
-    const { ok, revision } = await atomic.commit();
-    if (ok) this.committedAt = revision;
-    else if (this.guards.length > 0) {
+    const { ok } = await atomic.commit();
+    if (!ok && this.guards.length > 0) {
       const check = { compares: this.guards };
       const options = this.#deadline.left();
       if ((await this.requests.transact(check, options)).succeeded) {

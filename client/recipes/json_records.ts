@@ -7,6 +7,7 @@
 
 import type { Range } from "../../proto/generated/kvstore_client.ts";
 import {
+  type CallOptions,
   checkArgument,
   checkBytes,
   checkOptions,
@@ -19,19 +20,14 @@ import {
   type Page,
   page,
   type PageOptions,
+  type ScanOptions,
 } from "../list.ts";
 import { type Expiry, GET_OPTIONS, type GetOptions } from "../operation.ts";
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
-import {
-  entryRange,
-  type Indexes,
-  type IndexRange,
-  type IndexValue,
-  isRecord,
-  ofRecords,
-  type Source,
-} from "./json_index.ts";
+import type { Deadline } from "../transport/deadline.ts";
+import type { Indexes, IndexRange, IndexValue } from "./json_index.ts";
+import { isRecord, ofRecords } from "./json_keys.ts";
 import { parseJson, type StandardSchema, toStored } from "./json_schema.ts";
 
 /** A key of a view, and what the schema makes of its value. */
@@ -75,7 +71,20 @@ export interface Definition<Input, Output> {
   readonly indexes: Indexes;
 }
 
-const VALUES = { equals: "any", range: "object" } as const;
+/**
+ * Reads the keys of a view, either in a transaction or with `Requests`, which documents the
+ * methods.
+ *
+ * @internal
+ */
+export interface Source {
+  get(key: string, options?: GetOptions): Promise<Entry | null>;
+  list(options: ScanOptions): AsyncIterable<Entry>;
+  count(options: ScanOptions): Promise<number>;
+  /** Missing in a transaction, whose own deadline limits all its steps. */
+  deadline?(limits: CallOptions): Deadline;
+}
+
 const LIST = { limit: "number", reverse: "boolean" } as const;
 const PAGE = { ...LIST, limit: "count", cursor: "cursor" } as const;
 const PUT = { lease: "lease", ttlMs: "number", keepTtl: "boolean" } as const;
@@ -149,21 +158,7 @@ export class JsonReader<
     if (!this.#definition.indexes.all.has(field)) {
       throw new TypeError(`The view has no index ${describe(field)}`);
     }
-    const ofIndex = (kinds: Kinds, options: IndexRange<unknown> = {}) => {
-      checkOptions(options, { ...VALUES, ...kinds, ...this.#readKinds });
-      return { ...options, range: entryRange(field, options) };
-    };
-    return {
-      get: async (equals, options = {}) => {
-        checkOptions(options, this.#readKinds);
-        const first = { ...ofIndex({}, { ...options, equals }), limit: 1 };
-        for await (const { value } of this.#list(first)) return value;
-        return null;
-      },
-      list: (options) => this.#list(ofIndex(LIST, options)),
-      page: async (options) => await this.#page(ofIndex(PAGE, options)),
-      count: async (options) => await this.#source.count(ofIndex({}, options)),
-    };
+    throw new TypeError("The store answers no queries of indexes yet");
   }
 
   #ofRecords(kinds: Kinds, options: PageOptions = {}): Scan {
@@ -174,28 +169,26 @@ export class JsonReader<
   async *#list(
     scan: Scan,
   ): AsyncGenerator<JsonRecord<Output>, void, undefined> {
-    for await (const { record } of this.#rows(scan)) {
+    for await (const record of this.#records(scan)) {
       yield await this.#parse(record, scan);
     }
   }
 
   async #page(scan: Scan): Promise<Page<JsonRecord<Output>>> {
-    const { entries, cursor } = await page((part) => this.#rows(part), scan);
-    const records = entries.map(({ record }) => this.#parse(record, scan));
+    const { entries, cursor } = await page((part) => this.#records(part), scan);
+    const records = entries.map((record) => this.#parse(record, scan));
     return { entries: await Promise.all(records), cursor };
   }
 
-  /**
-   * Yields each record with the key by which the scan found it: its own key, or the key of its
-   * index entry. A page makes its cursor from that key.
-   */
-  async *#rows(scan: Scan) {
+  /** Lists the records of a range. Other keys in the range don't count towards `limit`. */
+  async *#records({ limit: left = Infinity, ...options }: Scan) {
+    if (left <= 0) return;
     for await (
-      const rows of this.#definition.indexes.scan(this.#source, scan)
+      const entry of this.#source.list({ ...options, expected: left })
     ) {
-      for (const { entry: { keyBytes }, record } of rows) {
-        if (record !== null) yield { keyBytes, record };
-      }
+      if (!isRecord(entry)) continue;
+      yield entry;
+      if (--left <= 0) return;
     }
   }
 
@@ -237,7 +230,6 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
         }
         return count;
       },
-      pin: () => Promise.resolve({}),
     };
     super(source, definition, { isInTransaction: true });
     this.#tx = tx;
@@ -250,8 +242,7 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
     value: Input,
     options: Expiry & { readonly keepTtl?: boolean } = {},
   ): Promise<void> {
-    const { run } = this.#tx;
-    return run.track(run.inOrder(async () => {
+    return this.#tx.run.track(this.#tx.inOrder(key, async () => {
       checkOptions(options, PUT);
       await this.#write(key, value, options);
     }));
@@ -271,13 +262,15 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
     // write of this transaction can change the key meanwhile, and the update then starts over.
     const updateUntilDone = async (): Promise<Output> => {
       checkArgument("change", { kind: "callback", value: change });
-      const text = await run.inOrder(read);
+      const text = await this.#tx.inOrder(key, read);
       const old = text === undefined ? null : { key, text: () => text };
       const { schema } = this.#definition;
       const value = await change(old && await parseJson(old, schema));
-      const done = await run.inOrder(async () =>
-        await read() === text &&
-        { output: await this.#write(key, value, { keepTtl: true }) }
+      const done = await this.#tx.inOrder(
+        key,
+        async () =>
+          await read() === text &&
+          { output: await this.#write(key, value, { keepTtl: true }) },
       );
       return done ? done.output : await updateUntilDone();
     };
@@ -286,9 +279,8 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
 
   /** Deletes a record. */
   delete(key: string): Promise<void> {
-    const { run } = this.#tx, { indexes } = this.#definition;
-    const remove = () => indexes.write(this.#tx, { key, text: null });
-    return run.track(run.inOrder(remove));
+    const remove = () => Promise.resolve(this.#tx.delete(key));
+    return this.#tx.run.track(this.#tx.inOrder(key, remove));
   }
 
   async #write(
@@ -296,10 +288,10 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
     value: Input,
     { keepTtl, ...expiry }: Expiry & { keepTtl?: boolean },
   ): Promise<Output> {
-    const { schema, indexes } = this.#definition;
+    const { schema } = this.#definition;
     const { text, output } = await toStored({ key, value }, schema);
     if (keepTtl) expiry = await this.#tx.expiryOf(key) ?? expiry;
-    await indexes.write(this.#tx, { key, text, expiry });
+    this.#tx.put(key, text, expiry);
     return output;
   }
 }

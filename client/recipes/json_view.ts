@@ -4,14 +4,12 @@
  * @module
  */
 
-import { OutcomeUnknownError } from "../../base/errors.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
   checkArgument,
   checkBytes,
   checkOptions,
-  splitOptions,
 } from "../arguments.ts";
 import { KeyValue } from "../key_value.ts";
 import { checkTarget, isKey, KEYS, type Keys, type Target } from "../keys.ts";
@@ -25,20 +23,13 @@ import {
   type PutOptions,
   type PutResult,
 } from "../operation.ts";
-import { allDeleted, type Requests, sumOf } from "../requests.ts";
+import type { Requests } from "../requests.ts";
 import type { Change, Entry } from "../result.ts";
-import { transaction, Tx } from "../transaction.ts";
-import { Deadline } from "../transport/deadline.ts";
+import { Tx } from "../transaction.ts";
 import { update } from "../update.ts";
 import { Watch, type WatchOptions } from "../watch.ts";
-import {
-  Indexes,
-  type IndexOptions,
-  type IndexProblem,
-  isRecord,
-  ofRecords,
-  violation,
-} from "./json_index.ts";
+import { Indexes, type IndexOptions } from "./json_index.ts";
+import { isRecord, ofRecords } from "./json_keys.ts";
 import {
   type Definition,
   JsonReader,
@@ -94,10 +85,7 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
  */
 export class JsonView<Input, Output = Input, Field extends string = never>
   extends JsonReader<Output, Field> {
-  /**
-   * The same keys as plain text and bytes, including the entries of the indexes. Writes through it
-   * bypass the schema, and don't update the indexes.
-   */
+  /** The same keys as plain text and bytes. Writes through it bypass the schema. */
   readonly keys: KeyValue;
   readonly #requests: Requests;
   readonly #definition: Definition<Input, Output>;
@@ -144,28 +132,16 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   ): Promise<PutResult> {
     checkOptions(options, PUT_OPTIONS);
     const stored = toStored({ key, value }, this.#definition.schema);
-    if (!this.#hasIndexes && !(stored instanceof Promise)) {
+    if (!(stored instanceof Promise)) {
       return await this.keys.put(key, stored.text, options);
     }
-    const [, { keepTtl, returnPrevious, ...expiry }] = splitOptions(options);
-    Promise.resolve(stored).catch(() => {}); // The error is thrown below, by an await.
-    if (!this.#hasIndexes) {
-      const turn = this.#turnOf(key, options);
-      return await this.#requests.inTurn(turn, async (requests, deadline) => {
-        const { text } = await deadline.wait(Promise.resolve(stored));
-        const left = { ...options, ...deadline.left() };
-        return await new KeyValue(requests).put(key, text, left);
-      });
-    }
-    const { old, revision } = await this.#rewrite(key, options, async (tx) => ({
-      text: (await stored).text,
-      expiry: keepTtl && await tx.expiryOf(key) || expiry,
-    }));
-    return {
-      revision,
-      version: (old?.version ?? 0) + 1,
-      previous: returnPrevious ? old : null,
-    };
+    stored.catch(() => {}); // The error is thrown below, by an await.
+    const turn = this.#turnOf(key, options);
+    return await this.#requests.inTurn(turn, async (requests, deadline) => {
+      const { text } = await deadline.wait(stored);
+      const left = { ...options, ...deadline.left() };
+      return await new KeyValue(requests).put(key, text, left);
+    });
   }
 
   /**
@@ -179,17 +155,6 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     checkArgument("key", { kind: "text", value: key });
     checkArgument("change", { kind: "callback", value: change });
     checkOptions(options, CALL_OPTIONS);
-    if (this.#hasIndexes) {
-      // The index entries must change in the same commit, which takes a transaction. It gets a
-      // deadline without a default: as in any update, the client's timeout limits each request, but
-      // not all attempts together.
-      const limits = {
-        signal: options.signal,
-        deadline: new Deadline(options),
-      };
-      const body = (tx: Tx) => this.in(tx).update(key, change);
-      return await transaction(this.#requests, body, limits);
-    }
     const { schema } = this.#definition;
     let output: Output;
     await update(this.#requests, key, {
@@ -205,10 +170,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     return output!;
   }
 
-  /**
-   * Deletes records, like `Client.delete`. With indexes, each record has a commit and a timeout of
-   * its own.
-   */
+  /** Deletes records, like `Client.delete`. */
   async delete(
     target: string | readonly string[] | Keys,
     options: DeleteOptions = {},
@@ -217,54 +179,16 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     const isKeys = !isKey(target) && !("length" in target);
     if (isKeys) checkOptions(target, KEYS);
     if (isKeys) checkTarget(target);
-    if (!this.#hasIndexes) {
-      return await this.keys.delete(
-        isKeys ? ofRecords(target) : target,
-        options,
-      );
-    }
-    const { returnPrevious, ...call } = options;
-    const remove = async (key: string) => {
-      const gone = () => ({ text: null });
-      const { old, revision } = await this.#rewrite(key, call, gone);
-      const previous = old && returnPrevious ? [old] : [];
-      return { revision, deleted: old ? 1 : 0, previous };
-    };
-    if (typeof target === "string") return await remove(target);
-    if ("length" in target) return await allDeleted(target.map(remove));
-    const results: DeleteResult[] = [];
-    const scan = ofRecords({ ...target, ...call });
-    try {
-      for await (
-        const rows of this.#definition.indexes.scan(this.#requests, scan)
-      ) {
-        const keys = rows.flatMap(({ record }) => record?.key ?? []);
-        results.push(await allDeleted(keys.map(remove)));
-      }
-    } catch (error) {
-      if (results.length === 0) throw error;
-      throw new OutcomeUnknownError(error, "Some of the records were deleted");
-    }
-    return sumOf(results);
+    return await this.keys.delete(isKeys ? ofRecords(target) : target, options);
   }
 
-  /**
-   * Sets or removes the TTL of a record, like `Client.expire`. With indexes, it writes a new
-   * version.
-   */
+  /** Sets or removes the TTL of a record, like `Client.expire`. */
   async expire(
     key: string,
     ttlMs: number | null,
     options: CallOptions = {},
   ): Promise<boolean> {
-    if (!this.#hasIndexes) return await this.keys.expire(key, ttlMs, options);
-    checkArgument("ttlMs", { kind: "ttl", value: ttlMs });
-    checkOptions(options, CALL_OPTIONS);
-    const { old } = await this.#rewrite(key, options, async (tx) => ({
-      text: (await tx.get(key))?.text() ?? null,
-      expiry: ttlMs === null ? {} : { ttlMs },
-    }));
-    return old !== null;
+    return await this.keys.expire(key, ttlMs, options);
   }
 
   /**
@@ -318,74 +242,8 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     };
   }
 
-  /**
-   * Iterates over the differences between the indexes and the records, at one revision. `timeoutMs`
-   * is for each read.
-   */
-  async *checkIndexes(
-    options: CallOptions = {},
-  ): AsyncGenerator<IndexProblem, void, undefined> {
-    for await (const problems of this.#problems(options)) {
-      for (const { name: _, ...problem } of problems) yield problem;
-    }
-  }
-
-  /**
-   * Builds new indexes, and repairs old ones, while programs write. Returns the number of
-   * differences that it has found. `timeoutMs` is for each read and write.
-   *
-   * @throws {DkvError} UNIQUE_VIOLATION if records share a unique value, after it has repaired
-   *   everything else.
-   */
-  async reindex(options: CallOptions = {}): Promise<number> {
-    const { indexes } = this.#definition;
-    let count = 0;
-    let duplicate: IndexProblem | undefined;
-    for await (const problems of this.#problems(options)) {
-      count += problems.length;
-      await Promise.all(problems.map(async (problem) => {
-        const isDone = await transaction(
-          this.#requests,
-          (tx) => indexes.repair(tx, problem),
-          options,
-        );
-        if (!isDone) duplicate ??= problem;
-      }));
-    }
-    if (duplicate) throw violation(duplicate);
-    return count;
-  }
-
-  #problems(options: CallOptions) {
-    checkOptions(options, CALL_OPTIONS);
-    return this.#definition.indexes.problems(this.#requests, options);
-  }
-
   #turnOf(key: string, options: CallOptions) {
     checkBytes("key", key);
     return { ...options, targets: [this.#requests.prefix.key(key)] };
   }
-
-  /**
-   * Replaces or deletes a record and its index entries, in a transaction. The transaction runs in a
-   * turn (`turns.ts`), so that it keeps its place among the calls on the key. `next` returns what
-   * to store.
-   */
-  #rewrite(
-    key: string,
-    options: CallOptions,
-    next: (tx: Tx) => Rewrite | Promise<Rewrite>,
-  ) {
-    const turn = this.#turnOf(key, options);
-    return this.#requests.inTurn(turn, async (requests, deadline) => {
-      const { old, run } = await transaction(requests, async (tx) => {
-        const old = await tx.get(key);
-        await this.#definition.indexes.write(tx, { key, ...await next(tx) });
-        return { old, run: tx.run };
-      }, deadline.left());
-      return { old, revision: run.committedAt };
-    });
-  }
 }
-
-type Rewrite = Omit<Parameters<Indexes["write"]>[1], "key">;

@@ -205,19 +205,6 @@ clientSteps("transactions", {
     assertEquals([await all.count(), counted, cursor], [2, 2, null]);
   },
 
-  "an index of large records reads only a few ahead": async (kv) => {
-    const users = usersOf(kv);
-    const large = "x".repeat(1_000_000);
-    await times(24, (at) => users.put(`${at}`, { email: `${at}` }));
-    const padded = (at: number) => JSON.stringify({ email: `${at}`, large });
-    await times(24, (at) => kv.put(`user/${at}`, padded(at)));
-    const list = users.by("email").list();
-    await list.next();
-    // From now on, only the records that are in memory can follow.
-    await kv.compact((await kv.put("end", "")).revision);
-    await rejectsWith("REVISION_COMPACTED", keysOf(list));
-  },
-
   "contended transactions take few attempts, and have one deadline": async (
     kv,
   ) => {
@@ -362,22 +349,6 @@ clientSteps("transactions", {
       }
     },
 
-  "a delete that fails after some records doesn't claim to have no effect":
-    async (kv) => {
-      const fields = Array.from({ length: 130 }, (_, at) => `f${at}`);
-      const all = <Value>(value: Value) =>
-        Object.fromEntries(fields.map((field) => [field, value]));
-      await times(64, (at) => kv.put(`wide/${at}`, "{}"));
-      // The entries of the last record are too many for one commit.
-      await kv.json("wide/").put("last", all(1));
-      const wide = kv.json<unknown, unknown, string>("wide/", undefined, {
-        indexes: all({}),
-      });
-      await rejectsWith("OUTCOME_UNKNOWN", wide.delete({ prefix: "" }));
-      assertEquals(await kv.count(), 1);
-      await rejectsWith("TOO_MANY_OPERATIONS", wide.delete({ prefix: "" }));
-    },
-
   "a unique value has one owner": async (kv) => {
     const users = usersOf(kv);
     const puts = await times(
@@ -411,7 +382,6 @@ clientSteps("transactions", {
     await times(100, add);
     assertEquals((await kv.put("after", "")).revision, revision + 101);
     assertEquals(await users.by("score").get(102), { email: "b", score: 102 });
-    assertEquals(await Array.fromAsync(users.checkIndexes()), []);
   },
 
   "entries follow the TTL of their record, and a watch sees it expire": async (
@@ -444,42 +414,6 @@ clientSteps("transactions", {
     ], ["ann", true]]);
     assertEquals(await kv.count(), 0);
   },
-
-  "reindex adds an index while programs write, and repairs writes around the view":
-    async (kv) => {
-      const [plain, users] = [kv.json("user/", User), usersOf(kv)];
-      await times(
-        150,
-        (at) => plain.put(`${at}`, { email: `${at}`, score: at }),
-      );
-      await Promise.all([
-        users.reindex(),
-        times(
-          75,
-          (at) => users.update(`${2 * at}`, (old) => ({ ...old!, score: -at })),
-        ),
-      ]);
-      assertEquals([
-        await users.by("score").count(),
-        (await keysOf(users.by("score").list())).length,
-      ], [150, 150]);
-      await plain.delete("1");
-      await plain.put("2", { email: "3", score: -1 });
-      assertEquals(await users.by("email").get("1"), null);
-      await users.put("new", { email: "1" });
-      const problems = await Array.fromAsync(
-        users.checkIndexes(),
-        (one) => Object.values(one).join(),
-      );
-      assertEquals(problems, [
-        "email,2,stale",
-        "score,1,stale",
-        "email,2,duplicate",
-      ]);
-      await rejectsWith("UNIQUE_VIOLATION", users.reindex());
-      await users.delete("2");
-      assertEquals(await Array.fromAsync(users.checkIndexes()), []);
-    },
 
   "a view stores the output of its schema, in the order of the calls": async (
     kv,
@@ -557,7 +491,6 @@ clientSteps("transactions", {
       await rejectsWith("UNIQUE_VIOLATION", view.put("bob", { email: "a" }));
       await view.put("bob", { email: "b" });
       assertEquals(await keysOf(view.by("email").list()), ["ann", "bob"]);
-      assertEquals(await view.reindex(), 0);
     }
     await new Users(copy).disableAuth();
   },

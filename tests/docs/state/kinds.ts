@@ -188,11 +188,10 @@ export const KINDS: Readonly<Record<string, Kind>> = {
   "Index entries": {
     prepare: ({ kv, name }) =>
       kv.json("user/").put(name, { email: "a@b.c" }, { ttlMs: HOUR_MS }),
-    create: (place) => indexedView(place).reindex(),
+    create: (place) => indexedView(place).by("email").count(),
     async observe(place) {
       const view = indexedView(place);
-      const problems = await Array.fromAsync(view.checkIndexes());
-      return [await view.by("email").get("a@b.c") !== null, problems];
+      return [await view.by("email").get("a@b.c") !== null];
     },
     keyOf: ({ name }) => `user/${name}`,
   },
