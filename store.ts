@@ -46,6 +46,7 @@ import { Renewals } from "./store/renewals.ts";
 import { replacedError, Restore, restoringError } from "./store/restore.ts";
 import type { ErrorResult, Result } from "./store/result.ts";
 import type { LeaseRow, Rows, StoreState } from "./store/rows.ts";
+import { IndexReader } from "./store/secondary/index_reader.ts";
 import { Sessions } from "./store/sessions.ts";
 import type { LogPosition } from "./store/command.ts";
 import {
@@ -115,6 +116,8 @@ export class Store {
   readonly keyHistory: KeyHistory;
   /** Reads past changes for watchers. */
   readonly eventHistory: EventHistory;
+  /** Finds the definitions of secondary indexes. */
+  readonly indexes: IndexReader;
   readonly #parts: StoreParts;
   readonly #index: KeyIndex;
   readonly #mvcc: Mvcc;
@@ -156,6 +159,7 @@ export class Store {
     const compactor = new Compactor(versions);
     const keyHistory = this.keyHistory = new KeyHistory(forReaders);
     this.eventHistory = new EventHistory({ ...forReaders, keyHistory });
+    this.indexes = new IndexReader(mvcc);
     const users = new Users(base);
     const catalogue = new Catalogue(base);
     const parts = {

@@ -5,6 +5,8 @@
  * @module
  */
 
+import { textOfKey } from "./latin1.ts";
+
 /** A bug in dkv, never a mistake of the caller. */
 export class AssertionError extends Error {
   override name = "AssertionError";
@@ -55,6 +57,13 @@ export const ERROR_ADVICE = {
     "split it, or use `batch` if the operations don't depend on each other",
   DUPLICATE_KEY: "combine both changes into one",
   UNIQUE_VIOLATION: "choose another value, or change the other record first",
+  INDEX_NOT_FOUND: "correct the name and the fields, or create the index first",
+  INDEX_NOT_READY:
+    "wait until `dkv index list` shows the index as ready, and read a current revision",
+  INDEX_INVALID: "correct the definition or the query, as the message says",
+  INDEX_LIMIT: "drop indexes that you don't need: the message shows the limit",
+  INDEX_VALUE_INVALID:
+    "change the field that the message names, or drop the index",
   CROSS_SHARD: "use keys with the same first part, or one operation for each",
   SEQUENCE_STALE:
     "check whether the write was applied, and use a new number for each write",
@@ -134,6 +143,25 @@ const UNKNOWN_OUTCOMES: readonly ErrorCode[] = [
 ];
 
 /**
+ * The record that an index has refused, as in `proto/kvstore.proto`. The keys have one code unit
+ * per byte.
+ */
+export interface IndexViolation {
+  /** The name of the index. */
+  readonly index: string;
+  /** The key of the record. */
+  readonly key: string;
+  /** The key of the record with the same unique values, if the caller may read that key. */
+  readonly otherKey?: string | undefined;
+}
+
+/** The options of a {@linkcode DkvError}. */
+export interface DkvErrorOptions extends ErrorOptions {
+  /** Gives the error the properties `index`, `key` and `otherKey`. */
+  readonly violation?: IndexViolation | undefined;
+}
+
+/**
  * An error that a program can handle, with a stable code and a message for people.
  *
  * ```ts
@@ -154,11 +182,45 @@ export class DkvError extends Error {
   override name = "DkvError";
   /** Stable across versions. */
   readonly code: ErrorCode;
+  /** For UNIQUE_VIOLATION and INDEX_VALUE_INVALID: the name of the index. */
+  declare readonly index?: string;
+  /** With `index`: the key of the record that the index has refused, as text. */
+  declare readonly key?: string;
+  /** For UNIQUE_VIOLATION: the key of the record that has the value, if the caller may read it. */
+  declare readonly otherKey?: string;
+  readonly #violation: IndexViolation | undefined;
 
   /** Creates an error. */
-  constructor(code: ErrorCode, message: string, options?: ErrorOptions) {
+  constructor(code: ErrorCode, message: string, options?: DkvErrorOptions) {
     super(message, options);
     this.code = code;
+    const violation = this.#violation = options?.violation;
+    if (violation === undefined) return;
+    this.index = violation.index;
+    this.key = textOfKey(violation.key);
+    if (violation.otherKey) this.otherKey = textOfKey(violation.otherKey);
+  }
+
+  /**
+   * Makes an error from its form in a message. A code that this version doesn't know becomes
+   * INTERNAL.
+   *
+   * @internal
+   */
+  static from(
+    { code, message, violation }: {
+      readonly code: string;
+      readonly message: string;
+      readonly violation?: IndexViolation | undefined;
+    },
+  ): DkvError {
+    const known = isErrorCode(code) ? code : "INTERNAL";
+    return new DkvError(known, message, { violation });
+  }
+
+  /** `index`, `key` and `otherKey`, with the exact bytes of keys that aren't UTF-8. */
+  get violation(): IndexViolation | undefined {
+    return this.#violation;
   }
 
   /** True if the operation certainly had no effect; false if its outcome is unknown. */
@@ -198,7 +260,8 @@ export function attemptText(cause: unknown): string {
  */
 export function errorOfStep(error: unknown): unknown {
   if (!(error instanceof DkvError)) return error;
-  return new DkvError(error.code, attemptText(error), { cause: error });
+  const { code, violation } = error;
+  return new DkvError(code, attemptText(error), { cause: error, violation });
 }
 
 /**

@@ -46,6 +46,11 @@ export function fromLatin1(text: string): Uint8Array<ArrayBuffer> {
   return bytes;
 }
 
+/** Reads the bytes of a key as UTF-8, for people. Invalid bytes become U+FFFD. */
+export function textOfKey(key: Key): string {
+  return new TextDecoder("utf-8", { ignoreBOM: true }).decode(fromLatin1(key));
+}
+
 /**
  * The end of the range of keys with a prefix: the first key after all of them. Empty if no such key
  * exists, because the prefix is empty or has only bytes 0xff.

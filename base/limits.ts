@@ -99,6 +99,18 @@ export const LIMITS = {
   pileBytesMax: 64 * MIB,
   /** A cron expression with its time zone. */
   cronCharactersMax: 1000,
+  /** The indexes of a database or shard. */
+  indexesMax: 10_000,
+  /** The indexes that cover one key. Each write of the key must update them all. */
+  indexesPerKeyMax: 32,
+  /** The fields of one index. */
+  indexFieldsMax: 16,
+  /** The prefix, the name and the fields of an index together. */
+  indexDefinitionBytesMax: 2 * KIB,
+  /** The values in one entry of an index. The entries of all indexes are kept in memory. */
+  indexTupleBytesMax: 4 * KIB,
+  /** The entries of one record in one index: the different elements of an array. */
+  indexEntriesPerRecordMax: 1000,
   /** The number of users, and also the number of roles. */
   usersMax: 100_000,
   /** The name of a user or a role. */

@@ -1,6 +1,6 @@
 /**
- * The keys in which the store keeps its queues and locks. They sort after all keys of programs,
- * like the system keys of FoundationDB:
+ * The keys in which the store keeps its queues, locks and indexes. They sort after all keys of
+ * programs, like the system keys of FoundationDB:
  *
  * ```text
  *   data          orders/17
@@ -27,7 +27,14 @@ export const BOOKKEEPING: Key = "\xff".repeat(17);
 /** The number of bytes before the path in a bookkeeping key: the prefix and the kind. */
 export const BOOKKEEPING_HEAD_BYTES: number = BOOKKEEPING.length + 1;
 
-const KINDS = { lock: "l", queue: "q" } as const;
+/** The keys of indexes have no path: no request may name them (`store/secondary/layout.ts`). */
+const KINDS = {
+  indexDefinition: "d",
+  indexEntry: "e",
+  discardedIndex: "f",
+  lock: "l",
+  queue: "q",
+} as const;
 
 export function bookkeepingKey(kind: keyof typeof KINDS, path: Key): Key {
   return BOOKKEEPING + KINDS[kind] + path;

@@ -2232,11 +2232,14 @@ export interface Error {
   /** One of the codes in docs/errors.md. */
   readonly code: string;
   readonly message: string;
+  /** Set for UNIQUE_VIOLATION and INDEX_VALUE_INVALID. */
+  readonly violation?: IndexViolation | undefined;
 }
 
 export function readError(reader: pb.Reader): Error {
   let $code: Error["code"] = "";
   let $message: Error["message"] = "";
+  let $violation: Error["violation"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2247,10 +2250,16 @@ export function readError(reader: pb.Reader): Error {
         $message = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 26: {
+        const outer = reader.enter();
+        $violation = readIndexViolation(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { code: $code, message: $message };
+  return { code: $code, message: $message, violation: $violation };
 }
 
 export interface BrowseRequest {
@@ -2486,6 +2495,40 @@ export function readLockCandidate(reader: pb.Reader): LockCandidate {
     }
   }
   return { lease: $lease, revision: $revision, holder: $holder };
+}
+
+/** The record that an index has refused. */
+export interface IndexViolation {
+  /** The name of the index. */
+  readonly index: string;
+  /** The key of the record. */
+  readonly key: string;
+  /** The key of the record that has the same unique values, if the caller may read that key. */
+  readonly otherKey?: string | undefined;
+}
+
+export function readIndexViolation(reader: pb.Reader): IndexViolation {
+  let $index: IndexViolation["index"] = "";
+  let $key: IndexViolation["key"] = "";
+  let $otherKey: IndexViolation["otherKey"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $index = reader.string();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        break;
+      }
+      case 26: {
+        $otherKey = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { index: $index, key: $key, otherKey: $otherKey };
 }
 
 /** Adds a message. Needs the permission to write the queue. */

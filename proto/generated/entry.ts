@@ -3582,6 +3582,105 @@ export function writeScheduleTimer(writer: pb.Writer, message: ScheduleTimer): v
   }
 }
 
+/**
+ * The definition of an index, as the value of a key (store/secondary/layout.ts). Backups contain
+ * this message, so its fields must stay.
+ */
+export interface StoredIndex {
+  /** As the client has sent it. */
+  readonly index: imported.Index;
+  /** The number that the keys of its entries begin with. A later index may get the same number. */
+  readonly id: number;
+  /** Whether it can be queried. */
+  readonly state: imported.IndexInfoState;
+  /** During the build: the key at which the next step begins. */
+  readonly cursor: string;
+  /** The revision in which the build has ended; 0 until then. */
+  readonly builtRevision: number;
+  /** Why the build has failed. */
+  readonly error?: imported.Error | undefined;
+  /** The records that the error names. Another build would fail again until one of them changes. */
+  readonly culprits: readonly (string)[];
+}
+
+export function readStoredIndex(reader: pb.Reader): StoredIndex {
+  let $index: StoredIndex["index"] | null = null;
+  let $id: StoredIndex["id"] = 0;
+  let $state: StoredIndex["state"] = "building";
+  let $cursor: StoredIndex["cursor"] = "";
+  let $builtRevision: StoredIndex["builtRevision"] = 0;
+  let $error: StoredIndex["error"];
+  const $culprits: StoredIndex["culprits"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $index = imported.readIndex(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $id = reader.int64("id");
+        break;
+      }
+      case 24: {
+        $state = imported.readIndexInfoState(reader);
+        break;
+      }
+      case 34: {
+        $cursor = reader.latin1();
+        break;
+      }
+      case 40: {
+        $builtRevision = reader.int64("builtRevision");
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        $error = imported.readError(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 58: {
+        reader.countElement($culprits);
+        $culprits.push(reader.latin1());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  $index ??= reader.absent(imported.readIndex);
+  return { index: $index, id: $id, state: $state, cursor: $cursor, builtRevision: $builtRevision, error: $error, culprits: $culprits };
+}
+
+export function writeStoredIndex(writer: pb.Writer, message: StoredIndex): void {
+  if (message.index !== null) {
+    const opened = writer.open(1, message.index.prefix.length + 2);
+    imported.writeIndex(writer, message.index);
+    writer.close(opened);
+  }
+  if (message.id !== 0) {
+    writer.int64(2, message.id);
+  }
+  if (message.state !== "building") {
+    writer.int64(3, imported.numberOfIndexInfoState(message.state));
+  }
+  if (message.cursor !== "") {
+    writer.latin1(4, message.cursor);
+  }
+  if (message.builtRevision !== 0) {
+    writer.int64(5, message.builtRevision);
+  }
+  if (message.error !== undefined) {
+    const opened = writer.open(6);
+    imported.writeError(writer, message.error);
+    writer.close(opened);
+  }
+  for (const element of message.culprits) {
+    writer.latin1(7, element);
+  }
+}
+
 /** Loads a part of a backup. */
 export interface Restore {
   /** The step. */
@@ -4953,6 +5052,7 @@ function readResult_done(reader: pb.Reader) {
 function readResult_error(reader: pb.Reader) {
   let $code: imported.Error["code"] = "";
   let $message: imported.Error["message"] = "";
+  let $violation: imported.Error["violation"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4963,10 +5063,16 @@ function readResult_error(reader: pb.Reader) {
         $message = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 26: {
+        const outer = reader.enter();
+        $violation = imported.readIndexViolation(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "error" as const, code: $code, message: $message };
+  return { type: "error" as const, code: $code, message: $message, violation: $violation };
 }
 
 function readResult_atomicWrite(reader: pb.Reader) {

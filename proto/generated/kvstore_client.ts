@@ -4361,11 +4361,14 @@ export interface Error {
   /** One of the codes in docs/errors.md. */
   readonly code: string;
   readonly message: string;
+  /** Set for UNIQUE_VIOLATION and INDEX_VALUE_INVALID. */
+  readonly violation?: IndexViolation | undefined;
 }
 
 export function readError(reader: pb.Reader): Error {
   let $code: Error["code"] = "";
   let $message: Error["message"] = "";
+  let $violation: Error["violation"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4376,10 +4379,16 @@ export function readError(reader: pb.Reader): Error {
         $message = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 26: {
+        const outer = reader.enter();
+        $violation = readIndexViolation(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { code: $code, message: $message };
+  return { code: $code, message: $message, violation: $violation };
 }
 
 export function writeError(writer: pb.Writer, message: Error): void {
@@ -4388,6 +4397,11 @@ export function writeError(writer: pb.Writer, message: Error): void {
   }
   if (message.message !== "") {
     writer.string(2, message.message);
+  }
+  if (message.violation !== undefined) {
+    const opened = writer.open(3, message.violation.key.length + 2);
+    writeIndexViolation(writer, message.violation);
+    writer.close(opened);
   }
 }
 
@@ -5223,6 +5237,7 @@ export function writePipelineResult(writer: pb.Writer, message: PipelineResult):
 function readPipelineResult_error(reader: pb.Reader) {
   let $code: Error["code"] = "";
   let $message: Error["message"] = "";
+  let $violation: Error["violation"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5233,10 +5248,16 @@ function readPipelineResult_error(reader: pb.Reader) {
         $message = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 26: {
+        const outer = reader.enter();
+        $violation = readIndexViolation(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "error" as const, code: $code, message: $message };
+  return { type: "error" as const, code: $code, message: $message, violation: $violation };
 }
 
 function readPipelineResult_put(reader: pb.Reader) {
@@ -6388,6 +6409,279 @@ export function writeLockCandidate(writer: pb.Writer, message: LockCandidate): v
   }
   if (message.holder.length !== 0) {
     writer.bytes(3, message.holder);
+  }
+}
+
+/**
+ * A secondary index of the JSON objects below a prefix. The store changes its entries together with
+ * every change of such a record. Two indexes are the same only if all four fields are equal. A
+ * record has no entry if its first field is missing or null, and one entry for each distinct
+ * element if a field is an array. Values sort as null < booleans < numbers and bigints < text <
+ * dates < bytes. Dates, bigints and bytes are written in MongoDB's Extended JSON.
+ */
+export interface Index {
+  /**
+   * The index covers the keys that begin with these bytes. In a sharded database, these keys must
+   * have one shard key.
+   */
+  readonly prefix: string;
+  readonly name: string;
+  /**
+   * Paths into the value, such as `email` or `profile.city`. Entries sort by the first field, then
+   * by the next, and last by their key.
+   */
+  readonly fields: readonly (string)[];
+  /** Refuse a write after which two records have the same values, unless one of these is null. */
+  readonly unique: boolean;
+}
+
+export function readIndex(reader: pb.Reader): Index {
+  let $prefix: Index["prefix"] = "";
+  let $name: Index["name"] = "";
+  const $fields: Index["fields"][number][] = [];
+  let $unique: Index["unique"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $prefix = reader.latin1();
+        break;
+      }
+      case 18: {
+        $name = reader.string();
+        break;
+      }
+      case 26: {
+        reader.countElement($fields);
+        $fields.push(reader.string());
+        break;
+      }
+      case 32: {
+        $unique = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { prefix: $prefix, name: $name, fields: $fields, unique: $unique };
+}
+
+export function writeIndex(writer: pb.Writer, message: Index): void {
+  if (message.prefix !== "") {
+    writer.latin1(1, message.prefix);
+  }
+  if (message.name !== "") {
+    writer.string(2, message.name);
+  }
+  for (const element of message.fields) {
+    writer.string(3, element);
+  }
+  if (message.unique !== false) {
+    writer.boolean(4, message.unique);
+  }
+}
+
+/** An index and its state. */
+export interface IndexInfo {
+  readonly index: Index;
+  readonly state: IndexInfoState;
+  /** The number of entries. */
+  readonly entries: number;
+  /** How much of the build is done, in percent. */
+  readonly progress: number;
+  /** Why the build has failed. */
+  readonly error?: Error | undefined;
+}
+
+export function readIndexInfo(reader: pb.Reader): IndexInfo {
+  let $index: IndexInfo["index"] | null = null;
+  let $state: IndexInfo["state"] = "building";
+  let $entries: IndexInfo["entries"] = 0;
+  let $progress: IndexInfo["progress"] = 0;
+  let $error: IndexInfo["error"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $index = readIndex(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $state = readIndexInfoState(reader);
+        break;
+      }
+      case 24: {
+        $entries = reader.int64("entries");
+        break;
+      }
+      case 32: {
+        $progress = reader.int64("progress");
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        $error = readError(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  $index ??= reader.absent(readIndex);
+  return { index: $index, state: $state, entries: $entries, progress: $progress, error: $error };
+}
+
+export function writeIndexInfo(writer: pb.Writer, message: IndexInfo): void {
+  if (message.index !== null) {
+    const opened = writer.open(1, message.index.prefix.length + 2);
+    writeIndex(writer, message.index);
+    writer.close(opened);
+  }
+  if (message.state !== "building") {
+    writer.int64(2, numberOfIndexInfoState(message.state));
+  }
+  if (message.entries !== 0) {
+    writer.int64(3, message.entries);
+  }
+  if (message.progress !== 0) {
+    writer.int64(4, message.progress);
+  }
+  if (message.error !== undefined) {
+    const opened = writer.open(5);
+    writeError(writer, message.error);
+    writer.close(opened);
+  }
+}
+
+/** Whether the index can be queried. */
+export type IndexInfoState = "building" | "ready" | "failed";
+
+export function readIndexInfoState(reader: pb.Reader): IndexInfoState {
+  const number = reader.int64();
+  if (number === 0) return "building";
+  if (number === 1) return "ready";
+  if (number === 2) return "failed";
+  throw reader.malformed(`unknown state ${number}`);
+}
+
+export function numberOfIndexInfoState(name: IndexInfoState): number {
+  if (name === "building") return 0;
+  if (name === "ready") return 1;
+  if (name === "failed") return 2;
+  throw new RangeError(`Unknown state: ${name}`);
+}
+
+/**
+ * Entries of an index that are next to each other. Each value is a text in Extended JSON, such as
+ * `"ann"` with the quotes, `25` or `{"$date":"2026-01-01T00:00:00Z"}`.
+ */
+export interface IndexRange {
+  /** Without `fields`, the only index with that prefix and name. */
+  readonly index: Index;
+  /** The values of the first fields. */
+  readonly equals: readonly (string)[];
+  /**
+   * The lowest value of the field after `equals`. If only one of `start` and `end` is set, the
+   * range has only values of that bound's type.
+   */
+  readonly start?: string | undefined;
+  /** Exclusive. */
+  readonly end?: string | undefined;
+}
+
+export function readIndexRange(reader: pb.Reader): IndexRange {
+  let $index: IndexRange["index"] | null = null;
+  const $equals: IndexRange["equals"][number][] = [];
+  let $start: IndexRange["start"];
+  let $end: IndexRange["end"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $index = readIndex(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        reader.countElement($equals);
+        $equals.push(reader.string());
+        break;
+      }
+      case 26: {
+        $start = reader.string();
+        break;
+      }
+      case 34: {
+        $end = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  $index ??= reader.absent(readIndex);
+  return { index: $index, equals: $equals, start: $start, end: $end };
+}
+
+export function writeIndexRange(writer: pb.Writer, message: IndexRange): void {
+  if (message.index !== null) {
+    const opened = writer.open(1, message.index.prefix.length + 2);
+    writeIndex(writer, message.index);
+    writer.close(opened);
+  }
+  for (const element of message.equals) {
+    writer.string(2, element);
+  }
+  if (message.start !== undefined) {
+    writer.string(3, message.start);
+  }
+  if (message.end !== undefined) {
+    writer.string(4, message.end);
+  }
+}
+
+/** The record that an index has refused. */
+export interface IndexViolation {
+  /** The name of the index. */
+  readonly index: string;
+  /** The key of the record. */
+  readonly key: string;
+  /** The key of the record that has the same unique values, if the caller may read that key. */
+  readonly otherKey?: string | undefined;
+}
+
+export function readIndexViolation(reader: pb.Reader): IndexViolation {
+  let $index: IndexViolation["index"] = "";
+  let $key: IndexViolation["key"] = "";
+  let $otherKey: IndexViolation["otherKey"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $index = reader.string();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        break;
+      }
+      case 26: {
+        $otherKey = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { index: $index, key: $key, otherKey: $otherKey };
+}
+
+export function writeIndexViolation(writer: pb.Writer, message: IndexViolation): void {
+  if (message.index !== "") {
+    writer.string(1, message.index);
+  }
+  if (message.key !== "") {
+    writer.latin1(2, message.key);
+  }
+  if (message.otherKey !== undefined) {
+    writer.latin1(3, message.otherKey);
   }
 }
 

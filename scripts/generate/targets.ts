@@ -80,7 +80,7 @@ const KVSTORE: Target = {
     ["int64", /evision/, "revision"],
   ],
   required:
-    /^(?!Delete|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$/,
+    /^(?!Delete|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$|^Index(Info|Range)\.index$/,
   optional: /\.(header|writeId|enqueues)$/,
 };
 
@@ -101,13 +101,14 @@ export const TARGETS: readonly Target[] = [
     side: "client",
     scalars: [
       ["int64", /\.lease$/, "bigint"],
+      ["bytes", /^Index(Violation)?\./, "latin1"],
       // Writing text directly saves an array for each key and value.
       ["bytes", /^(\w+Request|Compare)\./, "textOrBytes"],
       // Copies, so that an entry that a program keeps doesn't keep the whole response in memory.
       ["bytes", /./, "copy"],
     ],
     required:
-      /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest)\.range|GetQueueResponse\.status)$/,
+      /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest)\.range|GetQueueResponse\.status|Index(Info|Range)\.index)$/,
     optional: /\.(writeId|enqueues)$/,
   },
   {
@@ -123,7 +124,7 @@ export const TARGETS: readonly Target[] = [
       "bigint",
     ]],
     required:
-      /^((Status|Watch)Response\.header|Event\.entry|Database\.quota|Permission\.range)$/,
+      /^((Status|Watch)Response\.header|Event\.entry|Database\.quota|Permission\.range|Index(Info|Range)\.index)$/,
     optional: /^(\w+Request|Compare|CreateDatabase|AddUser)\./,
   },
   {
@@ -135,7 +136,7 @@ export const TARGETS: readonly Target[] = [
       ["bytes", /\.(?!(value|operand|data|min|max)$)/, "latin1"],
     ],
     required:
-      /^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access|Listen\.request)$/,
+      /^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access|Listen\.request|StoredIndex\.index)$/,
     optional: /\.enqueues$/,
   },
   PEER,

@@ -1,0 +1,311 @@
+/**
+ * Which entries a record has in a secondary index, and in what order. The store and the client
+ * both use this module, so that a transaction can sort its own writes into a query's result.
+ *
+ * An entry is identified by its *position*, a string of bytes that sorts like the entry:
+ *
+ * ```text
+ *   index      prefix "orders/", fields ["customer", "total"]
+ *   record     orders/17 = {"customer": "ann", "total": 25}
+ *
+ *   position   "ann"  25   17
+ *              └ tuple ┘   the record's key without the prefix
+ * ```
+ *
+ * `index_value.ts` encodes the values of a tuple. Every replica computes the entries by itself, so
+ * a change of these rules needs a new cluster version.
+ *
+ * @see docs/decisions.md#the-store-keeps-the-indexes
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { type Key, prefixEnd } from "../../base/latin1.ts";
+import { LIMITS } from "../../base/limits.ts";
+import {
+  encodeValue,
+  isNullAt,
+  NULL,
+  parseExactly,
+  typeRangeOf,
+  valueEnd,
+} from "./index_value.ts";
+
+/** A record's value, parsed by {@linkcode parseRecord}. */
+export type ParsedRecord = Readonly<Record<string, unknown>>;
+
+/** The encoded values of an entry, one for each field of the index. */
+export type Tuple = string;
+
+/** The field of an index as the names of nested properties: `["profile", "city"]`. */
+export type Path = readonly string[];
+
+/** Why a record can't be in an index. */
+export interface Unindexable {
+  /** A phrase that names the field, such as `the field "profile" is an object`. */
+  readonly reason: string;
+}
+
+/** The positions from `start` to `end` (exclusive). */
+export interface PositionRange {
+  readonly start: string;
+  readonly end: string;
+}
+
+const NO_TUPLES: readonly Tuple[] = [];
+const OPEN_BRACE = 0x7b;
+const SPACE = 0x20;
+/** The first byte of a byte order mark, which some editors put before JSON. */
+const MARK = 0xef;
+
+const decoder = new TextDecoder("utf-8", { fatal: true });
+
+export function pathsOf(fields: readonly string[]): Path[] {
+  return fields.map((field) => field.split("."));
+}
+
+/** Parses a stored value. Returns null if it isn't a JSON object; such a value has no entries. */
+export function parseRecord(value: Uint8Array): ParsedRecord | null {
+  // Most other values are recognized by their first byte, which saves the cost of an exception.
+  const first = value[0] ?? 0;
+  if (first !== OPEN_BRACE && first > SPACE && first !== MARK) return null;
+  if (value.length === 0) return null;
+  try {
+    const parsed = parseExactly(decoder.decode(value));
+    return isObject(parsed) ? parsed : null;
+  } catch (error) {
+    if (error instanceof SyntaxError || error instanceof TypeError) return null;
+    throw error;
+  }
+}
+
+/**
+ * The tuples of a record's entries in an index with these fields, sorted and distinct.
+ *
+ * A record whose first field is missing or null has no entry; a later missing field counts as
+ * null. An array on a path gives one tuple for each element, and an empty array counts as missing.
+ */
+export function tuplesOf(
+  record: ParsedRecord | null,
+  paths: readonly Path[],
+): readonly Tuple[] | Unindexable {
+  if (record === null) return NO_TUPLES;
+  // At most one field has several values. `before` and `after` are the fields around that field.
+  let before = "";
+  let elements: string[] | undefined;
+  let arrayPath: Path | undefined;
+  let after = "";
+  for (let at = 0; at < paths.length; at++) {
+    const path = paths[at]!;
+    const found = valuesAt(record, path);
+    if (found === null) return notIndexable(path);
+    if (typeof found === "string") {
+      if (at === 0 && found === NULL) return NO_TUPLES;
+      if (elements === undefined) before += found;
+      else after += found;
+      continue;
+    }
+    if (arrayPath !== undefined) {
+      const names = `${quoted(arrayPath)} and ${quoted(path)}`;
+      return { reason: `the fields ${names} are both arrays` };
+    }
+    if (at === 0) found.delete(NULL);
+    if (found.size === 0) {
+      if (at === 0) return NO_TUPLES;
+      found.add(NULL);
+    }
+    if (found.size > LIMITS.indexEntriesPerRecordMax) return tooMany(path);
+    elements = [...found].sort();
+    arrayPath = path;
+  }
+  const tuples = elements?.map((element) => before + element + after) ??
+    [before];
+  for (const { length } of tuples) {
+    if (length > LIMITS.indexTupleBytesMax) return tooLarge(paths, length);
+  }
+  return tuples;
+}
+
+export function isUnindexable(
+  tuples: readonly Tuple[] | Unindexable,
+): tuples is Unindexable {
+  return !Array.isArray(tuples);
+}
+
+/** True if a tuple has a null. As in PostgreSQL, such a tuple is never a duplicate. */
+export function hasNull(tuple: Tuple): boolean {
+  for (let at = 0; at < tuple.length; at = valueEnd(tuple, at)) {
+    if (isNullAt(tuple, at)) return true;
+  }
+  return false;
+}
+
+/**
+ * The position of an entry of the record `key`, in an index of the keys that begin with `prefix`.
+ */
+export function positionOf(tuple: Tuple, key: Key, prefix: Key): string {
+  return tuple + key.slice(prefix.length);
+}
+
+/** The key of the record to which the entry at a position belongs. */
+export function recordKeyOf(
+  position: string,
+  { prefix, fields }: { prefix: Key; fields: readonly string[] },
+): Key {
+  let at = 0;
+  for (let left = fields.length; left > 0; left--) at = valueEnd(position, at);
+  return prefix + position.slice(at);
+}
+
+/**
+ * The positions that a query selects in an index with these fields. The values are texts in
+ * Extended JSON, as in the message `IndexRange`. A range with one bound ends where the values of
+ * that bound's type end, so that "from 10" finds no texts.
+ *
+ * @throws {DkvError} INDEX_INVALID, RANGE_INVERTED
+ */
+export function positionsOf(
+  { equals, start, end }: {
+    readonly equals: readonly string[];
+    readonly start?: string | undefined;
+    readonly end?: string | undefined;
+  },
+  fields: readonly string[],
+): PositionRange {
+  const hasBound = start !== undefined || end !== undefined;
+  const used = equals.length + (hasBound ? 1 : 0);
+  if (used > fields.length) {
+    throw new DkvError(
+      "INDEX_INVALID",
+      `The query has values for ${used} fields, but the index has only ${fields.length}: ${
+        fields.join(", ")
+      }`,
+    );
+  }
+  let head = "";
+  for (const text of equals) head += encodeQueryValue(text);
+  if (!hasBound) return { start: head, end: prefixEnd(head) || "\xff" };
+  const lower = start === undefined ? undefined : encodeQueryValue(start);
+  const upper = end === undefined ? undefined : encodeQueryValue(end);
+  const type = typeRangeOf(lower ?? upper!);
+  const range = {
+    start: head + (lower ?? type.start),
+    end: head + (upper ?? type.end),
+  };
+  if (range.start <= range.end) return range;
+  throw new DkvError(
+    "RANGE_INVERTED",
+    `The range ends at ${shortened(end!)}, before its start ${
+      shortened(start!)
+    }`,
+  );
+}
+
+/**
+ * Encodes a value of a query, which is a text in Extended JSON such as `"ann"` or `25`.
+ *
+ * @throws {DkvError} INDEX_INVALID
+ */
+export function encodeQueryValue(text: string): string {
+  let encoded: string | null = null;
+  try {
+    encoded = encodeValue(parseExactly(text));
+  } catch (error) {
+    if (!(error instanceof SyntaxError)) throw error;
+  }
+  if (encoded !== null) return encoded;
+  throw new DkvError(
+    "INDEX_INVALID",
+    `A value of a query must be null, a boolean, a number, a text, a date or bytes in Extended JSON, not ${
+      shortened(text)
+    }`,
+  );
+}
+
+/**
+ * The encoded value at a path, or a set of values if the path leads through an array. Returns null
+ * if a value can't be indexed.
+ */
+function valuesAt(
+  record: ParsedRecord,
+  path: Path,
+): string | Set<string> | null {
+  let value: unknown = record;
+  for (let depth = 0; depth < path.length; depth++) {
+    value = propertyOf(value, path[depth]!);
+    if (Array.isArray(value)) return elementsAt(value, path, depth + 1);
+  }
+  return encodeValue(value);
+}
+
+/**
+ * Like {@linkcode valuesAt}, for the rest of a path from `depth` on, in all elements of an array.
+ * It keeps its own stack: with recursion, deeply nested arrays would overflow the call stack.
+ */
+function elementsAt(
+  array: readonly unknown[],
+  path: Path,
+  depth: number,
+): Set<string> | null {
+  const found = new Set<string>();
+  const arrays = [{ array, depth }];
+  for (let next = arrays.pop(); next !== undefined; next = arrays.pop()) {
+    for (let value of next.array) {
+      let { depth } = next;
+      while (depth < path.length && !Array.isArray(value)) {
+        value = propertyOf(value, path[depth++]!);
+      }
+      if (Array.isArray(value)) {
+        arrays.push({ array: value, depth });
+        continue;
+      }
+      const encoded = encodeValue(value);
+      if (encoded === null) return null;
+      found.add(encoded);
+      // The caller refuses so many values, even after it has removed a null.
+      if (found.size > LIMITS.indexEntriesPerRecordMax + 1) return found;
+    }
+  }
+  return found;
+}
+
+/** A property of an object; null if it is missing, or if the value is no object. */
+function propertyOf(value: unknown, name: string): unknown {
+  if (!isObject(value) || !Object.hasOwn(value, name)) return null;
+  // The object that stands for a date, a bigint or bytes has no properties of its own.
+  if (name.startsWith("$") && encodeValue(value) !== null) return null;
+  return value[name];
+}
+
+function isObject(value: unknown): value is ParsedRecord {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+function notIndexable(path: Path): Unindexable {
+  return {
+    reason: `the field ${quoted(path)} is an object, or a number out of range`,
+  };
+}
+
+function tooMany(path: Path): Unindexable {
+  const max = LIMITS.indexEntriesPerRecordMax;
+  return {
+    reason: `the field ${quoted(path)} has more than ${max} different values`,
+  };
+}
+
+function tooLarge(paths: readonly Path[], bytes: number): Unindexable {
+  const names = paths.map(quoted).join(", ");
+  return {
+    reason:
+      `the values of ${names} take ${bytes} bytes, at most ${LIMITS.indexTupleBytesMax}`,
+  };
+}
+
+function quoted(path: Path): string {
+  return JSON.stringify(path.join("."));
+}
+
+function shortened(text: string): string {
+  return text.length > 60 ? `${text.slice(0, 60)}…` : text;
+}

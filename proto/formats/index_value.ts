@@ -1,0 +1,250 @@
+/**
+ * Encodes the values of indexed fields as bytes that sort like the values. Each begins with a byte
+ * for its type, and shows where it ends, so values can be joined without a separator.
+ *
+ * ```text
+ *   null      N
+ *   boolean   O  0 or 1
+ *   number    P  sign and exponent, digits, end     bigints, too: 5 and 5n are the same value
+ *   text      Q  escaped UTF-8, 00
+ *   date      R  the Unix time in milliseconds, like a number
+ *   bytes     S  escaped bytes, 00
+ * ```
+ *
+ * @module
+ */
+
+import { LIMITS } from "../../base/limits.ts";
+
+/** The encoding of null, and of a missing field. */
+export const NULL = "N";
+const BOOLEAN = "O";
+const NUMBER = "P";
+const TEXT = "Q";
+const DATE = "R";
+const BYTES = "S";
+
+/**
+ * The first two bytes of a number, as one integer: `ZERO`, `POSITIVE` plus the decimal exponent,
+ * or `NEGATIVE` minus the exponent.
+ */
+const ZERO = 0x8000;
+const POSITIVE = 0xc000;
+const NEGATIVE = 0x4000;
+/** The range of a JavaScript `Date`, before and after 1970. */
+const DATE_MS_MAX = 8.64e15;
+
+/** Matches unless a text is its own escaped UTF-8. */
+// deno-lint-ignore no-control-regex
+const NEEDS_ENCODING = /[^\x02-\x7f]/;
+const INTEGER = /^-?\d+$/;
+/** A time of RFC 3339. `Date.parse` would read a time without an offset in the machine's zone. */
+const ISO_TIME =
+  /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?(Z|[+-]\d\d:\d\d)$/;
+const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
+/** Matches every JSON text that has an integer with 16 or more digits, and a few other texts. */
+const MAY_HAVE_LONG_INTEGER = /(?:^|[\s:,[-])\d{16}/;
+const LONG_INTEGER = /^-?[1-9]\d{15,}$/;
+
+/**
+ * Encodes a parsed JSON value; dates, bigints and bytes are objects of Extended JSON. Returns null
+ * for any other object, for an array, and for a number that is out of range.
+ */
+export function encodeValue(value: unknown): string | null {
+  switch (typeof value) {
+    case "string":
+      return TEXT + terminatedText(value);
+    case "number":
+      return Number.isFinite(value) ? NUMBER + encodeNumber(value) : null;
+    case "boolean":
+      return BOOLEAN + (value ? "1" : "0");
+    default:
+      return value === null ? NULL : encodeWrapped(value);
+  }
+}
+
+/** The offset after the encoded value that begins at `start`. */
+export function valueEnd(encoded: string, start: number): number {
+  switch (encoded[start]) {
+    case NULL:
+      return start + 1;
+    case BOOLEAN:
+      return start + 2;
+    case NUMBER:
+    case DATE: {
+      const isNegative = encoded.charCodeAt(start + 1) < ZERO >> 8;
+      return after(encoded, isNegative ? "\xff" : "\0", start + 3);
+    }
+    default:
+      return after(encoded, "\0", start + 1);
+  }
+}
+
+export function isNullAt(encoded: string, start: number): boolean {
+  return encoded[start] === NULL;
+}
+
+/** The bounds of all encoded values that have the same type as this one. `end` is exclusive. */
+export function typeRangeOf(encoded: string): { start: string; end: string } {
+  return {
+    start: encoded[0]!,
+    end: String.fromCharCode(encoded.charCodeAt(0) + 1),
+  };
+}
+
+/**
+ * Replaces the bytes 00 and 01 with 01 01 and 01 02. That keeps the order, and frees the byte 00
+ * to mark the end.
+ */
+export function escapeBytes(bytes: string): string {
+  return bytes.replaceAll("\x01", "\x01\x02").replaceAll("\0", "\x01\x01");
+}
+
+/** The escaped UTF-8 of a text, and the byte 00. */
+export function terminatedText(text: string): string {
+  return (NEEDS_ENCODING.test(text) ? escapeBytes(utf8Of(text)) : text) + "\0";
+}
+
+/**
+ * Like `JSON.parse`, but returns an integer of 16 or more digits as `{"$bigint": digits}`. Rounded
+ * to doubles, two 64-bit ids that a program in another language has written could be duplicates.
+ *
+ * @throws {SyntaxError}
+ */
+export function parseExactly(json: string): unknown {
+  return JSON.parse(
+    MAY_HAVE_LONG_INTEGER.test(json) ? wrapLongIntegers(json) : json,
+  );
+}
+
+/** A reviver of `JSON.parse` could do this, but deeply nested JSON would overflow its stack. */
+function wrapLongIntegers(json: string): string {
+  let wrapped = "";
+  let copied = 0;
+  for (let at = 0; at < json.length;) {
+    const start = at++;
+    if (json[start] === '"') {
+      while (at < json.length && json[at] !== '"') {
+        at += json[at] === "\\" ? 2 : 1;
+      }
+      at++;
+    } else if (isPartOfNumber(json[start]!)) {
+      while (at < json.length && isPartOfNumber(json[at]!)) at++;
+      const literal = json.slice(start, at);
+      if (!LONG_INTEGER.test(literal)) continue;
+      wrapped += `${json.slice(copied, start)}{"$bigint":"${literal}"}`;
+      copied = at;
+    }
+  }
+  return wrapped + json.slice(copied);
+}
+
+function isPartOfNumber(character: string): boolean {
+  return character >= "0" && character <= "9" || "-+.eE".includes(character);
+}
+
+/** Encodes an object of Extended JSON. Returns null for any other value. */
+function encodeWrapped(value: unknown): string | null {
+  const date = onlyProperty(value, "$date");
+  if (date !== undefined) return encodeDate(date);
+  const digits = onlyProperty(value, "$numberLong") ??
+    onlyProperty(value, "$bigint");
+  if (digits !== undefined) return encodeBigint(digits);
+  return encodeBinary(onlyProperty(value, "$binary"));
+}
+
+/** The value of a property, if the object has no other property; otherwise undefined. */
+function onlyProperty(object: unknown, name: string): unknown {
+  if (typeof object !== "object" || object === null) return undefined;
+  const value: unknown = Reflect.get(object, name);
+  return value !== undefined && Object.keys(object).length === 1
+    ? value
+    : undefined;
+}
+
+function encodeDate(date: unknown): string | null {
+  const digits = onlyProperty(date, "$numberLong");
+  let ms = NaN;
+  if (typeof date === "string" && ISO_TIME.test(date)) ms = Date.parse(date);
+  if (typeof digits === "string" && INTEGER.test(digits)) ms = Number(digits);
+  return Math.abs(ms) <= DATE_MS_MAX ? DATE + encodeNumber(ms) : null;
+}
+
+function encodeBigint(text: unknown): string | null {
+  if (typeof text !== "string" || !INTEGER.test(text)) return null;
+  // The exponent of a much longer number wouldn't fit into its two bytes.
+  if (text.length > LIMITS.indexTupleBytesMax) return null;
+  const digits = text.replace(/^-?0*/, "");
+  return NUMBER + encodeDecimal(text[0] === "-", digits, digits.length - 1);
+}
+
+function encodeBinary(binary: unknown): string | null {
+  if (typeof binary !== "object" || binary === null) return null;
+  if (!("base64" in binary && "subType" in binary)) return null;
+  const { base64, subType } = binary;
+  const isValid = subType === "00" && Object.keys(binary).length === 2 &&
+    typeof base64 === "string" && base64.length % 4 === 0 &&
+    BASE64.test(base64);
+  return isValid ? `${BYTES}${escapeBytes(atob(base64))}\0` : null;
+}
+
+/** Encodes a finite number by its shortest decimal form, which is what `JSON.stringify` writes. */
+function encodeNumber(value: number): string {
+  const size = Math.abs(value);
+  if (Number.isSafeInteger(size)) {
+    const digits = String(size);
+    return encodeDecimal(value < 0, digits, digits.length - 1);
+  }
+  const [mantissa, exponent] = size.toExponential().split("e");
+  return encodeDecimal(value < 0, mantissa!.replace(".", ""), Number(exponent));
+}
+
+/** Encodes the number d.ddd × 10^exponent. The first digit is only 0 if the number is 0. */
+function encodeDecimal(
+  isNegative: boolean,
+  digits: string,
+  exponent: number,
+): string {
+  let length = digits.length;
+  while (length > 0 && digits[length - 1] === "0") length--;
+  if (length === 0) return twoBytes(ZERO) + "\0";
+  if (!isNegative) {
+    return twoBytes(POSITIVE + exponent) + digits.slice(0, length) + "\0";
+  }
+  // Among negative numbers, larger and further digits must sort first.
+  let inverted = "";
+  for (let at = 0; at < length; at++) inverted += 9 - Number(digits[at]);
+  return twoBytes(NEGATIVE - exponent) + inverted + "\xff";
+}
+
+function twoBytes(value: number): string {
+  return String.fromCharCode(value >> 8, value & 0xff);
+}
+
+/**
+ * The UTF-8 of a text, with one code unit per byte. `TextEncoder` would turn all lone surrogates
+ * into the same character, and so make different texts equal.
+ */
+function utf8Of(text: string): string {
+  const next = (point: number, shift: number) => 0x80 | point >> shift & 0x3f;
+  let bytes = "";
+  for (const character of text) {
+    const point = character.codePointAt(0)!;
+    if (point < 0x80) bytes += character;
+    else if (point < 0x800) {
+      bytes += String.fromCharCode(0xc0 | point >> 6, next(point, 0));
+    } else if (point < 0x10000) {
+      const first = 0xe0 | point >> 12;
+      bytes += String.fromCharCode(first, next(point, 6), next(point, 0));
+    } else {
+      bytes += String.fromCharCode(0xf0 | point >> 18, next(point, 12));
+      bytes += String.fromCharCode(next(point, 6), next(point, 0));
+    }
+  }
+  return bytes;
+}
+
+/** The offset after the next `terminator`; the end of the string if there is none. */
+function after(encoded: string, terminator: string, from: number): number {
+  return encoded.indexOf(terminator, from) + 1 || encoded.length;
+}

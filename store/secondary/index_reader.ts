@@ -1,0 +1,137 @@
+/**
+ * Finds the definitions of secondary indexes as they were at a revision. Definitions are keys with
+ * a history (`layout.ts`), so a read of a past revision sees the indexes of that time.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { textOfKey } from "../../base/latin1.ts";
+import { Reader } from "../../base/protobuf.ts";
+import {
+  readStoredIndex,
+  type StoredIndex,
+} from "../../proto/generated/entry.ts";
+import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
+import type { KeyRecord } from "../index/key_index.ts";
+import type { Mvcc } from "../mvcc.ts";
+import type { Key, KeyRange } from "../range.ts";
+import {
+  definitionKey,
+  definitionsRange,
+  entriesRange,
+  namesakesRange,
+  prefixRange,
+} from "./layout.ts";
+
+/** How many decoded definitions a reader keeps. */
+const CACHED_MAX = 256;
+
+/** Each `revision` must be one whose rows the store still has, and must not be 0. */
+export class IndexReader {
+  readonly #mvcc: Pick<Mvcc, "findAt" | "visitAt" | "read" | "countAt">;
+  /** The definition that was last read under each key, so that a query needn't decode it. */
+  readonly #cached = new Map<Key, { revision: number; stored: StoredIndex }>();
+
+  constructor(mvcc: Pick<Mvcc, "findAt" | "visitAt" | "read" | "countAt">) {
+    this.#mvcc = mvcc;
+  }
+
+  /**
+   * Returns the definition of an index, in any state. An `index` without fields stands for the only
+   * index with its prefix and name.
+   *
+   * @throws {DkvError} INDEX_NOT_FOUND, or INDEX_INVALID if several indexes match
+   */
+  find(index: Index, revision: number): StoredIndex {
+    if (index.fields.length > 0) {
+      const record = this.#mvcc.findAt(definitionKey(index), revision);
+      if (record !== undefined) return this.#decode(record);
+      throw notFoundError(index);
+    }
+    const namesakes = this.#within(namesakesRange(index), revision);
+    if (namesakes.length === 0) throw notFoundError(index);
+    if (namesakes.length === 1) return namesakes[0]!;
+    throw new DkvError(
+      "INDEX_INVALID",
+      `There are ${namesakes.length} definitions of the ${
+        describeIndex(index)
+      }. Name the fields, and whether it is unique`,
+    );
+  }
+
+  /**
+   * Like {@linkcode find}, for an index that can be queried at the revision.
+   *
+   * @throws {DkvError} also INDEX_NOT_READY, or the error with which the build has failed
+   */
+  findReady(index: Index, revision: number): StoredIndex {
+    const stored = this.find(index, revision);
+    if (stored.state === "ready") return stored;
+    if (stored.error !== undefined) throw DkvError.from(stored.error);
+    throw new DkvError(
+      "INDEX_NOT_READY",
+      `The ${describeIndex(index)} is not complete at revision ${revision}`,
+    );
+  }
+
+  /** The indexes whose prefix begins with `prefix`, sorted by prefix and name. */
+  list(prefix: Key, revision: number): StoredIndex[] {
+    return this.#within(definitionsRange(prefix), revision);
+  }
+
+  /** What users see of an index. */
+  infoOf(stored: StoredIndex, revision: number): IndexInfo {
+    const { index, id, state, cursor, error } = stored;
+    const count = (range: KeyRange) => this.#mvcc.countAt(range, { revision });
+    const entries = state === "failed" ? 0 : count(entriesRange(id));
+    let progress = state === "ready" ? 100 : 0;
+    if (state === "building") {
+      const records = prefixRange(index.prefix);
+      const done = count({ start: records.start, end: cursor });
+      progress = Math.floor(100 * done / (count(records) + 1));
+    }
+    return { index, state, entries, progress, error };
+  }
+
+  #within(range: KeyRange, revision: number): StoredIndex[] {
+    const found: StoredIndex[] = [];
+    this.#mvcc.visitAt(range, revision, (record) => {
+      found.push(this.#decode(record));
+      return true;
+    });
+    return found;
+  }
+
+  #decode({ key, modRevision, position }: KeyRecord): StoredIndex {
+    const cached = this.#cached.get(key);
+    if (cached?.revision === modRevision) return cached.stored;
+    const stored = decodeDefinition(this.#mvcc.read(position).value);
+    if (this.#cached.size === CACHED_MAX) this.#cached.clear();
+    this.#cached.set(key, { revision: modRevision, stored });
+    return stored;
+  }
+}
+
+export function decodeDefinition(value: Uint8Array): StoredIndex {
+  return readStoredIndex(new Reader(value, "StoredIndex"));
+}
+
+/** Names an index in a message: `index "email" of "users/"`. */
+export function describeIndex(
+  { prefix, name }: Pick<Index, "prefix" | "name">,
+): string {
+  return `index ${JSON.stringify(name)} of ${
+    JSON.stringify(textOfKey(prefix))
+  }`;
+}
+
+function notFoundError(index: Index): DkvError {
+  const fields = index.fields.length === 0
+    ? ""
+    : ` with the ${index.unique ? "unique " : ""}fields ${
+      index.fields.join(", ")
+    }`;
+  const text = `There is no ${describeIndex(index)}${fields}`;
+  return new DkvError("INDEX_NOT_FOUND", text);
+}

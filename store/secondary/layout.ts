@@ -1,0 +1,102 @@
+/**
+ * The bookkeeping keys (`proto/formats/bookkeeping.ts`) in which the store keeps secondary indexes:
+ *
+ * ```text
+ *   kind         rest of the key                value
+ *   definition   prefix, name, unique, fields   StoredIndex (`proto/entry.proto`)
+ *   entry        id, position                   none
+ *   discarded    id                             none
+ * ```
+ *
+ * The id is a small number, so that an entry needn't repeat the prefix and the name of its index.
+ * `proto/formats/index_entry.ts` describes positions. A "discarded" key says that the entries with
+ * its id belong to an index that was dropped or has failed, and are still to be deleted.
+ *
+ * @module
+ */
+
+import { prefixEnd } from "../../base/latin1.ts";
+import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
+import {
+  type PositionRange,
+  recordKeyOf,
+} from "../../proto/formats/index_entry.ts";
+import {
+  escapeBytes,
+  terminatedText,
+} from "../../proto/formats/index_value.ts";
+import type { Index } from "../../proto/generated/kvstore.ts";
+import type { Key, KeyRange } from "../range.ts";
+
+const DEFINITIONS = bookkeepingKey("indexDefinition", "");
+const ENTRIES = bookkeepingKey("indexEntry", "");
+const DISCARDED = bookkeepingKey("discardedIndex", "");
+const ID_BYTES = 2;
+
+/** The highest id of an index. */
+export const ID_MAX: number = 256 ** ID_BYTES - 1;
+
+/** The keys that begin with a prefix. For the prefix of an index, these are its records. */
+export function prefixRange(prefix: Key): KeyRange {
+  return { start: prefix, end: prefixEnd(prefix) || null };
+}
+
+export function definitionKey(index: Index): Key {
+  let key = namesakesPrefix(index) + (index.unique ? "u" : "-");
+  for (const field of index.fields) key += terminatedText(field);
+  return key;
+}
+
+/** The definitions of the indexes that have this prefix and this name. */
+export function namesakesRange(
+  index: Pick<Index, "prefix" | "name">,
+): KeyRange {
+  return prefixRange(namesakesPrefix(index));
+}
+
+/** The definitions of the indexes whose prefix begins with `prefix`. */
+export function definitionsRange(prefix: Key): KeyRange {
+  return prefixRange(DEFINITIONS + escapeBytes(prefix));
+}
+
+/** The key of the entry at a position. With an empty position, the start of all entries' keys. */
+export function entryKey(id: number, position: string): Key {
+  return ENTRIES + encodeId(id) + position;
+}
+
+/** The keys of the entries at some positions, by default of all entries of the index. */
+export function entriesRange(id: number, positions?: PositionRange): KeyRange {
+  if (positions === undefined) return prefixRange(entryKey(id, ""));
+  const { start, end } = positions;
+  return { start: entryKey(id, start), end: entryKey(id, end) };
+}
+
+export function positionOfEntry(entry: Key): string {
+  return entry.slice(ENTRIES.length + ID_BYTES);
+}
+
+/** The key of the record to which an entry of `index` belongs. */
+export function recordKeyOfEntry(entry: Key, index: Index): Key {
+  return recordKeyOf(positionOfEntry(entry), index);
+}
+
+export function discardedKey(id: number): Key {
+  return DISCARDED + encodeId(id);
+}
+
+export const ALL_DISCARDED: KeyRange = prefixRange(DISCARDED);
+
+export function idOfDiscarded(key: Key): number {
+  const at = DISCARDED.length;
+  return key.charCodeAt(at) << 8 | key.charCodeAt(at + 1);
+}
+
+function namesakesPrefix(
+  { prefix, name }: Pick<Index, "prefix" | "name">,
+): Key {
+  return `${DEFINITIONS}${escapeBytes(prefix)}\0${terminatedText(name)}`;
+}
+
+function encodeId(id: number): string {
+  return String.fromCharCode(id >> 8, id & 0xff);
+}
