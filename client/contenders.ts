@@ -1,7 +1,7 @@
 /**
- * Lets the updates and transactions of one client that have had a conflict on a key try again one
- * at a time. If they all tried again at once, only one would succeed in each round, and n calls
- * would need n² / 2 attempts.
+ * Lets the updates and transactions of one client that have had a conflict on a key or a range try
+ * again one at a time. If they all tried again at once, only one would succeed in each round, and n
+ * calls would need n² / 2 attempts.
  *
  * ```text
  *   first attempt ─▶ conflict ─▶ wait ─▶ next attempt ─▶ done: wake the oldest waiting call
@@ -16,9 +16,23 @@
  */
 
 import { TIMER_MS_MAX } from "../base/timer.ts";
+import { overlap, type Span } from "./span.ts";
 import type { Deadline } from "./transport/deadline.ts";
 
-/** The calls that have had a conflict on one key, and have not ended. */
+/**
+ * What an attempt has both read and written. Of concurrent attempts that share such a key or range,
+ * only one can commit.
+ *
+ * @internal
+ */
+export interface Contested {
+  /** The names of the keys. */
+  readonly keys: readonly string[];
+  /** The ranges that the attempt has listed or counted, and in which it has changed a key. */
+  readonly ranges?: readonly Span[];
+}
+
+/** The calls that have had a conflict on one key, or on overlapping ranges, and have not ended. */
 interface ConflictQueue {
   /** The call that may try again now. */
   running: Contender;
@@ -26,8 +40,15 @@ interface ConflictQueue {
   readonly waiting: Map<Contender, () => void>;
 }
 
-/** The queues of one client, by the name of their key. @internal */
+/**
+ * The queues of one client, by the name of their key, or by a name that begins with `RANGE_MARK`.
+ *
+ * @internal
+ */
 export type ConflictQueues = Map<string, ConflictQueue>;
+
+/** The names of keys have one byte for each character, so none of them has this character. */
+const RANGE_MARK = "\u0100";
 
 /** One update or transaction, which may take several attempts. @internal */
 export class Contender {
@@ -35,8 +56,10 @@ export class Contender {
   readonly #deadline: Deadline;
   /** The client's timeout, which is used as the time left if the call has no time limit. */
   readonly #timeoutMs: number;
-  /** The names of the keys whose queues this call has joined, sorted. */
+  /** The names of the queues that this call has joined, sorted. */
   #names: readonly string[] = [];
+  /** The contested ranges of this call, by the name of the queue that it has joined for each. */
+  #ranges: ReadonlyMap<string, Span> | undefined;
   #timer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(
@@ -49,15 +72,18 @@ export class Contender {
   }
 
   /**
-   * Call after a conflict on the keys with these names. Resolves when the call may try again: with
-   * true if it had to wait for another call.
+   * Call after a conflict. Resolves when the call may try again: with true if it had to wait for
+   * another call.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED, or the reason of the abort.
    */
-  async waitForOthers(names: readonly string[]): Promise<boolean> {
+  async waitForOthers({ keys, ranges = [] }: Contested): Promise<boolean> {
     // All calls join their queues in one order, and join no others later. Otherwise, two calls
     // could wait for each other.
-    if (this.#names.length === 0) this.#names = names.toSorted();
+    if (this.#names.length === 0) {
+      this.#ranges = new Map(ranges.map((span) => [this.#queueOf(span), span]));
+      this.#names = [...keys, ...this.#ranges.keys()].sort();
+    }
     let hasWaited = false;
     for (const name of this.#names) {
       const queue = this.#queues.get(name) ??
@@ -70,7 +96,7 @@ export class Contender {
     return hasWaited;
   }
 
-  /** Call when the call ends, also if it fails. Lets the next call on each of its keys go on. */
+  /** Call when the call ends, also if it fails. Lets the next call in each of its queues go on. */
   leave(): void {
     clearTimeout(this.#timer);
     for (const name of this.#names) {
@@ -81,6 +107,18 @@ export class Contender {
       if (wakeOldest === undefined) this.#queues.delete(name);
       else wakeOldest();
     }
+  }
+
+  /**
+   * The name of the queue for a range. Calls also conflict if their ranges merely overlap, such as
+   * the times of two bookings, so a call joins any queue whose running call has such a range.
+   */
+  #queueOf(span: Span): string {
+    for (const [name, { running }] of this.#queues) {
+      const other = running.#ranges?.get(name);
+      if (other !== undefined && overlap(span, other)) return name;
+    }
+    return [RANGE_MARK, span.start, RANGE_MARK, span.end].join("");
   }
 
   #waitIn(queue: ConflictQueue): Promise<void> {

@@ -48,6 +48,7 @@ import {
   DELETE_OPTIONS,
   type DeleteOptions,
   type DeleteResult,
+  EXPIRY,
   INCREMENT,
   type IncrementOptions,
   type ModifyResult,
@@ -154,7 +155,7 @@ export class KeyValue extends KeyReader {
     value: Value,
     options: PutIfAbsentOptions = {},
   ): Promise<boolean> {
-    checkOptions(options, { ...CALL_OPTIONS, lease: "lease", ttlMs: "number" });
+    checkOptions(options, { ...CALL_OPTIONS, ...EXPIRY });
     const [call, expiry] = splitOptions(options);
     const write = this.atomic().check(key, null).put(key, value, expiry);
     return (await write.commit(call)).ok;

@@ -101,12 +101,13 @@ export interface DeleteOptions extends CallOptions {
   readonly returnPrevious?: boolean;
 }
 
-/** The options of all operations that write a value. */
-const WRITE_OPTIONS = {
+export const EXPIRY = {
   lease: "lease",
   ttlMs: "number",
-  returnPrevious: "boolean",
-} as const;
+} as const satisfies OptionKinds<Expiry>;
+
+/** The options of all operations that write a value. */
+const WRITE_OPTIONS = { ...EXPIRY, returnPrevious: "boolean" } as const;
 
 export const PUT_OPTIONS = {
   ...CALL_OPTIONS,

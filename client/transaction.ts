@@ -27,7 +27,14 @@ import {
   type Value,
 } from "./keys.ts";
 import { listedKeys, type ListOptions, type ScanOptions } from "./list.ts";
-import { type Compare, type Expiry, LISTING } from "./operation.ts";
+import {
+  type Compare,
+  EXPIRY,
+  type Expiry,
+  INCREMENT,
+  type Increment,
+  LISTING,
+} from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
 import {
   checkQueueName,
@@ -77,6 +84,25 @@ export class Tx {
   }
 
   /**
+   * Reads several keys, and returns an entry, or null, for each. Each key counts as one read.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.transaction(async (tx) => {
+   *   const seats = ["seat/12A", "seat/12B"];
+   *   if ((await tx.getMany(seats)).some((entry) => entry !== null)) return;
+   *   for (const seat of seats) tx.put(seat, "ann");
+   * });
+   * ```
+   */
+  async getMany(keys: readonly Key[]): Promise<(Entry | null)[]> {
+    checkArgument("keys", { kind: "array", value: keys });
+    return await Promise.all(Array.from(keys, (key) => this.get(key)));
+  }
+
+  /**
    * Iterates like `Client.list`. A change in the part that the loop has seen is a conflict, even a
    * new key.
    */
@@ -114,8 +140,58 @@ export class Tx {
   /** Stores a value. The options mean the same as in `Client.put`. */
   put(key: Key, value: Value, options: Expiry = {}): void {
     checkBytes("value", value);
-    checkOptions(options, { lease: "lease", ttlMs: "number" });
+    checkOptions(options, EXPIRY);
     this.run.put(this.#full(key), value, { ...options });
+  }
+
+  /**
+   * Stores a value unless the key exists, and returns whether it has. It reads the key, so await it
+   * before you use the key again.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.transaction(async (tx) => {
+   *   if (await tx.putIfAbsent("payment/17", "seen")) tx.enqueue("receipts", "17");
+   * });
+   * ```
+   */
+  putIfAbsent(key: Key, value: Value, options: Expiry = {}): Promise<boolean> {
+    checkBytes("key", key);
+    checkBytes("value", value);
+    checkOptions(options, EXPIRY);
+    // Copies the bytes, because the program may reuse its buffers during the read.
+    if (typeof key !== "string") key = new Uint8Array(key);
+    if (typeof value !== "string") value = new Uint8Array(value);
+    return this.run.track(this.inOrder(key, async () => {
+      if (await this.get(key) !== null) return false;
+      this.put(key, value, options);
+      return true;
+    }));
+  }
+
+  /**
+   * Adds to a number, with the options of `Client.increment`. The store does the addition at the
+   * commit, so other writes of the key cause no conflict. For the same reason, it returns nothing.
+   * A later read of the key returns the sum, and makes other writes a conflict as any read does.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.transaction((tx) => {
+   *   tx.put("order/17", "3 pears");
+   *   tx.increment("sold/pears", { by: 3 });
+   * });
+   * ```
+   *
+   * @throws {DkvError} VALUE_INVALID if the value isn't a whole number, or if the sum doesn't fit
+   *   in 64 bits. For a stored value, the commit or a read of the key throws the error.
+   */
+  increment(key: Key, options: Increment = {}): void {
+    checkOptions(options, INCREMENT);
+    this.run.increment(this.#full(key), options);
   }
 
   /** Deletes a key, or all keys in a `{ prefix }` or `{ range }`. */
@@ -158,8 +234,8 @@ export class Tx {
   }
 
   /**
-   * Runs a step of a view's write once the earlier steps on the same key have ended. A step may wait
-   * for a schema or a read, and a later write of the key would otherwise overtake it.
+   * Runs a step of a view's write once the earlier steps on the same key have ended. A step may
+   * wait for a schema or a read, and a later write of the key would otherwise overtake it.
    *
    * @internal
    */

@@ -19,6 +19,7 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
+import type { Contested } from "./contenders.ts";
 import type { Deadline } from "./transport/deadline.ts";
 import {
   type FullTarget,
@@ -34,23 +35,20 @@ import {
   type CheckedTransaction,
   type Compare,
   type Expiry,
+  type Increment,
   type Operation,
   type TransactResult,
 } from "./operation.ts";
+import { PendingIncrement } from "./pending_increment.ts";
 import type { Requests } from "./requests.ts";
 import { Entry } from "./result.ts";
+import { includes, overlap, type Span, spanOf } from "./span.ts";
 
 /** @internal */
 export type Commit = (
   transaction: CheckedTransaction,
   options: CallOptions,
 ) => Promise<TransactResult>;
-
-/** A range of keys, with bounds from {@linkcode nameOf}. An empty `end` means no upper bound. */
-interface Span {
-  start: string;
-  end: string;
-}
 
 type Write = { readonly value: Value; readonly expiry: Expiry } | null;
 
@@ -103,6 +101,8 @@ export class TransactionRun {
   readonly #deadline: Deadline;
   /** The writes that wait for the commit, by the name of their key; null for a delete. */
   readonly #writes = new Map<string, Write>();
+  /** What the commit adds to stored values, by the name of their key, which isn't in `#writes`. */
+  readonly #increments = new Map<string, PendingIncrement>();
   /**
    * The ranges that the function has deleted. A write in `#writes` is newer, and takes precedence.
    */
@@ -111,6 +111,8 @@ export class TransactionRun {
   readonly #reads = new Map<string, number>();
   readonly #cached = new Map<string, Entry | null>();
   #cachedBytes = 0;
+  /** The whole range of each list, also if the function has seen only a part. */
+  readonly #listed: Span[] = [];
   /** The part of each list that the function has seen. */
   readonly #ranges: (Span & { count: number })[] = [];
   /**
@@ -142,12 +144,16 @@ export class TransactionRun {
     this.atomic = new Atomic((request) => commit(request, deadline.left()));
   }
 
-  /**
-   * The names of the keys that this run has both read and written. Of concurrent runs that share
-   * such a key, only one can commit.
-   */
-  get contested(): string[] {
-    return [...this.#writes.keys()].filter((name) => this.#reads.has(name));
+  /** The keys and ranges that this run has both read and written. */
+  get contested(): Contested {
+    const written = [...this.#writes.keys(), ...this.#increments.keys()];
+    const isChanged = (span: Span) =>
+      written.some((name) => includes(span, name)) ||
+      this.#cleared.some((deleted) => overlap(span, deleted));
+    return {
+      keys: written.filter((name) => this.#reads.has(name)),
+      ranges: this.#listed.filter(isChanged),
+    };
   }
 
   /**
@@ -166,19 +172,35 @@ export class TransactionRun {
   put(key: Key, value: Value, expiry: Expiry): void {
     this.use(key);
     const copy = typeof value === "string" ? value : new Uint8Array(value);
-    this.#writes.set(nameOf(key), { value: copy, expiry });
+    this.#write(nameOf(key), { value: copy, expiry });
   }
 
   delete(key: Key): void {
     this.use(key);
-    this.#writes.set(nameOf(key), null);
+    this.#write(nameOf(key), null);
+  }
+
+  increment(key: Key, options: Increment): void {
+    this.use(key);
+    const name = nameOf(key);
+    const increment = new PendingIncrement(keyOf(name), options);
+    if (this.#own(name) === undefined) {
+      this.#increments.set(name, increment.after(this.#increments.get(name)));
+    } else this.#write(name, increment.applyTo(this.#writes.get(name) ?? null));
+  }
+
+  #write(name: string, write: Write): void {
+    this.#increments.delete(name);
+    this.#writes.set(name, write);
   }
 
   clear(range: Range): void {
     this.use(range);
     const span = spanOf(range);
-    for (const name of this.#writes.keys()) {
-      if (includes(span, name)) this.#writes.delete(name);
+    for (const pending of [this.#writes, this.#increments]) {
+      for (const name of pending.keys()) {
+        if (includes(span, name)) pending.delete(name);
+      }
     }
     this.#cleared.push(span);
   }
@@ -188,6 +210,14 @@ export class TransactionRun {
     const name = nameOf(key);
     const own = this.#own(name);
     if (own !== undefined) return own;
+    const increment = this.#increments.get(name);
+    const stored = await this.#getStored(key, name);
+    if (increment === undefined) return stored;
+    return entryOf(name, increment.applyTo(contentOf(stored)));
+  }
+
+  /** Reads a key from the store, without the run's own writes. */
+  async #getStored(key: Key, name: string): Promise<Entry | null> {
     if (this.#cached.has(name)) return this.#cached.get(name)!;
     const read = (revision: number) =>
       this.requests.get(key, { revision, ...this.#deadline.left() });
@@ -214,7 +244,7 @@ export class TransactionRun {
     if (entry === null) return undefined;
     const lease = this.#ttls.get(name) ?? entry.lease;
     if (entry.expiresAtMs) this.#ttls.set(name, lease);
-    return { lease };
+    return this.#increments.get(name)?.expiryAfter({ lease }) ?? { lease };
   }
 
   /**
@@ -225,10 +255,17 @@ export class TransactionRun {
     this.use(range);
     const { expected = Infinity, reverse = false } = options;
     const span = spanOf(range);
-    const names = [...this.#writes.keys()].filter((name) =>
-      includes(span, name)
-    );
+    this.#listed.push(span);
+    const increments = new Map(this.#increments);
+    const names = [...this.#writes.keys(), ...increments.keys()]
+      .filter((name) => includes(span, name));
     const own = new Map(names.map((name) => [name, this.#own(name)]));
+    // An incremented key counts from 0, unless the scan finds a stored entry for it.
+    const increment = (name: string, stored: Write) => {
+      const sum = increments.get(name)?.applyTo(stored);
+      if (sum !== undefined) own.set(name, entryOf(name, sum));
+    };
+    for (const name of names) increment(name, null);
     const cleared = [...this.#cleared];
     // Sorts the names against the order of the list, so that `pop` returns the next name.
     if (reverse) names.sort();
@@ -242,6 +279,8 @@ export class TransactionRun {
     const scan = { ...options, expected: expected + names.length };
     for await (const entry of this.#scan(range, scan)) {
       const name = toLatin1(entry.keyBytes);
+      // A list with `keysOnly` has no stored value to add to.
+      if (!options.keysOnly) increment(name, contentOf(entry));
       yield* ownWhile((written) => reverse ? written >= name : written <= name);
       const isHidden = own.has(name) ||
         cleared.some((deleted) => includes(deleted, name));
@@ -292,9 +331,9 @@ export class TransactionRun {
   /** Sends the writes, with checks of everything that was read. Returns false after a conflict. */
   async commit(): Promise<boolean> {
     const { atomic } = this;
-    if (this.#writes.size + this.#cleared.length === 0 && !this.hasMessages) {
-      return true;
-    }
+    const changes = this.#writes.size + this.#increments.size +
+      this.#cleared.length;
+    if (changes === 0 && !this.hasMessages) return true;
     for (const compare of [...this.guards, ...this.#checks()]) {
       atomic.guard(compare);
     }
@@ -302,6 +341,9 @@ export class TransactionRun {
     for (const [name, write] of this.#writes) {
       if (write === null) atomic.delete(keyOf(name));
       else atomic.put(keyOf(name), write.value, write.expiry);
+    }
+    for (const [name, { options }] of this.#increments) {
+      atomic.increment(keyOf(name), options);
     }
     const { ok } = await atomic.commit();
     if (!ok && this.guards.length > 0) {
@@ -327,14 +369,7 @@ export class TransactionRun {
         ? null
         : undefined;
     }
-    return write && new Entry({
-      keyBytes: fromLatin1(name),
-      value: new Uint8Array(toBytes(write.value)),
-      createRevision: 0,
-      modRevision: 0,
-      version: 0,
-      lease: write.expiry.lease ?? 0n,
-    });
+    return write && entryOf(name, write);
   }
 
   #note(name: string, entry: Entry | null): Entry | null {
@@ -435,10 +470,19 @@ export class TransactionRun {
   }
 }
 
-function spanOf({ start, end }: Range): Span {
-  return { start: toLatin1(start), end: toLatin1(end) };
+/** The entry that a run shows for its own write of the key with this name. */
+function entryOf(name: string, { value, expiry }: NonNullable<Write>): Entry {
+  return new Entry({
+    keyBytes: fromLatin1(name),
+    value: new Uint8Array(toBytes(value)),
+    createRevision: 0,
+    modRevision: 0,
+    version: 0,
+    lease: expiry.lease ?? 0n,
+  });
 }
 
-function includes({ start, end }: Span, name: string): boolean {
-  return name >= start && (end === "" || name < end);
+/** The value and the expiry of a stored entry, in the form of a write; null without an entry. */
+function contentOf(entry: Entry | null): Write {
+  return entry && { value: entry.value, expiry: { lease: entry.lease } };
 }

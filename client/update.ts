@@ -56,7 +56,7 @@ export async function update(
       if (succeeded) return value;
       deadline.noteConflict(startMs);
       const name = nameOf(requests.prefix.key(key));
-      const hasWaited = await contender.waitForOthers([name]);
+      const hasWaited = await contender.waitForOthers({ keys: [name] });
       // The failed write has read the current entry, which saves a get unless the update has waited
       // since. That gives the loser of a conflict a head start: otherwise, another client that
       // updates the key without a break could win every time.

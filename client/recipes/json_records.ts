@@ -22,7 +22,12 @@ import {
   type PageOptions,
   type ScanOptions,
 } from "../list.ts";
-import { type Expiry, GET_OPTIONS, type GetOptions } from "../operation.ts";
+import {
+  EXPIRY,
+  type Expiry,
+  GET_OPTIONS,
+  type GetOptions,
+} from "../operation.ts";
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
 import type { Deadline } from "../transport/deadline.ts";
@@ -79,6 +84,10 @@ export interface Definition<Input, Output> {
  */
 export interface Source {
   get(key: string, options?: GetOptions): Promise<Entry | null>;
+  getMany(
+    keys: readonly string[],
+    options: GetOptions,
+  ): Promise<(Entry | null)[]>;
   list(options: ScanOptions): AsyncIterable<Entry>;
   count(options: ScanOptions): Promise<number>;
   /** Missing in a transaction, whose own deadline limits all its steps. */
@@ -87,7 +96,7 @@ export interface Source {
 
 const LIST = { limit: "number", reverse: "boolean" } as const;
 const PAGE = { ...LIST, limit: "count", cursor: "cursor" } as const;
-const PUT = { lease: "lease", ttlMs: "number", keepTtl: "boolean" } as const;
+const PUT = { ...EXPIRY, keepTtl: "boolean" } as const;
 
 type Scan = Omit<PageOptions, "range"> & { range: Range };
 
@@ -122,6 +131,32 @@ export class JsonReader<
     if (options !== undefined) checkOptions(options, this.#readKinds);
     const entry = await this.#source.get(key, options);
     return entry && await this.#valueOf(entry, options);
+  }
+
+  /**
+   * Reads several keys at one revision, like `Client.getMany`. Returns a value, or null, for each.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const flights = kv.json<{ seats: number }>("flight/");
+   * const [there, back] = await flights.getMany(["7", "8"]);
+   * console.log(there?.seats, back?.seats);
+   * ```
+   */
+  async getMany(
+    keys: readonly string[],
+    options?: Read,
+  ): Promise<(Output | null)[]> {
+    checkArgument("keys", { kind: "array", value: keys });
+    if (options !== undefined) checkOptions(options, this.#readKinds);
+    const entries = await this.#source.getMany(keys, options ?? {});
+    return await Promise.all(
+      entries.map(async (entry) =>
+        entry && await this.#valueOf(entry, options)
+      ),
+    );
   }
 
   /** Iterates over keys and values, like `Client.list`. */
@@ -222,6 +257,7 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
   constructor(tx: Tx, definition: Definition<Input, Output>) {
     const source: Source = {
       get: (key) => tx.get(key),
+      getMany: (keys) => tx.getMany(keys),
       list: (options) => tx.scan(options),
       async count({ range = {}, isTextOnly }) {
         let count = 0;
@@ -245,6 +281,21 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
     return this.#tx.run.track(this.#tx.inOrder(key, async () => {
       checkOptions(options, PUT);
       await this.#write(key, value, options);
+    }));
+  }
+
+  /** Stores a value unless the key exists, and returns whether it has, like `Tx.putIfAbsent`. */
+  putIfAbsent(
+    key: string,
+    value: Input,
+    options: Expiry = {},
+  ): Promise<boolean> {
+    return this.#tx.run.track(this.#tx.inOrder(key, async () => {
+      checkOptions(options, EXPIRY);
+      const { text } = await toStored({ key, value }, this.#definition.schema);
+      if (await this.#tx.get(key) !== null) return false;
+      this.#tx.put(key, text, options);
+      return true;
     }));
   }
 

@@ -11,6 +11,7 @@ import {
   checkBytes,
   checkOptions,
 } from "../arguments.ts";
+import { getMany } from "../batch.ts";
 import { KeyValue } from "../key_value.ts";
 import { checkTarget, isKey, KEYS, type Keys, type Target } from "../keys.ts";
 import { LOCAL_OPTIONS } from "./feed.ts";
@@ -19,7 +20,9 @@ import {
   DELETE_OPTIONS,
   type DeleteOptions,
   type DeleteResult,
+  EXPIRY,
   PUT_OPTIONS,
+  type PutIfAbsentOptions,
   type PutOptions,
   type PutResult,
 } from "../operation.ts";
@@ -35,6 +38,7 @@ import {
   JsonReader,
   type JsonRecord,
   JsonTx,
+  type Source,
 } from "./json_records.ts";
 import {
   checkSchema,
@@ -73,6 +77,17 @@ export interface JsonMirror<Value>
   list(): JsonRecord<Value>[];
 }
 
+/** The reads of a view outside of a transaction. */
+function sourceOf(requests: Requests): Source {
+  return {
+    get: (key, options) => requests.get(key, options),
+    getMany: (keys, options) => getMany(requests, keys, options),
+    list: (options) => requests.list(options),
+    count: (options) => requests.count(options),
+    deadline: (limits) => requests.deadline(limits),
+  };
+}
+
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /**
@@ -99,7 +114,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     checkSchema(schema);
     checkOptions(options, { indexes: "object" });
     const definition = { schema, indexes: new Indexes(options.indexes ?? {}) };
-    super(requests, definition);
+    super(sourceOf(requests), definition);
     this.keys = new KeyValue(requests);
     this.#requests = requests;
     this.#definition = definition;
@@ -141,6 +156,36 @@ export class JsonView<Input, Output = Input, Field extends string = never>
       const { text } = await deadline.wait(stored);
       const left = { ...options, ...deadline.left() };
       return await new KeyValue(requests).put(key, text, left);
+    });
+  }
+
+  /**
+   * Stores a value unless the key exists, and returns whether it has, like `Client.putIfAbsent`.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const flights = kv.json<{ seats: number }>("flight/");
+   * console.log(await flights.putIfAbsent("7", { seats: 180 }) ? "created" : "exists");
+   * ```
+   */
+  async putIfAbsent(
+    key: string,
+    value: Input,
+    options: PutIfAbsentOptions = {},
+  ): Promise<boolean> {
+    checkOptions(options, { ...CALL_OPTIONS, ...EXPIRY });
+    const stored = toStored({ key, value }, this.#definition.schema);
+    if (!(stored instanceof Promise)) {
+      return await this.keys.putIfAbsent(key, stored.text, options);
+    }
+    stored.catch(() => {}); // The error is thrown below, by an await.
+    const turn = this.#turnOf(key, options);
+    return await this.#requests.inTurn(turn, async (requests, deadline) => {
+      const { text } = await deadline.wait(stored);
+      const left = { ...options, ...deadline.left() };
+      return await new KeyValue(requests).putIfAbsent(key, text, left);
     });
   }
 

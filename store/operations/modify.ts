@@ -28,6 +28,7 @@ import { DkvError } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
+import { decodeDecimal, isInt64 } from "../../proto/formats/decimal.ts";
 import type {
   ModifyRequest,
   ModifyRequestEncoding as NumberEncoding,
@@ -39,11 +40,6 @@ import { type ErrorResult, errorResult, withDeferred } from "../result.ts";
 import type { OperationDefinition } from "./definition.ts";
 import { checkKey, checkTtl } from "./validate.ts";
 
-const INT64_MIN = -(2n ** 63n);
-const INT64_MAX = 2n ** 63n - 1n;
-/** The length of `INT64_MIN` as text. */
-const DECIMAL_BYTES_MAX = 20;
-const DECIMAL_REGEXP = /^(0|-?[1-9][0-9]*)$/;
 const UINT64_BYTES = 8;
 /** How much of a key or value is quoted in an error message. */
 const SHOWN_BYTES = 40;
@@ -224,9 +220,7 @@ function sum(
     new DataView(bytes.buffer).setBigUint64(0, total, true);
     return bytes;
   }
-  if (total >= INT64_MIN && total <= INT64_MAX) {
-    return fromLatin1(total.toString());
-  }
+  if (isInt64(total)) return fromLatin1(total.toString());
   return errorResult(
     "VALUE_INVALID",
     `The value of key ${
@@ -267,11 +261,7 @@ function decode(bytes: Uint8Array, encoding: NumberEncoding): bigint | null {
     return new DataView(buffer, byteOffset, UINT64_BYTES)
       .getBigUint64(0, true);
   }
-  if (bytes.length > DECIMAL_BYTES_MAX) return null;
-  const text = String.fromCharCode(...bytes);
-  if (!DECIMAL_REGEXP.test(text)) return null;
-  const number = BigInt(text);
-  return number >= INT64_MIN && number <= INT64_MAX ? number : null;
+  return decodeDecimal(bytes);
 }
 
 function nameOf(encoding: NumberEncoding): string {

@@ -229,6 +229,127 @@ clientSteps("transactions", {
     assertEquals(await kv.get("never"), null);
   },
 
+  "transactions that conflict over overlapping ranges take turns": async (
+    kv,
+  ) => {
+    const rangesOf = {
+      same: () => ({ prefix: "" }),
+      overlapping: (at: number) => ({ range: { end: `z${at}` } }),
+    };
+    for (const [name, rangeOf] of Object.entries(rangesOf)) {
+      let attempts = 0;
+      const taken = await times(
+        30,
+        (at) =>
+          kv.prefix(`${name}/`).transaction(async (tx) => {
+            attempts++;
+            const count = await tx.count(rangeOf(at));
+            tx.put(`guest ${at}`, "");
+            return count;
+          }),
+      );
+      assertEquals(new Set(taken).size, 30);
+      assertLess(attempts, 61, name);
+    }
+  },
+
+  "an increment is a conflict only if the transaction reads its key": async (
+    kv,
+  ) => {
+    const disturb = () => kv.increment("n", { by: 10 });
+    const blind = (tx: Tx) => Promise.resolve(tx.increment("n"));
+    assertEquals(await attemptsOf(kv, { read: blind, disturb }), 1);
+    const read = (tx: Tx) => (tx.increment("n"), tx.get("n"));
+    assertEquals(await attemptsOf(kv, { read, disturb }), 2);
+    assertEquals((await kv.get("n"))?.text(), "22");
+
+    await kv.put("text", "ann");
+    const addToText = (tx: Tx) => (tx.put("never", ""), tx.increment("text"));
+    await rejectsWith("VALUE_INVALID", kv.transaction(addToText));
+    await rejectsWith(
+      "VALUE_INVALID",
+      kv.transaction((tx) => (tx.put("never", "ann"), tx.increment("never"))),
+    );
+    assertEquals(await kv.get("never"), null);
+  },
+
+  "any three writes of a key have the same effect in a transaction as outside":
+    async (kv) => {
+      type Writer = Pick<Tx, "put" | "delete" | "increment">;
+      const writes: ((writer: Writer) => unknown)[] = [
+        (writer) => writer.put("n", "5"),
+        (writer) => writer.delete("n"),
+        (writer) => writer.delete({ prefix: "" }),
+        (writer) => writer.increment("n", { by: -2 }),
+        (writer) => writer.increment("n", { by: 30n, ttlMs: HOUR_MS }),
+      ];
+      const { length } = writes;
+      await times(2 * length ** 3, async (at) => {
+        const [inside, outside] = [kv.prefix(`i${at}/`), kv.prefix(`o${at}/`)];
+        const chosen = [1, length, length ** 2]
+          .map((place) => writes[Math.floor(at / place) % length]!);
+        if (at >= length ** 3) {
+          await Promise.all([inside.put("n", "700"), outside.put("n", "700")]);
+        }
+        for (const write of chosen) await write(outside);
+        const expected = await outside.get("n");
+        await inside.transaction(async (tx) => {
+          for (const write of chosen) write(tx);
+          const listed = await Array.fromAsync(tx.list(), (n) => n.text());
+          assertEquals(listed, expected ? [expected.text()] : [], `${chosen}`);
+          assertEquals(await tx.count(), listed.length);
+          assertEquals((await tx.get("n"))?.text(), expected?.text());
+          const expiry = await tx.expiryOf("n");
+          assertEquals(!!expiry?.ttlMs, !!expected?.lease, `${chosen}`);
+        });
+        const stored = await inside.get("n");
+        assertEquals(stored?.text(), expected?.text(), `${chosen}`);
+        assertEquals(!!stored?.lease, !!expected?.lease, `${chosen}`);
+      });
+    },
+
+  "a transaction gets many keys, and puts a key only if it is absent": async (
+    all,
+  ) => {
+    const kv = all.prefix("app/");
+    await kv.put("old", "stored");
+    const entries = await kv.transaction(async (tx) => {
+      const puts = ["old", "new", "new"]
+        .map((key, at) => tx.putIfAbsent(key, `put ${at}`));
+      assertEquals(await Promise.all(puts), [false, true, false]);
+      return await tx.getMany(["new", "none", "old", "new"]);
+    });
+    assertEquals(
+      entries.map((entry) => entry && entry.text()),
+      ["put 1", null, "stored", "put 1"],
+    );
+    const claim = () => kv.transaction((tx) => tx.putIfAbsent("seat", ""));
+    assertEquals((await times(5, claim)).filter(Boolean).length, 1);
+  },
+
+  "a view gets many records, and puts a record only if it is absent": async (
+    kv,
+  ) => {
+    const Seat = z.object({ row: z.number() });
+    const slow = Seat.refine(() => Promise.resolve(true));
+    for (const [at, schema] of [Seat, slow].entries()) {
+      const seats = kv.json(`seat${at}/`, schema);
+      const puts = times(3, (row) => seats.putIfAbsent("a", { row }));
+      assertEquals(await seats.getMany(["b", "a"]), [null, { row: 0 }]);
+      assertEquals(await puts, [true, false, false]);
+      const invalid = seats.putIfAbsent("a", { row: "1" as never });
+      await rejectsWith("VALUE_INVALID", invalid);
+      const seen = await kv.transaction(async (tx) => {
+        const puts = ["a", "b", "b"]
+          .map((key, row) => seats.in(tx).putIfAbsent(key, { row }));
+        assertEquals(await Promise.all(puts), [false, true, false]);
+        return await seats.in(tx).getMany(["b", "c", "a"]);
+      });
+      assertEquals(seen, [{ row: 1 }, null, { row: 0 }]);
+      assertEquals(await seats.getMany(["b", "c", "a"]), seen);
+    }
+  },
+
   "a transaction that fails changes nothing": async (kv, cluster) => {
     await rejectsWith(
       "TOO_MANY_OPERATIONS",
