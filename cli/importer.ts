@@ -7,21 +7,29 @@
  *                     transaction ┘
  * ```
  *
- * Each batch is imported in one transaction, completely or not at all. A sharded database is the
- * exception: a transaction can't span shards, so each record is written on its own. The input is
- * validated completely before anything is written.
+ * Each batch is imported in one transaction, completely or not at all. A sharded database is an
+ * exception: a transaction can't span shards, so each record is written on its own. A batch that an
+ * index refuses is the other exception (`base/refused_writes.ts`). The input is validated
+ * completely before anything is written.
  *
  * @module
  */
 
 import { readPieces, writeAll } from "../base/files.ts";
-import { toLatin1 } from "../base/latin1.ts";
-import { KIB, LIMITS } from "../base/limits.ts";
+import { fromLatin1, type Key, toLatin1 } from "../base/latin1.ts";
+import { KIB, LIMITS, MIB } from "../base/limits.ts";
 import { allWrites } from "../base/outcome.ts";
+import { writeAccepted, writeRefused } from "../base/refused_writes.ts";
 import { counted } from "../base/text.ts";
-import type { Client, PutOperation } from "../client/client.ts";
+import type { Client } from "../client/client.ts";
 import { leaseOfDeadline } from "../proto/formats/deadline.ts";
 import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
+import { nested } from "../proto/formats/nested_transaction.ts";
+import { shardOf } from "../proto/formats/shard_key.ts";
+import {
+  KEY_VALUE_METHODS,
+  type Operation,
+} from "../proto/generated/kvstore_client.ts";
 import { CommandError, UsageError } from "./exit.ts";
 import { isPipe, openFile, streamOf } from "./input.ts";
 import {
@@ -31,8 +39,8 @@ import {
   readLines,
 } from "./json_lines.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
+import type { RefusedKey } from "./refused_keys.ts";
 import { ProgressBar } from "./terminal.ts";
-import { defined } from "./flags.ts";
 
 /**
  * Total size of the keys and values in one transaction; a larger record gets its own transaction.
@@ -42,6 +50,8 @@ const BATCH_BYTES = 256 * KIB;
 const IN_FLIGHT_MAX = 32;
 /** How often the progress of an import is saved. */
 const SAVE_MS = 1000;
+/** The total size of the records that indexes have refused, and that wait for the end. */
+const POSTPONED_BYTES_MAX = 256 * MIB;
 const READ_BYTES = 256 * KIB;
 
 /** The content of FILE.progress. */
@@ -268,13 +278,31 @@ function readProgress(path: string): Progress {
   throw new CommandError(`Nothing to resume: ${name} is invalid`);
 }
 
+/** The put of a record, with the number of the record's line. */
+interface Put {
+  readonly type: "put";
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly lease: bigint;
+  readonly line: number;
+}
+
+interface BatchWriterOptions {
+  readonly source: Source;
+  readonly status: NodeStatus;
+  /** Connects to a shard of the database, such as `events#3`. */
+  readonly connectShard: (name: string) => Promise<Client>;
+}
+
 /** Groups records into transactions and keeps a limited number of them in flight. */
 export class BatchWriter implements AsyncDisposable {
   /** Records added so far. */
   records = 0;
   readonly #client: Client;
   readonly #source: Source;
-  readonly #isSharded: boolean;
+  readonly #connectShard: (name: string) => Promise<Client>;
+  /** The number of shards; 0 if the database has none. */
+  readonly #shards: number;
   readonly #database: string;
   /** The records that were skipped because their expiry time has passed. */
   #expired = 0;
@@ -297,17 +325,22 @@ export class BatchWriter implements AsyncDisposable {
    * win.
    */
   readonly #busy = new Set<string>();
-  readonly #puts: (PutOperation & { key: Uint8Array })[] = [];
+  /** The records that indexes have refused so far, by key, in the order of their lines. */
+  readonly #postponed = new Map<Key, Put>();
+  #postponedBytes = 0;
+  /** The current batch, by key. */
+  #puts = new Map<Key, Put>();
   #bytes = 0;
   #line = 0;
 
   constructor(
     client: Client,
-    { source, status }: { source: Source; status: NodeStatus },
+    { source, status, connectShard }: BatchWriterOptions,
   ) {
     this.#client = client;
     this.#source = source;
-    this.#isSharded = status.shards > 0;
+    this.#connectShard = connectShard;
+    this.#shards = status.shards;
     this.#database = status.database || "default";
     this.#originMs = status.timeMs - performance.now();
   }
@@ -322,17 +355,17 @@ export class BatchWriter implements AsyncDisposable {
       this.#expired++;
       return;
     }
-    // The key gets the exact deadline, not a TTL that starts whenever the put arrives. Otherwise, a
-    // record and the entries of its indexes would expire at different times.
+    // The key gets the exact deadline, not a TTL that starts whenever the put arrives. Otherwise,
+    // keys that expired together before the export would expire at different times.
     const lease = expiresAtMs < Infinity ? leaseOfDeadline(expiresAtMs) : 0n;
     const name = toLatin1(key);
     const bytes = key.length + value.length;
-    const isFull = this.#puts.length >= LIMITS.transactionOperationsMax ||
-      this.#bytes + bytes > BATCH_BYTES && this.#puts.length > 0;
+    const isFull = this.#puts.size >= LIMITS.transactionOperationsMax ||
+      this.#bytes + bytes > BATCH_BYTES && this.#puts.size > 0;
     if (isFull || this.#busy.has(name)) {
       return this.#makeRoom(name).then(() => this.add(record, line));
     }
-    this.#puts.push({ type: "put", key, value, lease });
+    this.#puts.set(name, { type: "put", key, value, lease, line });
     this.#busy.add(name);
     this.#bytes += bytes;
     this.#line = line;
@@ -364,6 +397,24 @@ export class BatchWriter implements AsyncDisposable {
     await this.#source.save();
   }
 
+  /**
+   * Writes the records that indexes have refused, because later lines may have freed their unique
+   * values. Call it after the last line and {@linkcode finish}. Returns the records that stay out.
+   */
+  async writePostponed(): Promise<RefusedKey[]> {
+    const putOf = (key: Key) => this.#postponed.get(key)!;
+    const left = await writeRefused(
+      this.#postponed.keys(),
+      (keys) => this.#write(keys.map(putOf)),
+    );
+    this.records -= left.size;
+    return Array.from(left, ([key, error]) => ({
+      key: fromLatin1(key),
+      line: putOf(key).line,
+      error,
+    })).sort((a, b) => a.line - b.line);
+  }
+
   /** After a failure: waits for the transactions in flight and saves the progress. */
   async [Symbol.asyncDispose](): Promise<void> {
     // When resumed, the import repeats everything from the first failed transaction on.
@@ -379,22 +430,75 @@ export class BatchWriter implements AsyncDisposable {
   }
 
   #send(): void {
-    const [puts, line] = [this.#puts.splice(0), this.#line];
-    if (puts.length === 0) return;
+    const [puts, line] = [this.#puts, this.#line];
+    if (puts.size === 0) return;
+    this.#puts = new Map();
     this.#bytes = 0;
-    const put = ({ key, value, lease }: PutOperation) =>
-      this.#client.put(key, value, defined({ lease }));
-    const writes = this.#isSharded
-      ? allWrites(puts.map(put))
-      : this.#client.transact({ then: puts });
+    const keys = [...puts.keys()];
+    const write = (keys: readonly Key[]) =>
+      this.#write(keys.map((key) => puts.get(key)!));
+    const batches = this.#shards > 0 ? keys.map((key) => [key]) : [keys];
+    const writes = allWrites(
+      batches.map((batch) => writeAccepted(batch, write)),
+    );
     this.#last = this.#last.then(async () => {
-      await writes;
-      for (const { key } of puts) this.#busy.delete(toLatin1(key));
-      await this.#source.done(line);
+      const refused = (await writes).flat();
+      for (const key of keys) {
+        this.#busy.delete(key);
+        // The last line of a key wins, also against an earlier line that was postponed.
+        this.#forgetPostponed(key);
+      }
+      for (const key of refused) this.#postpone(key, puts.get(key)!);
+      // A resumed import must read the postponed records again.
+      const [first] = this.#postponed.values();
+      await this.#source.done(first === undefined ? line : first.line - 1);
     });
     this.#inFlight.push(this.#last);
     // Mark both promises as handled. A failure is reported later, when its promise is awaited in
     // the order of the lines.
     void Promise.allSettled([writes, this.#last]);
   }
+
+  /** Writes records of one shard in one transaction. */
+  async #write(puts: readonly Put[]): Promise<void> {
+    const { key, value, lease } = puts[0]!;
+    if (puts.length === 1) await this.#client.put(key, value, { lease });
+    else if (puts.length <= LIMITS.transactionOperationsMax) {
+      await this.#client.transact({ then: puts });
+    } else if (this.#shards === 0) await writeNested(this.#client, puts);
+    else {
+      const name = `${this.#database}#${shardOf(key, this.#shards)}`;
+      await using shard = await this.#connectShard(name);
+      await writeNested(shard, puts);
+    }
+  }
+
+  /** @throws {CommandError} if the postponed records would take too much memory. */
+  #postpone(key: Key, put: Put): void {
+    this.#postponed.set(key, put);
+    this.#postponedBytes += key.length + put.value.length;
+    if (this.#postponedBytes <= POSTPONED_BYTES_MAX) return;
+    throw new CommandError(
+      `Indexes have refused more than ${POSTPONED_BYTES_MAX} bytes of records. ` +
+        "Drop the indexes with dkv index drop, and create them again after the import",
+    );
+  }
+
+  #forgetPostponed(key: Key): void {
+    const put = this.#postponed.get(key);
+    if (put === undefined) return;
+    this.#postponed.delete(key);
+    this.#postponedBytes -= key.length + put.value.length;
+  }
+}
+
+/** Writes more records in one transaction than `Client.transact` takes. */
+async function writeNested(shard: Client, puts: readonly Put[]): Promise<void> {
+  const operations = puts.map((put): Operation => ({
+    ...put,
+    returnPrevious: false,
+  }));
+  const then = nested(operations, (transaction) => transaction);
+  const request = { compares: [], then, else: [] };
+  await shard.request(KEY_VALUE_METHODS.Transact, request, { write: true });
 }

@@ -5,12 +5,14 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { counted, formatTime, printable, shortened } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
 import { rangeOf, type Target, toRange } from "../../client/keys.ts";
 import { bytesField, Entry } from "../../client/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
+import { type RevertCalls, Reverter } from "../../proto/formats/revert.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import {
   type Difference,
@@ -28,6 +30,7 @@ import { defined, moment, number, toggle, unixMsOf } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
 import { QueueCounter } from "../left_out.ts";
+import { noteRefused, refusedJson } from "../refused_keys.ts";
 import {
   keyOf,
   KEYS_FLAGS,
@@ -111,14 +114,16 @@ export const diff = command({
   flags: PERIOD_FLAGS,
   async run(cli) {
     let count = 0;
-    await forEachPage(cli, async (shard, period) => {
-      const request = { ...period, countOnly: false };
-      const page = await shard.request(HISTORY_METHODS.Diff, request);
-      count += page.differences.length;
-      for (const difference of page.differences) {
-        await printDifference(cli, difference);
-      }
-      return page.next;
+    await forEachShard(cli, async (shard, period) => {
+      let { start } = period.range;
+      do {
+        const page = await diffPage(shard, period, start);
+        count += page.differences.length;
+        for (const difference of page.differences) {
+          await printDifference(cli, difference);
+        }
+        start = page.next;
+      } while (start.length > 0);
     });
     if (count === 0) return notFound("Nothing has changed");
   },
@@ -150,38 +155,73 @@ export const revert = command({
   details: [
     "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted. Keys get their old values and expiry times back. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time or revision.",
     "It leaves keys alone that have changed after --until, or while it runs; the exit code is then 1. It also leaves alone keys with a lease, and old values whose TTL has ended. It never changes queues, locks or users.",
+    "Indexes follow the keys. If an old value would be a duplicate in a unique index at the end, the command leaves that key alone, names it, and exits with 1. --dry-run doesn't find such keys.",
   ],
   examples: ["dkv put draft oops", "dkv revert draft --last"],
   flags: { ...PERIOD_FLAGS, "dry-run": toggle("only print what would happen") },
   async run(cli) {
     const { "dry-run": dryRun = false } = cli.flags;
-    const total = { reverted: 0, conflicts: 0, skipped: 0 };
+    const reverter = new Reverter();
     const queues = new QueueCounter();
-    await forEachPage(cli, async (shard, period) => {
-      const request = { ...period, dryRun };
-      const page = await shard.request(HISTORY_METHODS.Revert, request, {
-        write: !dryRun,
-      });
-      total.reverted += page.reverted;
-      total.conflicts += page.conflicts;
-      total.skipped += page.skipped;
-      const isLastOfShard = page.next.length === 0;
-      if (isLastOfShard) await queues.add(shard, boundsOf(targetOf(cli)));
-      return page.next;
+    await forEachShard(cli, async (shard, period) => {
+      const calls = revertCalls(shard, { period, dryRun });
+      await reverter.revertShard(toLatin1(period.range.start), calls);
+      await queues.add(shard, period.range);
     });
-    const { reverted, conflicts, skipped } = total;
+    const { reverted, conflicts, skipped } = reverter;
+    const refused = Array.from(
+      reverter.refused,
+      ([key, error]) => ({ key: fromLatin1(key), error }),
+    );
     const parts = [
       `${counted(reverted, "key")} ${dryRun ? "would be " : ""}reverted`,
       conflicts > 0 && `${conflicts} left alone because of later changes`,
       skipped > 0 &&
       `${skipped} left alone because of a lease, a TTL or their size`,
+      refused.length > 0 && `${refused.length} left alone because of an index`,
     ];
-    await cli.print(total, parts.filter(Boolean).join("; "));
+    await cli.print(
+      { reverted, conflicts, skipped, ...refusedJson(refused) },
+      parts.filter(Boolean).join("; "),
+    );
+    noteRefused(refused);
     const untouched = queues.describe();
     if (untouched !== null) note(`dkv: a revert leaves out ${untouched}`);
-    return conflicts > 0 ? EXIT.notFound : EXIT.done;
+    return conflicts + refused.length > 0 ? EXIT.notFound : EXIT.done;
   },
 });
+
+function revertCalls(
+  shard: Client,
+  { period, dryRun }: { period: Period; dryRun: boolean },
+): RevertCalls {
+  const revert = (fields: Pick<RevertRequest, "range" | "keys">) =>
+    shard.request(HISTORY_METHODS.Revert, { ...period, ...fields, dryRun }, {
+      write: !dryRun,
+    });
+  return {
+    async revertPage(start) {
+      const range = { ...period.range, start: fromLatin1(start) };
+      const page = await revert({ range, keys: [] });
+      return { ...page, next: toLatin1(page.next) };
+    },
+    revertKeys: (keys) =>
+      revert({ range: period.range, keys: keys.map(fromLatin1) }),
+    async diffPage(start) {
+      const page = await diffPage(shard, period, fromLatin1(start));
+      const keys = page.differences
+        .map(({ from, to }) => toLatin1((from ?? to)!.key));
+      return { keys, next: toLatin1(page.next) };
+    },
+  };
+}
+
+/** The page of the differences that begins at the key `start`. */
+function diffPage(shard: Client, period: Period, start: Uint8Array) {
+  const range = { ...period.range, start };
+  const request = { ...period, range, countOnly: false };
+  return shard.request(HISTORY_METHODS.Diff, request);
+}
 
 /** The keys that `diff` compares, and `revert` changes. */
 function targetOf(cli: Invocation<typeof PERIOD_FLAGS>): Target {
@@ -190,13 +230,17 @@ function targetOf(cli: Invocation<typeof PERIOD_FLAGS>): Target {
   return isAll ? { prefix: "" } : selectedKeys(cli);
 }
 
-/**
- * Calls `take` for each page of the keys, with the revisions of the period that the flags select.
- * `take` returns the key at which the next page starts, which is empty after the last page.
- */
-async function forEachPage(
+/** The keys that the flags select, and the revisions of both moments in one shard. */
+interface Period {
+  readonly range: Range;
+  readonly fromRevision: number;
+  readonly toRevision: number;
+}
+
+/** Calls `take` for each shard that may have some of the keys, one shard after the other. */
+async function forEachShard(
   cli: Invocation<typeof PERIOD_FLAGS>,
-  take: (shard: Client, request: RevertRequest) => Promise<Uint8Array>,
+  take: (shard: Client, period: Period) => Promise<void>,
 ): Promise<void> {
   const { at: atMs, until: untilMs = 0, last: isLast } = cli.flags;
   let { revision } = cli.flags;
@@ -215,14 +259,8 @@ async function forEachPage(
       toRevision: await locate(shard, unixMsOf(untilMs, timeMs)),
     };
   };
-  const run = async (shard: Client) => {
-    const revisions = await revisionsOf(shard);
-    let next = start;
-    do next = await take(shard, {
-      ...revisions,
-      range: { start: next, end },
-    }); while (next.length > 0);
-  };
+  const run = async (shard: Client) =>
+    await take(shard, { ...await revisionsOf(shard), range: { start, end } });
   if (atMs === undefined || shardKeyOfRange(start, end) !== null) {
     await using shard = await connectShard(cli, target);
     if (isLast) {

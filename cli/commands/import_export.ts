@@ -25,6 +25,7 @@ import { BatchWriter, Source } from "../importer.ts";
 import type { Invocation } from "../invocation.ts";
 import { ExportChecksum, formatRecord } from "../json_lines.ts";
 import { describeCluster, LockCounter, QueueCounter } from "../left_out.ts";
+import { noteRefused, refusedJson } from "../refused_keys.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
 import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
 
@@ -46,7 +47,7 @@ export const exporting = command({
   usage: ["[PREFIX]", "--from KEY --to KEY"],
   about: "write keys and values as JSON lines",
   details: [
-    "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Keys with a TTL or a lease get expiresAt. Queues with their messages, leases, locks, elections, users, roles and other databases are not exported. The command prints how many it leaves out; dkv backup saves them. The first line is the revision of the cluster, and the last line is a checksum. With --file, the file appears only when the export is complete.",
+    "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Keys with a TTL or a lease get expiresAt. Indexes, queues with their messages, leases, locks, elections, users, roles and other databases are not exported. The command prints how many it leaves out; dkv backup saves them. The first line is the revision of the cluster, and the last line is a checksum. With --file, the file appears only when the export is complete.",
   ],
   permissions: ["write"],
   examples: ["dkv export > all.jsonl", "dkv export gre --file greetings.jsonl"],
@@ -167,6 +168,7 @@ export const importing = command({
   details: [
     "Import into a new cluster before anything else uses it: an empty cluster continues after the revisions of the exported one, so that fencing tokens of its locks don't recur.",
     "The whole input is checked first: if a line is invalid, or an export fails its checksum, nothing is imported. --resume continues an interrupted import; its progress is in FILE.progress. Standard input, -, is first copied to a temporary file.",
+    "Indexes follow the keys. If a record would be a duplicate in a unique index at the end, the command leaves that record out, names it, and exits with 1.",
   ],
   permissions: ["write"],
   examples: ["dkv import all.jsonl", "dkv export | dkv import -"],
@@ -196,7 +198,11 @@ export const importing = command({
       const { database, cluster } = status;
       const name = database || "default";
       source.setTarget(`database ${name} of cluster ${cluster}`);
-      await using writer = new BatchWriter(client, { source, status });
+      await using writer = new BatchWriter(client, {
+        source,
+        status,
+        connectShard: (shard) => connect(cli, { ...PATIENT, shard }),
+      });
       const progress = new ProgressBar("importing");
       await source.each(stop.abortSignal, async (record, line) => {
         if (isFirst) await continueAfter(source.revision, { client, cli });
@@ -205,6 +211,7 @@ export const importing = command({
         progress.update(writer.records, source.fraction);
       });
       await writer.finish();
+      const refused = stop.received ? [] : await writer.writePostponed();
       const seconds = progress.end();
       if (stop.received !== null) {
         note(`dkv: interrupted; ${source.hint()}`);
@@ -213,8 +220,10 @@ export const importing = command({
       await source.removeProgress();
       const { records } = writer;
       const text = summary("imported", { records, seconds });
-      await cli.print({ records, seconds }, text);
+      await cli.print({ records, seconds, ...refusedJson(refused) }, text);
       for (const warning of writer.warnings()) note(`dkv: ${warning}`);
+      noteRefused(refused);
+      return refused.length > 0 ? EXIT.notFound : EXIT.done;
     } catch (error) {
       if (isFirst) throw error;
       note(`dkv: ${source.hint()}`);

@@ -202,7 +202,8 @@ export const HISTORY_DIFF: pb.ClientMethod<DiffRequest, DiffResponse, "unary"> =
 
 /**
  * Undoes one page of the differences that Diff returns, in one transaction. Repeating the call has
- * no effect.
+ * no effect. If an index refuses an old value, the call fails with UNIQUE_VIOLATION or
+ * INDEX_VALUE_INVALID, and changes nothing; `keys` then selects a part of the page.
  */
 export const HISTORY_REVERT: pb.ClientMethod<RevertRequest, RevertResponse, "unary"> = {
   path: "/kvstore.v1.History/Revert",
@@ -3789,9 +3790,15 @@ export interface RevertRequest {
   readonly toRevision?: number | undefined;
   /**
    * Change nothing, but respond as the revert would now. It needs the same permissions, but no
-   * quota.
+   * quota. It doesn't find the old values that an index would refuse.
    */
   readonly dryRun?: boolean | undefined;
+  /**
+   * If not empty, the call undoes the differences of exactly these keys of the range, in one
+   * transaction, instead of a page. Use it for keys that exchange the values of a unique index. At
+   * most 4,000 keys, whose old values must fit into one request together.
+   */
+  readonly keys?: readonly (string)[] | undefined;
 }
 
 export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): void {
@@ -3808,6 +3815,11 @@ export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): v
   }
   if (message.dryRun !== undefined) {
     writer.boolean(4, message.dryRun);
+  }
+  if (message.keys !== undefined) {
+    for (const element of message.keys) {
+      writer.latin1(5, element);
+    }
   }
 }
 

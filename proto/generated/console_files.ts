@@ -48,6 +48,7 @@ import base_http2_headers_ts from "../../base/http2/headers.ts" with { type: "te
 import base_http2_message_reader_ts from "../../base/http2/message_reader.ts" with { type: "text" };
 import base_latin1_ts from "../../base/latin1.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
+import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "text" };
 import base_text_ts from "../../base/text.ts" with { type: "text" };
 import base_timer_ts from "../../base/timer.ts" with { type: "text" };
 import client_transport_channel_ts from "../../client/transport/channel.ts" with { type: "text" };
@@ -67,6 +68,7 @@ import proto_formats_folder_ts from "../../proto/formats/folder.ts" with { type:
 import proto_formats_heartbeat_ts from "../../proto/formats/heartbeat.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
+import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
 import proto_formats_write_id_ts from "../../proto/formats/write_id.ts" with { type: "text" };
 import proto_generated_console_ts from "../../proto/generated/console.ts" with { type: "text" };
@@ -98,6 +100,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/http2/message_reader.ts": base_http2_message_reader_ts,
   "base/latin1.ts": base_latin1_ts,
   "base/protobuf.ts": base_protobuf_ts,
+  "base/refused_writes.ts": base_refused_writes_ts,
   "base/text.ts": base_text_ts,
   "base/timer.ts": base_timer_ts,
   "client/transport/channel.ts": client_transport_channel_ts,
@@ -117,6 +120,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/heartbeat.ts": proto_formats_heartbeat_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
+  "proto/formats/revert.ts": proto_formats_revert_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,
   "proto/formats/write_id.ts": proto_formats_write_id_ts,
   "proto/generated/console.ts": proto_generated_console_ts,

@@ -315,7 +315,8 @@ export const HISTORY_DIFF: pb.ServerMethod<DiffRequest, DiffResponse, "unary"> =
 
 /**
  * Undoes one page of the differences that Diff returns, in one transaction. Repeating the call has
- * no effect.
+ * no effect. If an index refuses an old value, the call fails with UNIQUE_VIOLATION or
+ * INDEX_VALUE_INVALID, and changes nothing; `keys` then selects a part of the page.
  */
 export const HISTORY_REVERT: pb.ServerMethod<RevertRequest, RevertResponse, "unary"> = {
   path: "/kvstore.v1.History/Revert",
@@ -8831,9 +8832,15 @@ export interface RevertRequest {
   readonly toRevision: number;
   /**
    * Change nothing, but respond as the revert would now. It needs the same permissions, but no
-   * quota.
+   * quota. It doesn't find the old values that an index would refuse.
    */
   readonly dryRun?: boolean | undefined;
+  /**
+   * If not empty, the call undoes the differences of exactly these keys of the range, in one
+   * transaction, instead of a page. Use it for keys that exchange the values of a unique index. At
+   * most 4,000 keys, whose old values must fit into one request together.
+   */
+  readonly keys: readonly (string)[];
 }
 
 export function readRevertRequest(reader: pb.Reader): RevertRequest {
@@ -8841,6 +8848,7 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
   let $fromRevision: RevertRequest["fromRevision"] = 0;
   let $toRevision: RevertRequest["toRevision"] = 0;
   let $dryRun: RevertRequest["dryRun"];
+  const $keys: RevertRequest["keys"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8861,11 +8869,16 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
         $dryRun = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        reader.countElement($keys);
+        $keys.push(reader.latin1());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
   $range ??= reader.absent(readRange);
-  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, dryRun: $dryRun };
+  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, dryRun: $dryRun, keys: $keys };
 }
 
 export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): void {
@@ -8882,6 +8895,9 @@ export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): v
   }
   if (message.dryRun !== undefined) {
     writer.boolean(4, message.dryRun);
+  }
+  for (const element of message.keys) {
+    writer.latin1(5, element);
   }
 }
 

@@ -315,7 +315,8 @@ export const HISTORY_DIFF: pb.ClientMethod<DiffRequest, DiffResponse, "unary"> =
 
 /**
  * Undoes one page of the differences that Diff returns, in one transaction. Repeating the call has
- * no effect.
+ * no effect. If an index refuses an old value, the call fails with UNIQUE_VIOLATION or
+ * INDEX_VALUE_INVALID, and changes nothing; `keys` then selects a part of the page.
  */
 export const HISTORY_REVERT: pb.ClientMethod<RevertRequest, RevertResponse, "unary"> = {
   path: "/kvstore.v1.History/Revert",
@@ -8828,9 +8829,15 @@ export interface RevertRequest {
   readonly toRevision: number;
   /**
    * Change nothing, but respond as the revert would now. It needs the same permissions, but no
-   * quota.
+   * quota. It doesn't find the old values that an index would refuse.
    */
   readonly dryRun?: boolean | undefined;
+  /**
+   * If not empty, the call undoes the differences of exactly these keys of the range, in one
+   * transaction, instead of a page. Use it for keys that exchange the values of a unique index. At
+   * most 4,000 keys, whose old values must fit into one request together.
+   */
+  readonly keys?: readonly (string | Uint8Array)[] | undefined;
 }
 
 export function readRevertRequest(reader: pb.Reader): RevertRequest {
@@ -8838,6 +8845,7 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
   let $fromRevision: RevertRequest["fromRevision"] = 0;
   let $toRevision: RevertRequest["toRevision"] = 0;
   let $dryRun: RevertRequest["dryRun"];
+  let $keys: NonNullable<RevertRequest["keys"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8858,10 +8866,15 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
         $dryRun = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        reader.countElement($keys ??= []);
+        $keys.push(reader.textOrBytes());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, dryRun: $dryRun };
+  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, dryRun: $dryRun, keys: $keys };
 }
 
 export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): void {
@@ -8878,6 +8891,11 @@ export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): v
   }
   if (message.dryRun !== undefined) {
     writer.boolean(4, message.dryRun);
+  }
+  if (message.keys !== undefined) {
+    for (const element of message.keys) {
+      writer.textOrBytes(5, element);
+    }
   }
 }
 

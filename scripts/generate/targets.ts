@@ -109,7 +109,7 @@ export const TARGETS: readonly Target[] = [
     ],
     required:
       /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest)\.range|GetQueueResponse\.status|Index(Info|Range)\.index)$/,
-    optional: /\.(writeId|enqueues)$/,
+    optional: /\.(writeId|enqueues)$|^RevertRequest\.keys$/,
   },
   {
     // Browsers download it.

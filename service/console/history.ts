@@ -7,23 +7,23 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useState } from "preact/hooks";
-import type { ClientMethod } from "../../base/protobuf.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
+import { Reverter } from "../../proto/formats/revert.ts";
 import {
   type Difference,
-  type DiffRequest,
+  type DiffResponse,
   HISTORY_METHODS,
   KEY_VALUE_METHODS,
   type Range,
-  type RevertRequest,
 } from "../../proto/generated/console.ts";
 import { type Action, actionButton } from "./action.ts";
 import {
   type Bytes,
   call,
   callShards,
+  inTurn,
   keyRange,
   shardsOf,
   stream,
@@ -59,11 +59,12 @@ import {
   when,
 } from "./view.ts";
 
-const { a, button, code, details, div, section, span, summary } = tags;
+const { a, button, code, details, div, li, section, span, summary, ul } = tags;
 const { Diff, LastChange, Locate, Revert, Versions } = HISTORY_METHODS;
 const { List } = KEY_VALUE_METHODS;
 
 const PAGE_KEYS = 100;
+const REFUSED_KEYS_SHOWN = 10;
 
 /** The keys and moments that the URL selects. Times are in Unix milliseconds. */
 interface Selection {
@@ -207,23 +208,21 @@ function viewSwitch(current: "state" | undefined): VNode {
   return div({ class: "switch" }, links);
 }
 
-/** The fields of a request besides its keys and revisions, and the signal of the call. */
-type Paging = Pick<DiffRequest & RevertRequest, "countOnly" | "dryRun"> & {
+interface Paging {
   readonly span: Span;
   readonly signal: AbortSignal;
-};
+}
 
-/** Calls a method for all pages of all shards. */
-async function* pagesOf<Page extends { next: Bytes }>(
-  method: ClientMethod<DiffRequest & RevertRequest, Page>,
-  { span, signal, ...fields }: Paging,
-): AsyncGenerator<Page> {
+/** Yields all pages of the differences in all shards. */
+async function* diffPages(
+  { span, signal, countOnly = false }: Paging & { countOnly?: boolean },
+): AsyncGenerator<DiffResponse> {
   for (const { database, ...revisions } of span.revisions) {
     let { start } = span.range;
     do {
       const range = { ...span.range, start };
-      const request = { ...fields, ...revisions, range };
-      const page = await call(method, request, { database, signal });
+      const request = { ...revisions, range, countOnly };
+      const page = await call(Diff, request, { database, signal });
       yield page;
       start = page.next;
     } while (start !== "");
@@ -235,7 +234,7 @@ function Changes({ span }: { span: Span }): VNode {
   const inputs = [span.range, span.revisions];
   const list = useLoad(async (signal) => {
     const all: Difference[] = [];
-    for await (const page of pagesOf(Diff, { span, signal })) {
+    for await (const page of diffPages({ span, signal })) {
       if (all.push(...page.differences) >= limit) break;
     }
     return all;
@@ -274,7 +273,7 @@ function Changes({ span }: { span: Span }): VNode {
 
 async function countChanges(span: Span, signal: AbortSignal) {
   const sums = { created: 0, changed: 0, deleted: 0 };
-  for await (const page of pagesOf(Diff, { span, signal, countOnly: true })) {
+  for await (const page of diffPages({ span, signal, countOnly: true })) {
     sums.created += page.created;
     sums.changed += page.changed;
     sums.deleted += page.deleted;
@@ -330,14 +329,17 @@ function revertAction(span: Span): Action {
     isDestructive: true,
     ...span.range.start === "" && { confirmation: "all" },
     command: () => commandText("revert", operands, options),
-    run: (_, { signal, report }) => revert({ span, signal }, report),
+    run: (_, { signal, report }) =>
+      revert({ span, signal }, report).then(outcomeView),
   };
 }
 
 function RevertPreview({ span }: { span: Span }): ComponentChildren {
   const [progress, report] = useState("");
   const { data, error } = useLoad(
-    (signal) => revert({ span, signal, dryRun: true }, report),
+    (signal) =>
+      revert({ span, signal, dryRun: true }, report)
+        .then((outcome) => outcomeText(outcome, "will be reverted")),
     [],
   );
   const text = error?.message ?? data ?? `counting… ${progress}`;
@@ -352,27 +354,59 @@ function RevertPreview({ span }: { span: Span }): ComponentChildren {
   }`;
 }
 
-/**
- * Reverts the changes page by page, or with `dryRun` only counts them. Returns the outcome in
- * words.
- */
+/** Reverts the changes in all shards, or with `dryRun` only counts them. */
 async function revert(
-  paging: Paging,
+  { span, signal, ...fields }: Paging & { dryRun?: true },
   report: (progress: string) => void,
-): Promise<string> {
-  let [reverted, conflicts, skipped] = [0, 0, 0];
-  for await (const page of pagesOf(Revert, paging)) {
-    reverted += page.reverted;
-    conflicts += page.conflicts;
-    skipped += page.skipped;
-    report(`${counted(reverted, "key")} so far`);
+): Promise<Reverter> {
+  const reverter = new Reverter((reverted) =>
+    report(`${counted(reverted, "key")} so far`)
+  );
+  for (const { database, ...revisions } of span.revisions) {
+    const options = { database, signal };
+    const from = (start: Bytes) => ({
+      ...revisions,
+      range: { ...span.range, start },
+    });
+    await reverter.revertShard(span.range.start, {
+      revertPage: (start) =>
+        call(Revert, { ...from(start), ...fields }, options),
+      revertKeys: (keys) =>
+        inTurn(() =>
+          call(Revert, { ...from(span.range.start), ...fields, keys }, options)
+        ),
+      async diffPage(start) {
+        const { differences, next } = await call(Diff, from(start), options);
+        const keys = differences.map(({ from, to }) => (from ?? to)!.key);
+        return { keys, next };
+      },
+    });
   }
+  return reverter;
+}
+
+/** The numbers of a revert in words. `verb` completes the first sentence. */
+function outcomeText(
+  { reverted, conflicts, skipped, refused }: Reverter,
+  verb: string,
+): string {
   return [
-    `${counted(reverted, "key")} ${paging.dryRun ? "will be " : ""}reverted.`,
+    `${counted(reverted, "key")} ${verb}.`,
     conflicts > 0 && `${conflicts} left alone because of later changes.`,
     skipped > 0 &&
     `${skipped} left alone because of a lease, a TTL or their size.`,
+    refused.size > 0 && `${refused.size} left alone because of an index:`,
   ].filter(Boolean).join(" ");
+}
+
+/** What a revert has done, with the first keys that an index has refused. */
+function outcomeView(reverter: Reverter): ComponentChildren {
+  const items = [...reverter.refused].slice(0, REFUSED_KEYS_SHOWN)
+    .map(([key, { message }]) => li(null, keyView(key), `: ${message}`));
+  return [
+    outcomeText(reverter, "reverted"),
+    items.length > 0 && ul(null, items),
+  ];
 }
 
 function State({ span }: { span: Span }): VNode {

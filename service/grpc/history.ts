@@ -17,7 +17,7 @@ import { DkvError } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
-import { checkRevision } from "../../store/operations/validate.ts";
+import { checkRevision, printable } from "../../store/operations/validate.ts";
 import { encodeCommand, type TransactRequest } from "../../store/command.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { checkRequest } from "../../store/operations/table.ts";
@@ -29,9 +29,15 @@ import {
   isSame,
   mayRevert,
 } from "../../store/reads/history.ts";
-import { rangeOf } from "../../store/range.ts";
+import { isWithin, rangeOf } from "../../store/range.ts";
 import { PAGE_BYTES } from "../../store/reads/range_read.ts";
-import { entryBytes, sumBytes } from "../../store/result.ts";
+import {
+  entryBytes,
+  type OperationResult,
+  sumBytes,
+} from "../../store/result.ts";
+import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
+import { nested } from "../../proto/formats/nested_transaction.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
@@ -39,11 +45,13 @@ import { checkRange } from "./requests.ts";
 import type { TimelineView, Views } from "../../cluster/group/views.ts";
 import type { View } from "../../store/reads/view.ts";
 
-/**
- * The most keys or versions on a page. A revert makes one transaction of a page, so this must be
- * below the lowest possible setting of `transactionOperationsMax`.
- */
+/** The most keys or versions on a page. A revert makes one transaction of a page. */
 const PAGE_KEYS = 100;
+/**
+ * The most keys that a revert may name. Each key takes three of the `nestedOperationsMax`
+ * operations of a transaction: a nested transaction, its comparison and its write.
+ */
+const NAMED_KEYS_MAX = 4000;
 /** Finding the time of a version takes about a millisecond. */
 const VERSIONS_PER_STEP = 4;
 const DENSITY_PARTS = 60;
@@ -102,9 +110,9 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
   },
 
   /**
-   * Undoes one page of the differences in one transaction. Keys that have changed since
-   * `toRevision` stay as they are, so it does no more than a preview has shown, and repeating it
-   * has no effect.
+   * Undoes one page of the differences, or the named keys, in one transaction. Keys that have
+   * changed since `toRevision` stay as they are, so it does no more than a preview has shown, and
+   * repeating it has no effect.
    */
   async Revert(query, { service }, options) {
     if (options.writeId && query.toRevision === 0) {
@@ -112,11 +120,9 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
         "A revert with a write id needs to_revision: a retry must find the same keys";
       throw new DkvError("MALFORMED", text);
     }
-    const { differences: some, toRevision, next } = await differences(
-      service,
-      { ...query, countOnly: false },
-      options,
-    );
+    const { differences: some, toRevision, next } = query.keys.length > 0
+      ? await differencesOfKeys(service, query, options)
+      : await differences(service, { ...query, countOnly: false }, options);
     if (query.fromRevision > toRevision) {
       const text =
         `Cannot go back from revision ${toRevision} to the later revision ${query.fromRevision}`;
@@ -242,15 +248,52 @@ function differences(
   checkRevision(query.fromRevision);
   checkRevision(query.toRevision);
   const limit = countOnly ? 0 : PAGE_KEYS;
-  const bytesOf = ({ differences }: DiffPage) =>
-    differences.reduce(
-      (sum, difference) => sum + differenceBytes(difference),
-      0,
-    );
   return service.reads.read(
     { type: "read", range: query.range },
-    { ...options, bytesOf },
+    { ...options, bytesOf: pageBytes },
     ({ history }) => history.diff({ ...query, limit }),
+  );
+}
+
+function pageBytes(page: Pick<DiffPage, "differences">): number {
+  return page.differences.reduce(
+    (sum, difference) => sum + differenceBytes(difference),
+    0,
+  );
+}
+
+/**
+ * The differences of the keys that a revert names, as a last page.
+ *
+ * @throws {DkvError} TOO_MANY_OPERATIONS, REQUEST_TOO_LARGE; MALFORMED for a key outside the range
+ */
+function differencesOfKeys(
+  service: KeyValueService,
+  query: api.RevertRequest,
+  options: CallOptions,
+): Promise<Omit<DiffPage, "counts">> {
+  const { range, keys } = query;
+  checkRange(range);
+  checkRevision(query.fromRevision);
+  checkRevision(query.toRevision);
+  if (keys.length > NAMED_KEYS_MAX) {
+    const text =
+      `Too many keys to revert together: ${keys.length}, at most ${NAMED_KEYS_MAX}`;
+    throw new DkvError("TOO_MANY_OPERATIONS", text);
+  }
+  const outside = keys.find((key) =>
+    !isWithin(range, key) || isBookkeeping(key)
+  );
+  if (outside !== undefined) {
+    const text = `The key ${printable(outside)} is outside the revert's range`;
+    throw new DkvError("MALFORMED", text);
+  }
+  // A difference has two values, and only the old value goes into the request.
+  const bytesMax = 2 * service.settings.requestBytesMax;
+  return service.reads.read(
+    { type: "read", range },
+    { ...options, bytesOf: pageBytes },
+    ({ history }) => history.diffKeys({ ...query, bytesMax }),
   );
 }
 
@@ -289,9 +332,8 @@ async function undoAll(
     request = undoing(wanted, () => []);
   }
   const { results } = await service.write(request, options);
-  const changed = wanted.filter((_, at) =>
-    results[at]?.type === "transact" && !results[at].succeeded
-  );
+  const wasUnchanged = results.flatMap(innermostOutcomes);
+  const changed = wanted.filter((_, at) => wasUnchanged[at] === false);
   const counting = changed.length === 0
     ? Promise.resolve(0)
     : service.reads.read(
@@ -303,6 +345,13 @@ async function undoAll(
   const conflicts = await (dryRun ? counting : afterChange(counting, text));
   const reverted = wanted.length - changed.length;
   return { reverted, conflicts, skipped: some.length - wanted.length };
+}
+
+/** For each transaction without further transactions inside: whether its comparisons held. */
+function innermostOutcomes(result: OperationResult): boolean[] {
+  if (result.type !== "transact") return [];
+  const inner = result.results.flatMap(innermostOutcomes);
+  return inner.length > 0 ? inner : [result.succeeded];
 }
 
 /**
@@ -330,12 +379,13 @@ function undoing(
   some: readonly Difference[],
   operationsOf: (difference: Difference) => Operation[],
 ): TransactRequest {
-  const then = some.map((difference): Operation => ({
+  const guarded = some.map((difference): Operation => ({
     type: "transact",
     compares: [unchanged(difference)],
     then: operationsOf(difference),
     else: [],
   }));
+  const then = nested(guarded, (transaction) => transaction);
   return { type: "transact", compares: [], then, else: [] };
 }
 

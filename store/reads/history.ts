@@ -5,6 +5,7 @@
  */
 
 import { compareBytes } from "../../base/byte_order.ts";
+import { DkvError } from "../../base/errors.ts";
 import {
   deadlineOf,
   isDeadline,
@@ -210,6 +211,45 @@ export class HistoryView {
       if (rest !== null) yield;
     }
     return page("");
+  }
+
+  /**
+   * Like {@linkcode diff}, for some single keys instead of a range.
+   *
+   * @throws {DkvError} REQUEST_TOO_LARGE if several differences have more than `bytesMax` together
+   */
+  *diffKeys(
+    query: Pick<DiffQuery, "fromRevision" | "toRevision"> & {
+      readonly keys: readonly Key[];
+      readonly bytesMax: number;
+    },
+  ): Steps<Omit<DiffPage, "counts">> {
+    const [from = 0, toRevision = 0] = [query.fromRevision, query.toRevision]
+      .map((revision) => this.#store().ranges.pointOf(revision).revision);
+    const differences: Difference[] = [];
+    let totalBytes = 0;
+    let stepBytes = 0;
+    for (const key of new Set(query.keys)) {
+      const difference = {
+        key,
+        from: this.#entryAt(key, from),
+        to: this.#entryAt(key, toRevision),
+      };
+      if (!isSame(difference.from, difference.to)) {
+        differences.push(difference);
+        totalBytes += differenceBytes(difference);
+      }
+      if (totalBytes > query.bytesMax && differences.length > 1) {
+        const text =
+          `The old and new values of the keys have more than ${query.bytesMax} bytes`;
+        throw new DkvError("REQUEST_TOO_LARGE", text);
+      }
+      stepBytes += differenceBytes(difference) + readCostBytes(difference);
+      if (stepBytes < PAGE_BYTES) continue;
+      stepBytes = 0;
+      yield;
+    }
+    return { differences, toRevision, next: "" };
   }
 
   /**
