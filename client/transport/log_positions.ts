@@ -32,12 +32,14 @@ const CLUSTER_WRITE_REGEXP =
 /** The newest index of one log that the client has seen. */
 export class LogPosition {
   index = 0;
-  /** By `performance.now()`. */
+  /** By `performance.now()`, which may stand still while the machine sleeps. */
   #freshUntilMs = -Infinity;
+  /** The same time by `Date.now()`, which goes on during a sleep, but may be set back. */
+  #freshUntilWallMs = -Infinity;
 
   /** False if the client should ask for the current index before it sends a new write. */
   get isFresh(): boolean {
-    return performance.now() < this.#freshUntilMs;
+    return this.#leftMs() > 0;
   }
 
   /** Call with the applied index that a node has just reported. */
@@ -57,7 +59,17 @@ export class LogPosition {
   }
 
   #keepFresh(ms: number): void {
-    this.#freshUntilMs = Math.max(this.#freshUntilMs, performance.now() + ms);
+    const leftMs = Math.max(this.#leftMs(), ms);
+    this.#freshUntilMs = performance.now() + leftMs;
+    this.#freshUntilWallMs = Date.now() + leftMs;
+  }
+
+  /** How long the index stays fresh, by the clock that has advanced more. */
+  #leftMs(): number {
+    return Math.min(
+      this.#freshUntilMs - performance.now(),
+      this.#freshUntilWallMs - Date.now(),
+    );
   }
 }
 
