@@ -638,14 +638,30 @@ export class AdminService {
   }
 
   #place(groups: number, replicas: number): Hosts[] {
-    const hosts = placeNewGroups(this.#options.state(), { groups, replicas });
-    if (hosts[0]?.length === 0) {
-      const text =
-        "No node can have another database: all are draining, have a full disk, or are down";
-      throw new DkvError("MEMBERSHIP_REFUSED", text);
-    }
+    const state = this.#options.state();
+    const hosts = placeNewGroups(state, { groups, replicas });
+    if (hosts[0]?.length === 0) throw noHostError(state);
     return hosts.map((hosts) => ({ hosts }));
   }
+}
+
+/** The error if no node can take a replica. It is DISK_FULL if free space would help. */
+function noHostError({ nodes }: ClusterState): DkvError {
+  const full = nodes.filter((node) =>
+    node.isDiskFull && !node.isDraining && node.downSinceMs === null
+  );
+  const text = "No node can have another database";
+  if (full.length === 0) {
+    const reason = "all are draining or down";
+    return new DkvError("MEMBERSHIP_REFUSED", `${text}: ${reason}`);
+  }
+  const others = full.length < nodes.length
+    ? " that aren't draining or down"
+    : "";
+  return new DkvError(
+    "DISK_FULL",
+    `${text}: the disks of all nodes${others} are full`,
+  );
 }
 
 /**

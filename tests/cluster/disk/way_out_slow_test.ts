@@ -49,6 +49,8 @@ smallDisksTest(
     assertGreater(count * keyBytes, LIMITS.commitReserveBytes / 2);
     assertEquals(timesFull(cluster), 1);
     disks.addBallast("node1", 0);
+    const created = await runOn(cluster, "database", "create", "more");
+    assertStringIncludes(created.err, "DISK_FULL");
     await cluster.kill("node1");
     await cluster.restart("node1");
 
