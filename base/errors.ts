@@ -264,6 +264,9 @@ export function errorOfStep(error: unknown): unknown {
   return new DkvError(code, attemptText(error), { cause: error, violation });
 }
 
+/** The words with which messages say that the outcome of a write is unknown. */
+const DOUBT = "may or may not";
+
 /**
  * A write whose outcome is unknown: it may have been applied, or may still be applied later. The
  * client has retried it until the timeout; these retries can't apply it twice. Calling the method
@@ -290,12 +293,16 @@ export class OutcomeUnknownError extends DkvError {
   /** Creates an error from the last failure, and from what is known about the write. */
   constructor(
     cause: unknown,
-    known = "The write may or may not have been applied",
+    known: string = `The write ${DOUBT} have been applied`,
   ) {
     // A refusal, such as "the write was not submitted", would seem to contradict `known`.
     const isRefusal = cause instanceof DkvError && cause.noEffect;
     const joint = isRefusal ? ". The last attempt failed: " : ": ";
-    super("OUTCOME_UNKNOWN", known + joint + attemptText(cause), { cause });
+    const failure = attemptText(cause);
+    // A node's own error may already say that the outcome is in doubt.
+    const isRepeated = known.includes(DOUBT) && failure.includes(DOUBT);
+    const text = isRepeated ? failure : known + joint + failure;
+    super("OUTCOME_UNKNOWN", text, { cause });
   }
 }
 

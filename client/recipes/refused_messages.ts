@@ -71,9 +71,12 @@ export function failureKindOf(thrown: unknown): FailureKind {
 function kindOfStoreError(error: DkvError): FailureKind {
   if (error instanceof MirrorTooLargeError) return "fault";
   if (REFUSALS.includes(error.code)) return "refusal";
-  if (error.code === "DEADLINE_EXCEEDED") return "timeout";
-  if (error.code !== "OUTCOME_UNKNOWN") return "fault";
-  return hasCode(error.cause, ...REFUSALS) ? "refusal" : "timeout";
+  if (!hasCode(error, "DEADLINE_EXCEEDED", "OUTCOME_UNKNOWN")) return "fault";
+  // The causes tell how the last attempt has ended.
+  for (let { cause } = error; cause instanceof DkvError; { cause } = cause) {
+    if (REFUSALS.includes(cause.code)) return "refusal";
+  }
+  return "timeout";
 }
 
 /**

@@ -7,11 +7,7 @@
  * @module
  */
 
-import {
-  assert,
-  DkvError,
-  type OutcomeUnknownError,
-} from "../../base/errors.ts";
+import { assert, DkvError } from "../../base/errors.ts";
 import type { CallOptions } from "../arguments.ts";
 import type { FullTarget } from "../keys.ts";
 import { CallOrder, namesOf } from "./call_order.ts";
@@ -179,7 +175,7 @@ export class OperationLifecycle {
   #giveUp<Reason>(
     pending: PendingOperation,
     reason: Reason,
-  ): Reason | OutcomeUnknownError {
+  ): Reason | DkvError {
     const maybeApplied = mayTakeEffect(pending);
     if (maybeApplied) this.#session.giveUp();
     return finalError(reason, { maybeApplied });

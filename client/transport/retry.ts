@@ -13,6 +13,7 @@
 import {
   DkvError,
   type ErrorCode,
+  hasCode,
   OutcomeUnknownError,
 } from "../../base/errors.ts";
 
@@ -182,9 +183,20 @@ export function backoffMs(
 export function finalError<Reason>(
   reason: Reason,
   { maybeApplied }: { readonly maybeApplied: boolean },
-): Reason | OutcomeUnknownError {
-  if (!maybeApplied || reason instanceof OutcomeUnknownError) return reason;
-  return new OutcomeUnknownError(reason);
+): Reason | DkvError {
+  const error = hasCode(reason, "OUT_OF_ORDER") ? lateError(reason) : reason;
+  if (!maybeApplied || error instanceof OutcomeUnknownError) return error;
+  return new OutcomeUnknownError(error);
+}
+
+/**
+ * The error for a call whose last attempt got OUT_OF_ORDER. The client retries that error until
+ * the time is up, and its message is about sequence numbers, which programs never see.
+ */
+function lateError(cause: DkvError): DkvError {
+  const text =
+    "The time ran out while the call waited for an earlier write of this client";
+  return new DkvError("DEADLINE_EXCEEDED", text, { cause });
 }
 
 /** True if the next calls should go to another node after this error. */

@@ -98,6 +98,9 @@ const CASES: Record<string, [ErrorCode, FailedCall, string][]> = {
     ["NO_LEADER", { ...READ, leftMs: 21 }, "pause 20, avoid"],
     ["NO_LEADER", { ...READ, leftMs: 20 }, "NO_LEADER, avoid"],
   ],
+  "a write that has waited too long for an earlier write has a timeout": [
+    ["OUT_OF_ORDER", { ...WRITE, leftMs: 0 }, "DEADLINE_EXCEEDED"],
+  ],
   "a late retry must not make the outcome of a write unknown": [
     ["NO_LEADER", { ...WRITE, leftMs: 321 }, "pause 20, avoid"],
     ["NO_LEADER", { ...WRITE, leftMs: 320 }, "NO_LEADER, avoid"],
@@ -119,6 +122,15 @@ for (const [name, cases] of Object.entries(CASES)) {
   });
 }
 
+Deno.test("retry: an unknown outcome is stated once, and without sequence numbers", () => {
+  const messageAfter = (code: ErrorCode, text: string) =>
+    finalError(new DkvError(code, text), { maybeApplied: true }).message;
+  const doubt = "The write was submitted: it may or may not take effect";
+  assertEquals(messageAfter("OUTCOME_UNKNOWN", doubt), doubt);
+  const late = messageAfter("OUT_OF_ORDER", "Write 7 arrived before write 6");
+  assert(late.includes("may or may not") && !late.includes("Write 7"), late);
+});
+
 Deno.test("retry: for every code, the error of a write says whether it may have been applied", () => {
   for (const code of Object.keys(ERROR_ADVICE) as ErrorCode[]) {
     for (const call of [WRITE, RESENT, { ...WRITE, usesFetch: true }]) {
@@ -126,10 +138,9 @@ Deno.test("retry: for every code, the error of a write says whether it may have 
       const next = afterFailure(error, { ...call, leftMs: 0 });
       assert(next.type === "fail", code);
       assertEquals(next.error.noEffect, !next.maybeApplied, code);
-      assertStrictEquals(
-        next.maybeApplied ? next.error.cause : next.error,
-        error,
-      );
+      const last = next.maybeApplied ? next.error.cause : next.error;
+      assert(last instanceof DkvError, code);
+      assertStrictEquals(code === "OUT_OF_ORDER" ? last.cause : last, error);
     }
   }
 });
