@@ -26,7 +26,7 @@ import { Keys } from "./store/keys.ts";
 import { Leases } from "./store/leases.ts";
 import { Mvcc, type WatchEvent } from "./store/mvcc.ts";
 import { commandOf } from "./store/operations/table.ts";
-import { isSteps, type Work } from "./store/pace.ts";
+import { isSteps, Pace, type Work } from "./store/pace.ts";
 import type { StoreParts } from "./store/parts.ts";
 import type { StoreLimits } from "./store/limits.ts";
 import {
@@ -47,6 +47,8 @@ import { replacedError, Restore, restoringError } from "./store/restore.ts";
 import type { ErrorResult, Result } from "./store/result.ts";
 import type { LeaseRow, Rows, StoreState } from "./store/rows.ts";
 import { IndexReader } from "./store/secondary/index_reader.ts";
+import { loadIndexes } from "./store/secondary/indexes.ts";
+import type { IndexWork } from "./store/secondary/lifecycle.ts";
 import { Sessions } from "./store/sessions.ts";
 import type { LogPosition } from "./store/command.ts";
 import {
@@ -162,8 +164,11 @@ export class Store {
     this.indexes = new IndexReader(mvcc);
     const users = new Users(base);
     const catalogue = new Catalogue(base);
+    const pace = new Pace();
     const parts = {
       ...base,
+      ...loadIndexes({ ...base, mvcc, pace }),
+      pace,
       leases,
       renewals,
       mvcc,
@@ -385,6 +390,7 @@ export class Store {
       // Deletes expired keys before each command, so that no command sees an expired key.
       if (this.#isExpiryDue) yield* this.#expire(keys.expire());
       this.#visible.markComplete();
+      while (keys.pace.isOverdrawn) yield;
       const { origin, id, writeId } = command;
       const at = { index, offset: results.length, timeMs: this.#state.timeMs };
       // A retry with a write id gets the result of the first attempt.
@@ -556,6 +562,11 @@ export class Store {
    */
   get overdueScheduleRevision(): number {
     return this.#parts.queues.schedules.overdueRevision;
+  }
+
+  /** Tells the leader whether indexes need more steps. */
+  get indexWork(): IndexWork {
+    return this.#parts.indexLifecycle;
   }
 
   /** The timers of all schedules, with null after each queue. The store may change in between. */

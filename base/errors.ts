@@ -207,7 +207,7 @@ export class DkvError extends Error {
    *
    * @internal
    */
-  static from(
+  static fromResponse(
     { code, message, violation }: {
       readonly code: string;
       readonly message: string;

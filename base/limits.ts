@@ -111,6 +111,10 @@ export const LIMITS = {
   indexTupleBytesMax: 4 * KIB,
   /** The entries of one record in one index: the different elements of an array. */
   indexEntriesPerRecordMax: 1000,
+  /** The entries of one record in one index. Each counts its values, the key, and 64 bytes. */
+  indexBytesPerRecordMax: 512 * KIB,
+  /** The index entries of all records that one write or transaction puts, counted the same way. */
+  indexBytesPerWriteMax: 16 * MIB,
   /** The number of users, and also the number of roles. */
   usersMax: 100_000,
   /** The name of a user or a role. */

@@ -18,7 +18,9 @@ import { DkvError } from "../base/errors.ts";
 import { usesData } from "../store/authorization.ts";
 import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
-import { type ErrorResult, errorResult } from "../store/result.ts";
+import { rangeOf } from "../store/range.ts";
+import { type ErrorResult, errorResult, type Result } from "../store/result.ts";
+import { quoteKey } from "../store/secondary/entries.ts";
 import type { Store } from "../store.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";
 import type { CallLimits } from "../base/call.ts";
@@ -169,6 +171,20 @@ export class Admission implements ReadAdmission {
     return writable === null
       ? write
       : { ...write, writable: { ranges: writable } };
+  }
+
+  /**
+   * The outcome of a write as its caller may see it. The error for a duplicate in a unique index
+   * names the other record only if the caller may read that key. The store can't decide that,
+   * because only the replicas of `default` have the users.
+   */
+  reveal(outcome: Result | Error, caller: Caller): Result | Error {
+    if (outcome instanceof Error || outcome.type !== "error") return outcome;
+    if (outcome.violation?.otherKey === undefined) return outcome;
+    const { otherKey, ...violation } = outcome.violation;
+    return this.isAllowed({ type: "read", range: rangeOf(otherKey) }, caller)
+      ? { ...outcome, message: `${outcome.message}: ${quoteKey(otherKey)}` }
+      : { ...outcome, violation };
   }
 
   /**

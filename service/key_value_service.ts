@@ -48,7 +48,8 @@ import type { Watch, Watchers, WatchOptions } from "../store/watch.ts";
 import { changesCluster } from "../store/restore.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
 import { Buffer } from "node:buffer";
-import { shardOf } from "../proto/formats/shard_key.ts";
+import { fromLatin1 } from "../base/latin1.ts";
+import { shardKeyOfRange, shardOf } from "../proto/formats/shard_key.ts";
 import {
   isWitness,
   ownStatement,
@@ -296,7 +297,8 @@ export class KeyValueService {
       ResultFor<Some>
     >();
     const settle = (outcome: Result | Error) => {
-      const result = expectResult(outcome, commandOf(request).result);
+      const visible = this.admission.reveal(outcome, options.caller);
+      const result = expectResult(visible, commandOf(request).result);
       if (result instanceof Error) reject(result);
       else resolve(result as ResultFor<Some>);
     };
@@ -320,7 +322,8 @@ export class KeyValueService {
 
   /**
    * Like {@linkcode write}, with a callback: with thousands of writes in flight, promises cost
-   * more. {@linkcode expectResult} turns the outcome into a result or an error.
+   * more. Pass the outcome through `Admission.reveal`; {@linkcode expectResult} then turns it
+   * into a result or an error.
    *
    * @throws {DkvError} if the request is invalid or cannot be accepted
    */
@@ -455,6 +458,10 @@ export class KeyValueService {
       throw new DkvError("DATABASE_INVALID", text);
     }
     if (access.type === "useQueue") this.#checkShardOf(access.queue);
+    if (access.type === "changeIndex") {
+      checkOneShardKey(access.range);
+      this.#checkShardOf(access.range.start);
+    }
     if (access.type !== "store") return null;
     this.#checkShardOf(access.key);
     if (access.from !== undefined) this.#checkShardOf(access.from);
@@ -548,6 +555,17 @@ export class KeyValueService {
     return !eventHistory.hasChangesFrom(range, fromRevision) &&
       fromRevision >= state.watchableRevision;
   }
+}
+
+/** Refuses an index whose records could be in several shards, which can't change together. */
+function checkOneShardKey({ start, end }: KeyRange): void {
+  if (shardKeyOfRange(fromLatin1(start), fromLatin1(end ?? ""))) return;
+  throw new DkvError(
+    "CROSS_SHARD",
+    `An index is in one shard, but the keys that begin with ${
+      printable(start)
+    } can have different shard keys`,
+  );
 }
 
 /**

@@ -12,19 +12,22 @@
  * @module
  */
 
+import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
 import { entryRange } from "../proto/formats/denokv_keys.ts";
 import {
   type Access,
   findIn,
   type Footprint,
+  rangeOfAccess,
   someOf,
   type StoreAccess,
 } from "./footprint.ts";
 import type { Privileges } from "./privileges.ts";
 import type { Leases } from "./leases.ts";
 import { rangeWith } from "./queues/keys.ts";
-import { type Key, rangeOf } from "./range.ts";
-import type { ErrorResult } from "./result.ts";
+import { type Key, overlap, rangeOf } from "./range.ts";
+import { type ErrorResult, errorResult } from "./result.ts";
+import { INDEX_KEYS } from "./secondary/layout.ts";
 
 /** The accesses that touch no keys, leases or history, and so are allowed during a restore. */
 const WITHOUT_DATA: ReadonlySet<Access["type"]> = new Set([
@@ -60,8 +63,21 @@ export function refusalOf(
   footprint: Footprint,
   rules: Rules,
 ): ErrorResult | null {
-  if (rules.privileges.isRoot) return null;
+  const refusal = findIn(footprint, refusalOfIndexKeys);
+  if (refusal !== null || rules.privileges.isRoot) return refusal;
   return findIn(footprint, (access) => refusalOfAccess(access, rules));
+}
+
+/**
+ * Refuses a range with keys of secondary indexes, even for root. These keys contain the fields of
+ * records, but don't begin with the records' prefix, so no permission could protect them.
+ */
+function refusalOfIndexKeys(access: Access): ErrorResult | null {
+  const range = rangeOfAccess(access);
+  if (range === null || !isBookkeeping(range.start)) return null;
+  if (!INDEX_KEYS.some((keys) => overlap(keys, range))) return null;
+  const text = "The keys in which the store keeps its indexes are reserved";
+  return errorResult("MALFORMED", text);
 }
 
 function refusalOfAccess(access: Access, rules: Rules): ErrorResult | null {
@@ -80,6 +96,9 @@ function refusalOfAccess(access: Access, rules: Rules): ErrorResult | null {
       return refusalOfDenoKv(access.database, privileges);
     case "useQueue":
       return privileges.refusal("write", rangeWith(access.queue));
+    case "changeIndex":
+      return privileges.refusal("read", access.range) ??
+        privileges.refusal("write", access.range);
     case "grantLease":
       return refusalOfLeases(rules);
     case "renewLease":

@@ -6,8 +6,9 @@
  * ```text
  *   1. the footprint               duplicate keys, ranges that are too large to compare
  *   2. `apply` of each operation   comparisons, unknown leases, invalid values
- *   3. the announced reads         invalid revisions, a result that is too large
- *   4. the changes and the reads, in order, which can't fail
+ *   3. the announced writes        duplicates in unique indexes
+ *   4. the announced reads         invalid revisions, a result that is too large
+ *   5. the changes and the reads, in order, which can't fail
  * ```
  *
  * So writes are checked before reads, as in etcd, and a transaction with several errors gets the
@@ -52,6 +53,8 @@ import {
   type OperationResult,
   sumBytes,
 } from "./result.ts";
+import type { IndexUpkeep } from "./secondary/upkeep.ts";
+import { WriteCheck } from "./secondary/write_check.ts";
 
 /** The entries that were read for a {@linkcode Selection}. */
 export interface Selected {
@@ -89,6 +92,7 @@ export interface ExecutionNeeds {
   readonly keys: Keys;
   readonly queues: Queues;
   readonly limits: StoreLimits;
+  readonly indexUpkeep: Pick<IndexUpkeep, "hasIndexes" | "entriesOf">;
 }
 
 export class Execution {
@@ -110,6 +114,9 @@ export class Execution {
     readonly deletes: { range: KeyRange; count: number }[];
   } | null = null;
   #bytesLeft: number;
+  readonly #indexUpkeep: ExecutionNeeds["indexUpkeep"];
+  /** The announced writes that matter for indexes; undefined as long as there are none. */
+  #indexCheck: WriteCheck | undefined;
   #queueChanges: (() => void)[] | undefined;
 
   constructor(store: ExecutionNeeds, deferReads: boolean) {
@@ -119,6 +126,7 @@ export class Execution {
     this.limits = store.limits;
     this.revision = store.mvcc.revision + 1;
     this.#deferReads = deferReads;
+    this.#indexUpkeep = store.indexUpkeep;
     this.#bytesLeft = store.limits.responseBytesMax;
   }
 
@@ -171,18 +179,38 @@ export class Execution {
   }
 
   /**
-   * Notes that an operation will put a key, and checks the key and its lease. Returns the error if
-   * {@linkcode Keys.put} must not be called with this write, otherwise null.
+   * Notes that an operation will put a key, and checks the key, its lease and its indexed fields.
+   * Returns the error if {@linkcode Execution.put} must not be called with this write, otherwise
+   * null.
    */
   announcePut(write: KeyWrite): ErrorResult | null {
     this.#announced?.writes.push(write);
-    return this.keys.checkPut(write);
+    const error = this.keys.checkPut(write);
+    if (error !== null) return error;
+    const entries = this.#indexUpkeep.entriesOf(write.key, write.value);
+    if (entries === null || "code" in entries) return entries;
+    return (this.#indexCheck ??= new WriteCheck()).addPut(entries);
+  }
+
+  /** Makes an announced put, in the second phase. Returns the key's new version number. */
+  put(write: KeyWrite): number {
+    const entries = this.#indexCheck?.entriesOf(write.key) ?? null;
+    return this.keys.put(write, this.revision, entries);
+  }
+
+  /** The error if the announced writes together would break a unique index, otherwise null. */
+  checkUniqueness(): ErrorResult | null {
+    return this.#indexCheck?.findDuplicate(this.mvcc) ?? null;
   }
 
   /**
-   * Notes that an operation will delete a range, which may let later reads reach further entries.
+   * Notes that an operation will delete a range. That may let later reads reach further entries,
+   * and frees the unique values of the deleted records.
    */
   announceDelete(range: KeyRange): void {
+    if (this.#indexUpkeep.hasIndexes) {
+      (this.#indexCheck ??= new WriteCheck()).addDelete(range);
+    }
     this.#announced?.deletes.push({
       range,
       count: isOneKey(range) ? 1 : this.mvcc.count(range, 0),

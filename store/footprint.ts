@@ -68,6 +68,13 @@ export type Access =
     /** True if the request may take running messages from their listener, but leave them stored. */
     readonly releases?: boolean;
   }
+  | {
+    /** Create or drop an index. That needs the permission to read and to write all its records. */
+    readonly type: "changeIndex";
+    /** The keys that begin with the prefix of the index. */
+    readonly range: KeyRange;
+    readonly creates: boolean;
+  }
   | { readonly type: "grantLease" }
   | { readonly type: "renewLease"; readonly lease: bigint }
   | { readonly type: "revokeLease"; readonly lease: bigint }
@@ -239,7 +246,8 @@ function mayRecur(access: Access): boolean {
 /** True if an access adds data, which a quota limits. */
 export function needsRoom(access: Access): boolean {
   return access.type === "store" || access.type === "grantLease" ||
-    access.type === "useQueue" && access.addedBytes > 0;
+    access.type === "useQueue" && access.addedBytes > 0 ||
+    access.type === "changeIndex" && access.creates;
 }
 
 // ------------------------------------------------------------------ duplicate keys

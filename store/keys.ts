@@ -1,7 +1,7 @@
 /**
  * Changes keys, together with all that depends on a change: the leases and deadlines of the keys,
- * the digest, and the events for watchers. Operations and expiry change keys only through this
- * module.
+ * their entries in secondary indexes, the digest, and the events for watchers. Operations and
+ * expiry change keys only through this module.
  *
  * @module
  */
@@ -18,12 +18,13 @@ import {
 import type { KeyRecord } from "./index/key_index.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
-import { Pace } from "./pace.ts";
-import type { Key, KeyRange } from "./range.ts";
+import type { Pace } from "./pace.ts";
+import { type Key, keyAfter, type KeyRange } from "./range.ts";
 import type { Renewals } from "./renewals.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Digest } from "./digest.ts";
 import type { StoreState } from "./rows.ts";
+import type { IndexUpkeep, RecordEntries } from "./secondary/upkeep.ts";
 
 /** A new version of a key. */
 export interface KeyWrite {
@@ -53,18 +54,21 @@ export interface KeysNeeds {
     "checkPut" | "keys" | "attach" | "detach" | "end"
   >;
   readonly renewals: Pick<Renewals, "add">;
+  readonly indexUpkeep: IndexUpkeep;
+  readonly pace: Pace;
   readonly digest: Digest;
   readonly state: Pick<StoreState, "timeMs" | "wallTimeMs">;
 }
 
 export class Keys {
   /** Limits how many keys the current step of a log entry may delete or compare. */
-  readonly pace = new Pace();
+  readonly pace: Pace;
   #events: WatchEvent[] = [];
   readonly #endedBookkeeping: KeyRecord[] = [];
   readonly #mvcc: KeysNeeds["mvcc"];
   readonly #leases: KeysNeeds["leases"];
   readonly #renewals: KeysNeeds["renewals"];
+  readonly #indexes: IndexUpkeep;
   readonly #digest: Digest;
   readonly #state: KeysNeeds["state"];
 
@@ -72,6 +76,8 @@ export class Keys {
     this.#mvcc = parts.mvcc;
     this.#leases = parts.leases;
     this.#renewals = parts.renewals;
+    this.#indexes = parts.indexUpkeep;
+    this.pace = parts.pace;
     this.#digest = parts.digest;
     this.#state = parts.state;
   }
@@ -110,11 +116,21 @@ export class Keys {
 
   /**
    * Writes a new version of a key at `revision`, and moves the key to its new lease. Returns the
-   * key's new version number.
+   * key's new version number. `entries` are the index entries of the new version, which the caller
+   * has checked for duplicates (`Execution.put`). Without them, the value must not be a JSON
+   * object.
    */
-  put(write: KeyWrite, revision: number): number {
+  put(
+    write: KeyWrite,
+    revision: number,
+    entries: RecordEntries | null = this.#withoutEntries(write),
+  ): number {
     const { key, value } = write;
     const record = this.#mvcc.record(key);
+    if (entries !== null) {
+      const old = record?.version === 0 ? undefined : record;
+      this.#indexes.replace(entries, old, revision);
+    }
     const lease = this.#leaseAfter(write);
     const event = this.#mvcc.change({
       type: "put",
@@ -155,12 +171,22 @@ export class Keys {
   /** Deletes all keys of a range at `revision`, in steps. Returns the number of deleted keys. */
   *deleteRange(range: KeyRange, revision: number): Steps<number> {
     let deleted = 0;
-    yield* this.#mvcc.visitInSteps(range, this.pace, (record) => {
-      this.deleteRecord(record, revision);
+    const indexed: KeyRecord[] = [];
+    const visit = (record: KeyRecord): boolean => {
       deleted++;
-      return true;
-    });
-    return deleted;
+      if (this.#indexes.covers(record.key)) indexed.push(record);
+      else this.deleteRecord(record, revision);
+      return indexed.length === 0;
+    };
+    // Deleting an indexed record also deletes its entries, and a visit must not change other keys.
+    // So the visit stops at each such record, and begins again after it.
+    for (let rest = range;;) {
+      yield* this.#mvcc.visitInSteps(rest, this.pace, visit);
+      const record = indexed.pop();
+      if (record === undefined) return deleted;
+      this.deleteRecord(record, revision);
+      rest = { start: keyAfter(record.key), end: range.end };
+    }
   }
 
   /**
@@ -205,6 +231,20 @@ export class Keys {
     }
   }
 
+  /**
+   * The index entries for a write of Deno KV or of a queue: none, because these values are never
+   * JSON objects. The write may still replace a record that has entries.
+   */
+  #withoutEntries({ key, value }: KeyWrite): RecordEntries | null {
+    const entries = this.#indexes.entriesOf(key, value);
+    if (entries === null) return null;
+    assert(
+      "tuples" in entries && entries.tuples.every(({ length }) => length === 0),
+      "An indexed record was written without a check of its indexes",
+    );
+    return entries;
+  }
+
   /** The lease or the deadline that a key has after a write. */
   #leaseAfter({ lease, ttlMs }: KeyWrite): bigint {
     return ttlMs === undefined
@@ -224,6 +264,7 @@ export class Keys {
     record: KeyRecord,
     { revision, isExpired }: { revision: number; isExpired: boolean },
   ): void {
+    this.#indexes.remove(record, revision);
     this.#recordEvent(this.#mvcc.change({
       type: "delete",
       key: record.key,

@@ -25,6 +25,9 @@ export const STEP_LIMITS: StepLimits = {
   eventsKeptMax: 10_000,
 };
 
+/** See {@linkcode Pace.isOverdrawn}. */
+const OVERDRAFT_KEYS = 5000;
+
 /** Counts how many more keys the current step may delete or compare before it must pause. */
 export class Pace {
   #keysLeft = Infinity;
@@ -37,6 +40,15 @@ export class Pace {
   /** Counts work that takes as long as the work on this many keys. */
   spend(keys: number): void {
     this.#keysLeft -= keys;
+  }
+
+  /**
+   * True if the step has done far more than it may. Puts usually don't pause, because a pause costs
+   * more than they do. But the put of a record with thousands of index entries takes milliseconds,
+   * so whoever makes a series of puts must yield while this is true.
+   */
+  get isOverdrawn(): boolean {
+    return this.#keysLeft < -OVERDRAFT_KEYS;
   }
 
   /**

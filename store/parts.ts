@@ -14,6 +14,8 @@ import type { Mvcc } from "./mvcc.ts";
 import type { Queues } from "./queues/queues.ts";
 import type { Restore } from "./restore.ts";
 import type { Rows, StoreState } from "./rows.ts";
+import type { IndexLifecycle } from "./secondary/lifecycle.ts";
+import type { IndexUpkeep } from "./secondary/upkeep.ts";
 import type { Sessions } from "./sessions.ts";
 import type { Users } from "./users.ts";
 import type { StoreLimits } from "./limits.ts";
@@ -38,6 +40,8 @@ export interface StoreParts extends StoreBase {
   readonly compactor: Compactor;
   readonly leases: Leases;
   readonly queues: Queues;
+  readonly indexUpkeep: IndexUpkeep;
+  readonly indexLifecycle: IndexLifecycle;
   readonly sessions: Sessions;
   readonly users: Users;
   readonly catalogue: Catalogue;

@@ -4,7 +4,11 @@
  *
  * @module
  */
-import { DkvError, type ErrorCode } from "../base/errors.ts";
+import {
+  DkvError,
+  type ErrorCode,
+  type IndexViolation,
+} from "../base/errors.ts";
 import type * as entry from "../proto/generated/entry.ts";
 import type * as api from "../proto/generated/kvstore.ts";
 import type { RangeQuery, StoredEntry } from "./range.ts";
@@ -30,6 +34,8 @@ export interface ErrorResult {
   readonly type: "error";
   readonly code: ErrorCode;
   readonly message: string;
+  /** Has `otherKey` whether or not the caller may read that key. */
+  readonly violation?: IndexViolation | undefined;
 }
 
 /** The result of one command. */
@@ -55,9 +61,7 @@ export function expectResult<Type extends AnyResult["type"]>(
 ): ResultOf<Type> | Error {
   if (outcome instanceof Error) return outcome;
   if (outcome.type === expect) return outcome as ResultOf<Type>;
-  if (outcome.type === "error") {
-    return new DkvError(outcome.code, outcome.message);
-  }
+  if (outcome.type === "error") return DkvError.fromResponse(outcome);
   return new DkvError(
     "SEQUENCE_STALE",
     `Sequence number was used for a write of type ${outcome.type}, not ${expect}`,

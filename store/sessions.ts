@@ -573,7 +573,7 @@ function decodeSession({ name: client, data }: SessionRow): Session {
   for (const { sequence, result } of stored) {
     if (result.type !== "error") results.set(sequence, copyResult(result));
     else if (isErrorCode(result.code)) {
-      results.set(sequence, errorResult(result.code, result.message));
+      results.set(sequence, { ...copyResult(result), code: result.code });
     } else throw reader.malformed(`error code ${JSON.stringify(result.code)}`);
   }
   return {

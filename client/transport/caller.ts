@@ -18,12 +18,13 @@ import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
  */
 export function withCaller(error: unknown): unknown {
   if (!(error instanceof DkvError)) return error;
-  const { code, message, cause } = error;
+  const { code, message, cause, violation } = error;
   if (error instanceof OutcomeUnknownError) {
     // The message may say what is known, such as that only some of the writes are confirmed.
     return Object.assign(new OutcomeUnknownError(cause), { message });
   }
-  return new DkvError(code, message, cause === undefined ? {} : { cause });
+  const options = cause === undefined ? { violation } : { cause, violation };
+  return new DkvError(code, message, options);
 }
 
 /**

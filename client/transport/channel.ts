@@ -22,6 +22,10 @@ import {
 import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import { errorOf } from "./messages.ts";
 import { Silence } from "./silence.ts";
+import {
+  parseViolation,
+  VIOLATION_TRAILER,
+} from "../../proto/formats/violation_trailer.ts";
 
 export const KIB = 1024;
 export const MESSAGE_BYTES_MAX = 32 * KIB * KIB;
@@ -333,7 +337,10 @@ export function statusError(
   const status = headerOf(headers, "grpc-status");
   const message = decodeMessage(headerOf(headers, "grpc-message") ?? "");
   const code = headerOf(headers, "dkv-code");
-  if (code !== undefined) return errorOf({ code, message });
+  if (code !== undefined) {
+    const violation = parseViolation(headerOf(headers, VIOLATION_TRAILER));
+    return errorOf({ code, message, violation });
+  }
   switch (status) {
     case "0":
       return null;

@@ -17,8 +17,8 @@ export function responseReader(bytes: Uint8Array): Reader {
 }
 
 /** Creates the error that a node sent. */
-export function errorOf({ code, message }: api.Error): DkvError {
-  if (isErrorCode(code)) return new DkvError(code, message);
+export function errorOf({ code, message, violation }: api.Error): DkvError {
+  if (isErrorCode(code)) return new DkvError(code, message, { violation });
   return new DkvError("INTERNAL", `${message} (unknown code ${code})`);
 }
 

@@ -25,6 +25,8 @@ import {
   settingBytes,
 } from "./backup.ts";
 import { type PreparedBlock, preparedBlocks } from "./prepare.ts";
+import { isWithin } from "../../store/range.ts";
+import { INDEX_KEYS } from "../../store/secondary/layout.ts";
 
 /** The connection to one group. */
 export interface GroupConnection extends AsyncDisposable {
@@ -132,6 +134,9 @@ function withSwappedKeys(
     async *versions() {
       for await (const page of group.versions()) {
         yield page.map((version) => {
+          if (INDEX_KEYS.some((keys) => isWithin(keys, version.key))) {
+            return version;
+          }
           const path = pathOf(version.key);
           const head = version.key.slice(0, version.key.length - path.length);
           return { ...version, key: head + swapDatabases(path, names) };

@@ -11,6 +11,7 @@
  * | `applier.ts`            | applies committed entries and snapshots to the store              |
  * | `leader_duties.ts`      | proposes what no client asks for, such as expiry and compaction   |
  * | `schedule_planner.ts`   | computes when cron schedules run next, on the leader              |
+ * | `index_steps.ts`        | proposes the steps that build and drop indexes, on the leader     |
  * | `membership_changes.ts` | brings changes of the members to the leader                       |
  * | `listener_allowance.ts` | on the leader, limits new listeners while the reserve is low      |
  * | `leadership.ts`         | hands leadership to another replica                               |
@@ -36,6 +37,7 @@ import type { GroupOptions } from "./group_options.ts";
 import { Housekeeping } from "./housekeeping.ts";
 import { Jobs } from "./jobs.ts";
 import { LeaderChanges } from "./leader_changes.ts";
+import { IndexSteps } from "./index_steps.ts";
 import { LeaderDuties } from "./leader_duties.ts";
 import { Leadership } from "./leadership.ts";
 import { LogClock, newestTimeMs } from "./log_clock.ts";
@@ -140,6 +142,11 @@ export function createParts(
         planner: new SchedulePlanner({
           ...shared,
           propose,
+          isFull: () => batcher.isFull,
+        }),
+        indexSteps: new IndexSteps({
+          ...shared,
+          propose: (request, settle) => requests.proposeOwn(request, settle),
           isFull: () => batcher.isFull,
         }),
         propose,

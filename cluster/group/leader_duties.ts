@@ -1,6 +1,6 @@
 /**
  * What a leader proposes without being asked by a client: the id of a new cluster, the passing of
- * time, the next runs of schedules, a new cluster version, and compactions.
+ * time, the next runs of schedules, the steps of indexes, a new cluster version, and compactions.
  *
  * Only log entries change the state. So a lease or a key doesn't expire when its time has come, but
  * when an entry with a later time is applied. If no client writes, the leader appends that entry.
@@ -19,6 +19,7 @@ import {
   type Timeline,
 } from "./compaction.ts";
 import type { GroupClock } from "./group_clock.ts";
+import type { IndexSteps } from "./index_steps.ts";
 import type { LogClock } from "./log_clock.ts";
 import type { Proposals } from "./proposals.ts";
 import type { SchedulePlanner } from "./schedule_planner.ts";
@@ -53,6 +54,7 @@ export interface LeaderDutiesOptions {
   readonly batcher: Pick<Batcher, "appendStamp" | "isVersionOutdated">;
   readonly proposals: Pick<Proposals, "queued">;
   readonly planner: Pick<SchedulePlanner, "tick" | "isReviewing">;
+  readonly indexSteps: Pick<IndexSteps, "tick" | "isDue">;
   /** Proposes a command in the name of this node, and logs a failure. */
   readonly propose: (request: Request) => void;
 }
@@ -73,12 +75,13 @@ export class LeaderDuties {
   }
 
   /**
-   * True if the passing of time calls for an entry, or new rules of time zones or overdue
-   * schedules may do so. A quiescent group must then wake up.
+   * True if the passing of time or an index calls for an entry, or new rules of time zones or
+   * overdue schedules may do so. A quiescent group must then wake up.
    */
   get isEntryDue(): boolean {
-    const { clock, planner } = this.#options;
-    return clock.hasExpired() || this.#isLogTimeDue || planner.isReviewing;
+    const { clock, planner, indexSteps } = this.#options;
+    return clock.hasExpired() || this.#isLogTimeDue || planner.isReviewing ||
+      indexSteps.isDue;
   }
 
   /** Call on each tick. Proposes what is due, except for compactions. */
@@ -90,6 +93,7 @@ export class LeaderDuties {
     if (this.#isLogTimeDue || clock.detectStep()) batcher.appendStamp();
     if (clock.hasExpired()) this.#expireKeys();
     planner.tick();
+    this.#options.indexSteps.tick();
     // If a proposal is waiting, its entry will have the new version anyway.
     if (batcher.isVersionOutdated && proposals.queued === 0) {
       batcher.appendStamp();

@@ -53,10 +53,8 @@ export interface PositionRange {
 }
 
 const NO_TUPLES: readonly Tuple[] = [];
-const OPEN_BRACE = 0x7b;
-const SPACE = 0x20;
-/** The first byte of a byte order mark, which some editors put before JSON. */
-const MARK = 0xef;
+/** What a JSON object can begin with: a brace, white space, or the byte order mark of an editor. */
+const FIRST_BYTES: readonly number[] = [0x7b, 0x20, 0x09, 0x0a, 0x0d, 0xef];
 
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
@@ -67,9 +65,7 @@ export function pathsOf(fields: readonly string[]): Path[] {
 /** Parses a stored value. Returns null if it isn't a JSON object; such a value has no entries. */
 export function parseRecord(value: Uint8Array): ParsedRecord | null {
   // Most other values are recognized by their first byte, which saves the cost of an exception.
-  const first = value[0] ?? 0;
-  if (first !== OPEN_BRACE && first > SPACE && first !== MARK) return null;
-  if (value.length === 0) return null;
+  if (!FIRST_BYTES.includes(value[0] ?? 0)) return null;
   try {
     const parsed = parseExactly(decoder.decode(value));
     return isObject(parsed) ? parsed : null;

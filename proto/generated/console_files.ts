@@ -70,6 +70,7 @@ import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" wi
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
 import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
+import proto_formats_violation_trailer_ts from "../../proto/formats/violation_trailer.ts" with { type: "text" };
 import proto_formats_write_id_ts from "../../proto/formats/write_id.ts" with { type: "text" };
 import proto_generated_console_ts from "../../proto/generated/console.ts" with { type: "text" };
 import service_console_action_ts from "../../service/console/action.ts" with { type: "text" };
@@ -122,6 +123,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
   "proto/formats/revert.ts": proto_formats_revert_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,
+  "proto/formats/violation_trailer.ts": proto_formats_violation_trailer_ts,
   "proto/formats/write_id.ts": proto_formats_write_id_ts,
   "proto/generated/console.ts": proto_generated_console_ts,
   "service/console/action.ts": service_console_action_ts,

@@ -114,7 +114,7 @@ export interface Command {
    */
   readonly deferReads?: boolean | undefined;
   /** The change to make. store/operations/ has a module for each. */
-  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules;
+  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes;
 }
 
 export function readCommand(reader: pb.Reader): Command {
@@ -246,7 +246,25 @@ export function readCommand(reader: pb.Reader): Command {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 16, 17, 20, 21, 22, 30, 31, 32]);
+      case 322: {
+        const outer = reader.enter();
+        $request = readCommand_createIndexes(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 330: {
+        const outer = reader.enter();
+        $request = readCommand_dropIndex(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 338: {
+        const outer = reader.enter();
+        $request = readCommand_advanceIndexes(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42]);
     }
   }
   $caller ??= reader.absent(readCaller);
@@ -368,6 +386,24 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
     case "planSchedules": {
       const opened = writer.open(32);
       writePlanSchedules(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "createIndexes": {
+      const opened = writer.open(40);
+      imported.writeCreateIndexesRequest(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "dropIndex": {
+      const opened = writer.open(41);
+      imported.writeDropIndexRequest(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "advanceIndexes": {
+      const opened = writer.open(42);
+      writeAdvanceIndexes(writer, message.request);
       writer.close(opened);
       break;
     }
@@ -757,6 +793,49 @@ function readCommand_planSchedules(reader: pb.Reader) {
     }
   }
   return { type: "planSchedules" as const, occurrences: $occurrences };
+}
+
+function readCommand_createIndexes(reader: pb.Reader) {
+  const $indexes: imported.CreateIndexesRequest["indexes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($indexes);
+        $indexes.push(imported.readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "createIndexes" as const, indexes: $indexes };
+}
+
+function readCommand_dropIndex(reader: pb.Reader) {
+  let $index: imported.DropIndexRequest["index"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $index = imported.readIndex(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $index ??= reader.absent(imported.readIndex);
+  return { type: "dropIndex" as const, index: $index };
+}
+
+function readCommand_advanceIndexes(reader: pb.Reader) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return { type: "advanceIndexes" as const,  };
 }
 
 /** Who sent a request. */
@@ -3582,6 +3661,22 @@ export function writeScheduleTimer(writer: pb.Writer, message: ScheduleTimer): v
   }
 }
 
+/** One step of the work that indexes have left: see store/secondary/lifecycle.ts. */
+export interface AdvanceIndexes {
+}
+
+export function readAdvanceIndexes(reader: pb.Reader): AdvanceIndexes {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return {  };
+}
+
+export function writeAdvanceIndexes(_writer: pb.Writer, _message: AdvanceIndexes): void {
+}
+
 /**
  * The definition of an index, as the value of a key (store/secondary/layout.ts). Backups contain
  * this message, so its fields must stay.
@@ -4780,7 +4875,7 @@ export function writeStoredResult(writer: pb.Writer, message: StoredResult): voi
 }
 
 /** The result of a command. */
-export type Result = { readonly type: "put" } & imported.PutResponse | { readonly type: "delete" } & imported.DeleteResponse | { readonly type: "transact" } & imported.TransactResponse | { readonly type: "lease" } & imported.GrantResponse | { readonly type: "revoked" } & RevokedResult | { readonly type: "done" } & Nothing | { readonly type: "error" } & imported.Error | { readonly type: "atomicWrite" } & AtomicWriteResult;
+export type Result = { readonly type: "put" } & imported.PutResponse | { readonly type: "delete" } & imported.DeleteResponse | { readonly type: "transact" } & imported.TransactResponse | { readonly type: "lease" } & imported.GrantResponse | { readonly type: "revoked" } & RevokedResult | { readonly type: "done" } & Nothing | { readonly type: "error" } & imported.Error | { readonly type: "atomicWrite" } & AtomicWriteResult | { readonly type: "createIndexes" } & imported.CreateIndexesResponse;
 
 export function readResult(reader: pb.Reader): Result {
   let $result: pb.Mutable<Result> | null = null;
@@ -4834,7 +4929,13 @@ export function readResult(reader: pb.Reader): Result {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 162: {
+        const outer = reader.enter();
+        $result = readResult_createIndexes(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 20]);
     }
   }
   if ($result === null) throw reader.malformed("Result is empty, or has an unknown result");
@@ -4888,6 +4989,12 @@ export function writeResult(writer: pb.Writer, message: Result): void {
     case "atomicWrite": {
       const opened = writer.open(8);
       writeAtomicWriteResult(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "createIndexes": {
+      const opened = writer.open(20);
+      imported.writeCreateIndexesResponse(writer, message);
       writer.close(opened);
       break;
     }
@@ -5102,6 +5209,30 @@ function readResult_atomicWrite(reader: pb.Reader) {
     }
   }
   return { type: "atomicWrite" as const, revision: $revision, failedChecks: $failedChecks };
+}
+
+function readResult_createIndexes(reader: pb.Reader) {
+  let $header: imported.CreateIndexesResponse["header"];
+  const $indexes: imported.CreateIndexesResponse["indexes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($indexes);
+        $indexes.push(imported.readIndexInfo(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "createIndexes" as const, header: $header, indexes: $indexes };
 }
 
 /** The result of revoking a lease. */

@@ -267,6 +267,35 @@ export const QUEUES_METHODS: {
 };
 
 /**
+ * Creates the indexes that don't exist, and returns the state of each. The store goes on building a
+ * large index after the response. A failed index is built again if a record that its error names
+ * has changed since. The user must be allowed to read and to write the whole prefix.
+ */
+export const INDEXES_CREATE_INDEXES: pb.ClientMethod<CreateIndexesRequest, CreateIndexesResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/CreateIndexes",
+  kind: "unary",
+  writeRequest: writeCreateIndexesRequest,
+  readResponse: readCreateIndexesResponse,
+};
+
+/** Drops an index; its records stay. Needs the same permissions. Fails with INDEX_NOT_FOUND. */
+export const INDEXES_DROP_INDEX: pb.ClientMethod<DropIndexRequest, DropIndexResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/DropIndex",
+  kind: "unary",
+  writeRequest: writeDropIndexRequest,
+  readResponse: readDropIndexResponse,
+};
+
+/** Secondary indexes of JSON values: see the message Index. */
+export const INDEXES_METHODS: {
+  readonly CreateIndexes: typeof INDEXES_CREATE_INDEXES;
+  readonly DropIndex: typeof INDEXES_DROP_INDEX;
+} = {
+  CreateIndexes: INDEXES_CREATE_INDEXES,
+  DropIndex: INDEXES_DROP_INDEX,
+};
+
+/**
  * Returns the revision that was current at a time. Fails with REVISION_COMPACTED or REVISION_FUTURE
  * if the history doesn't have the time, and with TIME_AMBIGUOUS if a jump of the clocks leaves
  * several revisions.
@@ -6637,6 +6666,136 @@ export function writeIndexRange(writer: pb.Writer, message: IndexRange): void {
   }
   if (message.end !== undefined) {
     writer.string(4, message.end);
+  }
+}
+
+export interface CreateIndexesRequest {
+  /** 1 to 32 indexes. In a sharded database, they must be in one shard. */
+  readonly indexes: readonly (Index)[];
+}
+
+export function readCreateIndexesRequest(reader: pb.Reader): CreateIndexesRequest {
+  const $indexes: CreateIndexesRequest["indexes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($indexes);
+        $indexes.push(readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { indexes: $indexes };
+}
+
+export function writeCreateIndexesRequest(writer: pb.Writer, message: CreateIndexesRequest): void {
+  for (const element of message.indexes) {
+    const opened = writer.open(1, element.prefix.length + 2);
+    writeIndex(writer, element);
+    writer.close(opened);
+  }
+}
+
+export interface CreateIndexesResponse {
+  readonly header: Header | null;
+  /** In the order of the request. */
+  readonly indexes: readonly (IndexInfo)[];
+}
+
+export function readCreateIndexesResponse(reader: pb.Reader): CreateIndexesResponse {
+  let $header: CreateIndexesResponse["header"] | null = null;
+  const $indexes: CreateIndexesResponse["indexes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($indexes);
+        $indexes.push(readIndexInfo(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { header: $header, indexes: $indexes };
+}
+
+export function writeCreateIndexesResponse(writer: pb.Writer, message: CreateIndexesResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.indexes) {
+    const opened = writer.open(2);
+    writeIndexInfo(writer, element);
+    writer.close(opened);
+  }
+}
+
+export interface DropIndexRequest {
+  /** Without `fields`, the only index with that prefix and name. */
+  readonly index: Index | null;
+}
+
+export function readDropIndexRequest(reader: pb.Reader): DropIndexRequest {
+  let $index: DropIndexRequest["index"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $index = readIndex(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { index: $index };
+}
+
+export function writeDropIndexRequest(writer: pb.Writer, message: DropIndexRequest): void {
+  if (message.index !== null) {
+    const opened = writer.open(1, message.index.prefix.length + 2);
+    writeIndex(writer, message.index);
+    writer.close(opened);
+  }
+}
+
+export interface DropIndexResponse {
+  readonly header: Header | null;
+}
+
+export function readDropIndexResponse(reader: pb.Reader): DropIndexResponse {
+  let $header: DropIndexResponse["header"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { header: $header };
+}
+
+export function writeDropIndexResponse(writer: pb.Writer, message: DropIndexResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
   }
 }
 

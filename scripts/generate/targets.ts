@@ -80,7 +80,7 @@ const KVSTORE: Target = {
     ["int64", /evision/, "revision"],
   ],
   required:
-    /^(?!Delete|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$|^Index(Info|Range)\.index$/,
+    /^DropIndexRequest\.index$|^(?!Delete|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$|^Index(Info|Range)\.index$/,
   optional: /\.(header|writeId|enqueues)$/,
 };
 

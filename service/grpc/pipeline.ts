@@ -295,7 +295,11 @@ class PipelineStream {
     // outcome may also have another type than the write: a client that reuses a sequence number
     // gets the result of the earlier write. `expectResult` turns that into an error.
     const isGet = type === "get" && "results" in outcome;
-    const result = expectResult(isGet && outcome.results[0] || outcome, type);
+    const visible = this.#context.service.admission.reveal(
+      outcome,
+      this.caller,
+    );
+    const result = expectResult(isGet && outcome.results[0] || visible, type);
     if (result instanceof Error) return this.#fail(write, result);
     const bytes = OPERATION_OVERHEAD_BYTES + resultBytes(result);
     const response = result.type === "atomicWrite"

@@ -25,6 +25,7 @@ import type { Route } from "../server/http_routes.ts";
 import { CLUSTER, DATABASES, LEADERSHIP } from "./cluster.ts";
 import { addHealth, type SetServing } from "./health.ts";
 import { HISTORY } from "./history.ts";
+import { INDEXES } from "./indexes.ts";
 import { KEY_VALUE, METHODS } from "./key_value.ts";
 import { addService, checked, type Decode, loadProtos } from "./proto.ts";
 import { QUEUES } from "./queues.ts";
@@ -78,6 +79,7 @@ export function addGrpcServices(
   addService(server, [
     ...serve(METHODS, context, KEY_VALUE),
     ...serve(api.QUEUES_METHODS, context, QUEUES),
+    ...serve(api.INDEXES_METHODS, context, INDEXES),
     ...serve(api.HISTORY_METHODS, context, HISTORY),
     ...serve(api.CLUSTER_METHODS, wholeCluster, CLUSTER),
     ...serve(api.CLUSTER_METHODS, context, LEADERSHIP),

@@ -16,6 +16,10 @@ import { ERROR_TABLE } from "../../base/error_table.ts";
 import type { DkvError } from "../../base/errors.ts";
 import type { Http2Stream } from "../../base/http2/stream.ts";
 import type { Credentials } from "../authentication.ts";
+import {
+  formatViolation,
+  VIOLATION_TRAILER,
+} from "../../proto/formats/violation_trailer.ts";
 
 /** The memory of a call without its headers and its request, approximately. */
 export const CALL_BYTES = 2048;
@@ -192,17 +196,22 @@ export class InvalidRequest {
 }
 
 /** The gRPC status of an error, with its stable code in the trailer `dkv-code`. */
-export function toStatus({ code, message }: DkvError): grpc.ServiceError {
-  return grpcStatus({ code: ERROR_TABLE[code].grpc, message }, code);
+export function toStatus(
+  { code, message, violation }: DkvError,
+): grpc.ServiceError {
+  const status = { code: ERROR_TABLE[code].grpc, message };
+  return grpcStatus(status, code, violation && formatViolation(violation));
 }
 
-/** A gRPC status, with the trailer `dkv-code` if there is an `ownCode`. */
+/** A gRPC status, with the trailers `dkv-code` and `dkv-violation` if their values are given. */
 export function grpcStatus(
   { code, message }: { code: grpc.status; message: string },
   ownCode?: string,
+  violation?: string,
 ): grpc.ServiceError {
   const metadata = new grpc.Metadata();
   if (ownCode !== undefined) metadata.set("dkv-code", ownCode);
+  if (violation !== undefined) metadata.set(VIOLATION_TRAILER, violation);
   return Object.assign(new Error(message), {
     code,
     details: message,
@@ -216,5 +225,6 @@ export function statusIn(trailers: Headers) {
     code: Number(headerOf(trailers, "grpc-status")),
     message: unescape(headerOf(trailers, "grpc-message") ?? ""),
     ownCode: headerOf(trailers, "dkv-code"),
+    violation: headerOf(trailers, VIOLATION_TRAILER),
   };
 }

@@ -523,7 +523,7 @@ export function toError(
 
 /** An `Error` message, which reports an error inside a stream. */
 export function fromError(
-  { code, message }: DkvError,
-): { code: string; message: string } {
-  return { code, message };
+  { code, message, violation }: DkvError,
+): Pick<DkvError, "code" | "message"> & Partial<Pick<DkvError, "violation">> {
+  return violation ? { code, message, violation } : { code, message };
 }

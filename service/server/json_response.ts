@@ -35,6 +35,7 @@ import {
   textResponse,
 } from "./http_routes.ts";
 import { JsonPrinter } from "./proto_json.ts";
+import { VIOLATION_TRAILER } from "../../proto/formats/violation_trailer.ts";
 
 /** The HTTP status for each gRPC status code, as in grpc-gateway 1.16. Any other code gives 500. */
 const HTTP_STATUS: Readonly<Record<number, number>> = {
@@ -232,7 +233,7 @@ export class JsonResponse implements Responder {
 
   #finish(trailers: Headers): void {
     const { sender, stream, onEnd, browser } = this.#options;
-    const { code, message, ownCode } = statusIn(trailers);
+    const { code, message, ownCode, violation } = statusIn(trailers);
     const status = code === 0 || browser ? 200 : HTTP_STATUS[code] ?? 500;
     if (code !== 0) {
       if (this.#hasSentHeaders && !this.#isStream) return this.#cutOff();
@@ -251,6 +252,7 @@ export class JsonResponse implements Responder {
       ...isGzipped ? ["content-encoding", "gzip"] : [],
       ...this.#isStream ? [] : ["content-length", `${lengthOf(this.#printed)}`],
       ...ownCode === undefined ? [] : ["dkv-code", ownCode],
+      ...violation === undefined ? [] : [VIOLATION_TRAILER, violation],
     ]);
     sender.end(stream);
     onEnd();

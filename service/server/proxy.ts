@@ -424,9 +424,9 @@ function noResponse(
 
 /** Ends a call with the status from another node. */
 function endWith(call: ServerCall, trailers: Headers): void {
-  const { code, message, ownCode } = statusIn(trailers);
+  const { code, message, ownCode, violation } = statusIn(trailers);
   if (code === 0) call.end();
-  else call.emit("error", grpcStatus({ code, message }, ownCode));
+  else call.emit("error", grpcStatus({ code, message }, ownCode, violation));
 }
 
 /**

@@ -106,9 +106,7 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
     );
     return () => {
       const { entries, deferred } = readPrevious();
-      const version = isRenewal
-        ? keys.renew(write)
-        : keys.put(write, execution.revision);
+      const version = isRenewal ? keys.renew(write) : execution.put(write);
       return withDeferred({
         type: "modify",
         revision: mvcc.revision,

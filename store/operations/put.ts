@@ -25,7 +25,7 @@ export const PUT: OperationDefinition<PutRequest> = {
     ),
 
   apply(request, execution) {
-    const { keys, revision } = execution;
+    const { revision } = execution;
     const error = execution.announcePut(request);
     if (error !== null) return error;
     const readPrevious = execution.selectPrevious(
@@ -33,7 +33,7 @@ export const PUT: OperationDefinition<PutRequest> = {
     );
     return () => {
       const { entries, deferred } = readPrevious();
-      const version = keys.put(request, revision);
+      const version = execution.put(request);
       const previous = entries[0] ?? null;
       return withDeferred(
         { type: "put", revision, version, previous },

@@ -40,7 +40,7 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     execution.announceDelete(rangeOf(from));
     return () => {
       if (from !== to) keys.delete(from, revision);
-      return { type: "rename", revision, version: keys.put(write, revision) };
+      return { type: "rename", revision, version: execution.put(write) };
     };
   },
 };

@@ -17,9 +17,10 @@ export const RESTORE: CommandDefinition<Restore, "done"> = {
     grows: step.type !== "cancel",
   }),
 
-  apply({ step }, { store: { restore, queues }, at }) {
+  apply({ step }, { store: { restore, queues, indexLifecycle }, at }) {
     const wasLoading = restore.isLoading;
     const result = restore.apply(step, at.timeMs);
+    indexLifecycle.load({ isRestoring: restore.isLoading });
     if (wasLoading && !restore.isLoading) queues.restored();
     return result;
   },

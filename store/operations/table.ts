@@ -23,6 +23,7 @@ import type {
 } from "../result.ts";
 import { ATOMIC_WRITE } from "./atomic_write.ts";
 import { CHANGE_CATALOGUE } from "./change_catalogue.ts";
+import * as indexes from "./change_indexes.ts";
 import { CHANGE_USERS } from "./change_users.ts";
 import { COMPACT } from "./compact.ts";
 import type {
@@ -69,11 +70,14 @@ const OPERATIONS: {
 
 /** The commands that a log entry can contain. */
 const COMMANDS = {
+  advanceIndexes: indexes.ADVANCE_INDEXES,
   atomicWrite: ATOMIC_WRITE,
   changeCatalogue: CHANGE_CATALOGUE,
   changeUsers: CHANGE_USERS,
   compact: COMPACT,
+  createIndexes: indexes.CREATE_INDEXES,
   delete: asCommand("delete"),
+  dropIndex: indexes.DROP_INDEX,
   endSessions: END_SESSIONS,
   grant: GRANT,
   identify: IDENTIFY,
@@ -203,7 +207,8 @@ function makeChange(
   execution: Execution,
 ): Work<Result> {
   if (typeof change !== "function") return change;
-  return execution.checkSelections() ?? andThen(change(), finish, execution);
+  return execution.checkUniqueness() ?? execution.checkSelections() ??
+    andThen(change(), finish, execution);
 }
 
 function finish(result: OperationResult, execution: Execution): Result {

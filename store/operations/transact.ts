@@ -21,7 +21,7 @@ import {
 } from "../compare.ts";
 import type { Footprint } from "../footprint.ts";
 import type { Mvcc } from "../mvcc.ts";
-import { isSteps } from "../pace.ts";
+import { isSteps, type Pace } from "../pace.ts";
 import type { OperationResult } from "../result.ts";
 import type { OperationDefinition, PreparedChange } from "./definition.ts";
 import { refuseWriteId } from "./validate.ts";
@@ -71,12 +71,12 @@ export function defineTransact(
     }),
 
     *apply(request, execution) {
-      const { mvcc } = execution;
+      const { mvcc, keys: { pace } } = execution;
       let succeeded = true;
       for (const compare of request.compares) {
         succeeded &&= compare.end === undefined
           ? isTrue(compare, mvcc, mvcc.find(compare.key))
-          : yield* isTrueForAll(compare, mvcc, execution.keys.pace);
+          : yield* isTrueForAll(compare, mvcc, pace);
       }
       const changes: PreparedChange[] = [];
       for (const operation of succeeded ? request.then : request.else) {
@@ -85,7 +85,7 @@ export function defineTransact(
         if (typeof change !== "function") return change;
         changes.push(change);
       }
-      return () => makeAll(changes, { mvcc, succeeded });
+      return () => makeAll(changes, { mvcc, pace, succeeded });
     },
 
     *query(request, query) {
@@ -109,10 +109,11 @@ export function defineTransact(
  */
 function* makeAll(
   changes: readonly PreparedChange[],
-  { mvcc, succeeded }: { mvcc: Mvcc; succeeded: boolean },
+  { mvcc, pace, succeeded }: { mvcc: Mvcc; pace: Pace; succeeded: boolean },
 ): Steps<OperationResult> {
   const made: OperationResult[] = [];
   for (const change of changes) {
+    while (pace.isOverdrawn) yield;
     const work = change();
     made.push(isSteps(work) ? yield* work : work);
   }

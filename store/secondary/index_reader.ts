@@ -7,12 +7,12 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { textOfKey } from "../../base/latin1.ts";
-import { Reader } from "../../base/protobuf.ts";
 import {
   readStoredIndex,
   type StoredIndex,
 } from "../../proto/generated/entry.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
+import { decodeRow } from "../decode_row.ts";
 import type { KeyRecord } from "../index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key, KeyRange } from "../range.ts";
@@ -31,7 +31,7 @@ const CACHED_MAX = 256;
 export class IndexReader {
   readonly #mvcc: Pick<Mvcc, "findAt" | "visitAt" | "read" | "countAt">;
   /** The definition that was last read under each key, so that a query needn't decode it. */
-  readonly #cached = new Map<Key, { revision: number; stored: StoredIndex }>();
+  readonly #cached = new Map<Key, { position: number; stored: StoredIndex }>();
 
   constructor(mvcc: Pick<Mvcc, "findAt" | "visitAt" | "read" | "countAt">) {
     this.#mvcc = mvcc;
@@ -68,7 +68,7 @@ export class IndexReader {
   findReady(index: Index, revision: number): StoredIndex {
     const stored = this.find(index, revision);
     if (stored.state === "ready") return stored;
-    if (stored.error !== undefined) throw DkvError.from(stored.error);
+    if (stored.error !== undefined) throw DkvError.fromResponse(stored.error);
     throw new DkvError(
       "INDEX_NOT_READY",
       `The ${describeIndex(index)} is not complete at revision ${revision}`,
@@ -103,18 +103,18 @@ export class IndexReader {
     return found;
   }
 
-  #decode({ key, modRevision, position }: KeyRecord): StoredIndex {
+  #decode({ key, position }: KeyRecord): StoredIndex {
     const cached = this.#cached.get(key);
-    if (cached?.revision === modRevision) return cached.stored;
+    if (cached?.position === position) return cached.stored;
     const stored = decodeDefinition(this.#mvcc.read(position).value);
     if (this.#cached.size === CACHED_MAX) this.#cached.clear();
-    this.#cached.set(key, { revision: modRevision, stored });
+    this.#cached.set(key, { position, stored });
     return stored;
   }
 }
 
 export function decodeDefinition(value: Uint8Array): StoredIndex {
-  return readStoredIndex(new Reader(value, "StoredIndex"));
+  return decodeRow(readStoredIndex, value);
 }
 
 /** Names an index in a message: `index "email" of "users/"`. */

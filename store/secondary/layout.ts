@@ -36,6 +36,10 @@ const ID_BYTES = 2;
 /** The highest id of an index. */
 export const ID_MAX: number = 256 ** ID_BYTES - 1;
 
+/** All keys of indexes. */
+export const INDEX_KEYS: readonly KeyRange[] = [DEFINITIONS, ENTRIES, DISCARDED]
+  .map(prefixRange);
+
 /** The keys that begin with a prefix. For the prefix of an index, these are its records. */
 export function prefixRange(prefix: Key): KeyRange {
   return { start: prefix, end: prefixEnd(prefix) || null };

@@ -44,6 +44,7 @@ import {
   transactions,
   userChanges,
 } from "./arbitrary.ts";
+import { INDEX_KEYS } from "../../store/secondary/layout.ts";
 import { FakeRows } from "./fake_rows.ts";
 import { messagesIn } from "./queues/queue_model.ts";
 import {
@@ -189,7 +190,12 @@ const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
 const RESTORE = { id: "r", databases: [], users: [], secret: "", quota: null };
 
 /** The compiler rejects a command that has no line here. */
+const INDEX = { prefix: "", name: "n", fields: ["n"], unique: true };
+
 const COMMANDS: Kinds<Request> = {
+  advanceIndexes: constant({ type: "advanceIndexes" }),
+  createIndexes: constant({ type: "createIndexes", indexes: [INDEX] }),
+  dropIndex: constant({ type: "dropIndex", index: INDEX }),
   atomicWrite: record({
     type: constant("atomicWrite"),
     database: constant("d"),
@@ -453,6 +459,9 @@ class WeighedStore {
     if (access.type === "useQueue") {
       return access.addedBytes + (isFull ? 0 : access.optionalBytes ?? 0);
     }
+    if (access.type === "changeIndex" && access.creates) {
+      return RECORD_BYTES_MAX;
+    }
     if (access.type !== "store") return 0;
     const from = access.rewritesValue ? access.key : access.from;
     const keptBytes = from === undefined ? 0 : this.store.valueBytesOf(from);
@@ -488,6 +497,8 @@ function covers(access: Access, { key, version }: VersionRow): boolean {
       return version === 0 || isOfQueue;
     case "useQueue":
       return isOfQueue;
+    case "changeIndex":
+      return INDEX_KEYS.some((keys) => isWithin(keys, key));
     case "useDenoKv":
       return key === commitKey(access.database);
     default:

@@ -1,0 +1,20 @@
+/**
+ * The handlers of the service `Indexes` of `proto/kvstore.proto`.
+ *
+ * @module
+ */
+
+import type * as api from "../../proto/generated/kvstore.ts";
+import type { Context, HandlersOf } from "../server/handler.ts";
+
+export const INDEXES: HandlersOf<typeof api.INDEXES_METHODS, Context> = {
+  async CreateIndexes({ indexes }, { service }, options) {
+    const request = { type: "createIndexes", indexes } as const;
+    return { indexes: (await service.write(request, options)).indexes };
+  },
+
+  async DropIndex({ index }, { service }, options) {
+    await service.write({ type: "dropIndex", index }, options);
+    return {};
+  },
+};

@@ -1,0 +1,129 @@
+/**
+ * The commands that create, build and drop secondary indexes (`store/secondary/lifecycle.ts`).
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
+import type { AdvanceIndexes } from "../../proto/generated/entry.ts";
+import type {
+  CreateIndexesRequest,
+  DropIndexRequest,
+  Index,
+} from "../../proto/generated/kvstore.ts";
+import type { Access } from "../footprint.ts";
+import { errorResult } from "../result.ts";
+import { describeIndex, IndexReader } from "../secondary/index_reader.ts";
+import { prefixRange } from "../secondary/layout.ts";
+import type { CommandDefinition } from "./definition.ts";
+
+const encoder = new TextEncoder();
+
+export const CREATE_INDEXES: CommandDefinition<
+  CreateIndexesRequest,
+  "createIndexes"
+> = {
+  result: "createIndexes",
+
+  check({ indexes }) {
+    const max = LIMITS.indexesPerKeyMax;
+    if (indexes.length === 0 || indexes.length > max) {
+      const text =
+        `A request creates 1 to ${max} indexes, not ${indexes.length}`;
+      throw new DkvError("INDEX_LIMIT", text);
+    }
+    for (const index of indexes) {
+      checkNames(index);
+      checkFields(index);
+    }
+  },
+
+  footprint: ({ indexes }) => ({
+    type: "all",
+    parts: indexes.map((index) => accessOf(index, { creates: true })),
+  }),
+
+  *apply({ indexes }, { store: { mvcc, indexLifecycle } }) {
+    const created = yield* indexLifecycle.create(indexes);
+    if ("code" in created) return created;
+    const reader = new IndexReader(mvcc);
+    const infos = created.map((stored) => reader.infoOf(stored, mvcc.revision));
+    return { type: "createIndexes", indexes: infos };
+  },
+};
+
+export const DROP_INDEX: CommandDefinition<DropIndexRequest, "done"> = {
+  result: "done",
+  check: ({ index }) => checkNames(index),
+  footprint: ({ index }) => accessOf(index, { creates: false }),
+
+  *apply({ index }, { store: { mvcc, indexLifecycle } }) {
+    let stored;
+    try {
+      stored = new IndexReader(mvcc).find(index, mvcc.revision);
+    } catch (error) {
+      if (!hasCode(error, "INDEX_NOT_FOUND", "INDEX_INVALID")) throw error;
+      return errorResult(error.code, error.message);
+    }
+    yield* indexLifecycle.drop(stored);
+    return { type: "done" };
+  },
+};
+
+export const ADVANCE_INDEXES: CommandDefinition<AdvanceIndexes, "done"> = {
+  result: "done",
+  check() {},
+  footprint: () => ({ type: "administer", action: "send advanceIndexes" }),
+
+  *apply(_, { store: { indexLifecycle, queues } }) {
+    yield* indexLifecycle.advance({ isFull: queues.writer.isFull });
+    return { type: "done" };
+  },
+};
+
+function accessOf(
+  { prefix }: Index,
+  { creates }: { creates: boolean },
+): Access {
+  return { type: "changeIndex", range: prefixRange(prefix), creates };
+}
+
+function checkNames({ prefix, name, fields }: Index): void {
+  const bytes = prefix.length + encoder.encode(name + fields.join()).length;
+  const max = LIMITS.indexDefinitionBytesMax;
+  if (bytes > max) {
+    throw invalid(
+      `The prefix, name and fields of an index have ${bytes} bytes, at most ${max}`,
+    );
+  }
+  if (name === "") throw invalid("The name of an index is empty");
+  if (isBookkeeping(prefix)) {
+    throw invalid(
+      `The ${describeIndex({ prefix, name })} covers reserved keys`,
+    );
+  }
+}
+
+function checkFields(index: Index): void {
+  const { fields } = index;
+  const name = describeIndex(index);
+  const max = LIMITS.indexFieldsMax;
+  if (fields.length === 0 || fields.length > max) {
+    throw invalid(`The ${name} has ${fields.length} fields, not 1 to ${max}`);
+  }
+  for (const [at, field] of fields.entries()) {
+    const quoted = JSON.stringify(field);
+    if (field.split(".").includes("")) {
+      throw invalid(`The field ${quoted} of the ${name} has an empty part`);
+    }
+    if (fields.indexOf(field) < at) {
+      throw invalid(`The ${name} has the field ${quoted} twice`);
+    }
+  }
+}
+
+function invalid(text: string): DkvError {
+  return new DkvError("INDEX_INVALID", text);
+}

@@ -1,0 +1,145 @@
+/**
+ * The current definitions of a group's secondary indexes. They are stored as keys (`layout.ts`);
+ * this module changes these keys, and keeps them decoded in memory, because every write needs them.
+ * Readers use `index_reader.ts`, which also knows past revisions.
+ *
+ * @module
+ */
+
+import { encode } from "../../base/protobuf.ts";
+import { type Path, pathsOf } from "../../proto/formats/index_entry.ts";
+import {
+  type StoredIndex,
+  writeStoredIndex,
+} from "../../proto/generated/entry.ts";
+import type { Index } from "../../proto/generated/kvstore.ts";
+import type { Mvcc } from "../mvcc.ts";
+import type { Key } from "../range.ts";
+import { Coverage } from "./coverage.ts";
+import { decodeDefinition } from "./index_reader.ts";
+import type { IndexWriter } from "./index_writer.ts";
+import { definitionKey, definitionsRange, entryKey } from "./layout.ts";
+
+/** An index whose entries the store keeps up to date: it is ready, or is being built. */
+export interface ActiveIndex extends Index {
+  readonly id: number;
+  readonly paths: readonly Path[];
+  /** What the keys of all its entries begin with. */
+  readonly entryPrefix: Key;
+}
+
+/** What {@linkcode Definitions} needs from the store. */
+export interface DefinitionsNeeds {
+  readonly mvcc: Pick<Mvcc, "visit" | "read">;
+  readonly writer: Pick<IndexWriter, "put" | "delete">;
+}
+
+export class Definitions {
+  readonly #mvcc: DefinitionsNeeds["mvcc"];
+  readonly #writer: DefinitionsNeeds["writer"];
+  /** Each of these maps has the key of a definition as its key. */
+  readonly #stored = new Map<Key, StoredIndex>();
+  readonly #active = new Map<Key, ActiveIndex>();
+  /** The indexes that are being built, each with the revision of its last step. */
+  readonly #building = new Map<Key, number>();
+  /** Made from `#active` when it is needed; null after a change. */
+  #coverage: Coverage<ActiveIndex> | null = null;
+
+  constructor({ mvcc, writer }: DefinitionsNeeds) {
+    this.#mvcc = mvcc;
+    this.#writer = writer;
+  }
+
+  /** The number of indexes, in any state. */
+  get size(): number {
+    return this.#stored.size;
+  }
+
+  get hasActive(): boolean {
+    return this.#active.size > 0;
+  }
+
+  get hasBuilding(): boolean {
+    return this.#building.size > 0;
+  }
+
+  get(index: Index): StoredIndex | undefined {
+    return this.#stored.get(definitionKey(index));
+  }
+
+  active(): ActiveIndex[] {
+    // The order decides which of two errors a write gets, so it must not depend on whether this
+    // replica has loaded the definitions from its disk, or has seen them being created.
+    return [...this.#active.values()].sort((a, b) => a.id - b.id);
+  }
+
+  /** The indexes that a change of this key must update; null if there are none. */
+  covering(key: Key): readonly ActiveIndex[] | null {
+    if (this.#active.size === 0) return null;
+    return (this.#coverage ??= new Coverage(this.active())).of(key);
+  }
+
+  /**
+   * The index whose build has waited longest for its next step. Builds take turns, so that a small
+   * index needn't wait for a large index.
+   */
+  nextToBuild(): StoredIndex | undefined {
+    let next: Key | undefined;
+    let oldest = Infinity;
+    for (const [key, revision] of this.#building) {
+      if (revision > oldest || revision === oldest && key > next!) continue;
+      next = key;
+      oldest = revision;
+    }
+    return next === undefined ? undefined : this.#stored.get(next);
+  }
+
+  save(stored: StoredIndex, revision: number): void {
+    const key = definitionKey(stored.index);
+    this.#writer.put(key, encode(writeStoredIndex, stored), revision);
+    this.#remember(key, stored, revision);
+  }
+
+  delete(index: Index, revision: number): void {
+    const key = definitionKey(index);
+    this.#writer.delete(key, revision);
+    this.#stored.delete(key);
+    this.#building.delete(key);
+    if (this.#active.delete(key)) this.#coverage = null;
+  }
+
+  /**
+   * Reads the definitions from their keys. Call it when the store is loaded, and after each step of
+   * a restore, which replaces keys without this class. An unfinished restore has no indexes.
+   */
+  load({ isRestoring }: { isRestoring: boolean }): void {
+    this.#stored.clear();
+    this.#active.clear();
+    this.#building.clear();
+    this.#coverage = null;
+    if (isRestoring) return;
+    this.#mvcc.visit(definitionsRange(""), ({ key, position, modRevision }) => {
+      const { value } = this.#mvcc.read(position);
+      this.#remember(key, decodeDefinition(value), modRevision);
+      return true;
+    });
+  }
+
+  #remember(key: Key, stored: StoredIndex, revision: number): void {
+    this.#stored.set(key, stored);
+    if (stored.state === "building") this.#building.set(key, revision);
+    else this.#building.delete(key);
+    const isActive = stored.state !== "failed";
+    if (isActive === this.#active.has(key)) return;
+    if (isActive) this.#active.set(key, activeIndexOf(stored));
+    else this.#active.delete(key);
+    this.#coverage = null;
+  }
+}
+
+export function activeIndexOf({ index, id }: StoredIndex): ActiveIndex {
+  const { prefix, name, fields, unique } = index;
+  const paths = pathsOf(fields);
+  const entryPrefix = entryKey(id, "");
+  return { prefix, name, fields, unique, id, paths, entryPrefix };
+}

@@ -1,0 +1,40 @@
+/**
+ * Connects the parts that change secondary indexes.
+ *
+ * | Module            | What it does                                        |
+ * | ----------------- | --------------------------------------------------- |
+ * | `layout.ts`       | names the keys of definitions and entries           |
+ * | `definitions.ts`  | knows which indexes cover a key                     |
+ * | `write_check.ts`  | refuses a command that would break a unique index   |
+ * | `upkeep.ts`       | changes the entries of a record with the record     |
+ * | `lifecycle.ts`    | creates and drops indexes, and builds them in steps |
+ * | `index_reader.ts` | finds a definition for a reader, at any revision    |
+ *
+ * @module
+ */
+
+import type { Digest } from "../digest.ts";
+import type { Mvcc } from "../mvcc.ts";
+import type { Pace } from "../pace.ts";
+import type { StoreState } from "../rows.ts";
+import { Definitions } from "./definitions.ts";
+import { IndexWriter } from "./index_writer.ts";
+import { IndexLifecycle } from "./lifecycle.ts";
+import { IndexUpkeep } from "./upkeep.ts";
+
+/** Loads the indexes of a store from its keys. */
+export function loadIndexes(
+  { mvcc, digest, pace, state }: {
+    readonly mvcc: Mvcc;
+    readonly digest: Digest;
+    readonly pace: Pace;
+    readonly state: Pick<StoreState, "restore">;
+  },
+): { indexUpkeep: IndexUpkeep; indexLifecycle: IndexLifecycle } {
+  const writer = new IndexWriter({ mvcc, digest, pace });
+  const definitions = new Definitions({ mvcc, writer });
+  const parts = { mvcc, pace, writer, definitions };
+  const indexLifecycle = new IndexLifecycle(parts);
+  indexLifecycle.load({ isRestoring: state.restore?.isLoading ?? false });
+  return { indexUpkeep: new IndexUpkeep(parts), indexLifecycle };
+}

@@ -1,0 +1,219 @@
+/**
+ * Creates, builds and drops secondary indexes.
+ *
+ * ```text
+ *   create ──▶ building ──▶ ready
+ *                 │ ▲
+ *                 ▼ │ create, after a record that the error names has changed
+ *                failed
+ * ```
+ *
+ * An index can have millions of entries, so they are added and deleted in steps of bounded size.
+ * `create` and `drop` make the first step, which is the only one for a small index. The leader
+ * proposes the other steps (`cluster/group/index_steps.ts`). The progress is stored in keys, so the
+ * work goes on after a restart, a snapshot or a restore.
+ *
+ * @see docs/decisions.md#an-index-is-built-in-steps-through-the-log
+ * @module
+ */
+
+import { KIB, LIMITS } from "../../base/limits.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import type { StoredIndex } from "../../proto/generated/entry.ts";
+import type { Index } from "../../proto/generated/kvstore.ts";
+import type { Mvcc } from "../mvcc.ts";
+import type { Key } from "../range.ts";
+import { type ErrorResult, errorResult } from "../result.ts";
+import { type BuildNeeds, buildStep } from "./build.ts";
+import { Coverage } from "./coverage.ts";
+import type { Definitions } from "./definitions.ts";
+import { quoteKey } from "./entries.ts";
+import type { IndexWriter } from "./index_writer.ts";
+import {
+  ALL_DISCARDED,
+  definitionKey,
+  discardedKey,
+  entriesRange,
+  ID_MAX,
+  idOfDiscarded,
+} from "./layout.ts";
+
+/** A step deletes entries up to the first of these limits. */
+const DELETE_STEP = { entries: 2000, bytes: 256 * KIB };
+
+/** What {@linkcode IndexLifecycle} needs from the store. */
+export interface IndexLifecycleNeeds extends BuildNeeds {
+  readonly mvcc: BuildNeeds["mvcc"] & Pick<Mvcc, "revision" | "find">;
+  readonly definitions: Definitions;
+  readonly writer: Pick<IndexWriter, "add" | "delete">;
+}
+
+/** What the leader must propose steps for. */
+export interface IndexWork {
+  /** True if an index is being built. */
+  readonly hasBuilds: boolean;
+  /** True if entries of a dropped or failed index are left. */
+  readonly hasDiscarded: boolean;
+}
+
+export class IndexLifecycle implements IndexWork {
+  readonly #store: IndexLifecycleNeeds;
+  readonly #definitions: Definitions;
+  /** The ids that have a "discarded" key (`layout.ts`). */
+  readonly #discarded = new Set<number>();
+
+  constructor(store: IndexLifecycleNeeds) {
+    this.#store = store;
+    this.#definitions = store.definitions;
+  }
+
+  get hasBuilds(): boolean {
+    return this.#definitions.hasBuilding;
+  }
+
+  get hasDiscarded(): boolean {
+    return this.#discarded.size > 0;
+  }
+
+  /** See {@linkcode Definitions.load}. */
+  load(options: { isRestoring: boolean }): void {
+    this.#definitions.load(options);
+    this.#discarded.clear();
+    if (options.isRestoring) return;
+    this.#store.mvcc.visit(ALL_DISCARDED, ({ key }) => {
+      this.#discarded.add(idOfDiscarded(key));
+      return true;
+    });
+  }
+
+  /**
+   * Creates the indexes that don't exist, all in one revision. Returns the definitions of all
+   * `indexes`, or an error if nothing was changed because of a limit.
+   */
+  *create(indexes: readonly Index[]): Steps<StoredIndex[] | ErrorResult> {
+    const distinct = new Map(
+      indexes.map((index) => [definitionKey(index), index]),
+    );
+    const wanted = [...distinct.values()].filter((index) =>
+      this.#needsBuild(index)
+    );
+    const error = wanted.length === 0 ? null : this.#checkLimits(wanted);
+    if (error !== null) return error;
+    const revision = this.#store.mvcc.revision + 1;
+    for (const index of wanted) {
+      yield* this.#build({
+        index,
+        id: this.#freeId(),
+        state: "building",
+        cursor: index.prefix,
+        builtRevision: 0,
+        culprits: [],
+      }, revision);
+    }
+    return indexes.map((index) => this.#definitions.get(index)!);
+  }
+
+  /** Drops an index that exists. The same index can be created again at once, with another id. */
+  *drop({ index, id, state }: StoredIndex): Steps<void> {
+    const revision = this.#store.mvcc.revision + 1;
+    this.#definitions.delete(index, revision);
+    // The entries of a failed index were discarded when it failed. Its id may be in use again.
+    if (state === "failed") return;
+    const isDone = yield* this.#deleteEntries(id, revision);
+    if (!isDone) this.#discard(id, revision);
+  }
+
+  /**
+   * Makes the next step of a build, and deletes some discarded entries. Builds pause while the disk
+   * or the quota `isFull`; deleting goes on, because it makes room.
+   */
+  *advance({ isFull }: { isFull: boolean }): Steps<void> {
+    const revision = this.#store.mvcc.revision + 1;
+    if (this.hasDiscarded) {
+      const id = this.#discarded.values().reduce((a, b) => Math.min(a, b));
+      if (yield* this.#deleteEntries(id, revision)) {
+        this.#store.writer.delete(discardedKey(id), revision);
+        this.#discarded.delete(id);
+      }
+    }
+    const next = isFull ? undefined : this.#definitions.nextToBuild();
+    if (next !== undefined) yield* this.#build(next, revision);
+  }
+
+  /**
+   * True for a new index, and for a failed index whose cause may have been repaired. Without that
+   * condition, each start of a program would repeat a long build that is bound to fail.
+   */
+  #needsBuild(index: Index): boolean {
+    const stored = this.#definitions.get(index);
+    if (stored === undefined) return true;
+    return stored.culprits.some((key) =>
+      (this.#store.mvcc.find(key)?.modRevision ?? Infinity) >
+        stored.builtRevision
+    );
+  }
+
+  #checkLimits(wanted: readonly Index[]): ErrorResult | null {
+    const definitions = this.#definitions;
+    const { indexesMax, indexesPerKeyMax } = LIMITS;
+    const added = wanted.filter((index) => !definitions.get(index));
+    const count = definitions.size + added.length;
+    if (count > indexesMax) {
+      const text = `There would be ${count} indexes, at most ${indexesMax}`;
+      return errorResult("INDEX_LIMIT", text);
+    }
+    if (this.#discarded.size > ID_MAX - indexesMax) {
+      const text =
+        `The entries of ${this.#discarded.size} dropped indexes are still being deleted`;
+      return errorResult("OVERLOADED", text);
+    }
+    const crowded = new Coverage([...definitions.active(), ...wanted])
+      .findCrowded(indexesPerKeyMax);
+    if (crowded === null) return null;
+    return errorResult(
+      "INDEX_LIMIT",
+      `More than ${indexesPerKeyMax} indexes would cover the keys that begin with ${
+        quoteKey(crowded)
+      }`,
+    );
+  }
+
+  /** The lowest id that no entry has. */
+  #freeId(): number {
+    const used = new Set(this.#definitions.active().map(({ id }) => id));
+    let id = 0;
+    while (used.has(id) || this.#discarded.has(id)) id++;
+    return id;
+  }
+
+  *#build(before: StoredIndex, revision: number): Steps<void> {
+    const after = yield* buildStep(before, revision, this.#store);
+    this.#definitions.save(after, revision);
+    if (after.state === "failed") this.#discard(after.id, revision);
+  }
+
+  /** Leaves the entries with an id to later steps, which delete them. */
+  #discard(id: number, revision: number): void {
+    this.#store.writer.add(discardedKey(id), revision);
+    this.#discarded.add(id);
+  }
+
+  /** Deletes one step's share of the entries with an id. Returns true if none is left. */
+  *#deleteEntries(id: number, revision: number): Steps<boolean> {
+    const { mvcc, writer, pace } = this.#store;
+    const keys: Key[] = [];
+    let bytes = 0;
+    let isDone = true;
+    mvcc.visit(entriesRange(id), ({ key }) => {
+      isDone = keys.length < DELETE_STEP.entries && bytes < DELETE_STEP.bytes;
+      if (isDone) keys.push(key);
+      bytes += key.length;
+      return isDone;
+    });
+    for (const key of keys) {
+      while (!pace.take()) yield;
+      writer.delete(key, revision);
+    }
+    return isDone;
+  }
+}

@@ -1,0 +1,130 @@
+/**
+ * Changes the entries of secondary indexes together with their records, in the same revision.
+ * `Keys` calls it for every put and delete, so it covers all APIs, leases and TTLs. An entry that
+ * the old and the new value both have stays as it is.
+ *
+ * While an index is being built, a record may lack its entries. So this module deletes only entries
+ * that exist, and adds every entry that is missing.
+ *
+ * @module
+ */
+
+import {
+  isUnindexable,
+  parseRecord,
+  type Tuple,
+} from "../../proto/formats/index_entry.ts";
+import type { KeyRecord } from "../index/key_index.ts";
+import type { Mvcc } from "../mvcc.ts";
+import type { Pace } from "../pace.ts";
+import type { Key } from "../range.ts";
+import type { ErrorResult } from "../result.ts";
+import type { ActiveIndex, Definitions } from "./definitions.ts";
+import {
+  entryKeyOf,
+  tuplesIn,
+  unindexableError,
+  VALUE_BYTES_PER_KEY,
+} from "./entries.ts";
+import type { IndexWriter } from "./index_writer.ts";
+
+/** The entries that a record will have after a write. */
+export interface RecordEntries {
+  readonly key: Key;
+  readonly indexes: readonly ActiveIndex[];
+  /** For each of `indexes`, the sorted tuples of the record's entries. */
+  readonly tuples: readonly (readonly Tuple[])[];
+}
+
+/** What {@linkcode IndexUpkeep} needs from the store. */
+export interface IndexUpkeepNeeds {
+  readonly mvcc: Pick<Mvcc, "read">;
+  readonly definitions: Pick<Definitions, "covering" | "hasActive">;
+  readonly writer: Pick<IndexWriter, "add" | "delete">;
+  readonly pace: Pick<Pace, "spend">;
+}
+
+export class IndexUpkeep {
+  readonly #mvcc: IndexUpkeepNeeds["mvcc"];
+  readonly #definitions: IndexUpkeepNeeds["definitions"];
+  readonly #writer: IndexUpkeepNeeds["writer"];
+  readonly #pace: IndexUpkeepNeeds["pace"];
+
+  constructor({ mvcc, definitions, writer, pace }: IndexUpkeepNeeds) {
+    this.#mvcc = mvcc;
+    this.#definitions = definitions;
+    this.#writer = writer;
+    this.#pace = pace;
+  }
+
+  get hasIndexes(): boolean {
+    return this.#definitions.hasActive;
+  }
+
+  covers(key: Key): boolean {
+    return this.#definitions.covering(key) !== null;
+  }
+
+  /**
+   * The entries that a key would have with this value, or the error if an index refuses the value.
+   * Null if no index covers the key. It changes nothing, and doesn't look for duplicates.
+   */
+  entriesOf(key: Key, value: Uint8Array): RecordEntries | ErrorResult | null {
+    const indexes = this.#definitions.covering(key);
+    if (indexes === null) return null;
+    this.#pace.spend(value.length / VALUE_BYTES_PER_KEY);
+    const record = parseRecord(value);
+    const tuples: (readonly Tuple[])[] = [];
+    for (const index of indexes) {
+      const found = tuplesIn(index, key, record);
+      if (isUnindexable(found)) return unindexableError(index, key, found);
+      tuples.push(found);
+    }
+    return { key, indexes, tuples };
+  }
+
+  /** Gives a record these entries. `old` is the version that the write replaces, if any. */
+  replace(
+    { key, indexes, tuples }: RecordEntries,
+    old: KeyRecord | undefined,
+    revision: number,
+  ): void {
+    if (old !== undefined) this.#deleteStale(old, indexes, tuples, revision);
+    for (let at = 0; at < indexes.length; at++) {
+      for (const tuple of tuples[at]!) {
+        this.#writer.add(entryKeyOf(indexes[at]!, tuple, key), revision);
+      }
+    }
+  }
+
+  /** Deletes all entries of a record that is being deleted. */
+  remove(record: KeyRecord, revision: number): void {
+    const indexes = this.#definitions.covering(record.key);
+    if (indexes !== null) this.#deleteStale(record, indexes, [], revision);
+  }
+
+  /** Deletes the entries of a record's old version, except for the tuples that are `kept`. */
+  #deleteStale(
+    { key, position, valueBytes }: KeyRecord,
+    indexes: readonly ActiveIndex[],
+    kept: RecordEntries["tuples"],
+    revision: number,
+  ): void {
+    this.#pace.spend(1 + valueBytes / VALUE_BYTES_PER_KEY);
+    const record = parseRecord(this.#mvcc.read(position).value);
+    for (let at = 0; at < indexes.length; at++) {
+      const index = indexes[at]!;
+      const tuples = tuplesIn(index, key, record);
+      // Such a record is older than the index, and the build hasn't reached it: it has no entries.
+      if (isUnindexable(tuples)) continue;
+      // Both lists are sorted, so one pass over each finds the difference.
+      const staying = kept[at] ?? [];
+      let next = 0;
+      for (const tuple of tuples) {
+        while (next < staying.length && staying[next]! < tuple) next++;
+        if (staying[next] === tuple) continue;
+        this.#writer.delete(entryKeyOf(index, tuple, key), revision);
+      }
+    }
+  }
+}
