@@ -46,6 +46,7 @@ import { Renewals } from "./store/renewals.ts";
 import { replacedError, Restore, restoringError } from "./store/restore.ts";
 import type { ErrorResult, Result } from "./store/result.ts";
 import type { LeaseRow, Rows, StoreState } from "./store/rows.ts";
+import { type GrowthOf, predictGrowth } from "./store/secondary/growth.ts";
 import { IndexReader } from "./store/secondary/index_reader.ts";
 import { loadIndexes } from "./store/secondary/indexes.ts";
 import type { IndexWork } from "./store/secondary/lifecycle.ts";
@@ -511,6 +512,12 @@ export class Store {
   /** The size of a key's current value; 0 if the key doesn't exist. Doesn't read the disk. */
   valueBytesOf(key: Key): number {
     return this.#visible.find(key)?.valueBytes ?? 0;
+  }
+
+  /** What a request with this footprint would add to the indexes now. May read the disk. */
+  indexGrowth(footprint: Footprint): GrowthOf {
+    const definitions = this.#parts.indexDefinitions;
+    return predictGrowth(footprint, { keys: this.#visible, definitions });
   }
 
   /** Reads ranges, counts, and keys without their values. */

@@ -2,7 +2,7 @@
  * Keeps a database within its quota. Each node checks what its own clients send, with the data that
  * it has applied and their writes in flight. So writes through several nodes at once can exceed the
  * quota. Each shard of a database gets the same part of it. The memory for the keys of all
- * databases is a quota, too.
+ * databases is a quota, too. The entries of secondary indexes count as keys.
  *
  * @module
  */
@@ -21,10 +21,14 @@ import {
   someOf,
   type StoreAccess,
 } from "../store/footprint.ts";
-import { paysForItsBytes, paysForItsKeys } from "../store/queues/balance.ts";
+import {
+  type BalanceNeeds,
+  paysForItsBytes,
+  paysForItsKeys,
+} from "../store/queues/balance.ts";
 import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
-import type { KeyReader } from "../store/reads/visible_keys.ts";
 import { isOneKey } from "../store/range.ts";
+import type { GrowthOf } from "../store/secondary/growth.ts";
 import type { Store } from "../store.ts";
 
 /** How often the size on disk is measured at most. */
@@ -39,9 +43,9 @@ export interface QuotaCheckOptions {
     CatalogueReader,
     "epoch" | "alarms" | "database"
   >;
-  readonly store: () => Pick<Store, "has" | "valueBytesOf" | "metrics"> & {
-    readonly ranges: Pick<KeyReader, "find">;
-  };
+  readonly store: () =>
+    & Pick<Store, "has" | "valueBytesOf" | "metrics">
+    & BalanceNeeds;
   /** The size of the data on disk. */
   readonly bytes: () => number;
   /** Why the node has no memory for more keys or versions; null if it has. */
@@ -84,7 +88,10 @@ export class QuotaCheck {
     return this.#requests !== null;
   }
 
-  /** True if there is no room for another message of a queue. Schedules then add no messages. */
+  /**
+   * True if there is no room for another message of a queue. Schedules then add no messages, and
+   * the builds of indexes pause.
+   */
   get isUsedUp(): boolean {
     this.#update();
     if (this.#hasAlarm || this.#options.memoryRefusal?.()) return true;
@@ -123,8 +130,10 @@ export class QuotaCheck {
     if (someOf(footprint, isExempt)) return null;
     this.#takeToken();
     if (!someOf(footprint, needsRoom)) return null;
-    const newKeys = keys && this.#checkKeys(footprint, keys);
-    const newBytes = bytes && this.#checkBytes(footprint, bytes);
+    if (bytes + keys === 0) return null;
+    const growthOf = this.#options.store().indexGrowth(footprint);
+    const newKeys = keys && this.#checkKeys(footprint, growthOf);
+    const newBytes = bytes && this.#checkBytes(footprint, growthOf);
     this.#pendingKeys += newKeys;
     this.#pendingBytes += newBytes;
     return () => {
@@ -162,9 +171,9 @@ export class QuotaCheck {
   #checkMemory(footprint: Footprint): void {
     const refusal = this.#options.memoryRefusal?.();
     if (!refusal || !someOf(footprint, needsRoom)) return;
-    const { ranges } = this.#options.store();
-    const isPaid = paysForItsKeys(footprint, ranges) &&
-      paysForItsBytes(footprint, ranges);
+    const store = this.#options.store();
+    const isPaid = paysForItsKeys(footprint, store) &&
+      paysForItsBytes(footprint, store);
     if (!isPaid) throw new DkvError("QUOTA_EXCEEDED", refusal);
   }
 
@@ -176,9 +185,10 @@ export class QuotaCheck {
 
   /**
    * Throws if a write could exceed the limit of keys. Returns the number of keys that it may add. A
-   * rename adds none.
+   * rename adds none, and nor does an update that replaces one entry of an index by another.
    */
-  #checkKeys(footprint: Footprint, limit: number): number {
+  #checkKeys(footprint: Footprint, growthOf: GrowthOf): number {
+    const limit = this.#limits.keys;
     const store = this.#options.store();
     const accesses = accessesOf(footprint);
     const messages = accesses.filter((access) =>
@@ -188,7 +198,9 @@ export class QuotaCheck {
     const isNew = ({ key, from }: StoreAccess) =>
       (from ?? key) === key && !store.has(key);
     const messageKeys = KEYS_PER_MESSAGE * messages.length;
-    const added = messageKeys +
+    const indexKeysOf = (access: Access) => Math.max(0, growthOf(access).net);
+    const indexKeys = largestSum(footprint, indexKeysOf);
+    const added = messageKeys + indexKeys +
       new Set(entries.filter(isNew).map(({ key }) => key)).size;
     const keys = store.metrics.keys + this.#pendingKeys;
     if (added === 0 || keys + added <= limit) return added;
@@ -196,17 +208,21 @@ export class QuotaCheck {
     // room for them. Count each deleted key once, and not if the transaction also puts it.
     const seen = new Set(entries.flatMap(({ key, from }) => [key, from]));
     const growth = largestSum(footprint, (access) => {
-      if (access.type === "store") return Number(isNew(access));
-      if (access.type !== "delete" || !isOneKey(access.range)) return 0;
+      if (access.type === "store") {
+        return Number(isNew(access)) + indexKeysOf(access);
+      }
+      if (access.type !== "delete") return indexKeysOf(access);
+      if (!isOneKey(access.range)) return 0;
       const { start } = access.range;
       if (seen.has(start) || !store.has(start)) return 0;
       seen.add(start);
-      return -1;
+      return growthOf(access).net - 1;
     });
     if (keys + messageKeys + growth <= limit) return added;
-    if (paysForItsKeys(footprint, store.ranges)) return 0;
+    if (paysForItsKeys(footprint, store)) return 0;
+    const note = indexKeys > 0 ? " (indexes count, too)" : "";
     throw this.#exceeded(
-      `no room for ${counted(added, "more key")}, at most ${limit}`,
+      `no room for ${counted(added, "more key")}${note}, at most ${limit}`,
     );
   }
 
@@ -220,9 +236,10 @@ export class QuotaCheck {
   }
 
   /** Throws if a write could exceed the limit of bytes. Returns the bytes that it may add. */
-  #checkBytes(footprint: Footprint, limit: number): number {
+  #checkBytes(footprint: Footprint, growthOf: GrowthOf): number {
+    const limit = this.#limits.bytes;
     const store = this.#options.store();
-    let added = 0;
+    let added = largestSum(footprint, (access) => growthOf(access).addedBytes);
     for (const access of accessesOf(footprint)) {
       if (access.type === "useQueue") added += access.addedBytes;
       if (access.type !== "store") continue;
@@ -233,7 +250,7 @@ export class QuotaCheck {
     }
     const bytes = this.#measuredBytes() + this.#pendingBytes;
     if (bytes + added < limit) return added;
-    if (paysForItsBytes(footprint, store.ranges)) return added;
+    if (paysForItsBytes(footprint, store)) return added;
     // A write without keys, such as the grant of a lease, needs room although `added` is 0.
     const more = added === 0 ? "more bytes" : counted(added, "more byte");
     throw this.#exceeded(`no room for ${more}, at most ${limit}`);

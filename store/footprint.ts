@@ -12,7 +12,7 @@
  * @module
  */
 
-import type { FinishRequest } from "../proto/generated/kvstore.ts";
+import type { FinishRequest, Index } from "../proto/generated/kvstore.ts";
 import {
   isWithin,
   type Key,
@@ -71,6 +71,7 @@ export type Access =
   | {
     /** Create or drop an index. That needs the permission to read and to write all its records. */
     readonly type: "changeIndex";
+    readonly index: Index;
     /** The keys that begin with the prefix of the index. */
     readonly range: KeyRange;
     readonly creates: boolean;
@@ -104,6 +105,11 @@ export interface StoreAccess {
   readonly key: Key;
   /** The bytes of the new value that are in the request. */
   readonly valueBytes: number;
+  /**
+   * The new value, or with `from` what the request appends. Quotas need it to count the entries of
+   * indexes (`secondary/growth.ts`). Absent for numbers and values of Deno KV, which have none.
+   */
+  readonly value?: Uint8Array | undefined;
   /** The lease that the request attaches the key to; 0n for none. */
   readonly lease: bigint;
   /**

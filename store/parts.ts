@@ -14,6 +14,7 @@ import type { Mvcc } from "./mvcc.ts";
 import type { Queues } from "./queues/queues.ts";
 import type { Restore } from "./restore.ts";
 import type { Rows, StoreState } from "./rows.ts";
+import type { Definitions } from "./secondary/definitions.ts";
 import type { IndexLifecycle } from "./secondary/lifecycle.ts";
 import type { IndexUpkeep } from "./secondary/upkeep.ts";
 import type { Sessions } from "./sessions.ts";
@@ -40,6 +41,7 @@ export interface StoreParts extends StoreBase {
   readonly compactor: Compactor;
   readonly leases: Leases;
   readonly queues: Queues;
+  readonly indexDefinitions: Definitions;
   readonly indexUpkeep: IndexUpkeep;
   readonly indexLifecycle: IndexLifecycle;
   readonly sessions: Sessions;

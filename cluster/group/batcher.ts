@@ -31,7 +31,10 @@ export interface BatcherOptions {
   readonly member: MemberId;
   readonly budgets: Pick<GroupBudgets, "forwardedBytes">;
   readonly core: Pick<ReplicaStatus, "term" | "canPropose">;
-  readonly store: () => Pick<Store, "clusterVersion" | "ranges">;
+  readonly store: () => Pick<
+    Store,
+    "clusterVersion" | "ranges" | "indexGrowth"
+  >;
   readonly clock: Pick<
     GroupClock,
     "ticks" | "majorityWallMs" | "entryTimes" | "wrote"
@@ -184,6 +187,6 @@ export class Batcher {
     if (leadership.lacksReserve) {
       return !this.#listenerAllowance.admit(footprint, store().ranges);
     }
-    return need === "free" && !paysForItsBytes(footprint, store().ranges);
+    return need === "free" && !paysForItsBytes(footprint, store());
   };
 }

@@ -84,10 +84,15 @@ export const ADVANCE_INDEXES: CommandDefinition<AdvanceIndexes, "done"> = {
 };
 
 function accessOf(
-  { prefix }: Index,
+  index: Index,
   { creates }: { creates: boolean },
 ): Access {
-  return { type: "changeIndex", range: prefixRange(prefix), creates };
+  return {
+    type: "changeIndex",
+    index,
+    range: prefixRange(index.prefix),
+    creates,
+  };
 }
 
 function checkNames({ prefix, name, fields }: Index): void {

@@ -63,6 +63,7 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
       type: "store",
       key,
       valueBytes: operand.length,
+      value: name === "set" || name === "append" ? operand : undefined,
       lease,
       rewritesValue: name !== "set",
     } as const;

@@ -20,7 +20,7 @@ export const PUT: OperationDefinition<PutRequest> = {
 
   footprint: ({ key, value, lease, returnPrevious }) =>
     withPrevious(
-      { type: "store", key, valueBytes: value.length, lease },
+      { type: "store", key, valueBytes: value.length, value, lease },
       returnPrevious && rangeOf(key),
     ),
 

@@ -18,10 +18,17 @@ import {
 } from "../footprint.ts";
 import type { KeyRecord } from "../index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
+import type { GrowthOf } from "../secondary/growth.ts";
 import { baseOf, KEYS_PER_MESSAGE, KIND } from "./keys.ts";
 import { heldKey } from "./listeners.ts";
 
 type KeyFinder = Pick<Mvcc, "find">;
+
+/** What the balance needs from the store. `Store` explains each member. */
+export interface BalanceNeeds {
+  readonly ranges: KeyFinder;
+  indexGrowth(footprint: Footprint): GrowthOf;
+}
 
 /**
  * What each version weighs in the balance, besides its key and its value: about how many more bytes
@@ -39,9 +46,12 @@ const SUCCESSOR_WEIGHT = 2;
 /** True if a request completes messages that have at least as many bytes as the request adds. */
 export function paysForItsBytes(
   footprint: Footprint,
-  keys: KeyFinder,
+  store: BalanceNeeds,
 ): boolean {
+  const keys = store.ranges;
   const completed = completedMessages(footprint, keys);
+  if (completed.size === 0) return false;
+  const indexGrowthOf = store.indexGrowth(footprint);
   const growthOf = (access: Access): number => {
     const message = completed.get(access);
     if (message !== undefined) {
@@ -54,14 +64,22 @@ export function paysForItsBytes(
     const { key, valueBytes, rewritesValue } = access;
     const from = rewritesValue ? key : access.from;
     const keptBytes = from === undefined ? 0 : keys.find(from)?.valueBytes ?? 0;
-    return key.length + valueBytes + keptBytes + VERSION_WEIGHT_BYTES;
+    const { added, addedBytes } = indexGrowthOf(access);
+    return key.length + valueBytes + keptBytes + addedBytes +
+      (1 + added) * VERSION_WEIGHT_BYTES;
   };
-  return completed.size > 0 && largestSum(footprint, growthOf) <= 0;
+  return largestSum(footprint, growthOf) <= 0;
 }
 
 /** True if a request completes messages that have at least as many keys as the request adds. */
-export function paysForItsKeys(footprint: Footprint, keys: KeyFinder): boolean {
+export function paysForItsKeys(
+  footprint: Footprint,
+  store: BalanceNeeds,
+): boolean {
+  const keys = store.ranges;
   const completed = completedMessages(footprint, keys);
+  if (completed.size === 0) return false;
+  const indexGrowthOf = store.indexGrowth(footprint);
   // Deletes don't count: the transactions of many jobs could name the same key, and only the first
   // would remove it.
   const growthOf = (access: Access): number => {
@@ -71,9 +89,10 @@ export function paysForItsKeys(footprint: Footprint, keys: KeyFinder): boolean {
     }
     if (access.type !== "store") return 0;
     const { key, from = key } = access;
-    return Number(from === key && keys.find(key) === undefined);
+    return Number(from === key && keys.find(key) === undefined) +
+      Math.max(0, indexGrowthOf(access).net);
   };
-  return completed.size > 0 && largestSum(footprint, growthOf) <= 0;
+  return largestSum(footprint, growthOf) <= 0;
 }
 
 /**

@@ -36,7 +36,11 @@ import { prefixRange } from "./layout.ts";
  * A step ends at the first of these limits, after a few milliseconds. The writes of clients wait
  * for the step that is before them in the log.
  */
-const STEP = { records: 500, valueBytes: 1 * MIB, entryBytes: 256 * KIB };
+export const STEP = {
+  records: 500,
+  valueBytes: 1 * MIB,
+  entryBytes: 256 * KIB,
+};
 /** How many refused records the error of a build names. */
 const REFUSALS_MAX = 10;
 
@@ -84,9 +88,9 @@ export function* buildStep(
 }
 
 /** The records for a step, and the key of the record after them; null if there is none. */
-function nextRecords(
-  { index, cursor }: StoredIndex,
-  mvcc: BuildNeeds["mvcc"],
+export function nextRecords(
+  { index, cursor }: Pick<StoredIndex, "index" | "cursor">,
+  mvcc: Pick<Mvcc, "visit">,
 ): { records: KeyRecord[]; next: Key | null } {
   const records: KeyRecord[] = [];
   let next: Key | null = null;

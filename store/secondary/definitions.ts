@@ -137,7 +137,9 @@ export class Definitions {
   }
 }
 
-export function activeIndexOf({ index, id }: StoredIndex): ActiveIndex {
+export function activeIndexOf(
+  { index, id }: Pick<StoredIndex, "index" | "id">,
+): ActiveIndex {
   const { prefix, name, fields, unique } = index;
   const paths = pathsOf(fields);
   const entryPrefix = entryKey(id, "");

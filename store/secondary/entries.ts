@@ -23,7 +23,7 @@ import { describeIndex } from "./index_reader.ts";
 import { prefixRange } from "./layout.ts";
 
 /** The bytes that limits count for an entry besides its position: about what it takes in memory. */
-const ENTRY_OVERHEAD_BYTES = 64;
+export const ENTRY_OVERHEAD_BYTES = 64;
 /** How much of a key is quoted in a message. */
 const SHOWN_KEY_BYTES = 200;
 /** Reading and parsing this many bytes of a value takes about as long as deleting a key. */

@@ -8,6 +8,7 @@
  * | `write_check.ts`  | refuses a command that would break a unique index   |
  * | `upkeep.ts`       | changes the entries of a record with the record     |
  * | `lifecycle.ts`    | creates and drops indexes, and builds them in steps |
+ * | `growth.ts`       | predicts the entries of a request, for the quotas   |
  * | `index_reader.ts` | finds a definition for a reader, at any revision    |
  *
  * @module
@@ -30,11 +31,19 @@ export function loadIndexes(
     readonly pace: Pace;
     readonly state: Pick<StoreState, "restore">;
   },
-): { indexUpkeep: IndexUpkeep; indexLifecycle: IndexLifecycle } {
+): {
+  indexDefinitions: Definitions;
+  indexUpkeep: IndexUpkeep;
+  indexLifecycle: IndexLifecycle;
+} {
   const writer = new IndexWriter({ mvcc, digest, pace });
   const definitions = new Definitions({ mvcc, writer });
   const parts = { mvcc, pace, writer, definitions };
   const indexLifecycle = new IndexLifecycle(parts);
   indexLifecycle.load({ isRestoring: state.restore?.isLoading ?? false });
-  return { indexUpkeep: new IndexUpkeep(parts), indexLifecycle };
+  return {
+    indexDefinitions: definitions,
+    indexUpkeep: new IndexUpkeep(parts),
+    indexLifecycle,
+  };
 }

@@ -1,11 +1,20 @@
-import { assertEquals, assertThrows } from "@std/assert";
+import { assertEquals, assertLessOrEqual, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { QuotaCheck } from "../../service/quota.ts";
 import type { Request } from "../../store/command.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
 import { commandOf } from "../../store/operations/table.ts";
 import { put } from "../harness/put_entry.ts";
-import { del, transact } from "../store/requests.ts";
+import type { Store } from "../../store.ts";
+import { emptyStore } from "../store/fake_rows.ts";
+import {
+  applyOne,
+  atomic,
+  del,
+  outcome,
+  put as putText,
+  transact,
+} from "../store/requests.ts";
 
 const PUT = put("new");
 const DELETE: Request = {
@@ -23,6 +32,8 @@ class Fixture {
   keys = 0;
   bytes = 0;
   measured = 0;
+  /** If set, the quota looks at this store instead of `keys`. */
+  store: Store | null = null;
   readonly check: QuotaCheck = new QuotaCheck({
     database: "orders",
     catalogue: () => ({
@@ -36,12 +47,14 @@ class Fixture {
         replicas: 3,
       }),
     }),
-    store: () => ({
-      metrics: { keys: this.keys, sessions: 0, leases: 0 },
-      has: (key) => key === "old",
-      valueBytesOf: () => 0,
-      ranges: { find: () => undefined },
-    }),
+    store: () =>
+      this.store ?? ({
+        metrics: { keys: this.keys, sessions: 0, leases: 0 },
+        has: (key) => key === "old",
+        valueBytesOf: () => 0,
+        ranges: { find: () => undefined },
+        indexGrowth: () => () => ({ added: 0, addedBytes: 0, net: 0 }),
+      }),
     bytes: () => {
       this.measured++;
       return this.bytes;
@@ -175,4 +188,67 @@ Deno.test("quota: a delete makes room for one put of its own branch", () => {
     ].map((request) => fixture.write(request)),
     ["ok", "QUOTA_EXCEEDED", "QUOTA_EXCEEDED", "QUOTA_EXCEEDED"],
   );
+});
+
+// ---------------------------------------------------------------- indexes
+
+const TAGS = { prefix: "r/", name: "tags", fields: ["tags"], unique: false };
+const CREATE: Request = { type: "createIndexes", indexes: [TAGS] };
+
+function tagged(key: string, ...tags: unknown[]) {
+  return putText(key, JSON.stringify({ tags }));
+}
+
+/** A fixture with a real store, and a function that applies a request if the quota admits it. */
+function withStore() {
+  const fixture = new Fixture();
+  const { store } = emptyStore();
+  fixture.store = store;
+  const write = (request: Request) => {
+    const admitted = fixture.write(request);
+    return admitted === "ok" ? outcome(applyOne(store, request)) : admitted;
+  };
+  return { fixture, store, write };
+}
+
+Deno.test("quota: the entries of indexes count as keys, but an update that replaces them needs no room", () => {
+  const { fixture, store, write } = withStore();
+  write(tagged("r/a", 1, 2, 3));
+  write(tagged("outside", 1, 2, 3, 4));
+  write(putText("r/half", '{"tags":[1,2'));
+  fixture.limit({ keys: 6 });
+  assertEquals(write(CREATE), "QUOTA_EXCEEDED");
+  fixture.limit({ keys: 7 });
+  assertEquals(write(CREATE), "ok");
+  assertEquals(store.metrics.keys, 7);
+
+  const append = atomic("r/half", "]}", { function: "append" });
+  const rename = (from: string, to: string) =>
+    transact({ type: "rename", from, to });
+  const cases: [Request, string][] = [
+    [CREATE, "ok"],
+    [tagged("r/a", 4, 5, 6), "ok"],
+    [tagged("r/a", 4, 5, 6, 7), "QUOTA_EXCEEDED"],
+    [transact(append), "QUOTA_EXCEEDED"],
+    [rename("outside", "r/a"), "QUOTA_EXCEEDED"],
+    [rename("r/a", "r/b"), "ok"],
+    [transact(del("r/b"), tagged("r/c", 1, 2, 3, 4)), "QUOTA_EXCEEDED"],
+    [transact(del("r/b"), tagged("r/c", 1, 2, 3)), "ok"],
+    [{ type: "dropIndex", index: TAGS }, "ok"],
+    [tagged("r/d", 1, 2, 3, 4, 5, 6, 7), "ok"],
+  ];
+  for (const [at, [request, expected]] of cases.entries()) {
+    assertEquals(write(request), expected, `Request ${at}`);
+    assertLessOrEqual(store.metrics.keys, 7);
+  }
+});
+
+Deno.test("quota: the entries of indexes count as bytes", () => {
+  const { fixture, write } = withStore();
+  write(CREATE);
+  fixture.limit({ bytes: 2000 });
+  const tags = Array.from({ length: 100 }, (_, at) => at);
+  assertEquals(write(tagged("r/a", ...tags)), "QUOTA_EXCEEDED");
+  assertEquals(write(tagged("other", ...tags)), "ok");
+  assertEquals(write(tagged("r/a", 1, 2, 3)), "ok");
 });

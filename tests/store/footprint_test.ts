@@ -8,6 +8,7 @@ import { serialize } from "node:v8";
 import fc from "fast-check";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS, MIB } from "../../base/limits.ts";
+import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
 import { commitKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
 import type { RestoreStep } from "../../proto/generated/entry.ts";
@@ -35,6 +36,9 @@ import {
 } from "../../store/queues/keys.ts";
 import { isWithin } from "../../store/range.ts";
 import type { SettingRow, VersionRow } from "../../store/rows.ts";
+import { STEP } from "../../store/secondary/build.ts";
+import type { Growth, GrowthOf } from "../../store/secondary/growth.ts";
+import { INDEX_KEYS, prefixRange } from "../../store/secondary/layout.ts";
 import {
   catalogueChanges,
   deletions,
@@ -44,11 +48,11 @@ import {
   transactions,
   userChanges,
 } from "./arbitrary.ts";
-import { INDEX_KEYS } from "../../store/secondary/layout.ts";
 import { FakeRows } from "./fake_rows.ts";
 import { messagesIn } from "./queues/queue_model.ts";
 import {
   bytes,
+  delRange,
   encodeVersions,
   enqueue,
   get,
@@ -77,9 +81,14 @@ const LONG_NAME = "n".repeat(LIMITS.messageIdBytesMax);
 const { constant, constantFrom, record } = fc;
 const key = constantFrom("a", "b", "k".repeat(500));
 const range = constantFrom({ start: "a", end: "b" }, { start: "", end: null });
-const value = constantFrom("", "1", "7".repeat(LARGE_BYTES)).map((text) =>
-  new Uint8Array(bytes(text))
-);
+/** Values with entries in indexes. Appending `1}` completes the last of them. */
+const RECORDS = [
+  '{"n":1,"tags":[1,2]}',
+  JSON.stringify({ n: 2, tags: [2, 3, 4, 5, 6], text: "t".repeat(1000) }),
+  '{"tags":[7,8,9],"n":',
+];
+const value = constantFrom("", "1", "7".repeat(LARGE_BYTES), "1}", ...RECORDS)
+  .map((text) => new Uint8Array(bytes(text)));
 const lease = constantFrom(1n, 2n);
 const queue = constantFrom(...QUEUES);
 const name = constantFrom("", "a", LONG_NAME);
@@ -189,13 +198,20 @@ const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
 
 const RESTORE = { id: "r", databases: [], users: [], secret: "", quota: null };
 
-/** The compiler rejects a command that has no line here. */
-const INDEX = { prefix: "", name: "n", fields: ["n"], unique: true };
+const index = constantFrom(
+  { prefix: "", name: "n", fields: ["n"], unique: true },
+  { prefix: "", name: "tags", fields: ["tags", "text"], unique: false },
+  { prefix: "k", name: "tags", fields: ["tags"], unique: false },
+);
 
+/** The compiler rejects a command that has no line here. */
 const COMMANDS: Kinds<Request> = {
   advanceIndexes: constant({ type: "advanceIndexes" }),
-  createIndexes: constant({ type: "createIndexes", indexes: [INDEX] }),
-  dropIndex: constant({ type: "dropIndex", index: INDEX }),
+  createIndexes: record({
+    type: constant("createIndexes"),
+    indexes: fc.array(index, { minLength: 1, maxLength: 2 }),
+  }),
+  dropIndex: record({ type: constant("dropIndex"), index }),
   atomicWrite: record({
     type: constant("atomicWrite"),
     database: constant("d"),
@@ -424,7 +440,12 @@ class WeighedStore {
       (access) => this.#allowedBytes(access, isFull),
     );
     const leasesBefore = this.store.metrics.leases;
-    const { versions } = this.apply([request], isFull);
+    const growthOf = this.store.indexGrowth(footprint);
+    const { versions: all } = this.apply([request], isFull);
+    const ofIndexes = all.filter(({ key }) => isIndexKey(key));
+    if (request.type === "advanceIndexes") checkIndexStep(ofIndexes, isFull);
+    else checkIndexGrowth(ofIndexes, footprint, growthOf);
+    const versions = all.filter(({ key }) => !isIndexKey(key));
     const accesses = accessesOf(footprint);
     const added = new Set(versions.map(({ key }) => key));
     const weighed = versions.filter((row) => {
@@ -459,9 +480,6 @@ class WeighedStore {
     if (access.type === "useQueue") {
       return access.addedBytes + (isFull ? 0 : access.optionalBytes ?? 0);
     }
-    if (access.type === "changeIndex" && access.creates) {
-      return RECORD_BYTES_MAX;
-    }
     if (access.type !== "store") return 0;
     const from = access.rewritesValue ? access.key : access.from;
     const keptBytes = from === undefined ? 0 : this.store.valueBytesOf(from);
@@ -483,6 +501,43 @@ function isBookkeeping(key: string, written: ReadonlySet<string>): boolean {
   return messageKey !== null && !written.has(messageKey);
 }
 
+const ENTRIES = prefixRange(bookkeepingKey("indexEntry", ""));
+
+function isIndexKey(key: string): boolean {
+  return INDEX_KEYS.some((keys) => isWithin(keys, key));
+}
+
+/** The new entries among the rows of indexes. Each other row must be a delete, or be small. */
+function entriesAmong(rows: readonly VersionRow[]): VersionRow[] {
+  const written = rows.filter(({ version }) => version > 0);
+  for (const row of written.filter(({ key }) => !isWithin(ENTRIES, key))) {
+    assertLessOrEqual(bytesOf([row]), 2 * RECORD_BYTES_MAX);
+  }
+  return written.filter(({ key }) => isWithin(ENTRIES, key));
+}
+
+/** Checks the rows that a request has written to indexes against what was predicted. */
+function checkIndexGrowth(
+  rows: readonly VersionRow[],
+  footprint: Footprint,
+  growthOf: GrowthOf,
+): void {
+  const predicted = (field: keyof Growth) =>
+    largestSum(footprint, (access) => Math.max(0, growthOf(access)[field]));
+  const entries = entriesAmong(rows);
+  const deleted = rows.filter(({ version }) => version === 0);
+  assertLessOrEqual(entries.length, predicted("added"));
+  assertLessOrEqual(bytesOf(entries), predicted("addedBytes"));
+  assertLessOrEqual(entries.length - deleted.length, predicted("net"));
+  assert(entries.length === 0 || growsStore(footprint), "It needs room");
+}
+
+/** A step of a build has a bounded size, and without room it adds no entry. */
+function checkIndexStep(rows: readonly VersionRow[], isFull: boolean): void {
+  const bytesMax = STEP.entryBytes + LIMITS.indexBytesPerRecordMax;
+  assertLessOrEqual(bytesOf(entriesAmong(rows)), isFull ? 0 : bytesMax);
+}
+
 /** True if an access announces a change of the row's key. */
 function covers(access: Access, { key, version }: VersionRow): boolean {
   const isOfQueue = isQueueKey(key) || key.startsWith("denokv/d/");
@@ -497,8 +552,6 @@ function covers(access: Access, { key, version }: VersionRow): boolean {
       return version === 0 || isOfQueue;
     case "useQueue":
       return isOfQueue;
-    case "changeIndex":
-      return INDEX_KEYS.some((keys) => isWithin(keys, key));
     case "useDenoKv":
       return key === commitKey(access.database);
     default:
@@ -543,6 +596,42 @@ Deno.test("footprints: every request writes within its footprint, also without r
   fc.assert(property, runs(200));
   const missed = Object.values(KIND).filter((kind) => !kinds.has(kind));
   assertEquals(missed, [], "The requests must write every kind of key");
+});
+
+Deno.test("footprints: records, builds and drops write within their footprints, and a delete of all within the reserve", () => {
+  const { createIndexes, dropIndex, advanceIndexes } = COMMANDS;
+  const { modify, rename } = OPERATIONS;
+  const write = fc.oneof(put, put, modify, rename, OPERATIONS.delete);
+  const step = record({
+    request: fc.oneof(createIndexes, dropIndex, advanceIndexes, {
+      weight: 9,
+      arbitrary: fc.array(write, { minLength: 1, maxLength: 2 })
+        .map((operations) => transact(...operations)),
+    }),
+    isFull: constantFrom(false, false, true),
+  });
+  // These records sort before all other keys, and have more entries than a step builds or drops. So
+  // the requests also meet records that a build hasn't reached.
+  const tags = Array.from({ length: 900 }, (_, at) => at);
+  const older = ["0", "1", "2", "3", "4"]
+    .map((key) => putRequest(key, JSON.stringify({ tags })));
+  const steps = fc.array(step, { maxLength: 40, size: "max" });
+  const isLarge = constantFrom(false, false, false, false, true);
+  const property = fc.property(steps, isLarge, (steps, isLarge) => {
+    const weighed = new WeighedStore();
+    if (isLarge) weighed.apply(older, false);
+    for (const { request, isFull } of steps) {
+      const footprint = footprintOf(request);
+      if (footprint === null || isFull && growsStore(footprint)) continue;
+      weighed.check(request, footprint, isFull);
+    }
+    const { deletionBytes } = weighed.store;
+    const all = delRange({ start: "", end: "z" });
+    const { versions, outcomes } = weighed.apply([all], true);
+    assertEquals(outcomes, ["ok"]);
+    assertLessOrEqual(bytesOf(versions), deletionBytes);
+  });
+  fc.assert(property, runs(60));
 });
 
 /** True for a transaction whose repetition may have other work to do, such as another branch. */

@@ -48,8 +48,8 @@ function completions(store: Store): Extract<Operation, { type: "finish" }>[] {
 function paid(store: Store, request: Request): string {
   const footprint = checkRequest(request, LIMITS);
   return [
-    ...paysForItsKeys(footprint, store.ranges) ? ["keys"] : [],
-    ...paysForItsBytes(footprint, store.ranges) ? ["bytes"] : [],
+    ...paysForItsKeys(footprint, store) ? ["keys"] : [],
+    ...paysForItsBytes(footprint, store) ? ["bytes"] : [],
   ].join(" ");
 }
 
@@ -148,4 +148,19 @@ Deno.test("balance: jobs that enqueue their successors can't go on for ever", ()
     assert(jobs > 0);
     assertLess(addedBytes, 2 ** 16);
   }
+});
+
+Deno.test("balance: a job also pays for the entries that its records have in indexes", () => {
+  const store = holding({ value });
+  const index = { prefix: "r/", name: "n", fields: ["n"], unique: false };
+  applyOne(store, { type: "createIndexes", indexes: [index] });
+  const paidWith = (key: string, length: number) => {
+    const n = Array.from({ length }, (_, at) => at);
+    const record = put(key, JSON.stringify({ n }));
+    return paid(store, transact(...completions(store), record));
+  };
+  assertEquals(paidWith("r/a", 1), "keys bytes");
+  assertEquals(paidWith("r/a", 2), "bytes");
+  assertEquals(paidWith("r/a", 50), "");
+  assertEquals(paidWith("other", 50), "keys bytes");
 });
