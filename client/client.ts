@@ -81,7 +81,20 @@ export type {
 } from "./recipes/election.ts";
 export type { Holding, WaitOptions } from "./recipes/candidate.ts";
 export type { Lock, LockOptions } from "./recipes/lock.ts";
-export type { SchemaResult, StandardSchema } from "./recipes/json_schema.ts";
+export {
+  InvalidValueError,
+  type SchemaIssue,
+  type SchemaResult,
+  type StandardSchema,
+} from "./recipes/json_schema.ts";
+export {
+  DELETE_RECORD,
+  type MigrateFunction,
+  type MigrateOptions,
+  type MigrateResult,
+} from "./recipes/json_migration.ts";
+export type { JsonChange, JsonRecord } from "./recipes/json_results.ts";
+export type { RewriteOptions } from "./recipes/json_rewrite.ts";
 export type {
   MessageChoice,
   Queue,
@@ -168,14 +181,13 @@ export type {
   IndexListOptions,
   JsonIndex,
   JsonReader,
-  JsonRecord,
   JsonTx,
   NoReadOptions,
 } from "./recipes/json_records.ts";
 export type {
-  JsonChange,
   JsonMirror,
   JsonOptions,
+  JsonPutResult,
   JsonView,
 } from "./recipes/json_view.ts";
 export type { Updater } from "./update.ts";

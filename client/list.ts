@@ -274,6 +274,13 @@ export async function page<Item extends Pick<Entry, "keyBytes">>(
   return { entries, cursor: null };
 }
 
+/** The last key of the page that a cursor comes from. @internal */
+export function keyOfCursor(cursor: string): Uint8Array {
+  const key = fromBase64Url(cursor);
+  if (key !== null) return key;
+  throw new DkvError("MALFORMED", "The cursor doesn't come from a page");
+}
+
 /**
  * The part of a range that follows a cursor; null if that part is empty. A cursor may come from an
  * untrusted user, so the result never reaches beyond the given range.
@@ -282,10 +289,7 @@ function rangeAfter(
   cursor: string,
   { start, end, reverse }: api.Range & { reverse: boolean },
 ): api.Range | null {
-  const last = fromBase64Url(cursor);
-  if (last === null) {
-    throw new DkvError("MALFORMED", "The cursor doesn't come from a page");
-  }
+  const last = keyOfCursor(cursor);
   if (!reverse) {
     const next = keyAfter(last);
     if (compareBytes(next, start) > 0) start = next;

@@ -699,10 +699,19 @@ export interface AtomicResult {
   readonly results: TransactResult["results"];
 }
 
+/** The value for the enqueue at `position` in the list `then` of a transaction. @internal */
+export interface LateMessage {
+  readonly position: number;
+  readonly value: Value;
+}
+
 /** @internal */
 export type CheckedTransaction = Transaction & {
-  /** Resolves when the asynchronous schemas have accepted the messages of the transaction. */
-  readonly checked?: Promise<unknown> | undefined;
+  /**
+   * The messages that asynchronous schemas are still computing. Until then, their operations in
+   * `then` have an empty value.
+   */
+  readonly lateMessages?: Promise<readonly LateMessage[]> | undefined;
   /** See `TransactRequest` in `proto/kvstore.proto`. */
   readonly isSnapshot?: boolean;
 };
@@ -734,7 +743,8 @@ export class Atomic<CommitOptions> {
   readonly #transact: Transact<CommitOptions>;
   readonly #compares: Compare[] = [];
   readonly #then: Operation[] = [];
-  #checked: Promise<unknown> | undefined;
+  /** The enqueues in `#then` whose values an asynchronous schema computes. */
+  #lateValues: Map<Operation, Promise<Value>> | undefined;
 
   /**
    * Use `Client.atomic`.
@@ -815,14 +825,19 @@ export class Atomic<CommitOptions> {
     options: MessageOptions = {},
   ): this {
     checkOptions(options, MESSAGE_OPTIONS);
-    const { stored, checked } = typeof queue === "object"
-      ? queue.encode(value)
-      : { stored: value, checked: undefined };
-    checkBytes("value", stored);
-    if (checked !== undefined) {
-      this.#checked = Promise.all([this.#checked, checked]);
-      this.#checked.catch(() => {}); // `commit` throws the error.
+    const stored = typeof queue === "object" ? queue.encode(value) : value;
+    if (typeof queue === "object" && stored instanceof Promise) {
+      stored.catch(() => {}); // `commit` throws the error.
+      const enqueue = {
+        type: "enqueue",
+        queue,
+        value: "",
+        ...options,
+      } as const;
+      (this.#lateValues ??= new Map()).set(enqueue, stored);
+      return this.add(enqueue);
     }
+    checkBytes("value", stored);
     return this.add({ type: "enqueue", queue, value: stored, ...options });
   }
 
@@ -843,9 +858,17 @@ export class Atomic<CommitOptions> {
    *   keys; and the errors of each change.
    */
   async commit(options?: CommitOptions): Promise<AtomicResult> {
-    const then = withoutReplaced(this.#then), checked = this.#checked;
+    const then = withoutReplaced(this.#then);
+    const lateMessages = this.#lateValues && Promise.all(
+      Array.from(this.#lateValues, async ([enqueue, value]) => ({
+        position: then.indexOf(enqueue),
+        value: await value,
+      })),
+    );
+    // The commit may fail for another reason before anything awaits the schemas.
+    lateMessages?.catch(() => {});
     const { succeeded, revision, results } = await this
-      .#transact({ compares: this.#compares, then, checked }, options);
+      .#transact({ compares: this.#compares, then, lateMessages }, options);
     return { ok: succeeded, revision, results };
   }
 }

@@ -125,17 +125,20 @@ export class Requests {
 
   /**
    * Hands a request to the pipeline, usually at once. The request first waits for a turn if an
-   * earlier call has a turn on one of its keys, or if an asynchronous schema is still checking its
-   * messages (`checked`).
+   * earlier call has a turn on one of its keys, or if an asynchronous schema is still computing
+   * its messages.
    */
   #submit<Sent extends Request, Result>(
     { pipeline }: Shard,
     request: Sent,
     options:
       & SubmitOptions<PipelineResponse<Sent["type"]>, Result>
-      & Pick<CheckedTransaction, "checked">,
+      & {
+        /** Completes a copy of the request, in place, before the copy is sent. */
+        readonly complete?: ((request: Sent) => Promise<void>) | undefined;
+      },
   ): Promise<Result> {
-    const mustWait = options.checked ||
+    const mustWait = options.complete ||
       !this.hasTurn && this.shards.turns.isTaken(options.targets);
     if (!mustWait) {
       const marked = this.hasTurn ? { ...options, hasTurn: true } : options;
@@ -143,7 +146,7 @@ export class Requests {
     }
     const [copy, targets] = copyOf([request, options.targets] as const);
     return this.inTurn(options, async (_, deadline) => {
-      if (options.checked) await deadline.wait(options.checked);
+      if (options.complete) await deadline.wait(options.complete(copy));
       const left = { ...options, targets, hasTurn: true, ...deadline.left() };
       // The array keeps `inTurn` from awaiting the response. The turn can end now, because from
       // here on the pipeline keeps the order.
@@ -199,7 +202,7 @@ export class Requests {
     return this.#submit(this.shardOf(targets[0] ?? NO_BYTES), request, {
       write,
       targets,
-      checked: transaction.checked,
+      complete: completion(transaction, 0),
       convert: (response) => transactResult(response, this.prefix),
       timeoutMs,
       signal,
@@ -239,7 +242,7 @@ export class Requests {
     return this.#submit(this.shardOf(queue), { ...request, then }, {
       write: true,
       targets,
-      checked: transaction.checked,
+      complete: completion(transaction, 1),
       convert: ({ results: [first, ...results], ...response }) => ({
         ...first && "count" in first ? first : { count: 0 },
         ...transactResult({ ...response, results }, this.prefix),
@@ -302,6 +305,19 @@ function copyOf(data: unknown): unknown {
   if (Array.isArray(data)) return data.map(copyOf);
   if (typeof data !== "object" || data === null) return data;
   return Object.fromEntries(copyOf(Object.entries(data)));
+}
+
+/**
+ * Returns a function that waits for the late messages of a transaction, and puts them into the
+ * transaction's request; undefined if there are none. In the request, `offset` other operations
+ * precede the transaction's own.
+ */
+function completion({ lateMessages }: CheckedTransaction, offset: number) {
+  return lateMessages && (async ({ then }: api.TransactRequest) => {
+    for (const { position, value } of await lateMessages) {
+      Object.assign(then[offset + position]!, { value });
+    }
+  });
 }
 
 /** The keys and ranges of a transaction, and whether it may change any. */

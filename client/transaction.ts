@@ -250,7 +250,7 @@ export class Tx {
     checkQueueName(name);
     const encode = (stored: unknown) => {
       checkBytes("value", stored);
-      return { stored };
+      return stored;
     };
     return { path: this.#prefix.add(queuePath(name)), encode };
   }

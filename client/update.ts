@@ -84,10 +84,14 @@ async function changed(
   return new Uint8Array(toBytes(value));
 }
 
-/** The transaction that writes `value` if the key is still as in `old`, and else reads the key. */
-function compareAndWrite(
+/**
+ * The transaction that writes `value` if the key is still as in `old`, and else reads the key.
+ *
+ * @internal
+ */
+export function compareAndWrite(
   key: Key,
-  { old, value }: { old: Entry | null; value: Uint8Array },
+  { old, value }: { old: Entry | null; value: Value },
 ): Transaction {
   const { modRevision = 0, lease = 0n } = old ?? {};
   // `set` keeps the TTL or lease that the key has at the time of the write. A put with the old

@@ -33,15 +33,13 @@ import type { Tx } from "../transaction.ts";
 import type { Deadline } from "../transport/deadline.ts";
 import type { Indexes, IndexRange, IndexValue } from "./json_index.ts";
 import { isRecord, ofRecords } from "./json_keys.ts";
+import { type JsonRecord, toRecord } from "./json_results.ts";
+import {
+  REWRITE_OPTIONS,
+  type RewriteOptions,
+  updated,
+} from "./json_rewrite.ts";
 import { parseJson, type StandardSchema, toStored } from "./json_schema.ts";
-
-/** A key of a view, and what the schema makes of its value. */
-export interface JsonRecord<Value> {
-  /** The key without the prefix of the view. */
-  readonly key: string;
-  /** The value. */
-  readonly value: Value;
-}
 
 /**
  * Reads in a transaction take no options, because the transaction sets their revision and timeout.
@@ -101,8 +99,9 @@ const PUT = { ...EXPIRY, keepTtl: "boolean" } as const;
 type Scan = Omit<PageOptions, "range"> & { range: Range };
 
 /**
- * Reads JSON values of one type. Each read throws VALUE_INVALID if a value isn't JSON, or doesn't
- * match the schema.
+ * Reads JSON values of one type. A read returns what is stored, and the schema's defaults for
+ * missing fields. If a value isn't JSON or doesn't match the schema, `get` and `getMany` throw
+ * VALUE_INVALID, while lists and pages return a {@linkcode JsonRecord} with that `error`.
  */
 export class JsonReader<
   Output,
@@ -227,19 +226,29 @@ export class JsonReader<
     }
   }
 
-  async #parse(entry: Entry, scan: Scan): Promise<JsonRecord<Output>> {
-    return { key: entry.key, value: await this.#valueOf(entry, scan) };
+  async #parse(entry: Entry, limits: GetOptions): Promise<JsonRecord<Output>> {
+    return await this.#limited(
+      toRecord(entry, this.#definition.schema),
+      limits,
+    );
+  }
+
+  #valueOf(entry: Entry, limits?: GetOptions): Output | Promise<Output> {
+    return this.#limited(parseJson(entry, this.#definition.schema), limits);
   }
 
   /**
-   * What the schema makes of an entry. An asynchronous schema gets the timeout and the signal of
-   * the read; otherwise, a schema that hangs would hang the read.
+   * Applies the timeout and the signal of a read to the result of an asynchronous schema.
+   * Otherwise, a schema that hangs would hang the read.
    */
-  #valueOf(entry: Entry, limits?: GetOptions): Output | Promise<Output> {
-    const value = parseJson(entry, this.#definition.schema);
-    if (!(value instanceof Promise)) return value;
+  #limited<Result>(
+    result: Result | Promise<Result>,
+    limits: GetOptions | undefined,
+  ): Result | Promise<Result> {
+    if (!(result instanceof Promise)) return result;
     const deadline = this.#source.deadline?.(limits ?? {});
-    return deadline?.wait(value, "The schema did not check the value") ?? value;
+    return deadline?.wait(result, "The schema did not check the value") ??
+      result;
   }
 }
 
@@ -272,15 +281,21 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
     this.#definition = definition;
   }
 
-  /** Stores a value. The options mean the same as in `Client.put`. */
+  /**
+   * Stores and returns the schema's output for a value. The options mean the same as in
+   * `Client.put`.
+   */
   put(
     key: string,
     value: Input,
     options: Expiry & { readonly keepTtl?: boolean } = {},
-  ): Promise<void> {
+  ): Promise<Output> {
     return this.#tx.run.track(this.#tx.inOrder(key, async () => {
       checkOptions(options, PUT);
-      await this.#write(key, value, options);
+      const { schema } = this.#definition;
+      const { text, output } = await toStored({ key, value }, schema);
+      await this.#write(key, text, options);
+      return output;
     }));
   }
 
@@ -301,29 +316,29 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
 
   /**
    * Replaces a value by what `change` makes of it, and returns the new value. The key keeps its
-   * TTL.
+   * TTL, and the record keeps the fields that the schema doesn't know, as in `JsonView.update`.
    */
   update(
     key: string,
     change: (current: Output | null) => Input | Promise<Input>,
+    options: RewriteOptions = {},
   ): Promise<Output> {
     const { run } = this.#tx;
-    const read = async () => (await this.#tx.get(key))?.text();
+    const read = async () => (await this.#tx.get(key))?.text() ?? null;
     // `change` runs outside of `inOrder`, because it may itself write through a view. So another
     // write of this transaction can change the key meanwhile, and the update then starts over.
     const updateUntilDone = async (): Promise<Output> => {
       checkArgument("change", { kind: "callback", value: change });
+      checkOptions(options, REWRITE_OPTIONS);
       const text = await this.#tx.inOrder(key, read);
-      const old = text === undefined ? null : { key, text: () => text };
       const { schema } = this.#definition;
-      const value = await change(old && await parseJson(old, schema));
-      const done = await this.#tx.inOrder(
-        key,
-        async () =>
-          await read() === text &&
-          { output: await this.#write(key, value, { keepTtl: true }) },
-      );
-      return done ? done.output : await updateUntilDone();
+      const next = await updated({ key, text }, { ...options, schema, change });
+      const isWritten = await this.#tx.inOrder(key, async () => {
+        if (await read() !== text) return false;
+        await this.#write(key, next.text, { keepTtl: true });
+        return true;
+      });
+      return isWritten ? next.output : await updateUntilDone();
     };
     return run.track(updateUntilDone());
   }
@@ -336,13 +351,10 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
 
   async #write(
     key: string,
-    value: Input,
+    text: string,
     { keepTtl, ...expiry }: Expiry & { keepTtl?: boolean },
-  ): Promise<Output> {
-    const { schema } = this.#definition;
-    const { text, output } = await toStored({ key, value }, schema);
+  ): Promise<void> {
     if (keepTtl) expiry = await this.#tx.expiryOf(key) ?? expiry;
     this.#tx.put(key, text, expiry);
-    return output;
   }
 }

@@ -1,13 +1,30 @@
 /**
- * Checks JSON values with any validator that implements Standard Schema 1, such as Zod, Valibot or
- * ArkType.
+ * Turns the values of views and queues into stored JSON and back, and checks them with any
+ * validator that implements Standard Schema 1, such as Zod, Valibot, ArkType or Effect.
  *
+ * A write stores the schema's output, and is refused unless a read would return that output. A read
+ * returns what is stored, to which the schema only adds defaults. The functions return a promise
+ * only if the schema does, so that a put with a synchronous schema reaches the pipeline at once.
+ *
+ * @see docs/decisions.md#a-view-returns-what-it-stored
  * @module
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { json } from "../keys.ts";
+import {
+  decodeExtendedJson,
+  encodeExtendedJson,
+  UnencodableError,
+} from "../../proto/formats/extended_json.ts";
 import type { Entry } from "../result.ts";
+import {
+  arrayOn,
+  differences,
+  idOf,
+  partAt,
+  setField,
+  typeOf,
+} from "./json_difference.ts";
 
 /** The part of a Standard Schema that {@linkcode JsonView} uses. */
 export interface StandardSchema<Input = unknown, Output = Input> {
@@ -25,14 +42,76 @@ export interface StandardSchema<Input = unknown, Output = Input> {
 /** What a {@linkcode StandardSchema} says about a value. */
 export type SchemaResult<Output> =
   | { readonly value: Output; readonly issues?: undefined }
-  | {
-    readonly issues: readonly {
-      readonly message: string;
-      readonly path?:
-        | readonly (PropertyKey | { readonly key: PropertyKey })[]
-        | undefined;
-    }[];
-  };
+  | { readonly issues: readonly SchemaIssue[] };
+
+/** A reason why a value is invalid. Most libraries add properties of their own. */
+export interface SchemaIssue {
+  /** What is wrong, for people. */
+  readonly message: string;
+  /** The fields and array positions that lead to the invalid part. */
+  readonly path?:
+    | readonly (PropertyKey | { readonly key: PropertyKey })[]
+    | undefined;
+}
+
+/**
+ * The VALUE_INVALID of a view, or of a queue with a schema.
+ *
+ * ```ts
+ * import { connect, InvalidValueError } from "@dkv/dkv";
+ *
+ * await using kv = await connect("127.0.0.1:50051");
+ * try {
+ *   await kv.json("user/").put("ann", { tags: new Set() });
+ * } catch (error) {
+ *   if (!(error instanceof InvalidValueError)) throw error;
+ *   console.log(error.issues[0]?.path); // ["tags"]
+ * }
+ * ```
+ */
+export class InvalidValueError extends DkvError {
+  /** The name of the class. */
+  override name = "InvalidValueError";
+  /** The key of the record without the prefix of the view, or the name of the queue. */
+  override readonly key: string;
+  /** The issues as the schema has reported them, or one issue of dkv that names the field. */
+  readonly issues: readonly SchemaIssue[];
+  readonly #advice: string;
+
+  /** @internal */
+  constructor(key: string, { problem, issues, advice, ...options }: Refusal) {
+    const details = issues.map(issueText).join("; ");
+    const what = `The value of ${JSON.stringify(key)} ${problem}: ${details}`;
+    const message = advice === undefined
+      ? what
+      : `${what}. To fix it, ${advice}`;
+    super("VALUE_INVALID", message, options);
+    this.key = key;
+    this.issues = issues;
+    this.#advice = advice ?? "correct the fields that the message names";
+  }
+
+  /** What to do about this error, in a phrase. */
+  override get advice(): string {
+    return this.#advice;
+  }
+}
+
+/** @internal */
+export interface Refusal extends ErrorOptions {
+  /** Continues the sentence "The value of KEY". */
+  readonly problem: string;
+  readonly issues: readonly SchemaIssue[];
+  readonly advice?: string;
+}
+
+function issueText({ message, path = [] }: SchemaIssue): string {
+  const names = Array.from(
+    path,
+    (step) => String(typeof step === "object" ? step.key : step),
+  );
+  return names.length === 0 ? message : `${names.join(".")}: ${message}`;
+}
 
 /** @internal */
 export function checkSchema(schema: StandardSchema | undefined): void {
@@ -46,134 +125,175 @@ export function checkSchema(schema: StandardSchema | undefined): void {
   }
 }
 
-/**
- * Returns what the schema makes of a value; a promise only if the schema is asynchronous.
- *
- * @throws {DkvError} VALUE_INVALID
- * @internal
- */
-export function parseJson<Output>(
-  entry: Pick<Entry, "key" | "text">,
-  schema: StandardSchema<unknown, Output> | undefined,
-): Output | Promise<Output> {
-  const invalid = (reason: string) =>
-    new DkvError(
-      "VALUE_INVALID",
-      `The value of ${JSON.stringify(entry.key)} ${reason}`,
-    );
-  let value: Output;
-  try {
-    value = JSON.parse(entry.text());
-  } catch {
-    throw invalid("isn't JSON");
-  }
-  const unwrap = (result: SchemaResult<Output>) => {
-    if (result.issues === undefined) return result.value;
-    const issues = result.issues.map(({ message, path = [] }) => {
-      const names = path.map((segment) =>
-        String(typeof segment === "object" ? segment.key : segment)
-      );
-      return names.length === 0 ? message : `${names.join(".")}: ${message}`;
-    });
-    throw invalid(`doesn't match the schema: ${issues.join("; ")}`);
-  };
-  const result = schema?.["~standard"].validate(value) ?? { value };
-  return result instanceof Promise ? result.then(unwrap) : unwrap(result);
-}
+/** The JSON of a record or message, with the key or queue that errors name. @internal */
+export type StoredText = Pick<Entry, "key" | "text">;
 
-/** The JSON that a view stores, and what reading it returns. */
-interface Stored<Output> {
+/** The JSON that a write stores, and the value that a read of this JSON returns. @internal */
+export interface Stored<Output> {
   readonly text: string;
   readonly output: Output;
 }
 
 /**
- * Checks a value, and chooses the JSON to store, so that each later read returns the same value.
- * Normally, that is the schema's output, with its defaults and without unknown fields. But each
- * read applies the schema again. If that would change a field again, as from euros to cents, or
- * would refuse it, the field is stored as it was in the input. Returns a promise only if the schema
- * is asynchronous.
+ * Checks a value for a write, and encodes the schema's output.
  *
- * @throws {DkvError} VALUE_INVALID, MALFORMED
+ * @throws {InvalidValueError} if the value doesn't match the schema, if the output wouldn't come
+ *   back equal from JSON, or if the schema would refuse or change its own output. An update passes
+ *   the stored value through the schema again, so each update would repeat such a change.
  * @internal
  */
 export function toStored<Output>(
   { key, value }: { key: string; value: unknown },
   schema: StandardSchema<unknown, Output> | undefined,
 ): Stored<Output> | Promise<Stored<Output>> {
-  const input = json(value);
-  const parse = (text: string) => parseJson({ key, text: () => text }, schema);
-  return andThen(parse(input), (output) => {
-    if (schema === undefined) return { text: input, output };
-    const isStable = (candidate: unknown): boolean | Promise<boolean> => {
-      const isSame = (again: Output) => shown(again) === shown(output);
-      try {
-        const text = json(candidate);
-        const result = text === input || andThen(parse(text), isSame);
-        return result instanceof Promise ? result.catch(() => false) : result;
-      } catch {
-        return false;
-      }
-    };
-    return andThen(isStable(output), (isWhole) => {
-      if (isWhole) return { text: json(output), output };
-      const given = Object(JSON.parse(input));
-      return andThen(stableFields({ given, output }, isStable), (fields) => ({
-        text: fields === null ? input : json(fields),
-        output,
-      }));
+  if (schema === undefined) {
+    return { text: encode(key, value), output: value as Output };
+  }
+  return andThen(schema["~standard"].validate(value), (result) => {
+    const output = outputOf(key, result);
+    const text = encode(key, output);
+    const again = schema["~standard"].validate(decodeExtendedJson(text));
+    if (!(again instanceof Promise)) {
+      checkUnchanged(key, { output, again });
+      return { text, output };
+    }
+    return again.then((again) => {
+      // Decodes a copy, because `output` may share objects with the caller's value, which the
+      // caller is free to change while the schema runs.
+      const output = decodeExtendedJson(text) as Output;
+      checkUnchanged(key, { output, again });
+      return { text, output };
     });
   });
 }
 
-type Fields = Record<string, unknown>;
-
 /**
- * Mixes the input and the output of a schema into fields that are stable: the schema turns them
- * into the same output again. It takes as many fields as it can from the output, so that an index
- * sees a normalized field, such as an address in lower case, even if another field must stay as in
- * the input. Null if it finds no stable mixture.
+ * Returns a stored value, also with the fields that the schema doesn't know, and with the schema's
+ * defaults for missing fields.
+ *
+ * @throws {InvalidValueError} if the value isn't JSON, doesn't match the schema, or matches only
+ *   after a conversion to another type.
+ * @internal
  */
-function stableFields(
-  { given, output }: { given: Fields; output: unknown },
-  isStable: (candidate: Fields) => boolean | Promise<boolean>,
-): Fields | null | Promise<Fields | null> {
-  const outputs = Object.entries(Object(output));
-  const passed = Object.fromEntries(
-    outputs.map(([name, field]) => [name, given[name] ?? field]),
+export function parseJson<Output>(
+  entry: StoredText,
+  schema: StandardSchema<unknown, Output> | undefined,
+): Output | Promise<Output> {
+  const { key } = entry, text = entry.text();
+  const stored = decode(key, text);
+  if (schema === undefined) return stored as Output;
+  // The schema gets a copy of its own, because a transform may change its input in place.
+  return andThen(
+    schema["~standard"].validate(decodeExtendedJson(text)),
+    (result) => withDefaults(key, { stored, output: outputOf(key, result) }),
   );
-  return andThen(isStable(passed), (isUsable) => {
-    if (!isUsable) return null;
-    let best: Fields | Promise<Fields> = passed;
-    for (const [name, field] of outputs) {
-      if (field === passed[name]) continue;
-      best = andThen<Fields, Fields>(best, (fields) => {
-        const next = { ...fields, [name]: field };
-        return andThen(isStable(next), (isBetter) => isBetter ? next : fields);
-      });
-    }
-    return best;
-  });
+}
+
+/** @throws {InvalidValueError} if the text isn't JSON. @internal */
+export function decode(key: string, text: string): unknown {
+  try {
+    return decodeExtendedJson(text);
+  } catch (cause) {
+    // The parser's message stays in `cause`: it quotes the text, which may be a secret.
+    const issues = [{ message: "it isn't JSON" }];
+    throw new InvalidValueError(key, {
+      problem: "can't be read",
+      issues,
+      cause,
+    });
+  }
+}
+
+/** @throws {InvalidValueError} if the value wouldn't come back equal. @internal */
+export function encode(key: string, value: unknown): string {
+  try {
+    return encodeExtendedJson(value);
+  } catch (error) {
+    if (!(error instanceof UnencodableError)) throw error;
+    const message = `${error.message} wouldn't come back equal`;
+    throw new InvalidValueError(key, {
+      problem: "can't be stored",
+      issues: [{ message, path: error.path }],
+      advice:
+        "use only plain objects, arrays, text, finite numbers, booleans, null, dates, bigints and Uint8Arrays",
+    });
+  }
+}
+
+/** @throws {InvalidValueError} if the schema has refused the value. @internal */
+export function outputOf<Output>(
+  key: string,
+  result: SchemaResult<Output>,
+): Output {
+  if (result.issues === undefined) return result.value;
+  const problem = "doesn't match the schema";
+  throw new InvalidValueError(key, { problem, issues: result.issues });
 }
 
 /**
- * Like `then`, but calls `next` at once if the value isn't a promise. So a synchronous schema gives
- * a synchronous result.
+ * Adds to `stored`, in place, the fields that only the schema's `output` has. Other changes by the
+ * schema are ignored, except for a change of type: the result wouldn't have the type `Output`.
+ *
+ * @throws {InvalidValueError}
+ * @internal
  */
+export function withDefaults<Output>(
+  key: string,
+  { stored, output }: { stored: unknown; output: Output },
+): Output {
+  const found = differences(stored, output);
+  if (found.length === 0) return stored as Output;
+  const refuse = (issue: SchemaIssue) =>
+    new InvalidValueError(key, {
+      problem: "isn't stored in the form that the schema gives it",
+      issues: [issue],
+      advice: "write the value again; migrate() does that for a whole view",
+    });
+  const changedArrays = new Set<string>();
+  for (const { path, kind } of found) {
+    if (kind === "retyped") {
+      const from = typeOf(partAt(stored, path));
+      const to = typeOf(partAt(output, path));
+      throw refuse({ message: `the schema converts ${from} to ${to}`, path });
+    }
+    if (kind === "changed") changedArrays.add(idOf(arrayOn(path) ?? path));
+  }
+  for (const { path, kind } of found) {
+    if (kind !== "added") continue;
+    // The schema may have sorted or filtered an array that it has changed. The added field could
+    // then belong to another element than the stored element at this position.
+    if (changedArrays.has(idOf(arrayOn(path)))) {
+      const message =
+        "the field is missing in an array that the schema changes";
+      throw refuse({ message, path });
+    }
+    setField(stored, { path, part: partAt(output, path) });
+  }
+  return stored as Output;
+}
+
+/** Refuses a write unless `again`, the schema's result for its own `output`, equals `output`. */
+function checkUnchanged(
+  key: string,
+  { output, again }: { output: unknown; again: SchemaResult<unknown> },
+): void {
+  const message = "the field would change with each update";
+  const issues = again.issues ??
+    differences(output, again.value).map(({ path }) => ({ message, path }));
+  if (again.issues === undefined && issues.length === 0) return;
+  const verb = again.issues === undefined ? "changes" : "refuses";
+  throw new InvalidValueError(key, {
+    problem: `can't be stored, because the schema ${verb} its own output`,
+    issues,
+    advice:
+      "convert the value before the write, and use a schema that describes the converted value",
+  });
+}
+
+/** Like `then`, but calls `next` at once if the value isn't a promise. */
 function andThen<Value, Result>(
   value: Value | Promise<Value>,
   next: (value: Value) => Result | Promise<Result>,
 ): Result | Promise<Result> {
   return value instanceof Promise ? value.then(next) : next(value);
-}
-
-/**
- * Text for comparing two outputs of a schema. Unlike plain JSON, it also covers bigints, sets and
- * maps.
- */
-function shown(value: unknown): string {
-  return JSON.stringify(value, (_, field) => {
-    if (typeof field === "bigint") return `${field}`;
-    return field instanceof Set || field instanceof Map ? [...field] : field;
-  });
 }

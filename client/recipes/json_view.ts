@@ -27,7 +27,7 @@ import {
   type PutResult,
 } from "../operation.ts";
 import type { Requests } from "../requests.ts";
-import type { Change, Entry } from "../result.ts";
+import type { Entry } from "../result.ts";
 import { Tx } from "../transaction.ts";
 import { update } from "../update.ts";
 import { Watch, type WatchOptions } from "../watch.ts";
@@ -36,16 +36,27 @@ import { isRecord, ofRecords } from "./json_keys.ts";
 import {
   type Definition,
   JsonReader,
-  type JsonRecord,
   JsonTx,
   type Source,
 } from "./json_records.ts";
 import {
-  checkSchema,
-  parseJson,
-  type StandardSchema,
-  toStored,
-} from "./json_schema.ts";
+  migrate,
+  type MigrateFunction,
+  type MigrateOptions,
+  type MigrateResult,
+} from "./json_migration.ts";
+import {
+  type JsonChange,
+  type JsonRecord,
+  toJsonChange,
+  toRecord,
+} from "./json_results.ts";
+import {
+  REWRITE_OPTIONS,
+  type RewriteOptions,
+  updated,
+} from "./json_rewrite.ts";
+import { checkSchema, type StandardSchema, toStored } from "./json_schema.ts";
 
 /** Options of `Client.json`. */
 export interface JsonOptions<Field extends string> {
@@ -56,14 +67,11 @@ export interface JsonOptions<Field extends string> {
   readonly indexes?: { readonly [Name in Field]: IndexOptions };
 }
 
-/** A {@linkcode Change} with values instead of entries. */
-export type JsonChange<Value> =
-  & Pick<Change, "key" | "revision" | "isExpired">
-  & { readonly previous: Value | null }
-  & ({ readonly type: "put"; readonly value: Value } | {
-    readonly type: "delete";
-    readonly value: null;
-  });
+/** The result of {@linkcode JsonView.put}. */
+export interface JsonPutResult<Value> extends PutResult {
+  /** What is stored: the schema's output, with its defaults. */
+  readonly value: Value;
+}
 
 /**
  * A {@linkcode Mirror} of a view. Its reads are synchronous, so they throw a `TypeError` if the
@@ -73,7 +81,7 @@ export interface JsonMirror<Value>
   extends Pick<Mirror, "isStale" | "close">, Disposable {
   /** Reads a value; null if the key doesn't exist. */
   get(key: string): Value | null;
-  /** Returns all records, in key order. */
+  /** Returns all records in key order, also the records with an `error`. */
   list(): JsonRecord<Value>[];
 }
 
@@ -95,7 +103,7 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
  * the indexes in the same commit.
  *
  * Writes throw like the same methods of `Client`, and a {@linkcode DkvError}: VALUE_INVALID if a
- * value doesn't match the schema, MALFORMED if JSON can't represent it, UNIQUE_VIOLATION if another
+ * value doesn't match the schema or wouldn't come back equal, UNIQUE_VIOLATION if another
  * record has its value of a unique index.
  */
 export class JsonView<Input, Output = Input, Field extends string = never>
@@ -144,18 +152,20 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     key: string,
     value: Input,
     options: PutOptions = {},
-  ): Promise<PutResult> {
+  ): Promise<JsonPutResult<Output>> {
     checkOptions(options, PUT_OPTIONS);
     const stored = toStored({ key, value }, this.#definition.schema);
     if (!(stored instanceof Promise)) {
-      return await this.keys.put(key, stored.text, options);
+      const result = await this.keys.put(key, stored.text, options);
+      return { ...result, value: stored.output };
     }
     stored.catch(() => {}); // The error is thrown below, by an await.
     const turn = this.#turnOf(key, options);
     return await this.#requests.inTurn(turn, async (requests, deadline) => {
-      const { text } = await deadline.wait(stored);
+      const { text, output } = await deadline.wait(stored);
       const left = { ...options, ...deadline.left() };
-      return await new KeyValue(requests).put(key, text, left);
+      const result = await new KeyValue(requests).put(key, text, left);
+      return { ...result, value: output };
     });
   }
 
@@ -191,28 +201,61 @@ export class JsonView<Input, Output = Input, Field extends string = never>
 
   /**
    * Replaces a value by what `change` makes of it, and returns the new value, like `Client.update`.
+   * The record keeps the stored fields that the schema doesn't know, also in nested objects.
+   *
+   * @throws {DkvError} VALUE_INVALID if the stored value or the new value is invalid, or if an
+   *   unknown field is in an array that has changed.
    */
   async update(
     key: string,
     change: (current: Output | null) => Input | Promise<Input>,
-    options: CallOptions = {},
+    options: CallOptions & RewriteOptions = {},
   ): Promise<Output> {
     checkArgument("key", { kind: "text", value: key });
     checkArgument("change", { kind: "callback", value: change });
-    checkOptions(options, CALL_OPTIONS);
-    const { schema } = this.#definition;
+    checkOptions(options, { ...CALL_OPTIONS, ...REWRITE_OPTIONS });
+    const rewrite = { ...options, schema: this.#definition.schema, change };
     let output: Output;
     await update(this.#requests, key, {
       ...options,
       change: async (bytes) => {
-        const old = bytes && { key, text: () => decoder.decode(bytes) };
-        const value = await change(old && await parseJson(old, schema));
-        const stored = await toStored({ key, value }, schema);
+        const text = bytes && decoder.decode(bytes);
+        const stored = await updated({ key, text }, rewrite);
         output = stored.output;
         return stored.text;
       },
     });
     return output!;
+  }
+
+  /**
+   * Rewrites each record like `update`, in batches and while other programs write. That stores the
+   * schema's defaults. `change` also gets the records that don't match the schema, and can repair
+   * them or return {@linkcode DELETE_RECORD}. Records that stay equal aren't written. Records whose
+   * new value is refused stay as they are, and the result reports them.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const flights = kv.json<{ seats: number; gate?: string }>("flight/");
+   * const { failures } = await flights.migrate((flight) => ({ gate: "A1", ...flight }));
+   * for (const { key, error } of failures) console.error(key, error);
+   * ```
+   *
+   * One call changes each record at most once, but calls `change` again if another program writes
+   * the record first. A call with the cursor of a result skips exactly the finished records, as
+   * does a call with the last cursor of `onProgress` after an abort. After a crash or another
+   * error, up to 100 records after that cursor may already be changed, and are changed again.
+   *
+   * @throws what `change` throws for a valid record.
+   */
+  migrate<Old = Output>(
+    change?: MigrateFunction<Old, Input>,
+    options: MigrateOptions = {},
+  ): Promise<MigrateResult> {
+    const { schema } = this.#definition;
+    return migrate(this.#requests, { ...options, schema, change });
   }
 
   /** Deletes records, like `Client.delete`. */
@@ -237,27 +280,19 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   }
 
   /**
-   * Iterates over the changes of records, like `Client.watch`. A value that doesn't match the
-   * schema ends the watch.
+   * Iterates over the changes of records, like `Client.watch`. A change with an invalid value
+   * has an `error`, and doesn't end the watch.
    */
   watch(
     options: WatchOptions | (Target & WatchOptions) = {},
   ): Watch<JsonChange<Output>> {
-    const parse = (entry: Entry | null) =>
-      entry && parseJson(entry, this.#definition.schema);
-    const convert = async (change: Change) => {
-      const { type, key, revision, isExpired } = change;
-      const value = await parse(change.entry);
-      const previous = await parse(change.previous);
-      const fields = { type, key, revision, isExpired, value, previous };
-      return fields as JsonChange<Output>;
-    };
+    const { schema } = this.#definition;
     return new Watch(
       this.#requests,
       "key" in options
         ? options
         : ofRecords<WatchOptions & Partial<Keys>>(options),
-      (change) => isRecord(change) ? convert(change) : null,
+      (change) => isRecord(change) ? toJsonChange(change, schema) : null,
     );
   }
 
@@ -266,9 +301,8 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     checkOptions(options, { ...LOCAL_OPTIONS, ...CALL_OPTIONS });
     const mirror = await Mirror.open(this.#requests, options);
     const parse = (entry: Entry) => {
-      const value = parseJson(entry, this.#definition.schema);
-      if (!(value instanceof Promise)) return value;
-      value.catch(() => {});
+      const record = toRecord(entry, this.#definition.schema);
+      if (!(record instanceof Promise)) return record;
       throw new TypeError("A mirror needs a synchronous schema");
     };
     return {
@@ -277,11 +311,9 @@ export class JsonView<Input, Output = Input, Field extends string = never>
       },
       get(key) {
         const entry = mirror.get(key);
-        return entry && parse(entry);
+        return entry && parse(entry).value;
       },
-      list: () =>
-        mirror.list().filter(isRecord)
-          .map((entry) => ({ key: entry.key, value: parse(entry) })),
+      list: () => mirror.list().filter(isRecord).map(parse),
       close: () => mirror.close(),
       [Symbol.dispose]: () => mirror.close(),
     };

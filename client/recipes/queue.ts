@@ -27,11 +27,11 @@ import {
   type OptionKinds,
   splitOptions,
 } from "../arguments.ts";
-import { json, type Key, type Value } from "../keys.ts";
+import type { Key, Value } from "../keys.ts";
 import { Atomic } from "../operation.ts";
 import type { Requests } from "../requests.ts";
 import type { Shard } from "../shards.ts";
-import { parseJson, type StandardSchema } from "./json_schema.ts";
+import { parseJson, type StandardSchema, toStored } from "./json_schema.ts";
 import {
   LISTEN_OPTIONS,
   type ListenOptions,
@@ -145,15 +145,16 @@ export class Queue<Input = Value, Output = Uint8Array>
     this.#schema = schema;
   }
 
-  /** See {@linkcode QueueTarget.encode}. With a schema, the queue stores JSON. */
-  encode(value: Input): { stored: Value; checked?: Promise<unknown> } {
+  /** See {@linkcode QueueTarget.encode}. With a schema, the queue stores the schema's output. */
+  encode(value: Input): Value | Promise<Value> {
     if (this.#schema === undefined) {
       checkBytes("value", value);
-      return { stored: value };
+      return value;
     }
-    const stored = json(value);
-    const checked = this.#parse(stored);
-    return checked instanceof Promise ? { stored, checked } : { stored };
+    const stored = toStored({ key: this.name, value }, this.#schema);
+    return stored instanceof Promise
+      ? stored.then(({ text }) => text)
+      : stored.text;
   }
 
   /**
@@ -207,6 +208,7 @@ export class Queue<Input = Value, Output = Uint8Array>
   /**
    * Enqueues `value` again and again, also while no program runs. `name` identifies the schedule in
    * its queue: declaring it again changes nothing, and declaring it with other options replaces it.
+   * A schema chooses its defaults in this call, so all occurrences have the same defaults.
    *
    * @throws {DkvError} MALFORMED for an invalid expression, zone or interval; and like `enqueue`.
    */
@@ -219,8 +221,8 @@ export class Queue<Input = Value, Output = Uint8Array>
     if ((options.everyMs === undefined) === (options.cron === undefined)) {
       throw new TypeError("A schedule needs one of everyMs and cron");
     }
-    const { stored, checked } = this.encode(value);
-    if (checked !== undefined) await checked;
+    const encoded = this.encode(value);
+    const stored = encoded instanceof Promise ? await encoded : encoded;
     await this.#schedule(name, { ...options, value: stored });
   }
 

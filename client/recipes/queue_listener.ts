@@ -72,8 +72,8 @@ export interface MessageContext {
 /**
  * Handles one message. If it throws or rejects, the message is retried. That uses up no retry if
  * the error, or its `cause`, is a refusal by the store, such as QUOTA_EXCEEDED, DISK_FULL or
- * NO_LEADER. `data` is what the schema of the queue makes of the value; without a schema, it is the
- * bytes.
+ * NO_LEADER. `data` is the output that the queue's schema had at the enqueue; without a schema, it
+ * is the bytes.
  */
 export type MessageHandler<Data = Uint8Array> = (
   message: QueueMessage & { readonly data: Data },

@@ -57,10 +57,10 @@ export interface QueueTarget<Input> {
    */
   readonly path: Key;
   /**
-   * Checks a value, and returns what the queue stores for it. If the schema is asynchronous, the
-   * check is still running: the promise `checked` rejects if the value is invalid.
+   * Checks a value, and returns what the queue stores for it; a promise only if the schema is
+   * asynchronous.
    */
-  encode(value: Input): { stored: Value; checked?: Promise<unknown> };
+  encode(value: Input): Value | Promise<Value>;
 }
 
 /**

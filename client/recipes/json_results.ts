@@ -1,0 +1,89 @@
+/**
+ * What the lists, pages, mirrors and watches of a view return. An invalid record neither ends them
+ * nor is left out: it appears with an `error`, and reading its `value` throws that error.
+ *
+ * @module
+ */
+
+import type { Change } from "../result.ts";
+import {
+  parseJson,
+  type StandardSchema,
+  type StoredText,
+} from "./json_schema.ts";
+
+/** A key of a view, and its value. */
+export interface JsonRecord<Value> {
+  /** The key without the prefix of the view. */
+  readonly key: string;
+  /** The value. If the record has an `error`, reading this property throws the error. */
+  readonly value: Value;
+  /** Only for an invalid record: what `get` would throw, usually an `InvalidValueError`. */
+  readonly error?: unknown;
+}
+
+/**
+ * A {@linkcode Change} with values instead of entries. If `value` is invalid, the change has an
+ * `error`, and reading `value` throws that error. The same holds for `previous` and
+ * `previousError`.
+ */
+export type JsonChange<Value> =
+  & Pick<Change, "key" | "revision" | "isExpired">
+  & { readonly previous: Value | null }
+  & { readonly error?: unknown; readonly previousError?: unknown }
+  & ({ readonly type: "put"; readonly value: Value } | {
+    readonly type: "delete";
+    readonly value: null;
+  });
+
+/** Reads an entry as a record. Returns a promise only if the schema does. @internal */
+export function toRecord<Output>(
+  entry: StoredText,
+  schema: StandardSchema<unknown, Output> | undefined,
+): JsonRecord<Output> | Promise<JsonRecord<Output>> {
+  const { key } = entry;
+  try {
+    const value = parseJson(entry, schema);
+    if (!(value instanceof Promise)) return { key, value };
+    return value.then(
+      (value) => ({ key, value }),
+      (error) => invalidRecord(key, error),
+    );
+  } catch (error) {
+    return invalidRecord(key, error);
+  }
+}
+
+/** Reads the entries of a change as values. @internal */
+export async function toJsonChange<Output>(
+  { type, key, revision, isExpired, entry, previous }: Change,
+  schema: StandardSchema<unknown, Output> | undefined,
+): Promise<JsonChange<Output>> {
+  const change = { type, key, revision, isExpired };
+  for (
+    const [name, errorName, source] of [
+      ["value", "error", entry],
+      ["previous", "previousError", previous],
+    ] as const
+  ) {
+    const record = source && await toRecord(source, schema);
+    if (record === null || !("error" in record)) {
+      Object.assign(change, { [name]: record && record.value });
+    } else {
+      Object.assign(change, { [errorName]: record.error });
+      const get = () => record.value;
+      Object.defineProperty(change, name, { get, enumerable: true });
+    }
+  }
+  return change as JsonChange<Output>;
+}
+
+function invalidRecord(key: string, error: unknown): JsonRecord<never> {
+  return {
+    key,
+    error,
+    get value(): never {
+      throw error;
+    },
+  };
+}
