@@ -181,6 +181,7 @@ export class Store {
     this.#parts = {
       ...parts,
       keys,
+      indexReader: this.indexes,
       sessions: new Sessions(parts),
       queues: new Queues({ mvcc, keys }),
       restore: new Restore(parts),

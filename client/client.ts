@@ -66,6 +66,21 @@ export type {
   Quota,
   ShardPlace,
 } from "./databases.ts";
+export type {
+  FieldValue,
+  IndexDefinition,
+  IndexFilter,
+  QueryOperation,
+  QueryResult,
+} from "./index_query.ts";
+export type {
+  CreateIndexOptions,
+  Indexes,
+  IndexInfo,
+  ListIndexesOptions,
+  QueryCountOptions,
+  QueryOptions,
+} from "./indexes.ts";
 export { BatchError } from "./batch.ts";
 export type { BatchOperation } from "./requests.ts";
 export type {

@@ -12,6 +12,7 @@ import {
   checkBytes,
   checkOptions,
 } from "./arguments.ts";
+import { Indexes } from "./indexes.ts";
 import { KeyValue } from "./key_value.ts";
 import type { Key, Value } from "./keys.ts";
 import { Cache, type CacheOptions } from "./recipes/cache.ts";
@@ -88,6 +89,11 @@ export class Keyspace extends KeyValue {
     options: JsonOptions<Field> = {},
   ): JsonView<Input, Output, Field> {
     return new JsonView(this.prefix(prefix).#requests, schema, options);
+  }
+
+  /** The indexes below the prefix of this client, to create, list, query and drop them. */
+  get indexes(): Indexes {
+    return new Indexes(this.#requests);
   }
 
   /**

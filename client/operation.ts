@@ -19,15 +19,26 @@ import {
   type OptionKinds,
 } from "./arguments.ts";
 import {
+  checkQuery,
+  FILTER,
+  type QueriedRange,
+  type QueryOperation,
+  type QueryResult,
+  toIndexRange,
+  toQueriedRange,
+} from "./index_query.ts";
+import {
   checkTarget,
   type FullTarget,
   isKey,
   type Key,
+  keyOf,
   KEYS,
   type Keys,
   nameOf,
   TARGET,
   type Target,
+  toRange,
   type Value,
 } from "./keys.ts";
 import { toTtlMs } from "./transport/messages.ts";
@@ -245,6 +256,7 @@ export type Operation =
   | GetOperation
   | DeleteOperation
   | ListOperation
+  | QueryOperation
   | ModifyOperation
   | EnqueueOperation
   /** Moves a value to another key, as `Client.rename` does. */
@@ -287,6 +299,7 @@ export type OperationResult =
     /** True if there are more keys than `limit`. */
     readonly more: boolean;
   }
+  | { readonly type: "query" } & QueryResult
   | { readonly type: "modify" } & ModifyResult
   /** `isNew` is false if the chosen id was in use, so that nothing was added. */
   | { readonly type: "enqueue"; readonly id: string; readonly isNew: boolean }
@@ -412,6 +425,40 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
     }),
   },
 
+  query: {
+    fields: {
+      ...FILTER,
+      index: "object",
+      limit: "integer",
+      reverse: "boolean",
+      after: "text",
+      countOnly: "boolean",
+    },
+    check: checkQuery,
+    writes: false,
+    // Only a query outside of a transaction has options.
+    request: (query: QueryOperation & QueryConsistency, prefix) => ({
+      type: "query",
+      range: toIndexRange(query, prefix),
+      limit: query.limit ?? 0,
+      reverse: query.reverse === true,
+      cursor: query.after ?? "",
+      countOnly: query.countOnly === true,
+      revision: query.revision ?? 0,
+      serializable: query.serializable === true,
+      hiddenUntilMs: query.hiddenUntilMs,
+    }),
+    targets: ({ range }) => [recordsOf(range.index)],
+    result: (response, prefix) => ({
+      revision: response.revision,
+      entries: response.entries.map((entry) => prefix.entry(entry)),
+      positions: response.positions,
+      more: response.more,
+      count: response.count,
+      hiddenUntilMs: response.hiddenUntilMs,
+    }),
+  },
+
   modify: {
     fields: {
       key: "bytes",
@@ -484,6 +531,16 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
     result: ({ id, isNew }) => ({ id, isNew }),
   },
 };
+
+/** Which state a query outside of a transaction reads. @internal */
+export type QueryConsistency =
+  & Pick<GetOptions, "revision" | "serializable">
+  & Pick<QueryResult, "hiddenUntilMs">;
+
+/** The keys that an index covers. */
+export function recordsOf(index: api.Index): api.Range {
+  return toRange({ prefix: keyOf(index.prefix) });
+}
 
 /**
  * Looks up the definition for an operation, or for its result. Some types of the protocol have
@@ -571,6 +628,19 @@ export type KeyProperty =
   | { readonly value: Value }
   | { readonly lease: bigint };
 
+const QUERIED = Symbol("queried");
+
+/**
+ * Creates the comparison of an index's range. The prefix of the index is the comparison's key.
+ *
+ * @internal
+ */
+export function isUnchanged(queried: QueriedRange): Compare {
+  const { query, count } = queried;
+  const compare = { key: query.index.prefix, count, [QUERIED]: queried };
+  return compare;
+}
+
 const FULL_KEY = Symbol("full key");
 
 /**
@@ -653,18 +723,31 @@ export function transactRequest(
     );
   return {
     type: "transact",
-    compares: (transaction.compares ?? []).map((compare) => ({
-      ...compare,
-      key: FULL_KEY in compare ? compare.key : prefix.key(compare.key),
-      end: compare.end === undefined
-        ? undefined
-        : prefix.range({ range: { end: compare.end } }).end,
-      relation: compare.relation ?? "equal",
-      lease: "lease" in compare ? toLease(compare.lease) : undefined,
-    })),
+    compares: (transaction.compares ?? []).map((compare) =>
+      compareRequest(compare, prefix)
+    ),
     then: requests(transaction.then),
     else: requests(transaction.else),
     isSnapshot: transaction.isSnapshot,
+  };
+}
+
+function compareRequest(
+  compare: Compare & { readonly [QUERIED]?: QueriedRange },
+  prefix: Prefix,
+): api.Compare {
+  if (compare[QUERIED] !== undefined) {
+    const queried = toQueriedRange(compare[QUERIED], prefix);
+    return { key: "", relation: "equal", queried };
+  }
+  return {
+    ...compare,
+    key: FULL_KEY in compare ? compare.key : prefix.key(compare.key),
+    end: compare.end === undefined
+      ? undefined
+      : prefix.range({ range: { end: compare.end } }).end,
+    relation: compare.relation ?? "equal",
+    lease: "lease" in compare ? toLease(compare.lease) : undefined,
   };
 }
 

@@ -9,12 +9,16 @@ import { DkvError } from "../base/errors.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { allWrites } from "../base/outcome.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
-import { KEY_VALUE_COUNT } from "../proto/generated/kvstore_client.ts";
+import {
+  INDEXES_QUERY,
+  KEY_VALUE_COUNT,
+} from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import { Contender } from "./contenders.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
-import type { FullTarget, Key } from "./keys.ts";
+import type { QueryOperation, QueryResult } from "./index_query.ts";
+import { type FullTarget, type Key, keyOf } from "./keys.ts";
 import { list, listedKeys, merge, type ScanOptions } from "./list.ts";
 import {
   type CheckedTransaction,
@@ -22,11 +26,14 @@ import {
   type DeleteResult,
   type GetOptions,
   type Operation,
+  type QueryConsistency,
+  recordsOf,
   type ResultOf,
   transactRequest,
   type TransactResult,
   transactResult,
 } from "./operation.ts";
+import { toInteger } from "./transport/messages.ts";
 import type { SubmitOptions } from "./transport/operation_lifecycle.ts";
 import type { Request } from "./transport/pending_operation.ts";
 import type { PipelineResponse } from "./transport/pipeline.ts";
@@ -125,8 +132,8 @@ export class Requests {
 
   /**
    * Hands a request to the pipeline, usually at once. The request first waits for a turn if an
-   * earlier call has a turn on one of its keys, or if an asynchronous schema is still computing
-   * its messages.
+   * earlier call has a turn on one of its keys or below one of its `prefixes`, or if an
+   * asynchronous schema is still computing its messages.
    */
   #submit<Sent extends Request, Result>(
     { pipeline }: Shard,
@@ -138,8 +145,11 @@ export class Requests {
         readonly complete?: ((request: Sent) => Promise<void>) | undefined;
       },
   ): Promise<Result> {
-    const mustWait = options.complete ||
-      !this.hasTurn && this.shards.turns.isTaken(options.targets);
+    const { turns } = this.shards;
+    const turnsBelow = !this.hasTurn && options.prefixes &&
+      turns.below(options.prefixes);
+    const mustWait = options.complete || turnsBelow ||
+      !this.hasTurn && turns.isTaken(options.targets);
     if (!mustWait) {
       const marked = this.hasTurn ? { ...options, hasTurn: true } : options;
       return pipeline.submit(request, marked);
@@ -147,6 +157,7 @@ export class Requests {
     const [copy, targets] = copyOf([request, options.targets] as const);
     return this.inTurn(options, async (_, deadline) => {
       if (options.complete) await deadline.wait(options.complete(copy));
+      if (turnsBelow) await deadline.wait(turnsBelow);
       const left = { ...options, targets, hasTurn: true, ...deadline.left() };
       // The array keeps `inTurn` from awaiting the response. The turn can end now, because from
       // here on the pipeline keeps the order.
@@ -191,17 +202,90 @@ export class Requests {
   readonly #convert = (response: PipelineResponse<BatchOperation["type"]>) =>
     definitionOf(response).result(response, this.prefix);
 
+  /**
+   * Reads one page of an index. It sees the earlier writes of this client below the prefix of the
+   * index, unless it is serializable or names a revision.
+   *
+   * @throws {DkvError} CROSS_SHARD, at once, if the prefix doesn't determine the shard.
+   */
+  query(
+    query: QueryOperation & QueryConsistency & CallOptions,
+  ): Promise<QueryResult> {
+    const request = definitionOf(query).request(query, this.prefix);
+    const isOrdered = !request.revision && !request.serializable;
+    return this.#submit(this.shardOfIndex(request.range.index), request, {
+      write: false,
+      targets: [],
+      prefixes: isOrdered ? [keyOf(request.range.index.prefix)] : undefined,
+      convert: this.#convertQuery,
+      timeoutMs: query.timeoutMs,
+      signal: query.signal,
+    });
+  }
+
+  readonly #convertQuery = (response: PipelineResponse<"query">) =>
+    definitionOf(response).result(response, this.prefix);
+
+  /**
+   * Reads the pages of a query up to its limit, all at the revision of the first page. Each page
+   * has the whole timeout. `expected` is how many records the caller will probably consume, which
+   * sizes the first page.
+   */
+  async *queryPages(
+    query: QueryOperation & QueryConsistency & CallOptions,
+    expected = Infinity,
+  ): AsyncGenerator<QueryResult, void, undefined> {
+    let left = query.limit ?? Infinity;
+    for (let rest = query; left > 0; expected = Infinity) {
+      const limit = toInteger(Math.max(1, Math.min(left, expected)));
+      const page = await (query.serializable
+        ? this.#queryCurrentNode({ ...rest, limit })
+        : this.query({ ...rest, limit }));
+      yield page;
+      if (!page.more) {
+        return;
+      }
+      left -= page.entries.length;
+      const { revision, hiddenUntilMs, positions } = page;
+      rest = { ...query, revision, hiddenUntilMs, after: positions.at(-1) };
+    }
+  }
+
+  /**
+   * Reads a page of a serializable query. The pipeline would send each page to another node, which
+   * may not have reached the revision of the first page.
+   */
+  async #queryCurrentNode(
+    query: QueryOperation & QueryConsistency & CallOptions,
+  ): Promise<QueryResult> {
+    const request = definitionOf(query).request(query, this.prefix);
+    const { endpoints } = this.shardOfIndex(request.range.index);
+    const { timeoutMs, signal } = query;
+    const call = { timeoutMs, signal, read: { serializable: true } };
+    const response = await endpoints.call(INDEXES_QUERY, request, call);
+    return this.#convertQuery({ type: "query", ...response });
+  }
+
+  /** @throws {DkvError} CROSS_SHARD if the prefix of the index doesn't determine the shard. */
+  shardOfIndex(index: api.Index): Shard {
+    if (this.shard !== null) return this.shard;
+    const records = recordsOf(index);
+    this.shards.checkShardKeys([records]);
+    return this.shardOf(records);
+  }
+
   /** @throws {DkvError} CROSS_SHARD, also for the guard of a lock in another shard. */
   transact(
     transaction: CheckedTransaction,
     { timeoutMs, signal }: CallOptions,
   ): Promise<TransactResult> {
     const request = transactRequest(transaction, this.prefix);
-    const { targets, write } = footprintOf(request);
+    const { targets, write, prefixes } = footprintOf(request);
     this.shards.checkShardKeys(targets);
     return this.#submit(this.shardOf(targets[0] ?? NO_BYTES), request, {
       write,
       targets,
+      prefixes,
       complete: completion(transaction, 0),
       convert: (response) => transactResult(response, this.prefix),
       timeoutMs,
@@ -320,17 +404,25 @@ function completion({ lateMessages }: CheckedTransaction, offset: number) {
   });
 }
 
-/** The keys and ranges of a transaction, and whether it may change any. */
+/**
+ * The keys and ranges of a transaction, whether it may change any, and the prefixes of the indexes
+ * that it queries.
+ */
 function footprintOf(
   request: api.TransactRequest,
-): { targets: FullTarget[]; write: boolean } {
-  const targets: FullTarget[] = request.compares.map(({ key }) => key);
+): { targets: FullTarget[]; write: boolean; prefixes: Key[] | undefined } {
+  const targets: FullTarget[] = request.compares.map(({ key, queried }) =>
+    queried ? keyOf(queried.range.index.prefix) : key
+  );
   let write = false;
+  let prefixes: Key[] | undefined;
   for (const operation of [...request.then, ...request.else]) {
     targets.push(...definitionOf(operation).targets(operation));
     write ||= definitionOf(operation).writes;
+    if (operation.type !== "query") continue;
+    (prefixes ??= []).push(keyOf(operation.range.index.prefix));
   }
-  return { targets, write };
+  return { targets, write, prefixes };
 }
 
 /**

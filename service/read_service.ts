@@ -4,11 +4,12 @@
  * methods differ only in the shape of the result:
  *
  * ```text
- *   get       one entry
- *   readNow   a small result, computed at once
- *   read      a result of bounded size, computed in steps
- *   list      any number of pages, at the pace of the client
- *   respond   one encoded response of any size, sent in pieces
+ *   get          one entry
+ *   queryIndex   one page of an index
+ *   readNow      a small result, computed at once
+ *   read         a result of bounded size, computed in steps
+ *   list         any number of pages, at the pace of the client
+ *   respond      one encoded response of any size, sent in pieces
  * ```
  *
  * All of them reject with the errors of `ReadGate.open` and `ReadQueue.run`.
@@ -26,7 +27,9 @@ import {
   type ReadGate,
 } from "../cluster/group/read_gate.ts";
 import type { Views } from "../cluster/group/views.ts";
+import type { QueryRequest } from "../proto/generated/kvstore.ts";
 import type { ListPage } from "../store.ts";
+import type { Caller } from "../store/caller.ts";
 import type { Request, TransactRequest } from "../store/command.ts";
 import {
   type Access,
@@ -35,6 +38,7 @@ import {
   largestSum,
   type Scan,
 } from "../store/footprint.ts";
+import { checkQuery } from "../store/operations/query.ts";
 import { checkRangeOperation } from "../store/operations/range.ts";
 import { commandOf } from "../store/operations/table.ts";
 import {
@@ -52,6 +56,11 @@ import {
   type ReadPoint,
   type StoredEntry,
 } from "../store/range.ts";
+import {
+  queryIndex,
+  recordsAccess,
+  stepsOf,
+} from "../store/reads/index_query.ts";
 import { query } from "../store/reads/query.ts";
 import type { RangeReader } from "../store/reads/range_read.ts";
 import {
@@ -91,6 +100,14 @@ export interface ReadServiceOptions {
 
 /** The memory to expect for an entry whose size isn't known yet. Most entries are smaller. */
 export const ENTRY_BYTES = 64 * 1024;
+
+/**
+ * How many entries of an index a query may visit without asking the queue for time. Thousands of
+ * such queries can run back to back.
+ */
+const ENTRIES_AT_ONCE = 32;
+/** How many entries a query visits in each step. A full page takes a little fewer. */
+const ENTRIES_PER_STEP = 1.2 * LIMITS.listPageEntries;
 
 export class ReadService {
   readonly #gate: ReadGate;
@@ -152,6 +169,68 @@ export class ReadService {
     const entry = this.#gate.get(access, options);
     this.#sample("get", access)?.(options.arrivedMs);
     return entry;
+  }
+
+  // ---------------------------------------------------------------- indexes
+
+  /** Reads one page of a range of an index, or counts its entries. */
+  async queryIndex(
+    request: QueryRequest,
+    options: CallOptions,
+  ): Promise<ResultOf<"query">> {
+    checkQuery(request);
+    const { serializable } = request;
+    const arrivedMs = performance.now();
+    const access = recordsAccess(request.range.index);
+    await waitAt(this.#gate, access, { ...options, serializable });
+    const views = this.#openForQuery(request, options.caller);
+    return await this.#queryInSteps(request, views, { ...options, arrivedMs });
+  }
+
+  /**
+   * Like {@linkcode getAfterWait}, for the query of an index. It returns the result at once if the
+   * query visits few entries. Any other query continues in the queue, at the same revision.
+   */
+  queryIndexAfterWait(
+    request: QueryRequest,
+    options: CallOptions & { readonly arrivedMs: number },
+  ): ResultOf<"query"> | Promise<ResultOf<"query">> {
+    const views = this.#openForQuery(request, options.caller);
+    let first;
+    try {
+      first = queryIndex(request, views.keys, stepsOf(ENTRIES_AT_ONCE)).next();
+    } catch (error) {
+      views.close();
+      throw error;
+    }
+    if (!first.done) return this.#queryInSteps(request, views, options);
+    views.close();
+    const access = recordsAccess(request.range.index);
+    this.#sample("query", access)?.(options.arrivedMs);
+    return first.value;
+  }
+
+  #openForQuery(request: QueryRequest, caller: Caller): Views {
+    const { range, revision, serializable, hiddenUntilMs } = request;
+    const reader = { caller, revision, serializable, hiddenUntilMs };
+    return this.#gate.open(recordsAccess(range.index), reader);
+  }
+
+  /** Runs a query in the queue, and closes the views afterwards. */
+  #queryInSteps(
+    request: QueryRequest,
+    views: Views,
+    options: CallOptions & { readonly arrivedMs: number },
+  ): Promise<ResultOf<"query">> {
+    const access = recordsAccess(request.range.index);
+    const end = this.#sample("query", access);
+    const begin = () =>
+      queryIndex(request, views.keys, stepsOf(ENTRIES_PER_STEP));
+    const call = { ...options, check: () => views.check(access) };
+    return this.#queue.runSteps(begin, call, resultBytes).finally(() => {
+      views.close();
+      end?.(options.arrivedMs);
+    });
   }
 
   // ---------------------------------------------------------------- bounded results

@@ -1,7 +1,7 @@
 /**
  * The comparisons of transactions. A key that does not exist has version 0, revisions 0 and lease
  * 0n, and every comparison with its value is false. An empty range compares like such a key, as in
- * etcd.
+ * etcd. `reads/index_query.ts` evaluates the comparison of an index's range.
  *
  * @module
  */
@@ -9,12 +9,14 @@
 import { compareBytes } from "../base/byte_order.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
-import type { Compare } from "../proto/generated/kvstore.ts";
+import { positionsOf } from "../proto/formats/index_entry.ts";
+import type { Compare, QueriedRange } from "../proto/generated/kvstore.ts";
 import type { Access } from "./footprint.ts";
 import type { KeyRecord } from "./index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
-import { checkKey } from "./operations/validate.ts";
+import { checkCount, checkKey, checkRevision } from "./operations/validate.ts";
 import type { Pace } from "./pace.ts";
+import { recordsAccess } from "./reads/index_query.ts";
 import { keyAfter, type KeyRange, type StoredEntry } from "./range.ts";
 
 /**
@@ -29,16 +31,33 @@ const VALUE_BYTES_PER_KEY = 1024;
  */
 type Compared = Omit<StoredEntry, "value">;
 
-/** @throws {DkvError} KEY_EMPTY, MALFORMED */
+/** @throws {DkvError} KEY_EMPTY, MALFORMED, and the errors of an invalid query */
 export function checkCompare(compare: Compare): void {
+  if (compare.queried) return checkQueried(compare, compare.queried);
   const { key, version, createRevision, modRevision, value, lease } = compare;
   checkKey(key);
   const target = version ?? createRevision ?? modRevision ?? value ?? lease;
   if ((target ?? compare.count) !== undefined) return;
   throw new DkvError(
     "MALFORMED",
-    "A comparison has no target: expected version, create_revision, mod_revision, value, lease or count",
+    "A comparison has no target: expected version, create_revision, mod_revision, value, lease, count or queried",
   );
+}
+
+function checkQueried(
+  { key, end, relation }: Compare,
+  { range, count, revision }: QueriedRange,
+): void {
+  if (key !== "" || end !== undefined || relation !== "equal") {
+    throw new DkvError(
+      "MALFORMED",
+      "A comparison of a queried range must not set key, end or relation",
+    );
+  }
+  checkCount("count", count);
+  checkRevision(revision);
+  // Without fields, only the state tells which values are valid. Others then compare as false.
+  if (range.index.fields.length > 0) positionsOf(range, range.index.fields);
 }
 
 export function comparedRange({ key, end }: Compare): KeyRange {
@@ -46,7 +65,11 @@ export function comparedRange({ key, end }: Compare): KeyRange {
 }
 
 export function compareAccess(compare: Compare): Access {
-  const { value } = compare;
+  const { value, queried } = compare;
+  if (queried !== undefined) {
+    const { range } = recordsAccess(queried.range.index);
+    return { type: "compare", range, value, keysMax: queried.count };
+  }
   return { type: "compare", range: comparedRange(compare), value };
 }
 

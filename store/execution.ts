@@ -45,6 +45,7 @@ import {
   readOf,
   type StoredEntry,
 } from "./range.ts";
+import type { IndexSource, StepCounter } from "./reads/index_query.ts";
 import { RangeReader } from "./reads/range_read.ts";
 import {
   ENTRY_OVERHEAD_BYTES,
@@ -53,6 +54,7 @@ import {
   type OperationResult,
   sumBytes,
 } from "./result.ts";
+import type { IndexReader } from "./secondary/index_reader.ts";
 import type { IndexUpkeep } from "./secondary/upkeep.ts";
 import { WriteCheck } from "./secondary/write_check.ts";
 
@@ -91,6 +93,7 @@ export interface ExecutionNeeds {
   /** Changes keys. */
   readonly keys: Keys;
   readonly queues: Queues;
+  readonly indexReader: IndexReader;
   readonly limits: StoreLimits;
   readonly indexUpkeep: Pick<IndexUpkeep, "hasIndexes" | "entriesOf">;
 }
@@ -102,6 +105,7 @@ export class Execution {
   readonly limits: StoreLimits;
   /** The revision that the changes will get: one above the store's revision before the command. */
   readonly revision: number;
+  readonly #indexReader: IndexReader;
   readonly #deferReads: boolean;
   readonly #selections: Selection[] = [];
   /**
@@ -125,6 +129,7 @@ export class Execution {
     this.queues = store.queues;
     this.limits = store.limits;
     this.revision = store.mvcc.revision + 1;
+    this.#indexReader = store.indexReader;
     this.#deferReads = deferReads;
     this.#indexUpkeep = store.indexUpkeep;
     this.#bytesLeft = store.limits.responseBytesMax;
@@ -147,7 +152,7 @@ export class Execution {
     let values = 0;
     for (const access of accessesOf(footprint)) {
       if (access.type !== "compare" || isOneKey(access.range)) continue;
-      const count = this.mvcc.count(access.range, 0);
+      const count = access.keysMax ?? this.mvcc.count(access.range, 0);
       keys += count;
       if (access.value !== undefined) values += count;
     }
@@ -176,6 +181,27 @@ export class Execution {
       else yield* this.mvcc.visitInSteps(access.range, this.keys.pace, add);
     }
     return bytes;
+  }
+
+  /** What a read of an index needs. Such a read is only valid in the first phase. */
+  indexReads(): { indexSource: IndexSource; isStepOver: StepCounter } {
+    const { mvcc, keys: { pace } } = this;
+    const point = mvcc.pointOf(0);
+    return {
+      indexSource: {
+        point,
+        hiddenUntilMs: undefined,
+        readyIndex: (index) =>
+          this.#indexReader.findReady(index, point.revision),
+        scan: (range, options) => mvcc.scan(range, options),
+        countIfCurrent: (range, at) => mvcc.countIfCurrent(range, at),
+        values: (metas, at) => mvcc.values(metas, at),
+      },
+      isStepOver(entries) {
+        pace.spend(entries);
+        return !pace.take();
+      },
+    };
   }
 
   /**

@@ -40,6 +40,8 @@ export type Access =
     readonly range: KeyRange;
     /** Undefined if the values of the keys aren't compared. */
     readonly value: Uint8Array | undefined;
+    /** Set if an index selects the keys to compare: how many they are at most. */
+    readonly keysMax?: number;
   }
   /** Read and write any entries of a Deno KV database. */
   | { readonly type: "useDenoKv"; readonly database: string }

@@ -15,6 +15,7 @@ import type { Queues } from "./queues/queues.ts";
 import type { Restore } from "./restore.ts";
 import type { Rows, StoreState } from "./rows.ts";
 import type { Definitions } from "./secondary/definitions.ts";
+import type { IndexReader } from "./secondary/index_reader.ts";
 import type { IndexLifecycle } from "./secondary/lifecycle.ts";
 import type { IndexUpkeep } from "./secondary/upkeep.ts";
 import type { Sessions } from "./sessions.ts";
@@ -42,6 +43,7 @@ export interface StoreParts extends StoreBase {
   readonly leases: Leases;
   readonly queues: Queues;
   readonly indexDefinitions: Definitions;
+  readonly indexReader: IndexReader;
   readonly indexUpkeep: IndexUpkeep;
   readonly indexLifecycle: IndexLifecycle;
   readonly sessions: Sessions;

@@ -103,6 +103,13 @@ const OPERATION_OVERHEAD_BYTES = 16;
 export function resultBytes(result: Result | OperationResult): number {
   // A shortcut for the most common result, a put without a previous entry.
   if (result.type === "put" && result.previous === null) return 0;
+  if (result.type === "query") {
+    const { entries, positions } = result;
+    return positions.reduce(
+      (sum, { length }) => sum + length,
+      sumBytes(entries),
+    );
+  }
   return Object.values(result).reduce<number>(
     (sum, field) => sum + bytesOf(field),
     0,

@@ -9,8 +9,8 @@
 
 import { assert, DkvError } from "../../base/errors.ts";
 import type { CallOptions } from "../arguments.ts";
-import type { FullTarget } from "../keys.ts";
-import { CallOrder, namesOf } from "./call_order.ts";
+import type { FullTarget, Key } from "../keys.ts";
+import { blockerOf, CallOrder, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import {
   encodeOperation,
@@ -18,6 +18,7 @@ import {
   type Request,
   type Response,
 } from "./pending_operation.ts";
+import { PrefixOrder } from "./prefix_order.ts";
 import { finalError } from "./retry.ts";
 import type { SendQueue } from "./send_queue.ts";
 import { SEQUENCES_MAX, type Session } from "./session.ts";
@@ -38,6 +39,8 @@ export interface SubmitOptions<Response, Result> extends CallOptions {
   readonly write: boolean;
   /** The operation takes effect after the client's earlier operations on these keys. */
   readonly targets: readonly FullTarget[];
+  /** For queries of indexes: the read sees the client's earlier writes below these prefixes. */
+  readonly prefixes?: readonly Key[] | undefined;
   /**
    * True for a step of a call that has begun earlier (`client/turns.ts`). A closing client refuses
    * new calls, but still sends such steps.
@@ -72,6 +75,7 @@ export class OperationLifecycle {
   readonly #session: Session;
   readonly #queue: LifecycleOptions["queue"];
   readonly #order = new CallOrder<PendingOperation>();
+  readonly #prefixOrder = new PrefixOrder<PendingOperation>();
   #lastId = 0;
 
   constructor({ client, session, queue }: LifecycleOptions) {
@@ -119,11 +123,18 @@ export class OperationLifecycle {
         reject,
       });
       this.#lastId = id;
-      pending.isGet = operation.type === "get";
+      pending.isGet = operation.type === "get" || operation.type === "query";
       pending.isSerializable = "serializable" in operation &&
         operation.serializable;
       this.#order.add(pending);
+      if (options.prefixes !== undefined) {
+        pending.earlierWrites = this.#prefixOrder.earlierWrites(
+          options.prefixes,
+        );
+      }
       if (options.write) {
+        pending.hasRange = keys.length < options.targets.length;
+        this.#prefixOrder.add(pending);
         this.#client.beginWrite();
         this.#session.begin();
         if (pending.earlier !== null) leaveOrderToStore(pending);
@@ -133,6 +144,13 @@ export class OperationLifecycle {
       if (options.signal !== undefined) this.#listen(pending, options.signal);
       this.#queue.push(pending);
     });
+  }
+
+  /** Returns an operation that `pending` still has to wait for; null if it may be sent. */
+  blockerOf(pending: PendingOperation): PendingOperation | null {
+    const { earlierWrites } = pending;
+    return blockerOf(pending) ??
+      (earlierWrites && this.#prefixOrder.blockerOf(earlierWrites));
   }
 
   /** Gives the caller the result of an operation. */
@@ -232,7 +250,10 @@ export class OperationLifecycle {
     this.#order.remove(pending);
     this.#queue.unparkBehind(pending);
     if (pending.sequence > 0) this.#session.unsettled.delete(pending.sequence);
-    if (pending.isWrite) this.#client.endWrite();
+    if (pending.isWrite) {
+      this.#prefixOrder.remove(pending);
+      this.#client.endWrite();
+    }
     return pending;
   }
 }

@@ -21,6 +21,7 @@ import type * as api from "../../proto/generated/kvstore_client.ts";
 
 /** What a parallel get needs to know of its operation. */
 export interface Get {
+  /** True for a get, and for the query of an index, which gets records by their fields. */
   readonly isGet: boolean;
   readonly isSerializable: boolean;
   /** How often the operation was sent. */

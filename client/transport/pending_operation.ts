@@ -1,6 +1,6 @@
 /**
- * What the client keeps of a put, get, delete or transaction until it has a result: the encoded
- * request, its place among the other calls on its keys, and the state of its attempts.
+ * What the client keeps of a put, get, query, delete or transaction until it has a result: the
+ * encoded request, its place among the other calls on its keys, and the state of its attempts.
  *
  * @module
  */
@@ -10,6 +10,7 @@ import { encode, type Writer } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
 import type { OrderedCall } from "./call_order.ts";
+import type { EarlierWrites } from "./prefix_order.ts";
 import { afterFailure, type FailedCall, type RetryDecision } from "./retry.ts";
 
 /** The most bytes that a message adds to an encoded operation: a tag, a length and a timeout. */
@@ -37,7 +38,7 @@ const GRACE_MS = 200;
  */
 const MARGIN_MS = 100;
 
-/** A put, get, delete, transaction or atomic write, as a node receives it. */
+/** A put, get, query, delete, transaction or atomic write, as a node receives it. */
 export type Request = NonNullable<api.PipelineOperation["operation"]>;
 
 /** A node's response to a {@linkcode Request}. */
@@ -79,6 +80,9 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
    */
   issuedAtSequence = 0;
   readonly keys: readonly string[];
+  hasRange = false;
+  /** For an operation that queries an index; null for all others: see `prefix_order.ts`. */
+  earlierWrites: EarlierWrites | null = null;
   follows: PendingOperation[] | null = null;
   earlier: PendingOperation[] | null = null;
   /** The operations that have left the send queue until this operation is sent or settled. */

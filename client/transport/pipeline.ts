@@ -1,5 +1,6 @@
 /**
- * Sends puts, gets, deletes and transactions in batches, over one `Pipeline` stream per node.
+ * Sends puts, gets, queries, deletes and transactions in batches, over one `Pipeline` stream per
+ * node.
  *
  * ```text
  *               one message per iteration         response
@@ -30,7 +31,6 @@ import {
   readPipelineResponse,
   writePipelineRequest,
 } from "../../proto/generated/kvstore_client.ts";
-import { blockerOf } from "./call_order.ts";
 import { cannotReach, type ClientCall, noResponse } from "./channel.ts";
 import { closedError, type Connections } from "./connections.ts";
 import { CHECK_INTERVAL_MS, watchDeadlines } from "./deadline_watcher.ts";
@@ -278,7 +278,7 @@ export class Pipeline {
       // were parked instead, it could return to the front before older writes, and block them for
       // ever.
       if (pending.sequence >= this.#session.doneBelow + SEQUENCES_MAX) break;
-      const blocker = blockerOf(pending);
+      const blocker = this.#lifecycle.blockerOf(pending);
       if (blocker !== null) {
         queue.parkBehind(blocker);
         continue;

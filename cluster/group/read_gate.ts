@@ -101,6 +101,12 @@ export interface WaitingReader extends Reader {
   readonly timeoutMs: number | null;
 }
 
+/** The read of one key or of one range. */
+export function readAccess(target: Key | KeyRange): Footprint {
+  const range = typeof target === "string" ? rangeOf(target) : target;
+  return { type: "read", range };
+}
+
 /** The read of a single key, whose `range` has only that key. */
 export interface KeyAccess {
   readonly type: "read";
@@ -111,9 +117,11 @@ export function keyAccess(key: Key): KeyAccess {
   return { type: "read", range: rangeOf(key) };
 }
 
-/** One get of a batch. */
-export interface BatchedGet {
-  readonly get: { readonly key: Key; readonly serializable?: boolean };
+/** One read of a batch: a get, or the query of an index. */
+export interface BatchedRead {
+  /** The key of a get, or all records of an index. */
+  readonly target: Key | KeyRange;
+  readonly request: Pick<Consistency, "serializable">;
   readonly timeoutMs: number | null;
 }
 
@@ -145,21 +153,23 @@ export class ReadGate {
   }
 
   /**
-   * Like {@linkcode wait}, for the gets of one message. They share their waits as far as their
+   * Like {@linkcode wait}, for the reads of one message. They share their waits as far as their
    * timeouts allow, so `done` is called once for each part of the batch.
    */
-  waitForGets<Get extends BatchedGet>(
-    gets: readonly Get[],
+  waitForBatch<Read extends BatchedRead>(
+    reads: readonly Read[],
     caller: Caller,
-    done: (gets: readonly Get[], error: DkvError | null) => void,
+    done: (reads: readonly Read[], error: DkvError | null) => void,
   ): void {
-    const ready: Get[] = [];
-    const byTimeout = new Map<number | null, Get[]>();
-    for (const batched of gets) {
-      const { timeoutMs, get: { key, serializable } } = batched;
-      const access = keyAccess(key);
-      const isEmpty = serializable && !this.#replica.isFilled;
-      if (isEmpty || !this.#admission.isAllowed(access, caller)) {
+    const ready: Read[] = [];
+    const byTimeout = new Map<number | null, Read[]>();
+    for (const batched of reads) {
+      const { timeoutMs, target, request: { serializable } } = batched;
+      const access = readAccess(target);
+      const mayBeUnfit = serializable &&
+        (!this.#replica.isFilled ||
+          typeof target !== "string" && this.#replica.hasExpired());
+      if (mayBeUnfit || !this.#admission.isAllowed(access, caller)) {
         const reader = { caller, timeoutMs, serializable };
         this.wait(access, reader, (error) => done([batched], error));
       } else if (serializable) ready.push(batched);
@@ -171,8 +181,8 @@ export class ReadGate {
     }
     if (ready.length > 0) done(ready, null);
     for (const [timeoutMs, part] of byTimeout) {
-      const keys = part.map(({ get }) => get.key);
-      this.#catchUp(keys, { timeoutMs }, (error) => done(part, error));
+      const targets = part.map(({ target }) => target);
+      this.#catchUp(targets, { timeoutMs }, (error) => done(part, error));
     }
   }
 

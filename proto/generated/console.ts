@@ -154,6 +154,62 @@ export const QUEUES_METHODS: {
 };
 
 /**
+ * Creates the indexes that don't exist, and returns the state of each. The store goes on building a
+ * large index after the response. A failed index is built again if a record that its error names
+ * has changed since. The user must be allowed to read and to write the whole prefix.
+ */
+export const INDEXES_CREATE_INDEXES: pb.ClientMethod<CreateIndexesRequest, CreateIndexesResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/CreateIndexes",
+  kind: "unary",
+  writeRequest: writeCreateIndexesRequest,
+  readResponse: readCreateIndexesResponse,
+};
+
+/** Drops an index; its records stay. Needs the same permissions. Fails with INDEX_NOT_FOUND. */
+export const INDEXES_DROP_INDEX: pb.ClientMethod<DropIndexRequest, DropIndexResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/DropIndex",
+  kind: "unary",
+  writeRequest: writeDropIndexRequest,
+  readResponse: readDropIndexResponse,
+};
+
+/**
+ * Returns one page of the indexes whose prefixes the user may read. If there are none, the user
+ * must be allowed to read the requested prefix.
+ */
+export const INDEXES_LIST_INDEXES: pb.ClientMethod<ListIndexesRequest, ListIndexesResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/ListIndexes",
+  kind: "unary",
+  writeRequest: writeListIndexesRequest,
+  readResponse: readListIndexesResponse,
+};
+
+/**
+ * Returns one page of the records in a range of an index, or counts them. The user must be allowed
+ * to read the whole prefix. Fails with INDEX_NOT_FOUND, with INDEX_NOT_READY during the build, and
+ * with the error of the build if that has failed.
+ */
+export const INDEXES_QUERY: pb.ClientMethod<QueryRequest, QueryResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/Query",
+  kind: "unary",
+  writeRequest: writeQueryRequest,
+  readResponse: readQueryResponse,
+};
+
+/** Secondary indexes of JSON values: see the message Index. */
+export const INDEXES_METHODS: {
+  readonly CreateIndexes: typeof INDEXES_CREATE_INDEXES;
+  readonly DropIndex: typeof INDEXES_DROP_INDEX;
+  readonly ListIndexes: typeof INDEXES_LIST_INDEXES;
+  readonly Query: typeof INDEXES_QUERY;
+} = {
+  CreateIndexes: INDEXES_CREATE_INDEXES,
+  DropIndex: INDEXES_DROP_INDEX,
+  ListIndexes: INDEXES_LIST_INDEXES,
+  Query: INDEXES_QUERY,
+};
+
+/**
  * Returns the revision that was current at a time. Fails with REVISION_COMPACTED or REVISION_FUTURE
  * if the history doesn't have the time, and with TIME_AMBIGUOUS if a jump of the clocks leaves
  * several revisions.
@@ -1029,6 +1085,11 @@ export interface Compare {
    * puts, it proves that a range is unchanged, because it catches deletes.
    */
   readonly count?: number | undefined;
+  /**
+   * Holds if a query of an index would still have the same result. `key`, `end` and `relation` must
+   * not be set.
+   */
+  readonly queried?: QueriedRange | undefined;
 }
 
 export function writeCompare(writer: pb.Writer, message: Compare): void {
@@ -1058,6 +1119,11 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
   }
   if (message.count !== undefined) {
     writer.int64(9, message.count);
+  }
+  if (message.queried !== undefined) {
+    const opened = writer.open(10, message.queried.cursor.length + 2 + message.queried.last.length + 2);
+    writeQueriedRange(writer, message.queried);
+    writer.close(opened);
   }
 }
 
@@ -1282,7 +1348,7 @@ export interface RangeResponse {
 }
 
 /** An operation of a transaction. store/operations/ has a module for each. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest;
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest;
 
 export function writeOperation(writer: pb.Writer, message: Operation): void {
   switch (message?.type) {
@@ -1364,10 +1430,16 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
       writer.close(opened);
       break;
     }
+    case "query": {
+      const opened = writer.open(14);
+      writeQueryRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
   }
 }
 
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse;
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
   let $result: pb.Mutable<OperationResult> | null = null;
@@ -1451,7 +1523,13 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
+      case 114: {
+        const outer = reader.enter();
+        $result = readOperationResult_query(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
@@ -1803,6 +1881,56 @@ function readOperationResult_schedule(reader: pb.Reader) {
     }
   }
   return { type: "schedule" as const, count: $count, next: $next };
+}
+
+function readOperationResult_query(reader: pb.Reader) {
+  let $header: QueryResponse["header"] | null = null;
+  let $revision: QueryResponse["revision"] = 0;
+  const $entries: QueryResponse["entries"][number][] = [];
+  const $positions: QueryResponse["positions"][number][] = [];
+  let $more: QueryResponse["more"] = false;
+  let $count: QueryResponse["count"] = 0;
+  let $hiddenUntilMs: QueryResponse["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        reader.countElement($positions);
+        $positions.push(reader.latin1());
+        break;
+      }
+      case 40: {
+        $more = reader.bool();
+        break;
+      }
+      case 48: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 56: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  return { type: "query" as const, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export interface TransactRequest {
@@ -2496,6 +2624,483 @@ export function readLockCandidate(reader: pb.Reader): LockCandidate {
     }
   }
   return { lease: $lease, revision: $revision, holder: $holder };
+}
+
+/**
+ * A secondary index of the JSON objects below a prefix. The store changes its entries together with
+ * every change of such a record. Two indexes are the same only if all four fields are equal. A
+ * record has no entry if its first field is missing or null, and one entry for each distinct
+ * element if a field is an array. Values sort as null < booleans < numbers and bigints < text <
+ * dates < bytes. Dates, bigints and bytes are written in MongoDB's Extended JSON.
+ */
+export interface Index {
+  /**
+   * The index covers the keys that begin with these bytes. In a sharded database, these keys must
+   * have one shard key.
+   */
+  readonly prefix: string;
+  readonly name: string;
+  /**
+   * Paths into the value, such as `email` or `profile.city`. Entries sort by the first field, then
+   * by the next, and last by their key.
+   */
+  readonly fields: readonly (string)[];
+  /** Refuse a write after which two records have the same values, unless one of these is null. */
+  readonly unique: boolean;
+}
+
+export function readIndex(reader: pb.Reader): Index {
+  let $prefix: Index["prefix"] = "";
+  let $name: Index["name"] = "";
+  const $fields: Index["fields"][number][] = [];
+  let $unique: Index["unique"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $prefix = reader.latin1();
+        break;
+      }
+      case 18: {
+        $name = reader.string();
+        break;
+      }
+      case 26: {
+        reader.countElement($fields);
+        $fields.push(reader.string());
+        break;
+      }
+      case 32: {
+        $unique = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { prefix: $prefix, name: $name, fields: $fields, unique: $unique };
+}
+
+export function writeIndex(writer: pb.Writer, message: Index): void {
+  if (message.prefix !== "") {
+    writer.latin1(1, message.prefix);
+  }
+  if (message.name !== "") {
+    writer.string(2, message.name);
+  }
+  for (const element of message.fields) {
+    writer.string(3, element);
+  }
+  if (message.unique !== false) {
+    writer.boolean(4, message.unique);
+  }
+}
+
+/** An index and its state. */
+export interface IndexInfo {
+  readonly index: Index;
+  readonly state: IndexInfoState;
+  /** The number of entries. */
+  readonly entries: number;
+  /** How much of the build is done, in percent. */
+  readonly progress: number;
+  /** Why the build has failed. */
+  readonly error?: Error | undefined;
+}
+
+export function readIndexInfo(reader: pb.Reader): IndexInfo {
+  let $index: IndexInfo["index"] | null = null;
+  let $state: IndexInfo["state"] = "building";
+  let $entries: IndexInfo["entries"] = 0;
+  let $progress: IndexInfo["progress"] = 0;
+  let $error: IndexInfo["error"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $index = readIndex(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $state = readIndexInfoState(reader);
+        break;
+      }
+      case 24: {
+        $entries = reader.int64("entries");
+        break;
+      }
+      case 32: {
+        $progress = reader.int64("progress");
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        $error = readError(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  $index ??= reader.absent(readIndex);
+  return { index: $index, state: $state, entries: $entries, progress: $progress, error: $error };
+}
+
+/** Whether the index can be queried. */
+export type IndexInfoState = "building" | "ready" | "failed";
+
+export function readIndexInfoState(reader: pb.Reader): IndexInfoState {
+  const number = reader.int64();
+  if (number === 0) return "building";
+  if (number === 1) return "ready";
+  if (number === 2) return "failed";
+  throw reader.malformed(`unknown state ${number}`);
+}
+
+/**
+ * Entries of an index that are next to each other. Each value is a text in Extended JSON, such as
+ * `"ann"` with the quotes, `25` or `{"$date":"2026-01-01T00:00:00Z"}`.
+ */
+export interface IndexRange {
+  /** Without `fields`, the only index with that prefix and name. */
+  readonly index: Index;
+  /** The values of the first fields. */
+  readonly equals: readonly (string)[];
+  /**
+   * The lowest value of the field after `equals`. If only one of `start` and `end` is set, the
+   * range has only values of that bound's type.
+   */
+  readonly start?: string | undefined;
+  /** Exclusive. */
+  readonly end?: string | undefined;
+}
+
+export function writeIndexRange(writer: pb.Writer, message: IndexRange): void {
+  if (message.index !== null) {
+    const opened = writer.open(1, message.index.prefix.length + 2);
+    writeIndex(writer, message.index);
+    writer.close(opened);
+  }
+  for (const element of message.equals) {
+    writer.string(2, element);
+  }
+  if (message.start !== undefined) {
+    writer.string(3, message.start);
+  }
+  if (message.end !== undefined) {
+    writer.string(4, message.end);
+  }
+}
+
+export interface CreateIndexesRequest {
+  /** 1 to 32 indexes. In a sharded database, they must be in one shard. */
+  readonly indexes?: readonly (Index)[] | undefined;
+}
+
+export function writeCreateIndexesRequest(writer: pb.Writer, message: CreateIndexesRequest): void {
+  if (message.indexes !== undefined) {
+    for (const element of message.indexes) {
+      const opened = writer.open(1, element.prefix.length + 2);
+      writeIndex(writer, element);
+      writer.close(opened);
+    }
+  }
+}
+
+export interface CreateIndexesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** In the order of the request. */
+  readonly indexes: readonly (IndexInfo)[];
+}
+
+export function readCreateIndexesResponse(reader: pb.Reader): CreateIndexesResponse {
+  let $header: CreateIndexesResponse["header"] | null = null;
+  const $indexes: CreateIndexesResponse["indexes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($indexes);
+        $indexes.push(readIndexInfo(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { header: $header, indexes: $indexes };
+}
+
+export interface DropIndexRequest {
+  /** Without `fields`, the only index with that prefix and name. */
+  readonly index?: Index | undefined;
+}
+
+export function writeDropIndexRequest(writer: pb.Writer, message: DropIndexRequest): void {
+  if (message.index !== undefined) {
+    const opened = writer.open(1, message.index.prefix.length + 2);
+    writeIndex(writer, message.index);
+    writer.close(opened);
+  }
+}
+
+export interface DropIndexResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+}
+
+export function readDropIndexResponse(reader: pb.Reader): DropIndexResponse {
+  let $header: DropIndexResponse["header"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { header: $header };
+}
+
+export interface QueryRequest {
+  /** The entries to read. */
+  readonly range?: IndexRange | undefined;
+  /**
+   * The maximum number of records; 0 for as many as fit into a response. A response has at most
+   * 1000 records and 512 KiB, unless its only record is larger.
+   */
+  readonly limit?: number | undefined;
+  /** Return the records in descending order. */
+  readonly reverse?: boolean | undefined;
+  /**
+   * Begin after this position, which an earlier response has returned; empty for the first page.
+   */
+  readonly cursor?: string | undefined;
+  /** The revision to read; 0 for the current one. */
+  readonly revision?: number | undefined;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly serializable?: boolean | undefined;
+  /** Return no records, but the number of entries after `cursor`, regardless of `limit`. */
+  readonly countOnly?: boolean | undefined;
+  /**
+   * For a call that continues a query at its `revision`: the `hidden_until_ms` of its first page.
+   */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+export function writeQueryRequest(writer: pb.Writer, message: QueryRequest): void {
+  if (message.range !== undefined) {
+    const opened = writer.open(1);
+    writeIndexRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.limit !== undefined) {
+    writer.int64(2, message.limit);
+  }
+  if (message.reverse !== undefined) {
+    writer.boolean(3, message.reverse);
+  }
+  if (message.cursor !== undefined) {
+    writer.latin1(4, message.cursor);
+  }
+  if (message.revision !== undefined) {
+    writer.int64(5, message.revision);
+  }
+  if (message.serializable !== undefined) {
+    writer.boolean(6, message.serializable);
+  }
+  if (message.countOnly !== undefined) {
+    writer.boolean(7, message.countOnly);
+  }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(8, message.hiddenUntilMs);
+  }
+}
+
+export interface QueryResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** The revision that was read. Pass it with the next cursor, so that all pages fit together. */
+  readonly revision: number;
+  /**
+   * The records in the order of the index. A record comes once for each of its entries in the
+   * range, so several times if several elements of an array match.
+   */
+  readonly entries: readonly (Entry)[];
+  /** For each record: its position in the index, to be used as a `cursor`. */
+  readonly positions: readonly (string)[];
+  /** True if the range has further records. */
+  readonly more: boolean;
+  /** Only with `count_only`. */
+  readonly count: number;
+  /** As in ListResponse. */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+export function readQueryResponse(reader: pb.Reader): QueryResponse {
+  let $header: QueryResponse["header"] | null = null;
+  let $revision: QueryResponse["revision"] = 0;
+  const $entries: QueryResponse["entries"][number][] = [];
+  const $positions: QueryResponse["positions"][number][] = [];
+  let $more: QueryResponse["more"] = false;
+  let $count: QueryResponse["count"] = 0;
+  let $hiddenUntilMs: QueryResponse["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        reader.countElement($positions);
+        $positions.push(reader.latin1());
+        break;
+      }
+      case 40: {
+        $more = reader.bool();
+        break;
+      }
+      case 48: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 56: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  return { header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
+}
+
+/**
+ * The part of an index that queries have returned. As a comparison, it holds if that part still has
+ * `count` entries, and none of their records has changed after `revision`, in any field. It doesn't
+ * hold if the index has been dropped since.
+ */
+export interface QueriedRange {
+  /** As in the first query. */
+  readonly range: IndexRange | null;
+  /** As in the first query. */
+  readonly reverse: boolean;
+  /** As in the first query. */
+  readonly cursor: string;
+  /** The position of the last record that was read; empty if the range was read to its end. */
+  readonly last: string;
+  /** The number of records that were read. */
+  readonly count: number;
+  /** The revision of the queries. */
+  readonly revision: number;
+}
+
+export function writeQueriedRange(writer: pb.Writer, message: QueriedRange): void {
+  if (message.range !== null) {
+    const opened = writer.open(1);
+    writeIndexRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.reverse !== false) {
+    writer.boolean(2, message.reverse);
+  }
+  if (message.cursor !== "") {
+    writer.latin1(3, message.cursor);
+  }
+  if (message.last !== "") {
+    writer.latin1(4, message.last);
+  }
+  if (message.count !== 0) {
+    writer.int64(5, message.count);
+  }
+  if (message.revision !== 0) {
+    writer.int64(6, message.revision);
+  }
+}
+
+export interface ListIndexesRequest {
+  /** List the indexes whose prefixes begin with these bytes. */
+  readonly prefix?: string | undefined;
+  /** List only the indexes that have this name, and exactly `prefix` as their prefix. */
+  readonly name?: string | undefined;
+  /** The `cursor` of the previous page; empty for the first page. */
+  readonly cursor?: string | undefined;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly serializable?: boolean | undefined;
+}
+
+export function writeListIndexesRequest(writer: pb.Writer, message: ListIndexesRequest): void {
+  if (message.prefix !== undefined) {
+    writer.latin1(1, message.prefix);
+  }
+  if (message.name !== undefined) {
+    writer.string(2, message.name);
+  }
+  if (message.cursor !== undefined) {
+    writer.latin1(3, message.cursor);
+  }
+  if (message.serializable !== undefined) {
+    writer.boolean(4, message.serializable);
+  }
+}
+
+export interface ListIndexesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** Sorted by prefix and name. */
+  readonly indexes: readonly (IndexInfo)[];
+  /** Where the next page begins; empty if this is the last page. */
+  readonly cursor: string;
+}
+
+export function readListIndexesResponse(reader: pb.Reader): ListIndexesResponse {
+  let $header: ListIndexesResponse["header"] | null = null;
+  const $indexes: ListIndexesResponse["indexes"][number][] = [];
+  let $cursor: ListIndexesResponse["cursor"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($indexes);
+        $indexes.push(readIndexInfo(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        $cursor = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { header: $header, indexes: $indexes, cursor: $cursor };
 }
 
 /** The record that an index has refused. */

@@ -286,13 +286,40 @@ export const INDEXES_DROP_INDEX: pb.ClientMethod<DropIndexRequest, DropIndexResp
   readResponse: readDropIndexResponse,
 };
 
+/**
+ * Returns one page of the indexes whose prefixes the user may read. If there are none, the user
+ * must be allowed to read the requested prefix.
+ */
+export const INDEXES_LIST_INDEXES: pb.ClientMethod<ListIndexesRequest, ListIndexesResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/ListIndexes",
+  kind: "unary",
+  writeRequest: writeListIndexesRequest,
+  readResponse: readListIndexesResponse,
+};
+
+/**
+ * Returns one page of the records in a range of an index, or counts them. The user must be allowed
+ * to read the whole prefix. Fails with INDEX_NOT_FOUND, with INDEX_NOT_READY during the build, and
+ * with the error of the build if that has failed.
+ */
+export const INDEXES_QUERY: pb.ClientMethod<QueryRequest, QueryResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/Query",
+  kind: "unary",
+  writeRequest: writeQueryRequest,
+  readResponse: readQueryResponse,
+};
+
 /** Secondary indexes of JSON values: see the message Index. */
 export const INDEXES_METHODS: {
   readonly CreateIndexes: typeof INDEXES_CREATE_INDEXES;
   readonly DropIndex: typeof INDEXES_DROP_INDEX;
+  readonly ListIndexes: typeof INDEXES_LIST_INDEXES;
+  readonly Query: typeof INDEXES_QUERY;
 } = {
   CreateIndexes: INDEXES_CREATE_INDEXES,
   DropIndex: INDEXES_DROP_INDEX,
+  ListIndexes: INDEXES_LIST_INDEXES,
+  Query: INDEXES_QUERY,
 };
 
 /**
@@ -1652,6 +1679,11 @@ export interface Compare {
    * puts, it proves that a range is unchanged, because it catches deletes.
    */
   readonly count?: number | undefined;
+  /**
+   * Holds if a query of an index would still have the same result. `key`, `end` and `relation` must
+   * not be set.
+   */
+  readonly queried?: QueriedRange | undefined;
 }
 
 export function readCompare(reader: pb.Reader): Compare {
@@ -1664,6 +1696,7 @@ export function readCompare(reader: pb.Reader): Compare {
   let $lease: Compare["lease"];
   let $end: Compare["end"];
   let $count: Compare["count"];
+  let $queried: Compare["queried"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1681,6 +1714,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $value = undefined;
         $lease = undefined;
         $count = undefined;
+        $queried = undefined;
         break;
       }
       case 32: {
@@ -1690,6 +1724,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $value = undefined;
         $lease = undefined;
         $count = undefined;
+        $queried = undefined;
         break;
       }
       case 40: {
@@ -1699,6 +1734,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $value = undefined;
         $lease = undefined;
         $count = undefined;
+        $queried = undefined;
         break;
       }
       case 50: {
@@ -1708,6 +1744,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $modRevision = undefined;
         $lease = undefined;
         $count = undefined;
+        $queried = undefined;
         break;
       }
       case 56: {
@@ -1717,6 +1754,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $modRevision = undefined;
         $value = undefined;
         $count = undefined;
+        $queried = undefined;
         break;
       }
       case 72: {
@@ -1726,16 +1764,29 @@ export function readCompare(reader: pb.Reader): Compare {
         $modRevision = undefined;
         $value = undefined;
         $lease = undefined;
+        $queried = undefined;
+        break;
+      }
+      case 82: {
+        const outer = reader.enter();
+        $queried = readQueriedRange(reader);
+        $version = undefined;
+        $createRevision = undefined;
+        $modRevision = undefined;
+        $value = undefined;
+        $lease = undefined;
+        $count = undefined;
+        reader.leave(outer);
         break;
       }
       case 66: {
         $end = reader.textOrBytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 8]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 10, 8]);
     }
   }
-  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease, end: $end, count: $count };
+  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease, end: $end, count: $count, queried: $queried };
 }
 
 export function writeCompare(writer: pb.Writer, message: Compare): void {
@@ -1765,6 +1816,11 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
   }
   if (message.count !== undefined) {
     writer.int64(9, message.count);
+  }
+  if (message.queried !== undefined) {
+    const opened = writer.open(10, message.queried.cursor.length + 2 + message.queried.last.length + 2);
+    writeQueriedRange(writer, message.queried);
+    writer.close(opened);
   }
 }
 
@@ -2301,7 +2357,7 @@ export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): v
 }
 
 /** An operation of a transaction. store/operations/ has a module for each. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest;
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest;
 
 export function readOperation(reader: pb.Reader): Operation {
   let $operation: pb.Mutable<Operation> | null = null;
@@ -2385,7 +2441,13 @@ export function readOperation(reader: pb.Reader): Operation {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
+      case 114: {
+        const outer = reader.enter();
+        $operation = readOperation_query(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
     }
   }
   if ($operation === null) throw reader.malformed("Operation is empty, or has an unknown operation");
@@ -2469,6 +2531,12 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
     case "schedule": {
       const opened = writer.open(13);
       writeScheduleRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "query": {
+      const opened = writer.open(14, message.cursor.length + 2);
+      writeQueryRequest(writer, message);
       writer.close(opened);
       break;
     }
@@ -3000,7 +3068,59 @@ function readOperation_schedule(reader: pb.Reader) {
   return { type: "schedule" as const, message: $message, name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, pileUp: $pileUp };
 }
 
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse;
+function readOperation_query(reader: pb.Reader) {
+  let $range: QueryRequest["range"] | null = null;
+  let $limit: QueryRequest["limit"] = 0;
+  let $reverse: QueryRequest["reverse"] = false;
+  let $cursor: QueryRequest["cursor"] = "";
+  let $revision: QueryRequest["revision"] = 0;
+  let $serializable: QueryRequest["serializable"] = false;
+  let $countOnly: QueryRequest["countOnly"] = false;
+  let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = readIndexRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $limit = reader.int64("limit");
+        break;
+      }
+      case 24: {
+        $reverse = reader.bool();
+        break;
+      }
+      case 34: {
+        $cursor = reader.latin1();
+        break;
+      }
+      case 40: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 48: {
+        $serializable = reader.bool();
+        break;
+      }
+      case 56: {
+        $countOnly = reader.bool();
+        break;
+      }
+      case 64: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+    }
+  }
+  $range ??= reader.absent(readIndexRange);
+  return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, serializable: $serializable, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
+}
+
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
   let $result: pb.Mutable<OperationResult> | null = null;
@@ -3084,7 +3204,13 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
+      case 114: {
+        const outer = reader.enter();
+        $result = readOperationResult_query(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
@@ -3168,6 +3294,12 @@ export function writeOperationResult(writer: pb.Writer, message: OperationResult
     case "schedule": {
       const opened = writer.open(13);
       writeQueueChangeResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "query": {
+      const opened = writer.open(14);
+      writeQueryResponse(writer, message);
       writer.close(opened);
       break;
     }
@@ -3519,6 +3651,56 @@ function readOperationResult_schedule(reader: pb.Reader) {
     }
   }
   return { type: "schedule" as const, count: $count, next: $next };
+}
+
+function readOperationResult_query(reader: pb.Reader) {
+  let $header: QueryResponse["header"] | null = null;
+  let $revision: QueryResponse["revision"] = 0;
+  const $entries: QueryResponse["entries"][number][] = [];
+  const $positions: QueryResponse["positions"][number][] = [];
+  let $more: QueryResponse["more"] = false;
+  let $count: QueryResponse["count"] = 0;
+  let $hiddenUntilMs: QueryResponse["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        reader.countElement($positions);
+        $positions.push(reader.latin1());
+        break;
+      }
+      case 40: {
+        $more = reader.bool();
+        break;
+      }
+      case 48: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 56: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  return { type: "query" as const, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export interface TransactRequest {
@@ -4538,7 +4720,7 @@ export interface PipelineOperation {
   readonly sequence: number;
   /** 0 for the default timeout of the cluster. */
   readonly timeoutMs: number;
-  readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | null;
+  readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | { readonly type: "query" } & QueryRequest | null;
   /**
    * The sequence number of an earlier write that must take effect first. If the store hasn't
    * applied that write, this operation fails with OUT_OF_ORDER. A number below `done_below` counts
@@ -4601,6 +4783,12 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
         reader.leave(outer);
         break;
       }
+      case 82: {
+        const outer = reader.enter();
+        $operation = readPipelineOperation_query(reader);
+        reader.leave(outer);
+        break;
+      }
       case 64: {
         $after = reader.int64("after");
         break;
@@ -4611,7 +4799,7 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 8, 15]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 10, 8, 15]);
     }
   }
   return { id: $id, sequence: $sequence, timeoutMs: $timeoutMs, operation: $operation, after: $after, alsoAfter: $alsoAfter };
@@ -4655,6 +4843,12 @@ export function writePipelineOperation(writer: pb.Writer, message: PipelineOpera
     case "atomicWrite": {
       const opened = writer.open(9);
       writeAtomicWriteRequest(writer, message.operation);
+      writer.close(opened);
+      break;
+    }
+    case "query": {
+      const opened = writer.open(10, message.operation.cursor.length + 2);
+      writeQueryRequest(writer, message.operation);
       writer.close(opened);
       break;
     }
@@ -4850,6 +5044,58 @@ function readPipelineOperation_atomicWrite(reader: pb.Reader) {
     }
   }
   return { type: "atomicWrite" as const, database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
+}
+
+function readPipelineOperation_query(reader: pb.Reader) {
+  let $range: QueryRequest["range"] | null = null;
+  let $limit: QueryRequest["limit"] = 0;
+  let $reverse: QueryRequest["reverse"] = false;
+  let $cursor: QueryRequest["cursor"] = "";
+  let $revision: QueryRequest["revision"] = 0;
+  let $serializable: QueryRequest["serializable"] = false;
+  let $countOnly: QueryRequest["countOnly"] = false;
+  let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = readIndexRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $limit = reader.int64("limit");
+        break;
+      }
+      case 24: {
+        $reverse = reader.bool();
+        break;
+      }
+      case 34: {
+        $cursor = reader.latin1();
+        break;
+      }
+      case 40: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 48: {
+        $serializable = reader.bool();
+        break;
+      }
+      case 56: {
+        $countOnly = reader.bool();
+        break;
+      }
+      case 64: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+    }
+  }
+  $range ??= reader.absent(readIndexRange);
+  return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, serializable: $serializable, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
 }
 
 /** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
@@ -5138,7 +5384,7 @@ export function writePipelineResponse(writer: pb.Writer, message: PipelineRespon
 export interface PipelineResult {
   /** The id of the operation. */
   readonly id: number;
-  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "statement" } & Statement;
+  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "query" } & QueryResponse | { readonly type: "statement" } & Statement;
   /**
    * Only in the leader's result of a `parallel_get`: the statements of followers that would prove
    * that it was still the leader, separated by spaces. If the field is present, the result counts
@@ -5194,6 +5440,12 @@ export function readPipelineResult(reader: pb.Reader): PipelineResult {
         reader.leave(outer);
         break;
       }
+      case 66: {
+        const outer = reader.enter();
+        $result = readPipelineResult_query(reader);
+        reader.leave(outer);
+        break;
+      }
       case 82: {
         const outer = reader.enter();
         $result = readPipelineResult_statement(reader);
@@ -5204,7 +5456,7 @@ export function readPipelineResult(reader: pb.Reader): PipelineResult {
         $confirmedBy = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 10, 11]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 11]);
     }
   }
   if ($result === null) throw reader.malformed("PipelineResult is empty, or has an unknown result");
@@ -5249,6 +5501,12 @@ export function writePipelineResult(writer: pb.Writer, message: PipelineResult):
     case "atomicWrite": {
       const opened = writer.open(7);
       writeAtomicWriteResponse(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+    case "query": {
+      const opened = writer.open(8);
+      writeQueryResponse(writer, message.result);
       writer.close(opened);
       break;
     }
@@ -5431,6 +5689,56 @@ function readPipelineResult_atomicWrite(reader: pb.Reader) {
     }
   }
   return { type: "atomicWrite" as const, revision: $revision, succeeded: $succeeded };
+}
+
+function readPipelineResult_query(reader: pb.Reader) {
+  let $header: QueryResponse["header"] | null = null;
+  let $revision: QueryResponse["revision"] = 0;
+  const $entries: QueryResponse["entries"][number][] = [];
+  const $positions: QueryResponse["positions"][number][] = [];
+  let $more: QueryResponse["more"] = false;
+  let $count: QueryResponse["count"] = 0;
+  let $hiddenUntilMs: QueryResponse["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        reader.countElement($positions);
+        $positions.push(reader.latin1());
+        break;
+      }
+      case 40: {
+        $more = reader.bool();
+        break;
+      }
+      case 48: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 56: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  return { type: "query" as const, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function readPipelineResult_statement(reader: pb.Reader) {
@@ -6700,6 +7008,7 @@ export function writeCreateIndexesRequest(writer: pb.Writer, message: CreateInde
 }
 
 export interface CreateIndexesResponse {
+  /** As in all responses. */
   readonly header: Header | null;
   /** In the order of the request. */
   readonly indexes: readonly (IndexInfo)[];
@@ -6772,6 +7081,7 @@ export function writeDropIndexRequest(writer: pb.Writer, message: DropIndexReque
 }
 
 export interface DropIndexResponse {
+  /** As in all responses. */
   readonly header: Header | null;
 }
 
@@ -6796,6 +7106,405 @@ export function writeDropIndexResponse(writer: pb.Writer, message: DropIndexResp
     const opened = writer.open(1);
     writeHeader(writer, message.header);
     writer.close(opened);
+  }
+}
+
+export interface QueryRequest {
+  /** The entries to read. */
+  readonly range: IndexRange;
+  /**
+   * The maximum number of records; 0 for as many as fit into a response. A response has at most
+   * 1000 records and 512 KiB, unless its only record is larger.
+   */
+  readonly limit: number;
+  /** Return the records in descending order. */
+  readonly reverse: boolean;
+  /**
+   * Begin after this position, which an earlier response has returned; empty for the first page.
+   */
+  readonly cursor: string;
+  /** The revision to read; 0 for the current one. */
+  readonly revision: number;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly serializable: boolean;
+  /** Return no records, but the number of entries after `cursor`, regardless of `limit`. */
+  readonly countOnly: boolean;
+  /**
+   * For a call that continues a query at its `revision`: the `hidden_until_ms` of its first page.
+   */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+export function readQueryRequest(reader: pb.Reader): QueryRequest {
+  let $range: QueryRequest["range"] | null = null;
+  let $limit: QueryRequest["limit"] = 0;
+  let $reverse: QueryRequest["reverse"] = false;
+  let $cursor: QueryRequest["cursor"] = "";
+  let $revision: QueryRequest["revision"] = 0;
+  let $serializable: QueryRequest["serializable"] = false;
+  let $countOnly: QueryRequest["countOnly"] = false;
+  let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = readIndexRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $limit = reader.int64("limit");
+        break;
+      }
+      case 24: {
+        $reverse = reader.bool();
+        break;
+      }
+      case 34: {
+        $cursor = reader.latin1();
+        break;
+      }
+      case 40: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 48: {
+        $serializable = reader.bool();
+        break;
+      }
+      case 56: {
+        $countOnly = reader.bool();
+        break;
+      }
+      case 64: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+    }
+  }
+  $range ??= reader.absent(readIndexRange);
+  return { range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, serializable: $serializable, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
+}
+
+export function writeQueryRequest(writer: pb.Writer, message: QueryRequest): void {
+  if (message.range !== null) {
+    const opened = writer.open(1);
+    writeIndexRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.limit !== 0) {
+    writer.int64(2, message.limit);
+  }
+  if (message.reverse !== false) {
+    writer.boolean(3, message.reverse);
+  }
+  if (message.cursor !== "") {
+    writer.latin1(4, message.cursor);
+  }
+  if (message.revision !== 0) {
+    writer.int64(5, message.revision);
+  }
+  if (message.serializable !== false) {
+    writer.boolean(6, message.serializable);
+  }
+  if (message.countOnly !== false) {
+    writer.boolean(7, message.countOnly);
+  }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(8, message.hiddenUntilMs);
+  }
+}
+
+export interface QueryResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** The revision that was read. Pass it with the next cursor, so that all pages fit together. */
+  readonly revision: number;
+  /**
+   * The records in the order of the index. A record comes once for each of its entries in the
+   * range, so several times if several elements of an array match.
+   */
+  readonly entries: readonly (Entry)[];
+  /** For each record: its position in the index, to be used as a `cursor`. */
+  readonly positions: readonly (string)[];
+  /** True if the range has further records. */
+  readonly more: boolean;
+  /** Only with `count_only`. */
+  readonly count: number;
+  /** As in ListResponse. */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+export function readQueryResponse(reader: pb.Reader): QueryResponse {
+  let $header: QueryResponse["header"] | null = null;
+  let $revision: QueryResponse["revision"] = 0;
+  const $entries: QueryResponse["entries"][number][] = [];
+  const $positions: QueryResponse["positions"][number][] = [];
+  let $more: QueryResponse["more"] = false;
+  let $count: QueryResponse["count"] = 0;
+  let $hiddenUntilMs: QueryResponse["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        reader.countElement($positions);
+        $positions.push(reader.latin1());
+        break;
+      }
+      case 40: {
+        $more = reader.bool();
+        break;
+      }
+      case 48: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 56: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  return { header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
+}
+
+export function writeQueryResponse(writer: pb.Writer, message: QueryResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  for (const element of message.entries) {
+    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
+    writeEntry(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.positions) {
+    writer.latin1(4, element);
+  }
+  if (message.more !== false) {
+    writer.boolean(5, message.more);
+  }
+  if (message.count !== 0) {
+    writer.int64(6, message.count);
+  }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(7, message.hiddenUntilMs);
+  }
+}
+
+/**
+ * The part of an index that queries have returned. As a comparison, it holds if that part still has
+ * `count` entries, and none of their records has changed after `revision`, in any field. It doesn't
+ * hold if the index has been dropped since.
+ */
+export interface QueriedRange {
+  /** As in the first query. */
+  readonly range: IndexRange;
+  /** As in the first query. */
+  readonly reverse: boolean;
+  /** As in the first query. */
+  readonly cursor: string;
+  /** The position of the last record that was read; empty if the range was read to its end. */
+  readonly last: string;
+  /** The number of records that were read. */
+  readonly count: number;
+  /** The revision of the queries. */
+  readonly revision: number;
+}
+
+export function readQueriedRange(reader: pb.Reader): QueriedRange {
+  let $range: QueriedRange["range"] | null = null;
+  let $reverse: QueriedRange["reverse"] = false;
+  let $cursor: QueriedRange["cursor"] = "";
+  let $last: QueriedRange["last"] = "";
+  let $count: QueriedRange["count"] = 0;
+  let $revision: QueriedRange["revision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = readIndexRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $reverse = reader.bool();
+        break;
+      }
+      case 26: {
+        $cursor = reader.latin1();
+        break;
+      }
+      case 34: {
+        $last = reader.latin1();
+        break;
+      }
+      case 40: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 48: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  $range ??= reader.absent(readIndexRange);
+  return { range: $range, reverse: $reverse, cursor: $cursor, last: $last, count: $count, revision: $revision };
+}
+
+export function writeQueriedRange(writer: pb.Writer, message: QueriedRange): void {
+  if (message.range !== null) {
+    const opened = writer.open(1);
+    writeIndexRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.reverse !== false) {
+    writer.boolean(2, message.reverse);
+  }
+  if (message.cursor !== "") {
+    writer.latin1(3, message.cursor);
+  }
+  if (message.last !== "") {
+    writer.latin1(4, message.last);
+  }
+  if (message.count !== 0) {
+    writer.int64(5, message.count);
+  }
+  if (message.revision !== 0) {
+    writer.int64(6, message.revision);
+  }
+}
+
+export interface ListIndexesRequest {
+  /** List the indexes whose prefixes begin with these bytes. */
+  readonly prefix: string | Uint8Array;
+  /** List only the indexes that have this name, and exactly `prefix` as their prefix. */
+  readonly name?: string | undefined;
+  /** The `cursor` of the previous page; empty for the first page. */
+  readonly cursor: string | Uint8Array;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly serializable: boolean;
+}
+
+export function readListIndexesRequest(reader: pb.Reader): ListIndexesRequest {
+  let $prefix: ListIndexesRequest["prefix"] = pb.NO_BYTES;
+  let $name: ListIndexesRequest["name"];
+  let $cursor: ListIndexesRequest["cursor"] = pb.NO_BYTES;
+  let $serializable: ListIndexesRequest["serializable"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $prefix = reader.textOrBytes();
+        break;
+      }
+      case 18: {
+        $name = reader.string();
+        break;
+      }
+      case 26: {
+        $cursor = reader.textOrBytes();
+        break;
+      }
+      case 32: {
+        $serializable = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { prefix: $prefix, name: $name, cursor: $cursor, serializable: $serializable };
+}
+
+export function writeListIndexesRequest(writer: pb.Writer, message: ListIndexesRequest): void {
+  if (message.prefix.length !== 0) {
+    writer.textOrBytes(1, message.prefix);
+  }
+  if (message.name !== undefined) {
+    writer.string(2, message.name);
+  }
+  if (message.cursor.length !== 0) {
+    writer.textOrBytes(3, message.cursor);
+  }
+  if (message.serializable !== false) {
+    writer.boolean(4, message.serializable);
+  }
+}
+
+export interface ListIndexesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** Sorted by prefix and name. */
+  readonly indexes: readonly (IndexInfo)[];
+  /** Where the next page begins; empty if this is the last page. */
+  readonly cursor: Uint8Array;
+}
+
+export function readListIndexesResponse(reader: pb.Reader): ListIndexesResponse {
+  let $header: ListIndexesResponse["header"] | null = null;
+  const $indexes: ListIndexesResponse["indexes"][number][] = [];
+  let $cursor: ListIndexesResponse["cursor"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($indexes);
+        $indexes.push(readIndexInfo(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        $cursor = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { header: $header, indexes: $indexes, cursor: $cursor };
+}
+
+export function writeListIndexesResponse(writer: pb.Writer, message: ListIndexesResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.indexes) {
+    const opened = writer.open(2);
+    writeIndexInfo(writer, element);
+    writer.close(opened);
+  }
+  if (message.cursor.length !== 0) {
+    writer.bytes(3, message.cursor);
   }
 }
 

@@ -102,13 +102,15 @@ export const TARGETS: readonly Target[] = [
     scalars: [
       ["int64", /\.lease$/, "bigint"],
       ["bytes", /^Index(Violation)?\./, "latin1"],
+      // Positions in an index, in the form of `proto/formats/index_entry.ts`.
+      ["bytes", /^Quer(yRequest|yResponse|iedRange)\./, "latin1"],
       // Writing text directly saves an array for each key and value.
       ["bytes", /^(\w+Request|Compare)\./, "textOrBytes"],
       // Copies, so that an entry that a program keeps doesn't keep the whole response in memory.
       ["bytes", /./, "copy"],
     ],
     required:
-      /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest)\.range|GetQueueResponse\.status|Index(Info|Range)\.index)$/,
+      /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest|QueryRequest|QueriedRange)\.range|GetQueueResponse\.status|Index(Info|Range)\.index)$/,
     optional: /\.(writeId|enqueues)$|^RevertRequest\.keys$/,
   },
   {
@@ -117,7 +119,7 @@ export const TARGETS: readonly Target[] = [
     files: ["kvstore.proto"],
     side: "client",
     methods:
-      /\.v1\.(History|Users|Databases|Queues\.(?!Listen)|Cluster\.(?!Finalize)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch))/,
+      /\.v1\.(History|Indexes|Users|Databases|Queues\.(?!Listen)|Cluster\.(?!Finalize)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch))/,
     scalars: [["bytes", /./, "latin1"], ["int64", /\.lease$/, "bigint"], [
       "uint64",
       /Id$/,

@@ -5,6 +5,7 @@
  */
 
 import type * as api from "../../proto/generated/kvstore.ts";
+import { listIndexes } from "../../store/reads/index_list.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
 
 export const INDEXES: HandlersOf<typeof api.INDEXES_METHODS, Context> = {
@@ -17,4 +18,14 @@ export const INDEXES: HandlersOf<typeof api.INDEXES_METHODS, Context> = {
     await service.write({ type: "dropIndex", index }, options);
     return {};
   },
+
+  ListIndexes: (request, { service }, options) =>
+    service.reads.read(
+      { type: "inspectData" },
+      { ...options, serializable: request.serializable },
+      (views) => listIndexes(request, { view: views.keys, permissions: views }),
+    ),
+
+  Query: (request, { service }, options) =>
+    service.reads.queryIndex(request, options),
 };

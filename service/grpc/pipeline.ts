@@ -30,6 +30,7 @@ import type {
   PipelineOperation,
   PipelineResponse,
   PipelineResult,
+  QueryRequest,
   WriteId,
 } from "../../proto/generated/kvstore.ts";
 import {
@@ -42,7 +43,12 @@ import {
 import { refuseOldOperation } from "./old_client.ts";
 import { API_VERSION_HEADER } from "../../proto/formats/api_version.ts";
 import { DkvError } from "../../base/errors.ts";
-import { expectResult, type Result, resultBytes } from "../../store/result.ts";
+import {
+  expectResult,
+  type Result,
+  resultBytes,
+  type ResultOf,
+} from "../../store/result.ts";
 import { type Context, fromError, ResponseWriter } from "../server/handler.ts";
 import type { WriteWaiter } from "../../cluster/group/proposals.ts";
 import {
@@ -52,7 +58,9 @@ import {
 } from "./pipeline_codec.ts";
 import type { OperationType } from "../server/call_statistics.ts";
 import { checkKey, checkRevision } from "../../store/operations/validate.ts";
-import { keyAccess } from "../../cluster/group/read_gate.ts";
+import { type BatchedRead, readAccess } from "../../cluster/group/read_gate.ts";
+import { checkQuery } from "../../store/operations/query.ts";
+import { recordsAccess } from "../../store/reads/index_query.ts";
 
 type Call = DuplexStream<ReceivedRequest, PipelineResponse>;
 
@@ -100,6 +108,17 @@ export function servePipeline(
   call.on("close", () => stream.close());
 }
 
+/** Checks a read, and returns the keys that it may see. @throws {DkvError} if it is invalid */
+function checkRead(request: ReadRequest): BatchedRead["target"] {
+  if (request.type === "query") {
+    checkQuery(request);
+    return recordsAccess(request.range.index).range;
+  }
+  checkKey(request.key);
+  checkRevision(request.revision);
+  return request.key;
+}
+
 /** A result that hasn't been sent, and its approximate memory. */
 interface PendingResult extends PipelineResult {
   readonly bytes: number;
@@ -114,13 +133,16 @@ interface RunningOperation {
   readonly startedMs: number;
 }
 
-interface PendingGet extends RunningOperation {
-  readonly get: GetRequest;
-  /** Null means the node's default. */
-  readonly timeoutMs: number | null;
+type ReadRequest =
+  | { readonly type: "get" } & GetRequest
+  | { readonly type: "query" } & QueryRequest;
+
+/** A get, or the query of an index. */
+interface PendingRead extends RunningOperation, BatchedRead {
+  readonly request: ReadRequest;
 }
 
-/** The types of writes include "get": a get that must follow a write goes through the log. */
+/** The types of writes include reads: a read that must follow a write goes through the log. */
 type WriteType = RunningOperation["type"];
 
 /**
@@ -182,8 +204,8 @@ class PipelineStream {
   #inFlightBytes = 0;
   #results: PendingResult[] = [];
   #resultBytes = 0;
-  /** Gets that can run, and wait until the client has read earlier results. */
-  #gets: PendingGet[] = [];
+  /** Reads that can run, and wait until the client has read earlier results. */
+  #reads: PendingRead[] = [];
   /** False if the client may be the library of dkv 0.2.0. */
   readonly #statesVersion: boolean;
   #isFlushScheduled = false;
@@ -222,7 +244,7 @@ class PipelineStream {
     } catch (error) {
       return this.fail(this.#context.toError(error));
     }
-    const gets: PendingGet[] = [];
+    const reads: PendingRead[] = [];
     // If the client hasn't logged in, all its operations share one error. Creating an error for
     // each would take the node longer than it takes the client to send them.
     const refusal = service.admission.refusalOfUnauthenticated(this.caller) ??
@@ -238,13 +260,13 @@ class PipelineStream {
       if (!this.#admit(id, { bytes, refusal })) continue;
       try {
         if ("error" in operation) throw operation.error;
-        const get = this.#start(operation, { bytes, sender });
-        if (get !== null) gets.push(get);
+        const read = this.#start(operation, { bytes, sender });
+        if (read !== null) reads.push(read);
       } catch (error) {
         this.#fail({ id, bytes }, error);
       }
     }
-    if (gets.length > 0) this.#read(gets, parallelGet);
+    if (reads.length > 0) this.#waitAtGate(reads, parallelGet);
     if (parallelGet !== undefined && request.operations.length === 0) {
       this.#witness(parallelGet, refusal);
     }
@@ -285,21 +307,21 @@ class PipelineStream {
     this.#isClosed = true;
     this.#release(this.#results);
     this.#results = [];
-    this.#gets = [];
+    this.#reads = [];
   }
 
   /** Called once the outcome of a write is known. */
   settle(write: PendingWrite, outcome: Result | Error): void {
     const { id, type } = write;
-    // A get that went through the log was wrapped in a transaction, so unwrap its result. The
+    // A read that went through the log was wrapped in a transaction, so unwrap its result. The
     // outcome may also have another type than the write: a client that reuses a sequence number
     // gets the result of the earlier write. `expectResult` turns that into an error.
-    const isGet = type === "get" && "results" in outcome;
+    const isRead = (type === "get" || type === "query") && "results" in outcome;
     const visible = this.#context.service.admission.reveal(
       outcome,
       this.caller,
     );
-    const result = expectResult(isGet && outcome.results[0] || visible, type);
+    const result = expectResult(isRead && outcome.results[0] || visible, type);
     if (result instanceof Error) return this.#fail(write, result);
     const bytes = OPERATION_OVERHEAD_BYTES + resultBytes(result);
     const response = result.type === "atomicWrite"
@@ -333,7 +355,7 @@ class PipelineStream {
   }
 
   /**
-   * Starts a write. Returns a get instead of starting it, because the gets of a request run
+   * Starts a write. Returns a read instead of starting it, because the reads of a request run
    * together.
    *
    * @throws {DkvError} if the operation is invalid or cannot be accepted
@@ -341,26 +363,27 @@ class PipelineStream {
   #start(
     received: PipelineOperation,
     { bytes, sender }: { bytes: number; sender: Sender },
-  ): PendingGet | null {
+  ): PendingRead | null {
     const { id, operation } = received;
     const { service } = this.#context;
     if (operation === null) {
       throw new DkvError("MALFORMED", `The operation ${id} is empty`);
     }
     if (!this.#statesVersion) refuseOldOperation(operation);
-    if (operation.type === "get" && received.after === 0) {
-      checkKey(operation.key);
-      checkRevision(operation.revision);
+    const { type } = operation;
+    const isRead = type === "get" || type === "query";
+    if (isRead && received.after === 0) {
+      const target = checkRead(operation);
       const timeoutMs = received.timeoutMs || null;
       const { startedMs } = sender;
-      return { type: "get", id, bytes, startedMs, timeoutMs, get: operation };
+      const request = operation;
+      return { type, id, bytes, startedMs, timeoutMs, target, request };
     }
     const request: Request = operation.type === "atomicWrite"
       ? toAtomicWrite(operation, service.wallMs || Date.now())
-      : operation.type === "get"
+      : isRead
       ? { type: "transact", compares: [], then: [operation], else: [] }
       : checkRanges(operation);
-    const { type } = operation;
     const write = new PendingWrite(received, { type, bytes, sender });
     service.startWrite(request, write);
     return null;
@@ -383,82 +406,121 @@ class PipelineStream {
   }
 
   /**
-   * Makes the gets of one message wait at the read gate together, so that they share one read
-   * index. The get with `parallelId` skips the wait if a follower can confirm its result.
+   * Makes the reads of one message wait at the read gate together, so that they share one read
+   * index. The read with `parallelId` skips the wait if a follower can confirm its result.
    */
-  #read(gets: PendingGet[], parallelId?: OperationId): void {
+  #waitAtGate(reads: PendingRead[], parallelId?: OperationId): void {
     if (parallelId !== undefined) {
-      const at = gets.findIndex(({ id }) => id === parallelId);
-      if (at >= 0 && this.#runParallel(gets[at]!)) gets.splice(at, 1);
-      if (gets.length === 0) return;
+      const at = reads.findIndex(({ id }) => id === parallelId);
+      if (at >= 0 && this.#runParallel(reads[at]!)) reads.splice(at, 1);
+      if (reads.length === 0) return;
     }
-    this.#context.service.gate.waitForGets(gets, this.caller, this.#afterWait);
+    const { gate } = this.#context.service;
+    gate.waitForBatch(reads, this.caller, this.#afterWait);
   }
 
   /**
-   * Runs a get at once if a follower can confirm to the client that this node still leads. Returns
-   * false if the get must wait for a read index instead. A get of a past revision always waits: it
-   * could fail merely because this replica is stale, and followers don't confirm errors.
+   * Runs a read at once if a follower can confirm to the client that this node still leads. Returns
+   * false if the read must wait for a read index instead. A read that fails must wait, too, and so
+   * must a read of a past revision. Followers don't confirm errors, and a revision or an index may
+   * be missing merely because this replica is stale.
    */
-  #runParallel(read: PendingGet): boolean {
-    const { key, revision, serializable } = read.get;
+  #runParallel(read: PendingRead): boolean {
+    const { revision, serializable } = read.request;
     if (revision !== 0 || serializable || !this.#writer.hasRoom) return false;
     const statements = this.#context.service.gate
-      .confirmingStatements(keyAccess(key), this.caller);
-    if (statements.length > 0) this.#runGet(read, statements.join(" "));
-    return statements.length > 0;
+      .confirmingStatements(readAccess(read.target), this.caller);
+    if (statements.length === 0) return false;
+    try {
+      this.#runRead(read, statements.join(" "));
+    } catch (error) {
+      if (error instanceof DkvError) return false;
+      this.#fail(read, error);
+    }
+    return true;
   }
 
   /**
-   * Runs or fails gets whose wait at the read gate is over. The gate calls this while the group
+   * Runs or fails reads whose wait at the read gate is over. The gate calls this while the group
    * handles Raft's messages, so the work moves to a microtask, where it doesn't prolong that cycle.
    */
   readonly #afterWait = (
-    reads: readonly PendingGet[],
+    reads: readonly PendingRead[],
     error: DkvError | null,
   ): void =>
     queueMicrotask(() => {
       for (const read of reads) {
-        if (error === null) this.#gets.push(read);
+        if (error === null) this.#reads.push(read);
         else this.#fail(read, error);
       }
-      this.#runGets();
+      this.#runReads();
     });
 
-  /**
-   * Runs waiting gets until their results fill a message. The other gets run once it has been sent.
-   */
-  #runGets(): void {
-    if (this.#gets.length === 0 || !this.#writer.hasRoom) return;
+  /** Runs waiting reads until their results fill a message. The others run once it is sent. */
+  #runReads(): void {
+    if (this.#reads.length === 0 || !this.#writer.hasRoom) return;
     let next = 0;
-    while (
-      next < this.#gets.length && this.#resultBytes < MESSAGE_BYTES_MAX
-    ) this.#runGet(this.#gets[next++]!);
-    this.#gets.splice(0, next);
+    while (next < this.#reads.length && this.#resultBytes < MESSAGE_BYTES_MAX) {
+      const read = this.#reads[next++]!;
+      try {
+        this.#runRead(read);
+      } catch (error) {
+        this.#fail(read, error);
+      }
+    }
+    this.#reads.splice(0, next);
   }
 
   /**
-   * Runs one get. It checks the limits of memory for each get anew, because many gets become ready
-   * together, and each result may be large.
+   * Runs one read. It checks the limits of memory for each read anew, because many reads become
+   * ready together, and each result may be large.
+   *
+   * @throws {DkvError} the error of the read, which the caller must turn into its result
    */
-  #runGet(read: PendingGet, confirmedBy?: string): void {
-    try {
-      const refusal = this.#bytesRefusal() ?? this.#nodeRefusal();
-      if (refusal !== null) throw refusal;
-      const { id, get: { key, revision, serializable } } = read;
-      const entry = this.#context.service.reads.getAfterWait(key, {
-        revision,
-        serializable,
-        caller: this.caller,
-        arrivedMs: read.startedMs,
-      });
-      let bytes = OPERATION_OVERHEAD_BYTES;
-      if (entry !== null) bytes += entry.key.length + entry.value.length;
-      const result = { type: "get", entry } as const;
-      this.#succeed(read, { id, result, bytes, confirmedBy });
-    } catch (error) {
-      this.#fail(read, error);
+  #runRead(read: PendingRead, confirmedBy?: string): void {
+    const refusal = this.#bytesRefusal() ?? this.#nodeRefusal();
+    if (refusal !== null) throw refusal;
+    const { id, request } = read;
+    if (request.type === "query") {
+      return this.#runQuery(read, { request, confirmedBy });
     }
+    const entry = this.#context.service.reads.getAfterWait(request.key, {
+      revision: request.revision,
+      serializable: request.serializable,
+      caller: this.caller,
+      arrivedMs: read.startedMs,
+    });
+    let bytes = OPERATION_OVERHEAD_BYTES;
+    if (entry !== null) bytes += entry.key.length + entry.value.length;
+    const result = { type: "get", entry } as const;
+    this.#succeed(read, { id, result, bytes, confirmedBy });
+  }
+
+  /** A long query ends later, but reads the state of this moment. So `confirmedBy` stays valid. */
+  #runQuery(
+    read: PendingRead,
+    { request, confirmedBy }: {
+      request: QueryRequest;
+      confirmedBy: string | undefined;
+    },
+  ): void {
+    const { id, timeoutMs, startedMs: arrivedMs } = read;
+    const succeed = (result: ResultOf<"query">) => {
+      const bytes = OPERATION_OVERHEAD_BYTES + resultBytes(result);
+      this.#succeed(read, { id, result, bytes, confirmedBy });
+    };
+    const options = {
+      caller: this.caller,
+      reader: this.#call,
+      timeoutMs,
+      arrivedMs,
+    };
+    const result = this.#context.service.reads.queryIndexAfterWait(
+      request,
+      options,
+    );
+    if (!(result instanceof Promise)) return succeed(result);
+    result.then(succeed, (error) => this.#fail(read, error));
   }
 
   #succeed(operation: RunningOperation, result: PendingResult): void {
@@ -535,7 +597,7 @@ class PipelineStream {
       start = this.#send(results, start);
     }
     this.#results = [];
-    this.#runGets();
+    this.#runReads();
     if (this.#isEnding && this.#inFlight === 0) this.#call.end();
   }
 

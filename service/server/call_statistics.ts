@@ -109,7 +109,7 @@ export class CallStatistics {
 
 // ------------------------------------------------------------------ pipelined operations
 
-export type OperationType = "get" | "put" | "delete" | "transact";
+export type OperationType = "get" | "query" | "put" | "delete" | "transact";
 
 /**
  * Measures the operations of dkv's own client. They all travel in one long `Pipeline` call, so the
@@ -118,6 +118,7 @@ export type OperationType = "get" | "put" | "delete" | "transact";
 export class OperationStatistics {
   readonly #durations: Readonly<Record<OperationType, Histogram>> = {
     get: new Histogram(REQUEST_BOUNDS_S),
+    query: new Histogram(REQUEST_BOUNDS_S),
     put: new Histogram(REQUEST_BOUNDS_S),
     delete: new Histogram(REQUEST_BOUNDS_S),
     transact: new Histogram(REQUEST_BOUNDS_S),

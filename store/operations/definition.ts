@@ -6,7 +6,7 @@
  */
 
 import type { Steps } from "../../base/scheduler.ts";
-import type { Compare } from "../../proto/generated/kvstore.ts";
+import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
 import type { Footprint, Selection } from "../footprint.ts";
 import type { Work } from "../pace.ts";
@@ -65,6 +65,7 @@ export interface Query {
   readonly revision: number;
   isTrue(compare: Compare): Steps<boolean>;
   select(selection: Selection): Steps<Selected>;
+  queryIndex(request: QueryRequest): Steps<OperationResult>;
 }
 
 /** A change that is a command of its own in the log. */

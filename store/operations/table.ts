@@ -41,6 +41,7 @@ import { KEEP_ALIVE } from "./keep_alive.ts";
 import { LIST } from "./list.ts";
 import { MODIFY } from "./modify.ts";
 import { PUT } from "./put.ts";
+import { QUERY } from "./query.ts";
 import * as queue from "./queue.ts";
 import { RANGE } from "./range.ts";
 import { RENAME } from "./rename.ts";
@@ -61,6 +62,7 @@ const OPERATIONS: {
   list: LIST,
   modify: MODIFY,
   put: PUT,
+  query: QUERY,
   range: RANGE,
   rename: RENAME,
   schedule: queue.SCHEDULE,
@@ -124,6 +126,11 @@ export function checkRequest(
   definition.check(request, limits);
   const footprint = definition.footprint(request);
   if (request.type !== "transact") return footprint;
+  if (hasQuery(request) && !onlyReads(request)) {
+    const text =
+      "A transaction with writes can't query an index: query first, and compare the queried range";
+    throw new DkvError("MALFORMED", text);
+  }
   const twice = findDuplicateWrite(footprint);
   if (twice === null) return footprint;
   const text = `The key ${
@@ -169,6 +176,12 @@ export function onlyReads(operation: Operation): boolean {
   return operation.type === "transact"
     ? operation.then.every(onlyReads) && operation.else.every(onlyReads)
     : operationOf(operation).query !== undefined;
+}
+
+function hasQuery(operation: Operation): boolean {
+  return operation.type === "transact"
+    ? operation.then.some(hasQuery) || operation.else.some(hasQuery)
+    : operation.type === "query";
 }
 
 /**

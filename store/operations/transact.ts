@@ -22,6 +22,7 @@ import {
 import type { Footprint } from "../footprint.ts";
 import type { Mvcc } from "../mvcc.ts";
 import { isSteps, type Pace } from "../pace.ts";
+import { isUnchanged } from "../reads/index_query.ts";
 import type { OperationResult } from "../result.ts";
 import type { OperationDefinition, PreparedChange } from "./definition.ts";
 import { refuseWriteId } from "./validate.ts";
@@ -74,9 +75,17 @@ export function defineTransact(
       const { mvcc, keys: { pace } } = execution;
       let succeeded = true;
       for (const compare of request.compares) {
-        succeeded &&= compare.end === undefined
-          ? isTrue(compare, mvcc, mvcc.find(compare.key))
-          : yield* isTrueForAll(compare, mvcc, pace);
+        if (compare.queried !== undefined) {
+          const { indexSource, isStepOver } = execution.indexReads();
+          succeeded = yield* isUnchanged(
+            compare.queried,
+            indexSource,
+            isStepOver,
+          );
+        } else if (compare.end !== undefined) {
+          succeeded = yield* isTrueForAll(compare, mvcc, pace);
+        } else succeeded = isTrue(compare, mvcc, mvcc.find(compare.key));
+        if (!succeeded) break;
       }
       const changes: PreparedChange[] = [];
       for (const operation of succeeded ? request.then : request.else) {

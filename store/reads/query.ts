@@ -7,7 +7,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import type { Compare } from "../../proto/generated/kvstore.ts";
+import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
 import type { TransactRequest } from "../command.ts";
 import { comparedRange, isTrueFor, isTrueOfCount } from "../compare.ts";
 import { responseTooLarge, type Selected } from "../execution.ts";
@@ -15,7 +15,8 @@ import { type Scan, scanOf, type Selection } from "../footprint.ts";
 import type { Query } from "../operations/definition.ts";
 import { operationOf } from "../operations/table.ts";
 import { rangeAfter, type RangeOperation, type StoredEntry } from "../range.ts";
-import { type ResultOf, sumBytes } from "../result.ts";
+import { resultBytes, type ResultOf, sumBytes } from "../result.ts";
+import { isUnchanged, queryIndex } from "./index_query.ts";
 import { KEYS_PER_STEP } from "./range_read.ts";
 import type { View } from "./view.ts";
 
@@ -54,6 +55,10 @@ class SnapshotQuery implements Query {
   }
 
   *isTrue(compare: Compare): Steps<boolean> {
+    if (compare.queried !== undefined) {
+      const { view } = this.#options;
+      return yield* isUnchanged(compare.queried, view, this.#isStepOver);
+    }
     let isTrue = isTrueFor(compare);
     const holds = (entry: StoredEntry) =>
       isTrue = isTrueFor(compare, entry, () => entry.value);
@@ -80,6 +85,15 @@ class SnapshotQuery implements Query {
       return true;
     });
     return { entries, count: 0, more, revision: this.revision };
+  }
+
+  *queryIndex(request: QueryRequest): Steps<ResultOf<"query">> {
+    const { view } = this.#options;
+    const result = yield* queryIndex(request, view, this.#isStepOver);
+    const bytes = resultBytes(result);
+    this.#spend(bytes);
+    this.#count(0, bytes);
+    return result;
   }
 
   /** Visits pages until `visit` returns false. Returns true if entries are left. */
@@ -134,9 +148,15 @@ class SnapshotQuery implements Query {
     this.#used += Math.max(keys / KEYS_PER_STEP, bytes / BYTES_PER_STEP);
   }
 
-  *#pace(): Steps<void> {
-    if (this.#used < 1) return;
+  /** Counts the work on some keys. If it returns true, the caller must yield. */
+  readonly #isStepOver = (keys: number): boolean => {
+    this.#count(keys, 0);
+    if (this.#used < 1) return false;
     this.#used = 0;
-    yield;
+    return true;
+  };
+
+  *#pace(): Steps<void> {
+    if (this.#isStepOver(0)) yield;
   }
 }

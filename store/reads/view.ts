@@ -28,11 +28,15 @@ import {
   type ReadPoint,
   type StoredEntry,
 } from "../range.ts";
+import type { IndexReader } from "../secondary/index_reader.ts";
+import type { IndexSource } from "./index_query.ts";
 import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
 import type { VisibleKeys } from "./visible_keys.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
+import type { StoredIndex } from "../../proto/generated/entry.ts";
+import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
 
 /** What a view reads from the store. */
 export interface ViewSource {
@@ -43,6 +47,7 @@ export interface ViewSource {
       "list" | "countAt" | "visitLeased"
     >;
   readonly keyHistory: Pick<KeyHistory, "visitChanged">;
+  readonly indexes: Pick<IndexReader, "findReady" | "infoOf">;
 }
 
 export interface ViewOptions {
@@ -73,7 +78,7 @@ export type PageOptions = Pick<
 /**
  * All methods throw `DkvError` DATA_CORRUPT, and UNREACHABLE if the rows of the revision are gone.
  */
-export class View implements RangeSource {
+export class View implements RangeSource, IndexSource {
   /** The state that the view shows. */
   readonly point: ReadPoint;
   readonly #source: () => ViewSource;
@@ -204,6 +209,15 @@ export class View implements RangeSource {
       const meta = isWanted(key) ? this.find(key) : null;
       if (meta?.lease === lease) visit(meta);
     });
+  }
+
+  /** The definition of an index that can be queried: see `IndexReader.findReady`. */
+  readyIndex(index: Index): StoredIndex {
+    return this.#source().indexes.findReady(index, this.revision);
+  }
+
+  indexInfo(stored: StoredIndex): IndexInfo {
+    return this.#source().indexes.infoOf(stored, this.revision);
   }
 
   /** A reader for ranges of any size, with etcd's filters and sort orders. */

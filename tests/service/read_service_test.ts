@@ -32,12 +32,21 @@ const [FIRST, CODE, LAST] = [
   `${RANGE.start}c`,
 ];
 /** The value of `CODE`, which is the only key with a TTL. */
-const SECRET = "4711";
+const SECRET = '{"code":4711}';
+/** The value of the other keys. It sorts after `SECRET`. */
+const PLAIN = "~";
+const INDEX = {
+  prefix: RANGE.start,
+  name: "code",
+  fields: ["code"],
+  unique: true,
+};
 
 const bytes = (key: string) => Buffer.from(key, "latin1");
 const key = bytes(CODE);
 const range = { start: bytes(RANGE.start), end: bytes(RANGE.end) };
 const etcdRange = { key: range.start, range_end: range.end };
+const indexRange = { index: { ...INDEX, prefix: range.start } };
 const queue = bytes("queue:jobs/");
 
 /** How one user reads. Calls resolve with their responses, and reject with a gRPC status. */
@@ -138,6 +147,24 @@ const READS: Record<string, Read> = {
   "transaction": linearizable("KeyValue.Transact", {
     then: [{ list: { range } }],
   }, hasCode),
+  "query": either("Indexes.Query", { range: indexRange }),
+  "count of a query": either(
+    "Indexes.Query",
+    { range: indexRange, countOnly: true },
+    ({ count }: { count: string }) => count === "1",
+  ),
+  "query in a pipeline": {
+    hasSerializable: true,
+    run: async ({ pipeline }, serializable) =>
+      hasCode(await pipeline({ query: { range: indexRange, serializable } })),
+  },
+  "query in a transaction": linearizable("KeyValue.Transact", {
+    then: [{ query: { range: indexRange } }],
+  }, hasCode),
+  "comparison of a queried range": linearizable("KeyValue.Transact", {
+    compares: [{ queried: { range: indexRange, count: 1, revision: 2 ** 40 } }],
+  }, succeeded),
+  "indexes": linearizable("Indexes.ListIndexes", {}),
   "TTL of a key": {
     run: ({ call }) =>
       call("KeyValue.TimeToLive", { key }).then(() => true, (error) => {
@@ -251,7 +278,8 @@ async function start() {
   );
   const { service, admin } = services;
   await service.write(grant(1n, 3_600_000), CALL);
-  await service.write(transact(put(FIRST, "v", 1n), put(LAST)), CALL);
+  await service.write(transact(put(FIRST, PLAIN, 1n), put(LAST, PLAIN)), CALL);
+  await service.write({ type: "createIndexes", indexes: [INDEX] }, CALL);
   const permission = { access: "read", key: "", rangeEnd: "\0" } as const;
   const changes: PlainUserChange[] = [
     { type: "addUser", user: "reader", password: "password" },

@@ -622,8 +622,8 @@ export class Client {
       }
     };
     if (!isOneKey(range)) return gate.wait(access, reader, read);
-    const get = { key: range.start, serializable };
-    gate.waitForGets([{ get, timeoutMs }], caller, (_, error) => read(error));
+    const get = { target: range.start, request: { serializable }, timeoutMs };
+    gate.waitForBatch([get], caller, (_, error) => read(error));
   }
 }
 

@@ -56,6 +56,7 @@ import {
   encodeVersions,
   enqueue,
   get,
+  indexQuery,
   list,
   outcome,
   put as putRequest,
@@ -169,6 +170,9 @@ const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
     ),
   ).map(([target, change]) => ({ ...target, ...change })),
   put,
+  query: constant(
+    indexQuery({ prefix: "", name: "n", fields: [], unique: false }),
+  ),
   range: rangeReads(range, fc.nat(2)),
   rename: record({ type: constant("rename"), from: key, to: key }),
   schedule: fc.tuple(

@@ -6,7 +6,10 @@
 
 import type {
   EnqueueRequest,
+  Index,
+  IndexRange,
   Operation,
+  QueryRequest,
   WriteId,
 } from "../../proto/generated/kvstore.ts";
 import type { BackupVersion } from "../../cluster/backup/backup.ts";
@@ -66,6 +69,25 @@ export function list(
   { limit = 0, keysOnly = false, reverse = false } = {},
 ): Operation {
   return { type: "list", ...CURRENT, range: ALL, limit, keysOnly, reverse };
+}
+
+/** A query of all entries of an index, unless `options` say otherwise. */
+export function indexQuery(
+  index: Index,
+  { equals = [], start, end, ...options }: Partial<
+    Omit<QueryRequest, "range"> & Omit<IndexRange, "index">
+  > = {},
+): { type: "query" } & QueryRequest {
+  return {
+    type: "query",
+    range: { index, equals, start, end },
+    limit: 0,
+    reverse: false,
+    cursor: "",
+    countOnly: false,
+    ...CURRENT,
+    ...options,
+  };
 }
 
 export function atomic(

@@ -52,6 +52,7 @@ const FOR_USERS: readonly string[] = [
 const KEY = bytes("k");
 const QUEUE = bytes("queue:q/");
 const RANGE = { range: { start: KEY, end: bytes("l") } };
+const INDEX = { prefix: KEY, name: "n", fields: ["n"] };
 const GET = { id: 1, get: { key: KEY } };
 /** Requests that are valid. Others are empty. */
 const REQUESTS: Readonly<Record<string, object>> = {
@@ -73,6 +74,9 @@ const REQUESTS: Readonly<Record<string, object>> = {
   "kvstore.v1.Queues.GetQueue": { queue: QUEUE },
   "kvstore.v1.Queues.ListMessages": { queue: QUEUE },
   "kvstore.v1.Queues.GetMessage": { queue: QUEUE },
+  "kvstore.v1.Indexes.CreateIndexes": { indexes: [INDEX] },
+  "kvstore.v1.Indexes.DropIndex": { index: INDEX },
+  "kvstore.v1.Indexes.Query": { range: { index: INDEX } },
   "kvstore.v1.Cluster.ChangeMembers": { nodeId: "n", add: "127.0.0.1:1" },
   "kvstore.v1.Users.ChangeUsers": { addRole: "r" },
   "kvstore.v1.Databases.ChangeDatabases": { create: { name: "d" } },

@@ -16,6 +16,7 @@ import type { KeyValueService } from "../../../service/key_value_service.ts";
 import { imported, needs } from "../../harness/needs.ts";
 import { servicesOf, singleGroup } from "../single.ts";
 import { OperationStatistics } from "../../../service/server/call_statistics.ts";
+import { indexQuery, put as putRequest } from "../../store/requests.ts";
 import { runCycle } from "../../cluster/group/cycle.ts";
 
 const { toError } = await imported(() =>
@@ -292,5 +293,45 @@ needs(
     ]);
     const results = await fixture.results(2);
     assertEquals(results.map(outcome), ["3 SEQUENCE_STALE", "4 get"]);
+  },
+);
+
+needs(
+  ["env"],
+  "grpc/pipeline: short, long and ordered queries get their results",
+  async () => {
+    const fixture = new Fixture();
+    const index = { prefix: "", name: "n", fields: ["n"], unique: false };
+    const call = { caller: TRUSTED, timeoutMs: null };
+    const created = fixture.service.write({
+      type: "createIndexes",
+      indexes: [index],
+    }, call);
+    const record = (_: unknown, n: number) => ({
+      operation: putRequest(`k${n}`, `{"n":${n}}`),
+    });
+    fixture.send(Array.from({ length: 100 }, record));
+    await Promise.all([fixture.results(100), created]);
+    fixture.send([
+      { operation: indexQuery(index, { equals: ["7"] }) },
+      { operation: indexQuery(index) },
+      { operation: indexQuery({ ...index, name: "other" }) },
+      { operation: indexQuery(index, { limit: -1 }) },
+      record(null, 100),
+      { operation: indexQuery(index, { start: "99" }), after: 105 },
+    ]);
+    const results = (await fixture.results(6)).map((response) =>
+      response.result?.type === "query"
+        ? `${response.id} ${Math.min(100, response.result.entries.length)}`
+        : outcome(response)
+    );
+    assertEquals(results.sort(), [
+      "101 1",
+      "102 100",
+      "103 INDEX_NOT_FOUND",
+      "104 MALFORMED",
+      "105 put",
+      "106 2",
+    ]);
   },
 );

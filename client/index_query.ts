@@ -1,0 +1,187 @@
+/**
+ * What a program says about a query of an index, and the conversion to the messages of
+ * `proto/kvstore.proto`.
+ *
+ * @module
+ */
+
+import { encodeExtendedJson } from "../proto/formats/extended_json.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import {
+  checkArgument,
+  checkBytes,
+  checkOptions,
+  describe,
+  type OptionKinds,
+} from "./arguments.ts";
+import { type Key, nameOf } from "./keys.ts";
+import type { Prefix } from "./prefix.ts";
+import type { Entry } from "./result.ts";
+
+/**
+ * An index of the JSON objects below a prefix. Two indexes are the same only if all four properties
+ * are equal.
+ */
+export interface IndexDefinition {
+  /** The index covers the keys that start with this prefix. */
+  readonly prefix: Key;
+  /** Any text that isn't empty. */
+  readonly name: string;
+  /**
+   * Paths into the value, such as `email` or `profile.city`. A new index has its name as its only
+   * field by default. Elsewhere, leave them out to mean the only index with this prefix and name.
+   */
+  readonly fields?: readonly string[] | undefined;
+  /** No two records may have the same values. Default: false. */
+  readonly unique?: boolean | undefined;
+}
+
+/** What an index can sort. The types sort in this order; numbers and bigints sort together. */
+export type FieldValue =
+  | null
+  | boolean
+  | number
+  | bigint
+  | string
+  | Date
+  | Uint8Array;
+
+/** The records that a query selects. By default, all records that are in the index. */
+export interface IndexFilter {
+  /** The values of the first fields. */
+  readonly equals?: readonly FieldValue[] | undefined;
+  /** The values of the next field. With only one bound, only values of its type match. */
+  readonly range?: {
+    /** The lowest value. */
+    readonly start?: FieldValue | undefined;
+    /** Exclusive. */
+    readonly end?: FieldValue | undefined;
+  } | undefined;
+}
+
+/** Reads one page of an index. Only a transaction without writes can have this operation. */
+export interface QueryOperation extends IndexFilter {
+  /** The kind of operation. */
+  readonly type: "query";
+  /** The index to read. */
+  readonly index: IndexDefinition;
+  /** Return at most this many records. A page ends after 1000 records or 512 KiB in any case. */
+  readonly limit?: number | undefined;
+  /** Start at the last record. */
+  readonly reverse?: boolean | undefined;
+  /** Start after this position, from the `positions` of an earlier result. */
+  readonly after?: string | undefined;
+  /** Return no records, only their `count`. */
+  readonly countOnly?: boolean | undefined;
+}
+
+/** The result of a {@linkcode QueryOperation}. */
+export interface QueryResult {
+  /** The revision that was read. */
+  readonly revision: number;
+  /** The records. A record comes once for each element of an array that matches. */
+  readonly entries: readonly Entry[];
+  /** For each record, its position in the index, as a string with one character per byte. */
+  readonly positions: readonly string[];
+  /** True if more records match. */
+  readonly more: boolean;
+  /** With `countOnly`: the number of matches. */
+  readonly count: number;
+  /** See `QueryResponse` in `proto/kvstore.proto`. @internal */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+/**
+ * A comparison that holds if a query would still return the same records, and none of them has
+ * changed. See `QueriedRange` in `proto/kvstore.proto`.
+ *
+ * @internal
+ */
+export interface QueriedRange {
+  /** The query; for several pages, the query of the first page. */
+  readonly query: QueryOperation;
+  /** The position of the last record that was read. Default: all records were read. */
+  readonly last?: string | undefined;
+  /** The number of records that were read. */
+  readonly count: number;
+  /** The revision at which they were read. */
+  readonly revision: number;
+}
+
+const DEFINITION = {
+  prefix: "bytes",
+  name: "name",
+  fields: "array",
+  unique: "boolean",
+} as const satisfies OptionKinds<IndexDefinition>;
+
+export const FILTER = {
+  equals: "array",
+  range: "object",
+} as const satisfies OptionKinds<IndexFilter>;
+
+const BOUNDS = { start: "any", end: "any" } as const;
+
+export function checkIndex(index: IndexDefinition): void {
+  checkArgument("index", { kind: "object", value: index });
+  checkBytes("prefix", index.prefix);
+  checkArgument("name", { kind: "name", value: index.name });
+  // The elements of a list of indexes have further properties, and may be passed as they are.
+  if (!("state" in index)) checkOptions(index, DEFINITION);
+  for (const value of index.fields ?? []) {
+    checkArgument("A field", { kind: "text", value });
+  }
+}
+
+export function checkQuery({ index, range }: QueryOperation): void {
+  checkIndex(index);
+  if (range !== undefined) checkOptions(range, BOUNDS);
+}
+
+export function toIndex(index: IndexDefinition, prefix: Prefix): api.Index {
+  const { name, fields = [], unique = false } = index;
+  return { prefix: nameOf(prefix.add(index.prefix)), name, fields, unique };
+}
+
+/** @throws {TypeError} for a value that no index can have. */
+export function toIndexRange(
+  { index, equals = [], range }: Pick<
+    QueryOperation,
+    "index" | keyof IndexFilter
+  >,
+  prefix: Prefix,
+): api.IndexRange {
+  return {
+    index: toIndex(index, prefix),
+    equals: Array.from(equals, encodeFieldValue),
+    start: range?.start === undefined
+      ? undefined
+      : encodeFieldValue(range.start),
+    end: range?.end === undefined ? undefined : encodeFieldValue(range.end),
+  };
+}
+
+export function toQueriedRange(
+  { query, last = "", count, revision }: QueriedRange,
+  prefix: Prefix,
+): api.QueriedRange {
+  const { reverse = false, after: cursor = "" } = query;
+  const range = toIndexRange(query, prefix);
+  return { range, reverse, cursor, last, count, revision };
+}
+
+function encodeFieldValue(value: FieldValue): string {
+  if (isFieldValue(value)) return encodeExtendedJson(value);
+  throw new TypeError(
+    `A value of a query must be null, a boolean, a finite number, a bigint, text, a valid Date or a Uint8Array, not ${
+      describe(value)
+    }`,
+  );
+}
+
+function isFieldValue(value: unknown): boolean {
+  if (value instanceof Date) return !Number.isNaN(value.getTime());
+  return typeof value === "string" || typeof value === "boolean" ||
+    typeof value === "bigint" || Number.isFinite(value) || value === null ||
+    value instanceof Uint8Array;
+}

@@ -1,0 +1,50 @@
+/**
+ * `query` reads a range of a secondary index, in a transaction without writes.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import type { QueryRequest } from "../../proto/generated/kvstore.ts";
+import { queryIndex, recordsAccess } from "../reads/index_query.ts";
+import { errorResult, resultBytes } from "../result.ts";
+import type { OperationDefinition } from "./definition.ts";
+import { checkCount, checkRevision, refuseReadOptions } from "./validate.ts";
+
+/** Checks a query that isn't part of a transaction. Its values are checked when it runs. */
+export function checkQuery({ limit, revision }: QueryRequest): void {
+  checkCount("limit", limit);
+  checkRevision(revision);
+}
+
+export const QUERY: OperationDefinition<QueryRequest> = {
+  check(request) {
+    refuseReadOptions(request);
+    checkQuery(request);
+  },
+
+  footprint({ range: { index }, limit, reverse, countOnly: keysOnly }) {
+    const { range } = recordsAccess(index);
+    return { type: "return", selection: { range, limit, reverse, keysOnly } };
+  },
+
+  /**
+   * A transaction without writes only gets into the log if it must follow a write of its client.
+   * It changes nothing, so the query can read in the first phase, where it may still fail.
+   */
+  *apply(request, execution) {
+    const { indexSource, isStepOver } = execution.indexReads();
+    try {
+      const result = yield* queryIndex(request, indexSource, isStepOver);
+      return execution.spend(resultBytes(result)) ?? (() => result);
+    } catch (error) {
+      if (!(error instanceof DkvError) || error.code === "DATA_CORRUPT") {
+        throw error;
+      }
+      const { code, message, violation } = error;
+      return { ...errorResult(code, message), violation };
+    }
+  },
+
+  query: (request, query) => query.queryIndex(request),
+};

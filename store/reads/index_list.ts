@@ -1,0 +1,64 @@
+/**
+ * Lists the secondary indexes that a user may read, in pages.
+ *
+ * @module
+ */
+
+import { LIMITS } from "../../base/limits.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import type {
+  IndexInfo,
+  ListIndexesRequest,
+  ListIndexesResponse,
+} from "../../proto/generated/kvstore.ts";
+import type { Footprint } from "../footprint.ts";
+import { rangeAfter } from "../range.ts";
+import { decodeDefinition } from "../secondary/index_reader.ts";
+import { definitionsRange, namesakesRange } from "../secondary/layout.ts";
+import { recordsAccess } from "./index_query.ts";
+import type { View } from "./view.ts";
+
+/** How many definitions a step looks at. Each takes up to three counts of ranges. */
+const DEFINITIONS_PER_STEP = 100;
+
+export interface IndexListOptions {
+  readonly view: Pick<View, "page" | "indexInfo">;
+  readonly permissions: {
+    isAllowed(access: Footprint): boolean;
+    check(access: Footprint): void;
+  };
+}
+
+/** @throws {DkvError} PERMISSION_DENIED if the user may read neither the prefix nor any index */
+export function* listIndexes(
+  { prefix, name, cursor }: ListIndexesRequest,
+  { view, permissions }: IndexListOptions,
+): Steps<ListIndexesResponse> {
+  let rest = name === undefined
+    ? definitionsRange(prefix)
+    : namesakesRange({ prefix, name });
+  // A cursor is the key of the next definition to return.
+  if (cursor > rest.start) rest = { start: cursor, end: rest.end };
+  const indexes: IndexInfo[] = [];
+  let bytes = 0;
+  for (;; yield) {
+    const { entries, more } = view.page(rest, {
+      limit: DEFINITIONS_PER_STEP,
+      bytesMax: LIMITS.listPageBytes,
+      keysOnly: false,
+      reverse: false,
+    });
+    for (const { key, value } of entries) {
+      const stored = decodeDefinition(value);
+      if (!permissions.isAllowed(recordsAccess(stored.index))) continue;
+      if (bytes >= LIMITS.listPageBytes) return { indexes, cursor: key };
+      indexes.push(view.indexInfo(stored));
+      bytes += value.length;
+    }
+    if (!more) break;
+    rest = rangeAfter(rest, { entries, reverse: false });
+  }
+  const isEmpty = indexes.length === 0 && cursor === "";
+  if (isEmpty) permissions.check(recordsAccess({ prefix }));
+  return { indexes, cursor: "" };
+}

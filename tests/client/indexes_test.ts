@@ -1,0 +1,144 @@
+/** `kv.indexes` on a real node, in each kind of database. */
+
+import { assertEquals, assertRejects } from "@std/assert";
+import { type Client, connect, type Entry, json } from "../../client/client.ts";
+import { clientSteps, inEachKind, rejectsWith } from "./helpers.ts";
+
+function keysOf(
+  entries: AsyncIterable<Entry> | Iterable<Entry>,
+): Promise<string[]> {
+  return Array.fromAsync(entries, ({ key }) => key);
+}
+
+function putAll(
+  kv: Pick<Client, "put">,
+  records: readonly object[],
+): Promise<unknown> {
+  return Promise.all(
+    records.map((record, at) => kv.put(`o/${at}`, json(record))),
+  );
+}
+
+const day = (number: number) => new Date(Date.UTC(2026, 0, number));
+const order = (customer: string, number: number) => ({
+  customer,
+  at: { $date: day(number) },
+});
+
+clientSteps("indexes", {
+  "are created, queried, listed and dropped below a prefix": inEachKind(
+    async (kv) => {
+      const shop = kv.prefix("shöp/");
+      const { indexes } = shop;
+      await putAll(shop, [
+        order("ann", 3),
+        order("bob", 2),
+        order("ann", 1),
+        order("ann", 2),
+      ]);
+      const named = { prefix: "o/", name: "newest" };
+      const info = await indexes.create({
+        ...named,
+        fields: ["customer", "at"],
+      });
+      assertEquals([info.prefix, info.state, info.entries], ["o/", "ready", 4]);
+      assertEquals(await indexes.list(), [info]);
+      assertEquals(await kv.indexes.list(), [{ ...info, prefix: "shöp/o/" }]);
+      assertEquals(await indexes.list({ ...named, name: "new" }), []);
+
+      const ofAnn = { equals: ["ann"], reverse: true };
+      assertEquals(await keysOf(indexes.query(named, ofAnn)), [
+        "o/0",
+        "o/3",
+        "o/2",
+      ]);
+      const range = { start: day(2) };
+      assertEquals(await indexes.count(info, { equals: ["ann"], range }), 2);
+      const first = await indexes.page(info, { ...ofAnn, limit: 2 });
+      const rest = await indexes.page(info, { ...ofAnn, cursor: first.cursor });
+      assertEquals([
+        await keysOf(first.entries),
+        await keysOf(rest.entries),
+        rest.cursor,
+      ], [["o/0", "o/3"], ["o/2"], null]);
+      const { results: [result] } = await shop.transact({
+        then: [{ type: "query", index: named, equals: ["bob"] }],
+      });
+      assertEquals(result?.type === "query" && await keysOf(result.entries), [
+        "o/1",
+      ]);
+
+      await indexes.drop(named);
+      await rejectsWith("INDEX_NOT_FOUND", indexes.count(info));
+    },
+  ),
+
+  async "a long query has one revision, also over fetch"(kv, cluster) {
+    const records = Array.from({ length: 2100 }, (_, n) => ({ n }));
+    await putAll(kv, records);
+    const index = await kv.indexes.create({ prefix: "o/", name: "n" });
+    assertEquals([index.state, index.entries], ["ready", records.length]);
+    await using web = await connect(`http://${cluster.addresses[0]}`, {
+      timeoutMs: 60_000,
+    });
+    for (
+      const [client, serializable] of [[kv, false], [web, false], [
+        web,
+        true,
+      ]] as const
+    ) {
+      await kv.put("o/2099", json(records.at(-1)));
+      const found = [];
+      for await (const entry of client.indexes.query(index, { serializable })) {
+        if (found.push(entry.json()) === 1) await kv.delete("o/2099");
+      }
+      assertEquals(found, records);
+    }
+    assertEquals(
+      (await keysOf(kv.indexes.query(index, { limit: 1500 }))).length,
+      1500,
+    );
+    await kv.indexes.drop(index);
+  },
+
+  async "a query sees the earlier writes, also if they wait for a turn"(kv) {
+    const index = await kv.indexes.create({ prefix: "o/", name: "n" });
+    const { promise: isChecked, resolve } = Promise.withResolvers<void>();
+    const validate = async (value: unknown) => (await isChecked, { value });
+    const slow = kv.json("o/", {
+      "~standard": { validate },
+    });
+    const writes = [kv.put("o/a", json({ n: 1 })), slow.put("b", { n: 1 })];
+    const count = kv.indexes.count(index);
+    await writes[0];
+    await kv.get("unrelated");
+    resolve();
+    assertEquals(await count, 2);
+    await Promise.all(writes);
+    await kv.indexes.drop(index);
+  },
+
+  async "mistakes and failed builds have their errors"(kv) {
+    await putAll(kv, [{ n: 1 }, { n: 1 }]);
+    const index = { prefix: "o/", name: "n", fields: ["n"], unique: true };
+    await rejectsWith("UNIQUE_VIOLATION", kv.indexes.create(index));
+    await rejectsWith("UNIQUE_VIOLATION", kv.indexes.count(index));
+    assertEquals((await kv.indexes.list())[0]?.error?.index, "n");
+    await kv.delete("o/1");
+    await kv.indexes.create(index);
+    await rejectsWith(
+      "INDEX_INVALID",
+      kv.indexes.count(index, { equals: [1, 2] }),
+    );
+    await rejectsWith(
+      "RANGE_INVERTED",
+      kv.indexes.count(index, { range: { start: 2, end: 1 } }),
+    );
+    await rejectsWith("MALFORMED", kv.indexes.page(index, { cursor: "?" }));
+    await assertRejects(
+      () => kv.indexes.count(index, { equals: [NaN] }),
+      TypeError,
+    );
+    await kv.indexes.drop(index);
+  },
+});

@@ -1,0 +1,361 @@
+/** Queries of secondary indexes and comparisons of their ranges, in a view and in the log. */
+
+import {
+  assert,
+  assertEquals,
+  assertGreater,
+  assertLess,
+  assertThrows,
+} from "@std/assert";
+import fc from "fast-check";
+import { DkvError } from "../../../base/errors.ts";
+import { LIMITS } from "../../../base/limits.ts";
+import { allSteps, type Steps } from "../../../base/scheduler.ts";
+import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
+import type {
+  Compare,
+  Index,
+  QueriedRange,
+  QueryRequest,
+} from "../../../proto/generated/kvstore.ts";
+import { EMPTY_STATE, Store } from "../../../store.ts";
+import { TRUSTED } from "../../../store/caller.ts";
+import type { TransactRequest } from "../../../store/command.ts";
+import type { Footprint } from "../../../store/footprint.ts";
+import { checkRequest } from "../../../store/operations/table.ts";
+import { STEP_LIMITS } from "../../../store/pace.ts";
+import { listIndexes } from "../../../store/reads/index_list.ts";
+import { queryIndex, stepsOf } from "../../../store/reads/index_query.ts";
+import { query } from "../../../store/reads/query.ts";
+import { View } from "../../../store/reads/view.ts";
+import {
+  definitionKey,
+  entriesRange,
+} from "../../../store/secondary/layout.ts";
+import { runs } from "../arbitrary.ts";
+import { FakeRows } from "../fake_rows.ts";
+import {
+  applyEntry,
+  applyOne,
+  del,
+  indexQuery,
+  outcome,
+  put,
+  transact,
+} from "../requests.ts";
+
+const INDEX: Index = {
+  prefix: "r/",
+  name: "gn",
+  fields: ["group", "n"],
+  unique: false,
+};
+const REQUEST_LIMITS = { transactionOperationsMax: 128 };
+
+function storeWith(...indexes: Index[]): Store {
+  const store = Store.load(new FakeRows(), EMPTY_STATE, LIMITS);
+  applyEntry(
+    store,
+    indexes.map((index) => ({ type: "createIndexes", indexes: [index] })),
+  );
+  return store;
+}
+
+/** A store with the records `r/0` and so on, in the order of the index. */
+function filledStore(count: number, pad = ""): Store {
+  const store = storeWith(INDEX);
+  const record = (_: unknown, n: number) =>
+    put(`r/${n}`, JSON.stringify({ group: 0, n, pad }));
+  applyEntry(store, Array.from({ length: count }, record));
+  return store;
+}
+
+function read(store: Store, request: QueryRequest) {
+  const view = new View(() => store, request);
+  return allSteps(queryIndex(request, view, stepsOf(1)));
+}
+
+function comparing(queried: QueriedRange): TransactRequest {
+  const compare: Compare = { key: "", relation: "equal", queried };
+  return { ...transact(), compares: [compare] };
+}
+
+function inView(store: Store, request: TransactRequest) {
+  return query(request, { view: new View(() => store), ...LIMITS });
+}
+
+/** Evaluates a comparison in a view and in the log, which must agree. */
+function holds(store: Store, queried: QueriedRange): boolean {
+  const { succeeded } = allSteps(inView(store, comparing(queried)));
+  const applied = applyOne(store, comparing(queried));
+  assertEquals(applied.type === "transact" && applied.succeeded, succeeded);
+  return succeeded;
+}
+
+function countSteps(steps: Steps<unknown>): number {
+  return [...steps].length + 1;
+}
+
+// ---------------------------------------------------------------- against a model
+
+interface Fields {
+  readonly group: number;
+  readonly n: number[];
+}
+
+/** An entry of the model. With single digits, `order` sorts like the index. */
+interface Row {
+  readonly order: string;
+  readonly key: string;
+  readonly revision: number;
+}
+
+const digit = fc.nat(3);
+const writes = fc.array(
+  fc.tuple(
+    fc.nat(6).map((number) => `r/${number}`),
+    fc.option(
+      fc.record({
+        group: fc.nat(1),
+        n: fc.uniqueArray(digit, { minLength: 1, maxLength: 2 }),
+      }),
+    ),
+  ),
+  { maxLength: 12 },
+);
+const filters = fc.record({
+  group: fc.nat(1),
+  start: fc.nat(1),
+  end: fc.constantFrom(1, 3, 4),
+  reverse: fc.boolean(),
+  skipped: fc.nat(2),
+  limit: fc.nat(3),
+});
+
+Deno.test("index queries: results and comparisons agree with a scan of the records", () => {
+  fc.assert(
+    fc.property(writes, writes, filters, (before, after, filter) => {
+      const { group, start, end, reverse, skipped, limit } = filter;
+      const store = storeWith(INDEX);
+      const records = new Map<string, Fields & { revision: number }>();
+      const write = ([key, fields]: [string, Fields | null]) => {
+        applyOne(store, fields ? put(key, JSON.stringify(fields)) : del(key));
+        if (fields) records.set(key, { ...fields, revision: store.revision });
+        else records.delete(key);
+      };
+      const follows = (a: Row, b: Row) =>
+        a.order !== b.order && a.order < b.order === reverse;
+      const scan = (): Row[] =>
+        [...records].filter(([_, record]) => record.group === group)
+          .flatMap(([key, { n, revision }]) =>
+            n.filter((n) => n >= start && n < end)
+              .map((n) => ({ order: `${n}${key}`, key, revision }))
+          ).sort((a, b) => follows(a, b) ? 1 : -1);
+
+      before.forEach(write);
+      const all = indexQuery(INDEX, {
+        equals: [`${group}`],
+        start: `${start}`,
+        end: `${end}`,
+        reverse,
+      });
+      const cursorRow = scan()[skipped - 1];
+      const cursor = read(store, all).positions[skipped - 1] ?? "";
+      const afterCursor = () =>
+        scan().filter((row) => !cursorRow || follows(row, cursorRow));
+      const matches = afterCursor();
+      const seen = matches.slice(0, limit || Infinity);
+      const request = { ...all, cursor, limit };
+      const page = read(store, request);
+      assertEquals(
+        [
+          page.entries.map(({ key, modRevision }) => [key, modRevision]),
+          page.more,
+        ],
+        [
+          seen.map(({ key, revision }) => [key, revision]),
+          seen.length < matches.length,
+        ],
+      );
+      const logged = applyOne(store, transact(request));
+      assertEquals(logged.type === "transact" && logged.results, [page]);
+      assertEquals(
+        read(store, { ...request, countOnly: true }).count,
+        matches.length,
+      );
+
+      after.slice(0, 3).forEach(write);
+      const { revision } = page;
+      const past = { ...request, revision };
+      assertEquals(read(store, past), page);
+      assertEquals(
+        read(store, { ...past, countOnly: true }).count,
+        matches.length,
+      );
+      const seenNow = afterCursor().filter((row) =>
+        !page.more || !follows(row, seen.at(-1)!)
+      );
+      const last = page.more ? page.positions.at(-1)! : "";
+      assertEquals(
+        holds(store, { ...past, last, count: seen.length }),
+        JSON.stringify(seenNow) === JSON.stringify(seen),
+      );
+    }),
+    runs(300),
+  );
+});
+
+// ---------------------------------------------------------------- limits
+
+Deno.test("index queries: large ranges are read, counted and compared in steps", () => {
+  const count = 4000;
+  const store = filledStore(count);
+  const all = indexQuery(INDEX);
+  const page = read(store, all);
+  assertEquals([page.entries.length, page.more], [
+    LIMITS.listPageEntries,
+    true,
+  ]);
+  const { revision } = page;
+  const queried = { ...all, last: "", count, revision };
+  assertGreater(countSteps(inView(store, comparing(queried))), 3);
+  assert(holds(store, queried));
+
+  const counting = { ...all, countOnly: true };
+  const stepsToCount = (at: number) =>
+    countSteps(
+      queryIndex(
+        counting,
+        new View(() => store, { revision: at }),
+        stepsOf(1000),
+      ),
+    );
+  assertEquals(
+    stepsToCount(revision),
+    1,
+    "the key index knows the current count",
+  );
+  applyOne(store, put("other"));
+  assertGreater(stepsToCount(revision), 3);
+
+  const request = comparing(queried);
+  const command = { origin: 1, id: 1, caller: TRUSTED, writeId: null, request };
+  const batch = { timeMs: 0, wallTimeMs: 0, commands: [command] };
+  const entry = { index: store.appliedIndex + 1, term: 1, batch };
+  let pauses = 0;
+  store.beginStep(STEP_LIMITS.keysPerStep);
+  for (const _ of store.applyInSteps(entry)) {
+    store.beginStep(STEP_LIMITS.keysPerStep);
+    pauses++;
+  }
+  assertGreater(pauses, 3);
+  const tooMany = { ...queried, count: LIMITS.comparedKeysMax + 1 };
+  assertEquals(
+    outcome(applyOne(store, comparing(tooMany))),
+    "REQUEST_TOO_LARGE",
+  );
+});
+
+Deno.test("index queries: a page is bounded in bytes, but has at least one record", () => {
+  const lengthWith = (share: number) => {
+    const store = filledStore(3, "x".repeat(share * LIMITS.listPageBytes));
+    const { entries, more } = read(store, indexQuery(INDEX));
+    assert(more);
+    return entries.length;
+  };
+  assertEquals([lengthWith(0.375), lengthWith(1.5)], [2, 1]);
+});
+
+Deno.test("index queries: no cursor reaches beyond the range", () => {
+  const store = filledStore(5);
+  const keysAfter = (cursor: string, reverse: boolean) =>
+    read(store, indexQuery(INDEX, { equals: ["0", "2"], cursor, reverse }))
+      .entries.map(({ key }) => key);
+  assertEquals([keysAfter("\0", false), keysAfter("\xff", true)], [["r/2"], [
+    "r/2",
+  ]]);
+  assertEquals([keysAfter("\0", true), keysAfter("\xff", false)], [[], []]);
+});
+
+Deno.test("index queries: a dropped index stays readable in the past, but no comparison holds", () => {
+  const store = filledStore(2);
+  const past = indexQuery(INDEX, { revision: store.revision });
+  const queried = { ...past, last: "", count: 2 };
+  applyOne(store, { type: "dropIndex", index: INDEX });
+  assertEquals(read(store, past).entries.length, 2);
+  assertThrows(
+    () => read(store, indexQuery(INDEX)),
+    DkvError,
+    "There is no index",
+  );
+  assertEquals(
+    outcome(applyOne(store, transact(indexQuery(INDEX)))),
+    "INDEX_NOT_FOUND",
+  );
+  assertEquals(holds(store, queried), false);
+});
+
+Deno.test("index queries: invalid transactions are refused before the log", () => {
+  const all = indexQuery(INDEX);
+  const queried = { ...all, last: "", count: 0, revision: 1 };
+  const invalid: [TransactRequest, string][] = [
+    [transact(all, put("k")), "can't query an index"],
+    [{ ...transact(put("k")), else: [transact(all)] }, "can't query an index"],
+    [transact({ ...all, revision: 1 }), "must not set revision"],
+    [
+      { ...transact(), compares: [{ key: "", relation: "less", queried }] },
+      "must not set key",
+    ],
+    [comparing({ ...queried, count: -1 }), "The count must be"],
+    [
+      comparing({ ...queried, range: { index: INDEX, equals: ["{}"] } }),
+      "A value of a query",
+    ],
+  ];
+  for (const [request, text] of invalid) {
+    assertThrows(() => checkRequest(request, REQUEST_LIMITS), DkvError, text);
+  }
+});
+
+Deno.test("index queries: not even root can name the keys of an index", () => {
+  const store = filledStore(1);
+  const ranges = [
+    entriesRange(store.indexes.find(INDEX, store.revision).id),
+    { start: definitionKey(INDEX), end: null },
+    { start: BOOKKEEPING, end: null },
+  ];
+  for (const range of ranges) {
+    for (const type of ["read", "delete"] as const) {
+      assertEquals(
+        store.refusalOf({ type, range }, TRUSTED)?.code,
+        "MALFORMED",
+      );
+    }
+  }
+});
+
+Deno.test("index list: pages have each index that the user may read once", () => {
+  const name = "n".repeat(2000);
+  const prefixes = Array.from({ length: 600 }, (_, at) => `${1000 + at}/`);
+  const store = storeWith(
+    ...prefixes.map((prefix) => ({ ...INDEX, prefix, name })),
+  );
+  const isReadable = (prefix: string) => !prefix.endsWith("7/");
+  const permissions = {
+    isAllowed: (access: Footprint) =>
+      access.type === "read" && isReadable(access.range.start),
+    check() {},
+  };
+  const listed: string[] = [];
+  let cursor = "";
+  do {
+    const request = { prefix: "", cursor, serializable: false };
+    const page = allSteps(
+      listIndexes(request, { view: new View(() => store), permissions }),
+    );
+    assertLess(page.indexes.length * name.length, 1.01 * LIMITS.listPageBytes);
+    listed.push(...page.indexes.map(({ index }) => index.prefix));
+    cursor = page.cursor;
+  } while (cursor !== "");
+  assertEquals(listed, prefixes.filter(isReadable));
+});
