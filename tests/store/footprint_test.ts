@@ -52,6 +52,7 @@ import { FakeRows } from "./fake_rows.ts";
 import { messagesIn } from "./queues/queue_model.ts";
 import {
   bytes,
+  del,
   delRange,
   encodeVersions,
   enqueue,
@@ -605,9 +606,15 @@ Deno.test("footprints: every request writes within its footprint, also without r
 Deno.test("footprints: records, builds and drops write within their footprints, and a delete of all within the reserve", () => {
   const { createIndexes, dropIndex, advanceIndexes } = COMMANDS;
   const { modify, rename } = OPERATIONS;
-  const write = fc.oneof(put, put, modify, rename, OPERATIONS.delete);
+  const putRecord = fc.tuple(key, constantFrom(...RECORDS))
+    .map(([key, text]) => putRequest(key, text));
+  const write = fc.oneof(
+    { weight: 4, arbitrary: putRecord },
+    { weight: 3, arbitrary: fc.oneof(modify, rename) },
+    key.map(del),
+  );
   const step = record({
-    request: fc.oneof(createIndexes, dropIndex, advanceIndexes, {
+    request: fc.oneof(createIndexes, createIndexes, dropIndex, advanceIndexes, {
       weight: 9,
       arbitrary: fc.array(write, { minLength: 1, maxLength: 2 })
         .map((operations) => transact(...operations)),
