@@ -464,7 +464,9 @@ export class BatchWriter implements AsyncDisposable {
     const { key, value, lease } = puts[0]!;
     if (puts.length === 1) await this.#client.put(key, value, { lease });
     else if (puts.length <= LIMITS.transactionOperationsMax) {
-      await this.#client.transact({ then: puts });
+      await this.#client.transact({
+        then: puts.map(({ line: _, ...put }) => put),
+      });
     } else if (this.#shards === 0) await writeNested(this.#client, puts);
     else {
       const name = `${this.#database}#${shardOf(key, this.#shards)}`;
