@@ -25,7 +25,8 @@ import {
   settingBytes,
 } from "./backup.ts";
 import { type PreparedBlock, preparedBlocks } from "./prepare.ts";
-import { isWithin } from "../../store/range.ts";
+import { RenamedRecords } from "./renamed_records.ts";
+import { isWithin, type Key } from "../../store/range.ts";
 import { INDEX_KEYS } from "../../store/secondary/layout.ts";
 
 /** The connection to one group. */
@@ -132,18 +133,22 @@ function withSwappedKeys(
     ...group,
     blocks: null,
     async *versions() {
+      const records = new RenamedRecords();
       for await (const page of group.versions()) {
         yield page.map((version) => {
-          if (INDEX_KEYS.some((keys) => isWithin(keys, version.key))) {
-            return version;
-          }
-          const path = pathOf(version.key);
-          const head = version.key.slice(0, version.key.length - path.length);
-          return { ...version, key: head + swapDatabases(path, names) };
+          const key = swappedKey(version.key, names);
+          records.check(version, key !== version.key);
+          return { ...version, key };
         });
       }
     },
   };
+}
+
+function swappedKey(key: Key, names: readonly [string, string]): Key {
+  if (INDEX_KEYS.some((keys) => isWithin(keys, key))) return key;
+  const path = pathOf(key);
+  return key.slice(0, key.length - path.length) + swapDatabases(path, names);
 }
 
 /**
