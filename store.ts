@@ -299,7 +299,8 @@ export class Store {
 
   /** The counts that users see. They include the finished steps of a paused command. */
   get contents(): Contents {
-    return this.#index.contents;
+    const indexes = this.#parts.indexLifecycle.counts;
+    return { ...this.#index.contents, ...indexes && { indexes } };
   }
 
   /** About how much memory the keys and their history take. It differs between replicas. */

@@ -78,8 +78,12 @@ export function formatCount(count: number): string {
 }
 
 /** A number with a noun in the singular or the plural: `1 key`, `2,000 keys`. */
-export function counted(count: number, noun: string): string {
-  return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
+export function counted(
+  count: number,
+  noun: string,
+  plural = `${noun}s`,
+): string {
+  return `${formatCount(count)} ${count === 1 ? noun : plural}`;
 }
 
 /** Joins names as in a sentence: `node1`, `node1 and node2`, `node1, node2 and node3`. */

@@ -67,6 +67,10 @@ export interface DatabaseInfo {
   readonly keys: number;
   /** The number of messages in all queues, in any state. It is counted like `keys`. */
   readonly messages: number;
+  /** The number of indexes in each state, and of their entries. Undefined if there are none. */
+  readonly indexes?:
+    | Readonly<Record<"ready" | "building" | "failed" | "entries", number>>
+    | undefined;
   /**
    * Where the data is. A database that isn't sharded has one element. `default` has none, because
    * every node stores it.

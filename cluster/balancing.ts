@@ -210,8 +210,8 @@ export class Balancing {
 
   /** What a group holds, by its leader's last report. Only the leader of `default` gets reports. */
   contentsOf(group: string): Contents {
-    const { keys = 0, messages = 0 } = this.#reports.get(group) ?? {};
-    return { keys, messages };
+    const { keys = 0, messages = 0, indexes } = this.#reports.get(group) ?? {};
+    return { keys, messages, indexes };
   }
 
   /** The ids of the running nodes whose last report said that their disk is full. */

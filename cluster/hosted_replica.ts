@@ -207,7 +207,7 @@ export class HostedReplica {
     return {
       database: this.database,
       ranges: store.ranges,
-      keyCount: store.contents.keys,
+      contents: store.contents,
       wallMs: this.group.wallMs,
     };
   }

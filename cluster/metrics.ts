@@ -12,11 +12,13 @@ import {
   Histogram,
   type MetricsText,
   REQUEST_BOUNDS_S,
+  type Series,
 } from "../base/metrics.ts";
 import type { DiskTimes } from "./disk/data_directory.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import { DEFAULT, type GroupId } from "../store/catalogue.ts";
+import { addContents } from "../store/index/key_census.ts";
 import { type LedKeys, writeQueueMetrics } from "./queue_metrics.ts";
 import type { ReplicaSummary } from "./replica_summary.ts";
 
@@ -148,7 +150,7 @@ export class NodeMetrics {
     writeStore(text, node, mayCount(DEFAULT));
     const counted = node.ledKeys.filter(({ database }) => mayCount(database));
     writeQueueMetrics(text, counted);
-    writeDatabaseKeys(text, counted);
+    writeDatabaseContents(text, counted);
     this.#writeProcess(text, connections);
   }
 
@@ -321,19 +323,29 @@ function writeGroups(text: MetricsText, node: NodeFigures): void {
 }
 
 /** Only leaders report, so that the sum over all nodes counts each shard once. */
-function writeDatabaseKeys(
+function writeDatabaseContents(
   text: MetricsText,
   groups: readonly LedKeys[],
 ): void {
+  const keys: Series[] = [];
+  const indexes: Series[] = [];
   const byDatabase = Map.groupBy(groups, ({ database }) => database);
+  for (const [database, shards] of byDatabase) {
+    const total = shards.map(({ contents }) => contents).reduce(addContents);
+    keys.push([{ database }, total.keys]);
+    if (total.indexes === undefined) continue;
+    for (const state of ["ready", "building", "failed"] as const) {
+      indexes.push([{ database, state }, total.indexes[state]]);
+    }
+  }
   text.add({
     dkv_database_keys: [
       "The keys in the databases and shards that this node leads. Add up all nodes.",
-      Array.from(byDatabase, ([database, shards]) =>
-        [
-          { database },
-          shards.reduce((sum, { keyCount }) => sum + keyCount, 0),
-        ] as const),
+      keys,
+    ],
+    dkv_database_indexes: [
+      "The secondary indexes that are ready, building or failed, in the databases and shards that this node leads.",
+      indexes,
     ],
   });
 }
@@ -357,7 +369,7 @@ function writeStore(
     dkv_watchers: ["Watches on this node.", watchers],
     ...mayCount && {
       dkv_keys: [
-        "The keys of the database default, without the bookkeeping of queues and locks.",
+        "The keys of the database default, without the bookkeeping of queues, locks and indexes.",
         keys,
       ],
       dkv_revision: ["The current revision.", main.revision],

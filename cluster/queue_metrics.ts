@@ -8,6 +8,7 @@ import { Buffer } from "node:buffer";
 import type { MetricsText, Series } from "../base/metrics.ts";
 import { MESSAGE_STATES, queuePartsOf } from "../proto/formats/queue_path.ts";
 import type { KeyReader } from "../store/reads/visible_keys.ts";
+import type { Contents } from "../store/index/key_census.ts";
 import { basesIn } from "../store/queues/keys.ts";
 import { queueStatus } from "../store/queues/reads.ts";
 
@@ -18,8 +19,8 @@ const QUEUES_MAX = 200;
 export interface LedKeys {
   readonly database: string;
   readonly ranges: KeyReader;
-  /** The number of keys, without the bookkeeping of queues and locks. */
-  readonly keyCount: number;
+  /** The numbers of keys and indexes, as users count them. */
+  readonly contents: Contents;
   /** The Unix time by which the group decides which messages are due. */
   readonly wallMs: number;
 }

@@ -14,6 +14,7 @@ import type {
   Term,
 } from "../replicate/message.ts";
 import type { GroupId } from "../store/catalogue.ts";
+import type { Contents } from "../store/index/key_census.ts";
 import type { Group } from "./group/group.ts";
 
 export interface ReplicaSummary {
@@ -57,12 +58,15 @@ export interface ReplicaSummary {
   readonly counts: Readonly<
     Record<"keys" | "messages" | "sessions" | "leases" | "watchers", number>
   >;
+  /** The secondary indexes; undefined if there are none. */
+  readonly indexes?: Contents["indexes"];
 }
 
 export function summaryOf(group: Group): ReplicaSummary {
   const { core, store } = group;
   const { appliedIndex, clusterId, compactRevision, hash, restore } =
     store.state;
+  const { indexes, ...contents } = store.contents;
   return {
     group: group.id,
     member: group.member,
@@ -88,8 +92,9 @@ export function summaryOf(group: Group): ReplicaSummary {
     hasSameData: group.stateCheck.verdict === "same",
     counts: {
       ...store.metrics,
-      ...store.contents,
+      ...contents,
       watchers: group.watchers.size,
     },
+    indexes,
   };
 }

@@ -77,6 +77,7 @@ export function replicaStatus(replica: ReplicaSummary | undefined) {
     stateHash: replica?.stateHash.toString(16).padStart(8, "0") ?? "",
     keys: replica?.counts.keys ?? 0,
     messages: replica?.counts.messages ?? 0,
+    indexes: replica?.indexes,
   };
 }
 

@@ -20,7 +20,7 @@ import {
   DEFAULT,
   type GroupPlacement,
 } from "../store/catalogue.ts";
-import type { Contents } from "../store/index/key_census.ts";
+import { addContents, type Contents } from "../store/index/key_census.ts";
 import type {
   ChangeDatabasesRequest,
   CreateDatabase,
@@ -475,19 +475,16 @@ export class AdminService {
     return { databases, drainingNodes, restoring };
   }
 
-  /** The keys and messages in all shards of a database; 0 if the caller may not count them. */
+  /** What all shards of a database hold; nothing if the caller may not count that. */
   #contentsOf(
     { name, groups }: { name: string; groups: readonly string[] },
     caller: CallOptions["caller"],
   ): Contents {
-    const total = { keys: 0, messages: 0 };
-    if (!this.mayCount(caller, name)) return total;
-    for (const id of name === DEFAULT ? [DEFAULT] : groups) {
-      const { keys, messages } = this.#options.contentsOf(id);
-      total.keys += keys;
-      total.messages += messages;
-    }
-    return total;
+    const empty = { keys: 0, messages: 0 };
+    if (!this.mayCount(caller, name)) return empty;
+    return (name === DEFAULT ? [DEFAULT] : groups)
+      .map((id) => this.#options.contentsOf(id))
+      .reduce(addContents, empty);
   }
 
   /**

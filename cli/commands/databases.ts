@@ -6,6 +6,7 @@
 
 import { format } from "@std/fmt/bytes";
 import { DkvError } from "../../base/errors.ts";
+import { counted } from "../../base/text.ts";
 import type {
   Client,
   DatabaseInfo,
@@ -125,6 +126,7 @@ export function overviewOf(list: DatabaseList): string[] {
       return trouble === null ? [] : [`${name}: ${trouble}`];
     }),
     ...list.databases.flatMap(quotaWarningsOf),
+    ...list.databases.flatMap(indexWarningsOf),
     ...list.databases.flatMap(({ name, leaderPlace }) =>
       leaderPlace ? [`${name}: leaders belong at ${leaderPlace}`] : []
     ),
@@ -153,10 +155,11 @@ function troubleOf(shards: DatabaseInfo["shards"]): string | null {
 
 /**
  * A line for each quota of a database that is nearly used up. The table alone doesn't show that:
- * each shard has only its part of the quota, and messages count towards the quota of keys.
+ * each shard has only its part of the quota, and messages and index entries count towards the quota
+ * of keys.
  */
 function quotaWarningsOf(
-  { name, shards, quota, keys, messages }: DatabaseInfo,
+  { name, shards, quota, keys, messages, indexes }: DatabaseInfo,
 ): string[] {
   const largestBytes = Math.max(0, ...shards.map(({ bytes }) => bytes));
   const where = shards.length > 1 ? " in its largest shard" : "";
@@ -167,7 +170,7 @@ function quotaWarningsOf(
       unit: `bytes${where}`,
     },
     {
-      used: keys + KEYS_PER_MESSAGE * messages,
+      used: keys + KEYS_PER_MESSAGE * messages + (indexes?.entries ?? 0),
       limit: quota.keys,
       unit: "keys",
     },
@@ -177,6 +180,21 @@ function quotaWarningsOf(
     if (percent < QUOTA_WARNING_PERCENT) return [];
     return [`${name}: uses ${percent} % of its quota of ${unit}`];
   });
+}
+
+/** A line for a database with indexes that can't be queried, if it has any. */
+export function indexWarningsOf(
+  { name, indexes }: Pick<DatabaseInfo, "name" | "indexes">,
+): string[] {
+  const { building = 0, failed = 0 } = indexes ?? {};
+  const parts = [
+    failed > 0 && `${counted(failed, "index", "indexes")} failed`,
+    building > 0 && `${counted(building, "index", "indexes")} being built`,
+  ].filter(Boolean);
+  if (parts.length === 0) return [];
+  return [
+    `${name}: ${parts.join(", ")}; see dkv index list --database ${name}`,
+  ];
 }
 
 /** A line that names the databases with a shard without a known leader, if there are any. */

@@ -50,7 +50,7 @@ import {
   table,
   yellow,
 } from "../terminal.ts";
-import { leaderlessOf, overviewOf } from "./databases.ts";
+import { indexWarningsOf, leaderlessOf, overviewOf } from "./databases.ts";
 
 const INTERVAL_MS = 1000;
 const WAIT_INTERVAL_MS = 250;
@@ -78,7 +78,7 @@ export const status = command({
     "The first line says how many nodes the cluster can lose. If it doesn't accept writes, the exit code is 5.",
     "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
     "TZDATA is the release of the time zone rules with which the node computes schedules.",
-    "KEYS and MESSAGES count the database default. A second table has all databases, if there are others.",
+    "KEYS and MESSAGES count the database default. A second table has all databases, if there are others. A line names each database with an index that has failed or is being built.",
   ],
   examples: ["dkv status", "dkv status --json"],
   synonyms: ["endpoint-status"],
@@ -168,10 +168,11 @@ async function printJson(
   const list = await monitor.databases(rows).catch((error) => {
     if (!(error instanceof DkvError)) throw error;
   });
-  const counts = list?.databases.map(({ name, keys, messages }) => ({
+  const counts = list?.databases.map(({ name, keys, messages, indexes }) => ({
     name,
     keys,
     messages,
+    indexes,
   }));
   for (const { address: endpoint, status, cause, ...row } of rows) {
     const error = row.isStalled ? STALLED : row.error;
@@ -197,7 +198,12 @@ async function show(
       return [`Cannot list the databases: ${oneLine(error.message)}`];
     },
   );
-  if (databases !== null) await out.line(`\n${databases.join("\n")}`);
+  if (databases !== null) return await out.line(`\n${databases.join("\n")}`);
+  const { indexes } = rows.flatMap(({ status }) => status ?? [])
+    .sort((a, b) => b.appliedIndex - a.appliedIndex)[0] ?? {};
+  for (const line of indexWarningsOf({ name: "default", indexes })) {
+    await out.line(yellow(line));
+  }
 }
 
 /** The highest known log index. A node's lag is its distance from this index. */

@@ -149,7 +149,7 @@ function begin(
     shiftMs,
   };
   const { keys } = store.metrics;
-  const { contents } = store;
+  const { indexes: _, ...contents } = store.contents;
   return describe("section", { group, name, sinceIndex, end, keys, contents });
 }
 

@@ -3103,6 +3103,47 @@ export function readListIndexesResponse(reader: pb.Reader): ListIndexesResponse 
   return { header: $header, indexes: $indexes, cursor: $cursor };
 }
 
+/** The number of indexes in each state, and their size. */
+export interface IndexCounts {
+  /** The indexes that can be queried. */
+  readonly ready: number;
+  /** The indexes whose build hasn't ended. */
+  readonly building: number;
+  /** The indexes whose build has failed. */
+  readonly failed: number;
+  /** The entries of all indexes. Each counts as a key towards a quota. */
+  readonly entries: number;
+}
+
+export function readIndexCounts(reader: pb.Reader): IndexCounts {
+  let $ready: IndexCounts["ready"] = 0;
+  let $building: IndexCounts["building"] = 0;
+  let $failed: IndexCounts["failed"] = 0;
+  let $entries: IndexCounts["entries"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $ready = reader.int64("ready");
+        break;
+      }
+      case 16: {
+        $building = reader.int64("building");
+        break;
+      }
+      case 24: {
+        $failed = reader.int64("failed");
+        break;
+      }
+      case 32: {
+        $entries = reader.int64("entries");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { ready: $ready, building: $building, failed: $failed, entries: $entries };
+}
+
 /** The record that an index has refused. */
 export interface IndexViolation {
   /** The name of the index. */
@@ -4885,6 +4926,8 @@ export interface StatusResponse {
   readonly messages: number;
   /** The release of the IANA time zone database that the node uses for schedules, such as 2026f. */
   readonly timeZoneVersion: string;
+  /** Absent if there are no indexes, and unless the user may read all keys. */
+  readonly indexes?: IndexCounts | undefined;
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -4926,6 +4969,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $timeMs: StatusResponse["timeMs"] = 0;
   let $messages: StatusResponse["messages"] = 0;
   let $timeZoneVersion: StatusResponse["timeZoneVersion"] = "";
+  let $indexes: StatusResponse["indexes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4980,6 +5024,12 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
       }
       case 568: {
         $messages = reader.int64("messages");
+        break;
+      }
+      case 722: {
+        const outer = reader.enter();
+        $indexes = readIndexCounts(reader);
+        reader.leave(outer);
         break;
       }
       case 104: {
@@ -5085,11 +5135,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $defaultAppliedIndex = reader.int64("defaultAppliedIndex");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes };
 }
 
 export interface ChangeMembersRequest {
@@ -5834,6 +5884,8 @@ export interface Database {
   readonly keys: number;
   /** The number of messages in all queues, in any state. It is counted like `keys`. */
   readonly messages: number;
+  /** The indexes in all shards, counted like `keys`. Absent if there are none. */
+  readonly indexes?: IndexCounts | undefined;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -5844,6 +5896,7 @@ export function readDatabase(reader: pb.Reader): Database {
   let $leaderPlace: Database["leaderPlace"];
   let $keys: Database["keys"] = 0;
   let $messages: Database["messages"] = 0;
+  let $indexes: Database["indexes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5879,11 +5932,17 @@ export function readDatabase(reader: pb.Reader): Database {
         $messages = reader.int64("messages");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12]);
+      case 106: {
+        const outer = reader.enter();
+        $indexes = readIndexCounts(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13]);
     }
   }
   $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages };
+  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes };
 }
 
 /** A shard of a database, or all of a database that isn't sharded. */

@@ -7509,6 +7509,62 @@ export function writeListIndexesResponse(writer: pb.Writer, message: ListIndexes
   }
 }
 
+/** The number of indexes in each state, and their size. */
+export interface IndexCounts {
+  /** The indexes that can be queried. */
+  readonly ready: number;
+  /** The indexes whose build hasn't ended. */
+  readonly building: number;
+  /** The indexes whose build has failed. */
+  readonly failed: number;
+  /** The entries of all indexes. Each counts as a key towards a quota. */
+  readonly entries: number;
+}
+
+export function readIndexCounts(reader: pb.Reader): IndexCounts {
+  let $ready: IndexCounts["ready"] = 0;
+  let $building: IndexCounts["building"] = 0;
+  let $failed: IndexCounts["failed"] = 0;
+  let $entries: IndexCounts["entries"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $ready = reader.int64("ready");
+        break;
+      }
+      case 16: {
+        $building = reader.int64("building");
+        break;
+      }
+      case 24: {
+        $failed = reader.int64("failed");
+        break;
+      }
+      case 32: {
+        $entries = reader.int64("entries");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { ready: $ready, building: $building, failed: $failed, entries: $entries };
+}
+
+export function writeIndexCounts(writer: pb.Writer, message: IndexCounts): void {
+  if (message.ready !== 0) {
+    writer.int64(1, message.ready);
+  }
+  if (message.building !== 0) {
+    writer.int64(2, message.building);
+  }
+  if (message.failed !== 0) {
+    writer.int64(3, message.failed);
+  }
+  if (message.entries !== 0) {
+    writer.int64(4, message.entries);
+  }
+}
+
 /** The record that an index has refused. */
 export interface IndexViolation {
   /** The name of the index. */
@@ -10388,6 +10444,8 @@ export interface StatusResponse {
   readonly messages: number;
   /** The release of the IANA time zone database that the node uses for schedules, such as 2026f. */
   readonly timeZoneVersion: string;
+  /** Absent if there are no indexes, and unless the user may read all keys. */
+  readonly indexes?: IndexCounts | undefined;
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -10429,6 +10487,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $timeMs: StatusResponse["timeMs"] = 0;
   let $messages: StatusResponse["messages"] = 0;
   let $timeZoneVersion: StatusResponse["timeZoneVersion"] = "";
+  let $indexes: StatusResponse["indexes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10483,6 +10542,12 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
       }
       case 568: {
         $messages = reader.int64("messages");
+        break;
+      }
+      case 722: {
+        const outer = reader.enter();
+        $indexes = readIndexCounts(reader);
+        reader.leave(outer);
         break;
       }
       case 104: {
@@ -10588,10 +10653,10 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $defaultAppliedIndex = reader.int64("defaultAppliedIndex");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54]);
     }
   }
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -10712,6 +10777,11 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   }
   if (message.timeZoneVersion !== "") {
     writer.string(85, message.timeZoneVersion);
+  }
+  if (message.indexes !== undefined) {
+    const opened = writer.open(90);
+    writeIndexCounts(writer, message.indexes);
+    writer.close(opened);
   }
 }
 
@@ -12060,6 +12130,8 @@ export interface Database {
   readonly keys: number;
   /** The number of messages in all queues, in any state. It is counted like `keys`. */
   readonly messages: number;
+  /** The indexes in all shards, counted like `keys`. Absent if there are none. */
+  readonly indexes?: IndexCounts | undefined;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -12070,6 +12142,7 @@ export function readDatabase(reader: pb.Reader): Database {
   let $leaderPlace: Database["leaderPlace"];
   let $keys: Database["keys"] = 0;
   let $messages: Database["messages"] = 0;
+  let $indexes: Database["indexes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -12105,11 +12178,17 @@ export function readDatabase(reader: pb.Reader): Database {
         $messages = reader.int64("messages");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12]);
+      case 106: {
+        const outer = reader.enter();
+        $indexes = readIndexCounts(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13]);
     }
   }
   $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages };
+  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes };
 }
 
 export function writeDatabase(writer: pb.Writer, message: Database): void {
@@ -12137,6 +12216,11 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
   }
   if (message.messages !== 0) {
     writer.int64(12, message.messages);
+  }
+  if (message.indexes !== undefined) {
+    const opened = writer.open(13);
+    writeIndexCounts(writer, message.indexes);
+    writer.close(opened);
   }
 }
 

@@ -2562,6 +2562,8 @@ export interface GroupLoad {
   readonly keys: number;
   /** The number of messages in all queues. */
   readonly messages: number;
+  /** Absent if the group has no secondary indexes. */
+  readonly indexes?: GroupIndexes | undefined;
 }
 
 export function readGroupLoad(reader: pb.Reader): GroupLoad {
@@ -2572,6 +2574,7 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
   let $reads: GroupLoad["reads"] = 0;
   let $keys: GroupLoad["keys"] = 0;
   let $messages: GroupLoad["messages"] = 0;
+  let $indexes: GroupLoad["indexes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2603,10 +2606,16 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         $messages = reader.uint64("messages");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12]);
+      case 106: {
+        const outer = reader.enter();
+        $indexes = readGroupIndexes(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13]);
     }
   }
-  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, keys: $keys, messages: $messages };
+  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, keys: $keys, messages: $messages, indexes: $indexes };
 }
 
 export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
@@ -2630,6 +2639,67 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
   }
   if (message.messages !== 0) {
     writer.uint64(12, message.messages);
+  }
+  if (message.indexes !== undefined) {
+    const opened = writer.open(13);
+    writeGroupIndexes(writer, message.indexes);
+    writer.close(opened);
+  }
+}
+
+/** The secondary indexes of a group, as `IndexCounts` in kvstore.proto. */
+export interface GroupIndexes {
+  /** The indexes that can be queried. */
+  readonly ready: number;
+  /** The indexes whose build hasn't ended. */
+  readonly building: number;
+  /** The indexes whose build has failed. */
+  readonly failed: number;
+  /** The entries of all indexes. */
+  readonly entries: number;
+}
+
+export function readGroupIndexes(reader: pb.Reader): GroupIndexes {
+  let $ready: GroupIndexes["ready"] = 0;
+  let $building: GroupIndexes["building"] = 0;
+  let $failed: GroupIndexes["failed"] = 0;
+  let $entries: GroupIndexes["entries"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $ready = reader.uint64("ready");
+        break;
+      }
+      case 16: {
+        $building = reader.uint64("building");
+        break;
+      }
+      case 24: {
+        $failed = reader.uint64("failed");
+        break;
+      }
+      case 32: {
+        $entries = reader.uint64("entries");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { ready: $ready, building: $building, failed: $failed, entries: $entries };
+}
+
+export function writeGroupIndexes(writer: pb.Writer, message: GroupIndexes): void {
+  if (message.ready !== 0) {
+    writer.uint64(1, message.ready);
+  }
+  if (message.building !== 0) {
+    writer.uint64(2, message.building);
+  }
+  if (message.failed !== 0) {
+    writer.uint64(3, message.failed);
+  }
+  if (message.entries !== 0) {
+    writer.uint64(4, message.entries);
   }
 }
 

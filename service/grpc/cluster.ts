@@ -66,7 +66,7 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
         ...all,
         header: { ...header(), revision: all.revision },
         ...!admin.mayCount(caller, name ?? DEFAULT) &&
-          { keys: 0, messages: 0, stateHash: "" },
+          { keys: 0, messages: 0, indexes: undefined, stateHash: "" },
         ...all.weakestShard !== "" && !mayUse(all.weakestShard) &&
           { weakestShard: "another database" },
       };

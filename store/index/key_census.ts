@@ -1,7 +1,7 @@
 /**
  * Counts the keys of an index as users think of them. A message of a queue takes up to three
- * bookkeeping keys (`store/queues/keys.ts`), and a lock takes some, too. Without this count, a
- * status would have to show them as keys, or visit every queue.
+ * bookkeeping keys (`store/queues/keys.ts`), and locks and secondary indexes take some, too.
+ * Without this count, a status would have to show them as keys, or visit every queue.
  *
  * @module
  */
@@ -10,6 +10,7 @@ import {
   BOOKKEEPING,
   bookkeepingKey,
 } from "../../proto/formats/bookkeeping.ts";
+import type { IndexCounts } from "../../proto/generated/kvstore.ts";
 import type { KeyView } from "./key_arena.ts";
 
 /** What a database or a shard holds. */
@@ -18,6 +19,24 @@ export interface Contents {
   readonly keys: number;
   /** The messages of all queues, in any state. */
   readonly messages: number;
+  /** The secondary indexes, which the store adds to the census. Undefined if there are none. */
+  readonly indexes?: IndexCounts | undefined;
+}
+
+/** What two shards hold together. */
+export function addContents(a: Contents, b: Contents): Contents {
+  const sum = (count: keyof IndexCounts) =>
+    (a.indexes?.[count] ?? 0) + (b.indexes?.[count] ?? 0);
+  return {
+    keys: a.keys + b.keys,
+    messages: a.messages + b.messages,
+    indexes: (a.indexes ?? b.indexes) && {
+      ready: sum("ready"),
+      building: sum("building"),
+      failed: sum("failed"),
+      entries: sum("entries"),
+    },
+  };
 }
 
 const QUEUE_KEYS = bookkeepingKey("queue", "");

@@ -55,6 +55,13 @@ export class Definitions {
     return this.#stored.size;
   }
 
+  /** The number of indexes in each state. */
+  get states(): { ready: number; building: number; failed: number } {
+    const building = this.#building.size;
+    const failed = this.#stored.size - this.#active.size;
+    return { ready: this.#active.size - building, building, failed };
+  }
+
   get hasActive(): boolean {
     return this.#active.size > 0;
   }

@@ -88,6 +88,7 @@ export function discardedKey(id: number): Key {
   return DISCARDED + encodeId(id);
 }
 
+export const ALL_ENTRIES: KeyRange = prefixRange(ENTRIES);
 export const ALL_DISCARDED: KeyRange = prefixRange(DISCARDED);
 
 export function idOfDiscarded(key: Key): number {

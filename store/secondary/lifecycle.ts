@@ -20,7 +20,7 @@
 import { KIB, LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
-import type { Index } from "../../proto/generated/kvstore.ts";
+import type { Index, IndexCounts } from "../../proto/generated/kvstore.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
@@ -31,6 +31,7 @@ import { quoteKey } from "./entries.ts";
 import type { IndexWriter } from "./index_writer.ts";
 import {
   ALL_DISCARDED,
+  ALL_ENTRIES,
   definitionKey,
   discardedKey,
   entriesRange,
@@ -43,7 +44,7 @@ const DELETE_STEP = { entries: 2000, bytes: 256 * KIB };
 
 /** What {@linkcode IndexLifecycle} needs from the store. */
 export interface IndexLifecycleNeeds extends BuildNeeds {
-  readonly mvcc: BuildNeeds["mvcc"] & Pick<Mvcc, "revision" | "find">;
+  readonly mvcc: BuildNeeds["mvcc"] & Pick<Mvcc, "revision" | "find" | "count">;
   readonly definitions: Definitions;
   readonly writer: Pick<IndexWriter, "add" | "delete">;
 }
@@ -73,6 +74,13 @@ export class IndexLifecycle implements IndexWork {
 
   get hasDiscarded(): boolean {
     return this.#discarded.size > 0;
+  }
+
+  /** The numbers for the status and the metrics; undefined if there are no indexes. */
+  get counts(): IndexCounts | undefined {
+    if (this.#definitions.size === 0) return undefined;
+    const entries = this.#store.mvcc.count(ALL_ENTRIES, 0);
+    return { ...this.#definitions.states, entries };
   }
 
   /** See {@linkcode Definitions.load}. */
