@@ -1,7 +1,7 @@
 /**
- * Counts the state that isn't keys: queues, locks, users and other databases. `dkv export` and
- * `dkv revert` handle only keys, and print these counts, so that nobody deletes a database in the
- * belief that its export has everything.
+ * Counts the state that isn't keys: indexes, queues, locks, users and other databases. `dkv export`
+ * and `dkv revert` handle only keys, and print these counts, so that nobody deletes a database in
+ * the belief that its export has everything.
  *
  * Each description is a phrase that can follow "leaves out". Counting needs a majority and
  * permissions, but must not fail a command that has done its work. So without a count, the phrase
@@ -15,8 +15,9 @@ import { compareBytes } from "../base/byte_order.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { prefixEnd, toLatin1 } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
-import { counted, formatCount, listed } from "../base/text.ts";
+import { counted, formatCount, listed, printable } from "../base/text.ts";
 import type { Client } from "../client/client.ts";
+import { toBytes } from "../client/keys.ts";
 import { Users } from "../client/users.ts";
 import { MESSAGE_STATES } from "../proto/formats/queue_path.ts";
 import {
@@ -30,6 +31,8 @@ import {
 export const BRIEFLY = { timeoutMs: 3000 };
 /** The schedules of this many queues are read at once. */
 const QUEUE_CALLS_MAX = 32;
+/** A description counts all indexes, but names only this many. */
+const NAMED_INDEXES_MAX = 5;
 
 /** The connection to a shard, or to a database without shards. */
 type Shard = Pick<Client, "request">;
@@ -138,6 +141,30 @@ export class LockCounter {
     if (this.#locks === 1) return "1 lock or election";
     return `${formatCount(this.#locks)} locks or elections`;
   }
+}
+
+/** Names the indexes that cover keys of a range; null if there are none. */
+export async function describeIndexes(
+  client: Pick<Client, "indexes">,
+  { start, end }: Range,
+): Promise<string | null> {
+  let all;
+  try {
+    all = await client.indexes.list(BRIEFLY);
+  } catch (error) {
+    if (!(error instanceof DkvError)) throw error;
+    return error.code === "PERMISSION_DENIED" ? null : "any indexes";
+  }
+  const names = all.flatMap(({ prefix, name }) => {
+    const bytes = toBytes(prefix);
+    const overlaps = isWithin({ start, end }, bytes) ||
+      toLatin1(start).startsWith(toLatin1(bytes));
+    return overlaps ? [`${name} of ${printable(bytes) || "all keys"}`] : [];
+  });
+  if (names.length === 0) return null;
+  const some = names.slice(0, NAMED_INDEXES_MAX).join(", ");
+  const more = names.length > NAMED_INDEXES_MAX ? ", …" : "";
+  return `${counted(names.length, "index", "indexes")} (${some}${more})`;
 }
 
 /** Describes the other databases, the settings of the client's database, and the users. */

@@ -20,6 +20,7 @@ import { certs } from "./certs.ts";
 import { database } from "./databases.ts";
 import { compact, diff, history, revert } from "./history.ts";
 import { exporting, importing } from "./import_export.ts";
+import { index } from "./indexes.ts";
 import { browse, count, KEY_COMMANDS, list, watch } from "./keys.ts";
 import { elect, lease, lock, locks } from "./locks.ts";
 import { member } from "./members.ts";
@@ -93,7 +94,7 @@ const shell = command({
 /** The commands by task, in the order of the general help. */
 const GROUPS: Record<string, Commands> = {
   "One key": KEY_COMMANDS,
-  "Many keys": { list, count, browse, watch, txn },
+  "Many keys": { list, count, browse, watch, txn, index },
   "Look back": { history, diff, revert, compact },
   "Coordinate": { lease, lock, elect, locks, queue },
   "Save and load": { restore, backup, export: exporting, import: importing },

@@ -24,7 +24,12 @@ import { defined, number, text, toggle } from "../flags.ts";
 import { BatchWriter, Source } from "../importer.ts";
 import type { Invocation } from "../invocation.ts";
 import { ExportChecksum, formatRecord } from "../json_lines.ts";
-import { describeCluster, LockCounter, QueueCounter } from "../left_out.ts";
+import {
+  describeCluster,
+  describeIndexes,
+  LockCounter,
+  QueueCounter,
+} from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
 import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
@@ -119,12 +124,14 @@ async function noteLeftOut(
   const locks = new LockCounter();
   const count = (shard: Client) =>
     Promise.all([queues.add(shard, range), locks.add(shard, range)]);
-  const [ofCluster] = await Promise.all([
+  const [ofCluster, indexes] = await Promise.all([
     isEverything(range) ? describeCluster(client) : [],
+    describeIndexes(client, range),
     mapShards(cli, count, { client, ...PATIENT }),
   ]);
   const parts = [
     ...ofCluster,
+    indexes,
     queues.describe(),
     locks.describe(),
     ...exporter.describeLeftOut(),

@@ -301,19 +301,13 @@ export const list = command({
     ...DATABASE_FLAGS,
   },
   async run(cli) {
-    const { out, flags: { limit, reverse, "keys-only": keysOnly } } = cli;
+    const { limit, reverse, "keys-only": keysOnly } = cli.flags;
     const keys = listedKeys(cli);
     await using client = await connectReader(cli, keys);
     const state = await stateOf(cli, client);
     const options = defined({ ...state, keysOnly, reverse, limit });
-    const columns = keysOnly ? null : terminalColumns();
-    let count = 0;
-    for await (const entry of client.list({ ...keys, ...options })) {
-      count++;
-      if (cli.isJson) await cli.print(entryJson(entry, { keysOnly }), "");
-      else if (out.isTerminal) await out.line(entryText(entry, columns));
-      else await out.write(rawLine(entry.keyBytes, keysOnly ? null : entry));
-    }
+    const entries = client.list({ ...keys, ...options });
+    const count = await printEntries(cli, { entries, keysOnly });
     return count > 0 ? EXIT.done : EXIT.notFound;
   },
   operations: {
@@ -336,6 +330,23 @@ export const list = command({
     }),
   },
 });
+
+/** Prints a line for each entry, and returns how many they were. */
+export async function printEntries(
+  cli: Invocation,
+  { entries, keysOnly }: { entries: AsyncIterable<Entry>; keysOnly: boolean },
+): Promise<number> {
+  const { out } = cli;
+  const columns = keysOnly ? null : terminalColumns();
+  let count = 0;
+  for await (const entry of entries) {
+    count++;
+    if (cli.isJson) await cli.print(entryJson(entry, { keysOnly }), "");
+    else if (out.isTerminal) await out.line(entryText(entry, columns));
+    else await out.write(rawLine(entry.keyBytes, keysOnly ? null : entry));
+  }
+  return count;
+}
 
 /** The line of `dkv list` in a terminal with this width; only the key if `columns` is null. */
 function entryText(entry: Entry, columns: number | null): string {

@@ -43,6 +43,7 @@ export interface Kind {
 }
 
 const HOUR_MS = 3_600_000;
+const BY_EMAIL = { prefix: "user/", name: "email", unique: true };
 
 /** A kind of message. `create` must leave a message with the id `job` in that state. */
 function messages(state: string, create: Kind["create"]): Kind {
@@ -100,14 +101,6 @@ function denoKvKey({ database, name }: Place): Uint8Array {
 
 function openDenoKv({ cluster, database }: Place) {
   return openKv(cluster.addresses, { database, timeoutMs: 30_000 });
-}
-
-function indexedView({ kv }: Place) {
-  return kv.json<{ email: string }, { email: string }, "email">(
-    "user/",
-    undefined,
-    { indexes: { email: { unique: true } } },
-  );
 }
 
 async function settingsOf({ kv, database }: Place) {
@@ -185,13 +178,27 @@ export const KINDS: Readonly<Record<string, Kind>> = {
     keyOf: denoKvKey,
   },
 
+  "Indexes": {
+    create: ({ kv }) => kv.indexes.create(BY_EMAIL),
+    observe: ({ kv }) => kv.indexes.list(),
+    notice: /1 index \(email of user\/\)/,
+  },
+
   "Index entries": {
-    prepare: ({ kv, name }) =>
-      kv.json("user/").put(name, { email: "a@b.c" }, { ttlMs: HOUR_MS }),
-    create: (place) => indexedView(place).by("email").count(),
-    async observe(place) {
-      const view = indexedView(place);
-      return [await view.by("email").get("a@b.c") !== null];
+    async prepare({ kv, name }) {
+      await kv.indexes.create(BY_EMAIL);
+      await kv.put(`user/${name}`, "{}");
+    },
+    create: ({ kv, name }) => kv.put(`user/${name}`, '{"email":"a@b.c"}'),
+    async observe({ kv, name }) {
+      // An import brings no index, so create it as a program would. An existing index stays as it
+      // is.
+      await kv.indexes.create(BY_EMAIL);
+      const records = kv.indexes.query(BY_EMAIL, { equals: ["a@b.c"] });
+      return await Array.fromAsync(
+        records,
+        ({ key }) => key === `user/${name}`,
+      );
     },
     keyOf: ({ name }) => `user/${name}`,
   },

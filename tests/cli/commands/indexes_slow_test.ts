@@ -1,0 +1,204 @@
+/** The command `index`, and what the other commands do in a database with indexes. */
+
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { type Client, connect, json } from "../../../client/client.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  type TestCluster,
+} from "../../harness/cluster.ts";
+import { CommandLine, jsonLines } from "../command_line.ts";
+
+const PATIENT = { timeoutMs: 30_000 };
+const BY_RANK = { prefix: "r/", name: "rank", unique: true };
+/** More keys than a page of a revert, or a batch of an import, has. */
+const RANKED_KEYS = 140;
+
+interface Setting {
+  readonly cluster: TestCluster;
+  readonly kv: Client;
+  readonly dkv: CommandLine;
+}
+
+async function createQueryAndDrop({ kv, dkv }: Setting): Promise<void> {
+  await dkv.exits("index list", 1, /no indexes/);
+  const born = (year: number) => ({ $date: `${year}-01-01T00:00:00Z` });
+  await kv.put("p/ann", json({ city: "Oslo", born: born(1990), code: 25 }));
+  await kv.put("p/bob", json({ city: "Oslo", born: born(2010), code: "25" }));
+  await kv.put("p/cem", json({ city: "Rome", born: born(1980) }));
+  await dkv.exits("index create code", 2, /takes --prefix/);
+  await dkv.prints("index create code --prefix p/", /ready, with 2 entries/);
+  await dkv.prints("index create place --prefix p/ --fields city,born");
+  const finds = (words: string, keys: string) =>
+    dkv.prints(`index query ${words} --prefix p/ --keys-only`, keys);
+  await finds("code --equals 25", "p/ann\n");
+  await finds(`code --equals '"25"'`, "p/bob\n");
+  await finds("place --reverse --limit 2", "p/cem\np/bob\n");
+  const bound = JSON.stringify(born(2000));
+  await finds(`place --equals Oslo --from ${bound}`, "p/bob\n");
+  await finds(`place --equals Oslo --to ${bound}`, "p/ann\n");
+  await dkv.prints(
+    "index query place --prefix p/ --equals Oslo --count",
+    "2\n",
+  );
+  await dkv.exits("index query code --prefix p/ --equals 26", 1, "");
+  await dkv.exits(
+    "index query code --prefix p/ --equals [1]",
+    2,
+    /--equals takes/,
+  );
+
+  const duplicates = /"p\/ann" and "p\/bob"/;
+  await dkv.exits("index create city --prefix p/ --unique", 4, duplicates);
+  await dkv.prints("index", duplicates);
+  assertEquals(
+    (await dkv.json("index list")).map((
+      { name, state, entries },
+    ) => [name, state, entries]),
+    [["city", "failed", 0], ["code", "ready", 2], ["place", "ready", 3]],
+  );
+}
+
+async function showNoEntries({ cluster, kv, dkv }: Setting): Promise<void> {
+  const database = (await kv.status()).database || "default";
+  await dkv.prints("list --keys-only", "p/ann\np/bob\np/cem\n");
+  await dkv.prints("count", "3\n");
+  await dkv.prints("browse", /^ +3 .* p\/\n$/);
+  await dkv.prints("diff --prefix p/ --revision 1", /^(created\tp\/.*\n){3}$/);
+  await dkv.prints("status", new RegExp(`${database}: 1 index failed`));
+  const [status] = await dkv.json("status");
+  const counts = status.databases?.at(-1) ?? status;
+  assertEquals([counts.keys, counts.indexes], [3, {
+    ready: 2,
+    building: 0,
+    failed: 1,
+    entries: 5,
+  }]);
+  const { text: metrics } = await cluster.page("node1", "/metrics");
+  for (
+    const line of [
+      `dkv_database_keys{database="${database}"} 3\n`,
+      `dkv_database_indexes{database="${database}",state="failed"} 1\n`,
+    ]
+  ) assert(metrics.includes(line), line);
+  const { out, err } = await dkv.run("export p/");
+  assertEquals(jsonLines(out).filter((line) => "value" in line).length, 3);
+  assertMatch(
+    err,
+    /leaves out 3 indexes \(city of p\/, code of p\/, place of p\/\)/,
+  );
+  for (const name of ["city", "code", "place"]) {
+    await dkv.prints(
+      `index drop ${name} --prefix p/`,
+      `index ${name} dropped\n`,
+    );
+  }
+  await dkv.exits("index drop code --prefix p/", 4, /INDEX_NOT_FOUND/);
+}
+
+/** Replaces the keys below `r/`, so that the key with the number `at` has the rank `ranks[at]`. */
+async function setRanks(kv: Client, ranks: readonly number[]): Promise<number> {
+  await kv.delete({ prefix: "r/" });
+  const puts = await Promise.all(
+    ranks.map((rank, at) => kv.put(`r/${100 + at}`, json({ rank }))),
+  );
+  return Math.max(...puts.map(({ revision }) => revision));
+}
+
+/** The numbers of the keys, in the order of the index. */
+function ranking(kv: Client): Promise<number[]> {
+  return Array.fromAsync(
+    kv.indexes.query(BY_RANK),
+    ({ key }) => Number(key.slice(2)) - 100,
+  );
+}
+
+async function moveUniqueValues({ cluster, kv, dkv }: Setting): Promise<void> {
+  const ranks = [...Array(RANKED_KEYS).keys()];
+  const rotated = ranks.map((rank) => (rank + 1) % RANKED_KEYS);
+  const file = `'${cluster.path("ranks.jsonl")}'`;
+  await kv.indexes.create(BY_RANK);
+  const revision = await setRanks(kv, ranks);
+  await dkv.run(`export r/ --file ${file}`);
+  const revert = `revert --prefix r/ --revision ${revision}`;
+
+  // All keys form one cycle.
+  await setRanks(kv, rotated);
+  await dkv.prints(revert, `${RANKED_KEYS} keys reverted\n`);
+  assertEquals(await ranking(kv), ranks);
+  await setRanks(kv, rotated);
+  assertEquals((await dkv.json(`import ${file}`))[0].records, RANKED_KEYS);
+  assertEquals(await ranking(kv), ranks);
+
+  // The first and the last key swap their ranks, and a key outside the range takes the rank 1.
+  const last = RANKED_KEYS - 1;
+  for (
+    const line of [
+      `revert --from r/1 --to r/3 --revision ${revision}`,
+      `import ${file}`,
+    ]
+  ) {
+    await setRanks(kv, ranks.with(0, last).with(last, 0).with(1, 1000));
+    await kv.put("r/600", json({ rank: 1 }));
+    const { code, err } = await dkv.run(line);
+    assertEquals(code, 1, err);
+    assertMatch(err, /^dkv: left out r\/101\b.*r\/600.*UNIQUE_VIOLATION\)\n$/);
+    assertEquals(await ranking(kv), [...ranks.with(1, 500), 1]);
+  }
+}
+
+for (const shards of [0, 2]) {
+  clusterTest(`dkv index: with ${shards} shards`, ONE_NODE, async (cluster) => {
+    const database = shards > 0 ? "sharded" : "default";
+    if (shards > 0) {
+      await new CommandLine(cluster).prints(
+        `database create sharded --shards ${shards} --timeout 30s`,
+      );
+    }
+    await using kv = await connect(cluster.addresses, { ...PATIENT, database });
+    const dkv = new CommandLine(cluster, { env: { DKV_DATABASE: database } });
+    const setting = { cluster, kv, dkv };
+    await createQueryAndDrop(setting);
+    await showNoEntries(setting);
+    await moveUniqueValues(setting);
+  });
+}
+
+clusterTest(
+  "dkv index: a backup during a build is restored with the whole index",
+  ONE_NODE,
+  async (cluster) => {
+    const dkv = new CommandLine(cluster);
+    await using kv = await connect(cluster.addresses, PATIENT);
+    const records = 5000;
+    await Promise.all(
+      Array.from(
+        { length: records },
+        (_, rank) => kv.put(`r/${rank}`, json({ rank })),
+      ),
+    );
+    await kv.indexes.create(BY_RANK, { wait: false });
+    const file = `'${cluster.path("all.backup")}' --timeout 30s`;
+    await dkv.prints(`backup ${file}`, /with 5,000 keys, /);
+    await dkv.run(`restore ${file} --database default --as copy`);
+    await using copy = await connect(cluster.addresses, {
+      ...PATIENT,
+      database: "copy",
+    });
+    await eventually(
+      "the end of the build",
+      async () => (await copy.indexes.list())[0]?.state === "ready",
+    );
+    assertEquals(await copy.indexes.count(BY_RANK), records);
+
+    // The new name would change the key of this record, but not its entry.
+    await kv.indexes.create({ prefix: "denokv/", name: "rank" });
+    await kv.put("denokv/default/raw", json({ rank: 1 }));
+    await dkv.prints(`backup ${file}`);
+    const { err } = await dkv.run(
+      `restore ${file} --database default --as other`,
+    );
+    assertMatch(err, /would rename "denokv\/default\/raw".*RESTORE_REFUSED/);
+  },
+);
