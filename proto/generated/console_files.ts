@@ -66,6 +66,7 @@ import proto_formats_denokv_keys_ts from "../../proto/formats/denokv_keys.ts" wi
 import proto_formats_denokv_value_ts from "../../proto/formats/denokv_value.ts" with { type: "text" };
 import proto_formats_folder_ts from "../../proto/formats/folder.ts" with { type: "text" };
 import proto_formats_heartbeat_ts from "../../proto/formats/heartbeat.ts" with { type: "text" };
+import proto_formats_index_text_ts from "../../proto/formats/index_text.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
 import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
@@ -82,6 +83,7 @@ import service_console_code_editor_ts from "../../service/console/code_editor.ts
 import service_console_display_ts from "../../service/console/display.ts" with { type: "text" };
 import service_console_editor_ts from "../../service/console/editor.ts" with { type: "text" };
 import service_console_history_ts from "../../service/console/history.ts" with { type: "text" };
+import service_console_indexes_ts from "../../service/console/indexes.ts" with { type: "text" };
 import service_console_keys_ts from "../../service/console/keys.ts" with { type: "text" };
 import service_console_live_ts from "../../service/console/live.ts" with { type: "text" };
 import service_console_location_ts from "../../service/console/location.ts" with { type: "text" };
@@ -119,6 +121,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/denokv_value.ts": proto_formats_denokv_value_ts,
   "proto/formats/folder.ts": proto_formats_folder_ts,
   "proto/formats/heartbeat.ts": proto_formats_heartbeat_ts,
+  "proto/formats/index_text.ts": proto_formats_index_text_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
   "proto/formats/revert.ts": proto_formats_revert_ts,
@@ -135,6 +138,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "service/console/display.ts": service_console_display_ts,
   "service/console/editor.ts": service_console_editor_ts,
   "service/console/history.ts": service_console_history_ts,
+  "service/console/indexes.ts": service_console_indexes_ts,
   "service/console/keys.ts": service_console_keys_ts,
   "service/console/live.ts": service_console_live_ts,
   "service/console/location.ts": service_console_location_ts,

@@ -57,7 +57,8 @@ const url = new URL(".", location.href).href.slice(0, -1);
 const token = sessionStorage.getItem("token") ?? "";
 const channel = new FetchChannel(url, { connecting: { tls: null, token } });
 
-const WRITE_REGEXP = /\/(Change\w+|Delete|Transact|Revert|TransferLeadership)$/;
+const WRITE_REGEXP =
+  /\/(Change\w+|Delete|Transact|CreateIndexes|DropIndex|Revert|TransferLeadership)$/;
 
 /**
  * The state for write ids, by which a node recognizes a write that arrives twice. The console never

@@ -151,18 +151,21 @@ export function quoted(words: readonly string[]): string {
 
 /**
  * Formats a `dkv` command. An option that is false is left out, and an option that is true has no
- * value. The option `database` may name a shard, and is printed as its database. Pass it even for
- * `default`, because the user who runs the command may have another default database.
+ * value. An array repeats its option. The option `database` may name a shard, and is printed as its
+ * database. Pass it even for `default`, because the user who runs the command may have another
+ * default database.
  */
 export function commandText(
   name: string,
   operands: readonly string[],
-  options: Readonly<Record<string, string | boolean>> = {},
+  options: Readonly<Record<string, string | boolean | readonly string[]>> = {},
 ): string {
   const flags = Object.entries(options).flatMap(([name, given]) => {
     if (typeof given === "boolean") return given ? `--${name}` : [];
-    const value = name === "database" ? databaseOf(given) : given;
-    return /^[^-]/.test(value) ? [`--${name}`, value] : `--${name}=${value}`;
+    return [given].flat().flatMap((text) => {
+      const value = name === "database" ? databaseOf(text) : text;
+      return /^[^-]/.test(value) ? [`--${name}`, value] : `--${name}=${value}`;
+    });
   });
   const isAmbiguous = operands.some((operand) => operand.startsWith("-"));
   const words = isAmbiguous ? [flags, "--", operands] : [operands, flags];

@@ -159,15 +159,23 @@ export function Keys(props: PageProps): ComponentChildren {
       div({ class: "bar fields" }, fields),
       div({ class: "tree" }, ul(null, top)),
     ),
-    key !== undefined
-      ? h(KeyPanel, { ...props, key, selected: key })
-      : folder !== undefined
-      ? h(FolderPanel, { ...props, selected: folder })
-      : section(
-        { class: "card hint" },
-        empty("Select a key to see its value."),
-      ),
+    key !== undefined ? h(KeyPanel, { ...props, key, selected: key }) : div(
+      { class: "stack" },
+      folder !== undefined
+        ? h(FolderPanel, { ...props, selected: folder })
+        : section(
+          { class: "card hint" },
+          empty("Select a key to see its value."),
+        ),
+      h(IndexCards, { ...props, prefix: folder ?? prefix }),
+    ),
   );
+}
+
+/** Loads the module for indexes after the tree, which most visits of this page are for. */
+function IndexCards(props: PageProps & { prefix: Bytes }): ComponentChildren {
+  const module = useLoad(() => import("./indexes.ts"), []);
+  return when(module, ({ Indexes }) => h(Indexes, props));
 }
 
 type LevelProps = PageProps & Query & { readonly isTop?: boolean };

@@ -19,7 +19,7 @@ import { hasCode } from "../../base/errors.ts";
 import type { ClientMethod } from "../../base/protobuf.ts";
 import type { Database } from "../../proto/generated/console.ts";
 import { call } from "./api.ts";
-import { currentPlace, type Parameters } from "./location.ts";
+import { currentPlace, href, type Parameters } from "./location.ts";
 
 type Tag<Name extends keyof JSX.IntrinsicElements> = (
   attributes: JSX.IntrinsicElements[Name] | null,
@@ -135,16 +135,24 @@ export function useCall<Request extends object, Response>(
  * `isBusy` is true while the work runs, and `alert` shows its error afterwards.
  */
 export function useAttempt(firstProblem = "") {
-  /** The message of the last error; empty if there was none, and null while the work runs. */
-  const [problem, setProblem] = useState<string | null>(firstProblem);
+  /** The last error in words; empty if there was none, and null while the work runs. */
+  const [problem, setProblem] = useState<ComponentChildren>(firstProblem);
   const handler = (work: (event: Event) => unknown) => (event: Event) => {
     event.preventDefault();
     setProblem(null);
     Promise.resolve(event).then(work)
-      .then(() => setProblem(""), (error) => setProblem(error.message));
+      .then(() => setProblem(""), (error) => setProblem(problemOf(error)));
   };
   const alert = problem && p({ class: "state failed", role: "alert" }, problem);
   return { handler, alert, isBusy: problem === null };
+}
+
+/** The message of an error. After a duplicate, a link opens the other key in a new tab. */
+function problemOf(error: Error): ComponentChildren {
+  const key = hasCode(error, "UNIQUE_VIOLATION") && error.violation?.otherKey;
+  if (!key) return error.message;
+  const link = { href: href("keys", { key }), target: "_blank" };
+  return [error.message, " ", tags.a(link, "Show the other key")];
 }
 
 /** Shows the data, or that it is loading, forbidden or has failed. */

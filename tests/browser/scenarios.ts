@@ -156,6 +156,60 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     assertEquals((await kv.get("it's"))?.text(), "ü");
   },
 
+  async "create, query and drop an index, which refuses a duplicate"(
+    { kv, tab },
+  ) {
+    await Promise.all(
+      Array.from(
+        { length: 30 },
+        (_, at) => kv.put(`staff/${100 + at}`, `{"team":"ops","badge":${at}}`),
+      ),
+    );
+    await tab.go("keys?folder=staff/");
+    await tab.press("New index");
+    await tab.fill("Name", "team", tab.dialog);
+    await tab.dialog.getByLabel("Unique").selectOption("yes");
+    await tab.press("Create", tab.dialog);
+    await tab.see(/"staff\/100" and "staff\/101"/, tab.dialog);
+    await tab.fill("Name", "badge", tab.dialog);
+    await tab.fill("Fields", "team, badge", tab.dialog);
+    await tab.press("Create", tab.dialog);
+    await tab.see("failed");
+    await tab.follow(/^badge$/);
+    await tab.see("staff/124");
+    await tab.press("Next page");
+    await tab.see("staff/129");
+    await tab.fill("team equals", "ops");
+    await tab.fill("Next field from", "9");
+    await tab.fill("Up to", "11");
+    await tab.press("Find");
+    await tab.see("staff/110");
+    const found = tab.page.getByRole("link", { name: /^staff\/1/ });
+    assertEquals(await found.allInnerTexts(), ["staff/109", "staff/110"]);
+    await tab.see(
+      "dkv index query badge --prefix staff/ --fields team,badge --unique --equals ops --from 9 --to 11",
+    );
+    await tab.assertAccessible();
+
+    await tab.follow("staff/110");
+    await tab.press("Edit");
+    await tab.page.getByRole("textbox", { name: "Value" }).fill(
+      '{"team":"ops","badge":9}',
+    );
+    await tab.press("Save");
+    const other = tab.page.getByRole("link", { name: "Show the other key" });
+    assertEquals(await other.getAttribute("href"), "#/keys?key=staff/109");
+    assertEquals((await kv.get("staff/110"))?.version, 1);
+
+    await tab.go("keys?folder=staff/");
+    for (const name of ["badge", "team"]) {
+      await tab.act(`Drop the index ${name}`, "Drop", { "to confirm": name });
+    }
+    await tab.see("No index has this prefix");
+    assertEquals(await kv.indexes.list(), []);
+    await kv.delete({ prefix: "staff/" });
+  },
+
   async "format JSON, change a TTL, rename, and see what others do"(
     { kv, tab },
   ) {
