@@ -586,6 +586,30 @@ testThree(
 );
 
 testThree(
+  "a single query is a parallel get, too",
+  async (kv, [leader, ...followers]) => {
+    leader.behave = ({ operations }) =>
+      operations.map(({ id }) => ({
+        id,
+        query: { count: 1 },
+        confirmedBy: "a",
+      }));
+    for (const follower of followers) {
+      follower.isWitness = true;
+      follower.behave = ({ operations, parallelGet: id }) =>
+        operations.length > 0
+          ? operations.map(({ id }) => ({ id, query: { count: 2 } }))
+          : [{ id, statement: { value: "a" } }];
+    }
+    const count = () => kv.indexes.count({ prefix: "", name: "n" });
+    await eventually(
+      "the leader's result counts",
+      async () => await count() === 1,
+    );
+  },
+);
+
+testThree(
   "a get that waits for its witness keeps its own signal, timeout and stack",
   async (kv, [leader, ...followers]) => {
     leader.behave = ({ operations }) =>

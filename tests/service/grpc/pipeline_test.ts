@@ -70,8 +70,12 @@ class Fixture {
   }
 
   /** Sends operations. By default they get the next id and the next sequence number. */
-  send(operations: readonly Partial<PipelineOperation>[]): void {
+  send(
+    operations: readonly Partial<PipelineOperation>[],
+    parallelGet?: number,
+  ): void {
     this.#call.emit("data", {
+      parallelGet,
       client: "c",
       doneBelow: Math.max(0, this.#sequence - 2000),
       operations: operations.map((operation) => ({
@@ -332,6 +336,37 @@ needs(
       "104 MALFORMED",
       "105 put",
       "106 2",
+    ]);
+  },
+);
+
+needs(
+  ["env"],
+  "grpc/pipeline: a parallel query skips the read index, unless it fails",
+  async () => {
+    const fixture = new Fixture();
+    const index = { prefix: "", name: "n", fields: ["n"], unique: false };
+    const call = { caller: TRUSTED, timeoutMs: null };
+    // The only replica has no follower that could confirm a read.
+    fixture.service.gate.confirmingStatements = () => ["statement"];
+    fixture.send([{ operation: indexQuery(index) }], 1);
+    await new Promise((resolve) => setImmediate(resolve));
+    assertEquals(fixture.responses, [], "a stale leader could lack the index");
+    assertEquals((await fixture.results(1)).map(outcome), [
+      "1 INDEX_NOT_FOUND",
+    ]);
+    const created = fixture.service.write({
+      type: "createIndexes",
+      indexes: [index],
+    }, call);
+    fixture.send([put("a")]);
+    await Promise.all([fixture.results(1), created]);
+    fixture.send([{ operation: indexQuery(index) }], 3);
+    await new Promise((resolve) => setImmediate(resolve));
+    const [result] = fixture.responses.at(-1)!.results;
+    assertEquals([outcome(result!), result!.confirmedBy], [
+      "3 query",
+      "statement",
     ]);
   },
 );

@@ -20,7 +20,7 @@ import type {
 } from "../../../proto/generated/kvstore.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
-import type { TransactRequest } from "../../../store/command.ts";
+import type { Request, TransactRequest } from "../../../store/command.ts";
 import type { Footprint } from "../../../store/footprint.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
 import { STEP_LIMITS } from "../../../store/pace.ts";
@@ -35,9 +35,11 @@ import {
 import { runs } from "../arbitrary.ts";
 import { FakeRows } from "../fake_rows.ts";
 import {
+  ALL,
   applyEntry,
   applyOne,
   del,
+  delRange,
   indexQuery,
   outcome,
   put,
@@ -90,6 +92,22 @@ function holds(store: Store, queried: QueriedRange): boolean {
   const applied = applyOne(store, comparing(queried));
   assertEquals(applied.type === "transact" && applied.succeeded, succeeded);
   return succeeded;
+}
+
+/** Applies a request, and yields at each of its pauses. */
+function* applyPausing(
+  store: Store,
+  request: Request,
+  keysPerStep: number,
+): Generator<void, void> {
+  const command = { origin: 1, id: 1, caller: TRUSTED, writeId: null, request };
+  const batch = { timeMs: 0, wallTimeMs: 0, commands: [command] };
+  const entry = { index: store.appliedIndex + 1, term: 1, batch };
+  store.beginStep(keysPerStep);
+  for (const _ of store.applyInSteps(entry)) {
+    yield;
+    store.beginStep(keysPerStep);
+  }
 }
 
 function countSteps(steps: Steps<unknown>): number {
@@ -238,22 +256,27 @@ Deno.test("index queries: large ranges are read, counted and compared in steps",
   applyOne(store, put("other"));
   assertGreater(stepsToCount(revision), 3);
 
-  const request = comparing(queried);
-  const command = { origin: 1, id: 1, caller: TRUSTED, writeId: null, request };
-  const batch = { timeMs: 0, wallTimeMs: 0, commands: [command] };
-  const entry = { index: store.appliedIndex + 1, term: 1, batch };
-  let pauses = 0;
-  store.beginStep(STEP_LIMITS.keysPerStep);
-  for (const _ of store.applyInSteps(entry)) {
-    store.beginStep(STEP_LIMITS.keysPerStep);
-    pauses++;
-  }
-  assertGreater(pauses, 3);
+  const { keysPerStep } = STEP_LIMITS;
+  assertGreater(
+    countSteps(applyPausing(store, comparing(queried), keysPerStep)),
+    3,
+  );
   const tooMany = { ...queried, count: LIMITS.comparedKeysMax + 1 };
   assertEquals(
     outcome(applyOne(store, comparing(tooMany))),
     "REQUEST_TOO_LARGE",
   );
+});
+
+Deno.test("index queries: a command that has paused doesn't show", () => {
+  const store = filledStore(20);
+  const requests = [indexQuery(INDEX), indexQuery(INDEX, { countOnly: true })];
+  const readAll = () => requests.map((request) => read(store, request));
+  const before = readAll();
+  const pauses = applyPausing(store, delRange(ALL), 3)
+    .map(() => assertEquals(readAll(), before));
+  assertGreater(pauses.toArray().length, 3);
+  assertEquals(read(store, indexQuery(INDEX)).entries, []);
 });
 
 Deno.test("index queries: a page is bounded in bytes, but has at least one record", () => {
