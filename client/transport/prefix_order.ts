@@ -5,6 +5,7 @@
  *
  * Later writes don't wait for the query, so the query may see them, as a list may.
  *
+ * @see docs/decisions.md#a-query-follows-earlier-writes-but-later-writes-dont-follow-it
  * @module
  */
 

@@ -6763,6 +6763,7 @@ export interface Index {
    * have one shard key.
    */
   readonly prefix: string;
+  /** Any text that isn't empty. */
   readonly name: string;
   /**
    * Paths into the value, such as `email` or `profile.city`. Entries sort by the first field, then
@@ -6820,7 +6821,9 @@ export function writeIndex(writer: pb.Writer, message: Index): void {
 
 /** An index and its state. */
 export interface IndexInfo {
+  /** The definition, with its fields. */
   readonly index: Index;
+  /** Only a ready index can be queried. */
   readonly state: IndexInfoState;
   /** The number of entries. */
   readonly entries: number;

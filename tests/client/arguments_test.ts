@@ -46,6 +46,8 @@ const ARGUMENTS: Readonly<Record<string, readonly unknown[]>> = {
   transferLeadership: ["node1"],
 };
 
+const INDEX = { prefix: "p/", name: "n" };
+
 type Call = (kv: Client) => unknown;
 
 /** Calls, each with the argument that the error must name. */
@@ -131,6 +133,13 @@ const WRONG: readonly (readonly [string, Call])[] = [
   ["lease", (kv) => kv.revoke(5 as never)],
   ["revision", (kv) => kv.compact("5" as never)],
   ["nodeId", (kv) => kv.transferLeadership(5 as never)],
+  ["prefix", (kv) => kv.indexes.create({ name: "n" } as never)],
+  ["uniq", (kv) => kv.indexes.create({ ...INDEX, uniq: true } as never)],
+  ["field", (kv) => kv.indexes.drop({ ...INDEX, fields: [5 as never] })],
+  ["timeout", (kv) => kv.indexes.list({ timeout: 5 } as never)],
+  ["equals", (kv) => kv.indexes.query(INDEX, { equals: "a" as never }).next()],
+  ["strat", (kv) => kv.indexes.count(INDEX, { range: { strat: 1 } as never })],
+  ["limit", (kv) => kv.indexes.page(INDEX, { limit: 0 })],
   ["name", (kv) => kv.databases.create(5 as never)],
   ["shards", (kv) => kv.databases.create("a", { shards: 0 })],
   ["byte", (kv) => kv.databases.setQuota("a", { byte: 5 } as never)],
@@ -202,6 +211,7 @@ Deno.test("arguments: every method is tested", () => {
     "request",
     "retry",
     "atomicWrite",
+    "indexes",
   ]);
 });
 
