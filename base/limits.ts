@@ -115,6 +115,10 @@ export const LIMITS = {
   indexBytesPerRecordMax: 512 * KIB,
   /** The index entries of all records that one write or transaction puts, counted the same way. */
   indexBytesPerWriteMax: 16 * MIB,
+  /** The records that one step of the build of an index reads. Writes wait for such a step. */
+  indexBuildStepRecords: 500,
+  /** The entries of a dropped index that one step deletes. */
+  indexDeleteStepEntries: 2000,
   /** The number of users, and also the number of roles. */
   usersMax: 100_000,
   /** The name of a user or a role. */

@@ -7,7 +7,7 @@
  * @module
  */
 
-import { KIB, MIB } from "../../base/limits.ts";
+import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { isUnindexable, parseRecord } from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
@@ -33,11 +33,10 @@ import type { IndexWriter } from "./index_writer.ts";
 import { prefixRange } from "./layout.ts";
 
 /**
- * A step ends at the first of these limits, after a few milliseconds. The writes of clients wait
- * for the step that is before them in the log.
+ * A step ends at the first of these limits or at `LIMITS.indexBuildStepRecords`, after a few
+ * milliseconds. The writes of clients wait for the step that is before them in the log.
  */
 export const STEP = {
-  records: 500,
   valueBytes: 1 * MIB,
   entryBytes: 256 * KIB,
 };
@@ -97,7 +96,10 @@ export function nextRecords(
   let bytes = 0;
   const { end } = prefixRange(index.prefix);
   mvcc.visit({ start: cursor, end }, (record) => {
-    if (records.length === STEP.records || bytes >= STEP.valueBytes) {
+    if (
+      records.length === LIMITS.indexBuildStepRecords ||
+      bytes >= STEP.valueBytes
+    ) {
       next = record.key;
       return false;
     }

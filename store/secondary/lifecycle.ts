@@ -39,8 +39,8 @@ import {
   idOfDiscarded,
 } from "./layout.ts";
 
-/** A step deletes entries up to the first of these limits. */
-const DELETE_STEP = { entries: 2000, bytes: 256 * KIB };
+/** A step deletes entries up to this size, or up to `LIMITS.indexDeleteStepEntries`. */
+const DELETE_STEP_BYTES = 256 * KIB;
 
 /** What {@linkcode IndexLifecycle} needs from the store. */
 export interface IndexLifecycleNeeds extends BuildNeeds {
@@ -213,7 +213,8 @@ export class IndexLifecycle implements IndexWork {
     let bytes = 0;
     let isDone = true;
     mvcc.visit(entriesRange(id), ({ key }) => {
-      isDone = keys.length < DELETE_STEP.entries && bytes < DELETE_STEP.bytes;
+      isDone = keys.length < LIMITS.indexDeleteStepEntries &&
+        bytes < DELETE_STEP_BYTES;
       if (isDone) keys.push(key);
       bytes += key.length;
       return isDone;
