@@ -14,6 +14,7 @@ import { compare, tls } from "./compare.ts";
 import { compaction } from "./compaction.ts";
 import { distance } from "./distance.ts";
 import { failover } from "./failover.ts";
+import { indexes } from "./indexes.ts";
 import { large } from "./large.ts";
 import { growth } from "./growth.ts";
 import { BadOption, Options } from "./options.ts";
@@ -39,6 +40,7 @@ const BENCHMARKS = new Map(
     backup,
     queue,
     transaction,
+    indexes,
     charts,
   }),
 );

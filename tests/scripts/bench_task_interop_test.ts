@@ -51,7 +51,7 @@ needs(
       own.specifiers[name] !== bench.specifiers[name]
     );
     const names = more.map((name) => name.split(/[:@]/)[1]);
-    assertEquals(names, ["bullmq", "ioredis", "vega-lite", "vega"]);
+    assertEquals(names, ["bullmq", "ioredis", "pg", "vega-lite", "vega"]);
     for (const name of Object.keys(own.npm)) {
       assertEquals(bench.npm[name]?.integrity, own.npm[name]?.integrity, name);
     }

@@ -1,0 +1,125 @@
+/**
+ * Runs PostgreSQL for the benchmark of indexes: a primary and a synchronous standby. A commit
+ * returns when both have it on disk, like a write that two of dkv's three nodes have synced.
+ *
+ * The driver, node-postgres, isn't a dependency of dkv. It is imported dynamically, only if
+ * PostgreSQL is installed, and is listed only in `scripts/bench/deno.lock`.
+ *
+ * @module
+ */
+
+import { existsSync } from "node:fs";
+import { Subprocess } from "../../cli/launch/launcher.ts";
+import { eventually } from "../../tests/harness/cluster.ts";
+import { tempDir } from "../../tests/harness/needs.ts";
+import { outcomeOf } from "../../tests/harness/outcome.ts";
+import { freeAddresses } from "../../tests/harness/ports.ts";
+import { deploy } from "./system.ts";
+
+const DRIVER = "npm:pg@8.23.1";
+/** Debian installs each version of PostgreSQL below this folder, and not on the PATH. */
+const DEBIAN_DIR = "/usr/lib/postgresql";
+/** The user and the group `nobody`. PostgreSQL refuses to run as root. */
+const NOBODY = 65534;
+const USER = "bench";
+
+/** A running primary with its standby. */
+export interface Postgres extends AsyncDisposable {
+  /** Such as `PostgreSQL 15.8`. */
+  readonly version: string;
+  /** Runs a statement on the primary and returns its rows. A statement with a name is prepared. */
+  query(statement: Statement): Promise<unknown[]>;
+}
+
+interface Statement {
+  readonly name?: string;
+  readonly text: string;
+  readonly values?: readonly unknown[];
+}
+
+/**
+ * Starts both servers, and a pool with up to `connections` connections to the primary. Returns null
+ * if PostgreSQL isn't installed.
+ */
+export async function deployPostgres(
+  connections: number,
+): Promise<Postgres | null> {
+  const found = await outcomeOf(commandOf("postgres", "--version"), {
+    command: "env",
+  });
+  if (!found.success) return null;
+  const version = `PostgreSQL ${found.stdout.match(/\d+\.\d+/)}`;
+  const { default: { Pool } } = await import(DRIVER);
+  return await deploy(async (stack) => {
+    const { path } = stack.use(await tempDir());
+    if (Deno.uid() === 0) await Deno.chown(path, NOBODY, NOBODY);
+    const [port, standbyPort] = freeAddresses(2).map((address) =>
+      Number(address.split(":")[1])
+    );
+    await run("initdb", `${path}/primary`, "-U", USER, "--no-locale", "-N");
+    await serve(stack, { dir: `${path}/primary`, port: port! });
+    await run(
+      ...["pg_basebackup", "-D", `${path}/standby`, "--write-recovery-conf"],
+      ...["-h", "127.0.0.1", "-p", `${port}`, "-U", USER, "--checkpoint=fast"],
+    );
+    await serve(stack, { dir: `${path}/standby`, port: standbyPort! });
+    const pool = new Pool({
+      host: "127.0.0.1",
+      port,
+      user: USER,
+      database: "postgres",
+      max: connections,
+      // Otherwise, a measurement would begin with opening the connections again.
+      idleTimeoutMillis: 0,
+    });
+    // Failed statements reject their promises. Without a listener, the pool would also throw.
+    pool.on("error", () => {});
+    stack.defer(() => pool.end());
+    const query = async (statement: Statement): Promise<unknown[]> =>
+      (await pool.query(statement)).rows;
+    await eventually("the standby is synchronous", async () => {
+      const text = "SELECT FROM pg_stat_replication WHERE sync_state = 'sync'";
+      return (await query({ text })).length === 1;
+    });
+    return { version, query };
+  });
+}
+
+async function serve(
+  stack: AsyncDisposableStack,
+  { dir, port }: { dir: string; port: number },
+): Promise<void> {
+  const args = commandOf(
+    ...["postgres", "-D", dir, "-p", `${port}`],
+    "--listen_addresses=127.0.0.1",
+    "--unix_socket_directories=",
+    "--synchronous_standby_names=*",
+    "--shared_buffers=512MB",
+  );
+  const server = stack.use(new Subprocess("env", { args }));
+  stack.defer(async () => {
+    // With SIGQUIT, the server ends its child processes, and doesn't wait for the other server.
+    server.kill("SIGQUIT");
+    await server.exited;
+  });
+  await server.waitForLine("database system is ready to accept");
+}
+
+async function run(...words: string[]): Promise<void> {
+  const { success, stderr } = await outcomeOf(commandOf(...words), {
+    command: "env",
+  });
+  if (!success) throw new Error(`${words[0]} has failed: ${stderr}`);
+}
+
+/** The arguments with which `env` finds a program of PostgreSQL and runs it, never as root. */
+function commandOf(...words: string[]): string[] {
+  const versions = existsSync(DEBIAN_DIR) ? Deno.readDirSync(DEBIAN_DIR) : [];
+  const dirs = Array.from(versions, ({ name }) => `${DEBIAN_DIR}/${name}/bin`);
+  const asNobody = [`--reuid=${NOBODY}`, `--regid=${NOBODY}`, "--clear-groups"];
+  return [
+    `PATH=${[Deno.env.get("PATH"), ...dirs].join(":")}`,
+    ...Deno.uid() === 0 ? ["setpriv", ...asNobody] : [],
+    ...words,
+  ];
+}
