@@ -11,7 +11,11 @@ import type {
   Request,
   TransactRequest,
 } from "../../store/command.ts";
-import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
+import type {
+  Compare,
+  Operation,
+  QueriedRange,
+} from "../../proto/generated/kvstore.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import { CatalogueModel } from "./catalogue_model.ts";
 import { PermissionModel } from "./permission_model.ts";
@@ -57,6 +61,16 @@ interface Draft {
   readonly events: ModelEvent[];
 }
 
+/** What the model asks about secondary indexes: see `secondary/index_model.ts`. */
+export interface IndexRules {
+  /** True if an index can't hold this record. */
+  isInvalid(record: StoredEntry): boolean;
+  /** True if a unique index refuses the `written` records. `keys` is the state after the write. */
+  hasDuplicate(written: readonly StoredEntry[], keys: Keys): boolean;
+  /** True if the queries of a range would still have the same result. */
+  isUnchanged(queried: QueriedRange): boolean;
+}
+
 /** Thrown inside the model when a request fails. */
 class Failure {
   readonly code: string;
@@ -75,6 +89,7 @@ export class Model {
   readonly events: ModelEvent[] = [];
   readonly leases = new Map<bigint, ModelLease>();
   readonly #valueBytesMax: number;
+  readonly #indexes: IndexRules | undefined;
   compactRevision = 0;
   timeMs = 0;
   wallTimeMs = 0;
@@ -88,10 +103,12 @@ export class Model {
     options: Partial<StoreLimits> & {
       readonly valueBytesMax?: number;
       readonly revision?: number;
+      readonly indexes?: IndexRules;
     } = {},
   ) {
     const { valueBytesMax = LIMITS.valueBytesMax, revision = 1 } = options;
     this.#valueBytesMax = valueBytesMax;
+    this.#indexes = options.indexes;
     this.catalogue = new CatalogueModel({ ...LIMITS, ...options });
     this.revisions = new Array<Keys>(revision + 1).fill(new Map());
   }
@@ -306,6 +323,10 @@ export class Model {
       }
     };
     const results = operations.map(run);
+    const written = events.flatMap(({ entry }) => entry ?? []);
+    if (written.length > 0 && this.#indexes?.hasDuplicate(written, keys)) {
+      fail("UNIQUE_VIOLATION");
+    }
     if (errors.length > 0) throw errors[0];
     if (events.length > 0) {
       this.revisions.push(keys);
@@ -341,6 +362,7 @@ export class Model {
       modRevision: revision,
       version: (previous?.version ?? 0) + 1,
     };
+    if (this.#indexes?.isInvalid(entry)) fail("INDEX_VALUE_INVALID");
     keys.set(key, entry);
     events.push({ type: "put", revision, key, entry, previous });
     const shown = operation.returnPrevious ? previous : null;
@@ -429,7 +451,8 @@ export class Model {
   }
 
   #isTrue(compare: Compare): boolean {
-    const { key: start, end } = compare;
+    const { key: start, end, queried } = compare;
+    if (queried !== undefined) return this.#indexes!.isUnchanged(queried);
     const entries = end === undefined
       ? [this.now.get(start)]
       : inRange(this.now, { start, end });

@@ -9,7 +9,6 @@ import type {
   WriteId,
 } from "../../proto/generated/kvstore.ts";
 import type { KeyRange, StoredEntry } from "../../store/range.ts";
-import { isLease } from "../../proto/formats/deadline.ts";
 import { DkvError } from "../../base/errors.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
 import {
@@ -31,8 +30,8 @@ import {
   applyEntry,
   applyOne,
   compact,
-  encodeVersions,
   LIST,
+  restoreSteps,
   transact,
 } from "./requests.ts";
 
@@ -566,37 +565,6 @@ Deno.test("store: removes all rows that can't be read anymore", () => {
   fc.assert(property, runs(50));
 });
 
-/** The steps that copy the rows of a store, with one version in each block. */
-function restoreSteps({ rows, store }: Pair, id: string): RestoreStep[] {
-  const versions = rows.scanVersions(1, Infinity).map(({ position }) => ({
-    value: encodeVersions([rows.readVersion(position)]),
-    leases: [],
-  }));
-  const leases = rows.leases(null, Infinity).filter(({ lease }) =>
-    isLease(lease)
-  ).map((row) => ({
-    ...row,
-    remainingMs: row.deadlineMs - store.state.timeMs,
-  }));
-  const blocks = [...versions, { value: new Uint8Array(0), leases }];
-  return [
-    { type: "begin", id, revision: 2e14, databases: [] },
-    ...blocks.map((
-      one,
-      block,
-    ) => ({ type: "load", id, block, ...one } as const)),
-    {
-      type: "commit",
-      id,
-      blocks: blocks.length,
-      databases: [],
-      users: [],
-      secret: "",
-      quota: null,
-    },
-  ];
-}
-
 Deno.test("store: a restore yields the model, despite an interrupted one, retries and reloads", () => {
   const source = fc.array(action, { minLength: 8, maxLength: 30 }).map(
     (actions) => {
@@ -610,9 +578,10 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
     let store = Store.load(rows, EMPTY_STATE, LIMITS);
     const apply = (step: RestoreStep) =>
       applyOne(store, { type: "restore", step }).type;
-    const late = restoreSteps(other, "interrupted");
+    const late = restoreSteps(other, { id: "interrupted", revision: 2e14 });
     late.splice(0, 1 + cut % (late.length - 1)).forEach(apply);
-    for (const [at, step] of restoreSteps(pair, "repeated").entries()) {
+    const steps = restoreSteps(pair, { id: "repeated", revision: 2e14 });
+    for (const [at, step] of steps.entries()) {
       assertEquals(
         store.refusalOf({ type: "read", range: ALL }, ANONYMOUS)?.code,
         "DATABASE_RESTORING",

@@ -18,8 +18,14 @@ import { encodeBlocks } from "../../store/restore_block.ts";
 import type { Applied, Result, Store } from "../../store.ts";
 import { ANONYMOUS, type Caller } from "../../store/caller.ts";
 import type { Request, TransactRequest } from "../../store/command.ts";
-import type { Permission, UserChange } from "../../proto/generated/entry.ts";
+import type {
+  Permission,
+  RestoreStep,
+  UserChange,
+} from "../../proto/generated/entry.ts";
 import type { KeyRange } from "../../store/range.ts";
+import { isLease } from "../../proto/formats/deadline.ts";
+import type { FakeRows } from "./fake_rows.ts";
 
 export type PutOperation = Extract<Operation, { type: "put" }>;
 export type ModifyOperation = Extract<Operation, { type: "modify" }>;
@@ -185,4 +191,38 @@ export function outcome(result: Result): string {
 /** The versions in a step of a restore. */
 export function encodeVersions(versions: readonly BackupVersion[]): Uint8Array {
   return encodeBlocks(pack(versions));
+}
+
+/** The steps that copy the rows of a store, with contents version in each block. */
+export function restoreSteps(
+  { rows, store }: { rows: FakeRows; store: Store },
+  { id, revision }: { id: string; revision: number },
+): RestoreStep[] {
+  const versions = rows.scanVersions(1, Infinity).map(({ position }) => ({
+    value: encodeVersions([rows.readVersion(position)]),
+    leases: [],
+  }));
+  const leases = rows.leases(null, Infinity).filter(({ lease }) =>
+    isLease(lease)
+  ).map((row) => ({
+    ...row,
+    remainingMs: row.deadlineMs - store.state.timeMs,
+  }));
+  const blocks = [...versions, { value: new Uint8Array(0), leases }];
+  return [
+    { type: "begin", id, revision, databases: [] },
+    ...blocks.map((
+      contents,
+      block,
+    ) => ({ type: "load", id, block, ...contents } as const)),
+    {
+      type: "commit",
+      id,
+      blocks: blocks.length,
+      databases: [],
+      users: [],
+      secret: "",
+      quota: null,
+    },
+  ];
 }

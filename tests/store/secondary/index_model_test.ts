@@ -1,0 +1,170 @@
+/**
+ * Compares the indexes of a store with scans of their records, after random commands, and after
+ * reloads, compactions and restores in the middle of builds.
+ */
+
+import { assertEquals } from "@std/assert";
+import { LIMITS } from "../../../base/limits.ts";
+import { allSteps } from "../../../base/scheduler.ts";
+import { EMPTY_STATE, Store } from "../../../store.ts";
+import type { Request } from "../../../store/command.ts";
+import { query } from "../../../store/reads/query.ts";
+import { View } from "../../../store/reads/view.ts";
+import { smallerLimits } from "../../harness/limits.ts";
+import { SEED } from "../../harness/seed.ts";
+import { anyWrite } from "../../sim/denokv_writes.ts";
+import { Random } from "../../sim/random.ts";
+import { FakeRows } from "../fake_rows.ts";
+import {
+  applyEntry,
+  compact,
+  grant,
+  restoreSteps,
+  transact,
+} from "../requests.ts";
+import { answerOf, IndexModel } from "./index_model.ts";
+import { IndexWorker } from "./index_worker.ts";
+
+const RUNS = 12;
+const ACTIONS = 250;
+const LEASE = 1n;
+const ADVANCE: Request = { type: "advanceIndexes" };
+
+/** One random history of a store. */
+class Run {
+  #rows = new FakeRows();
+  readonly indexes = new IndexModel(this.#rows);
+  readonly #model = this.indexes.model;
+  readonly #random: Random;
+  readonly #worker: IndexWorker;
+
+  constructor(random: Random) {
+    this.#random = random;
+    this.#worker = new IndexWorker(random);
+  }
+
+  act(): void {
+    const random = this.#random;
+    const model = this.#model;
+    const kind = random.below(100);
+    model.wallTimeMs += random.between(1, 50);
+    model.tick(model.wallTimeMs);
+    model.expireKeys();
+    this.indexes.followTime();
+    if (kind < 50) this.#write(this.#worker.nextWrite(model.now, LEASE));
+    else if (kind < 75) this.#query();
+    else if (kind < 86) this.#write(ADVANCE);
+    else if (kind < 88) this.#write(anyWrite(random, model.wallTimeMs));
+    else if (kind < 92) this.#write(grant(LEASE, 2000));
+    else if (kind < 93) this.#write({ type: "revoke", lease: LEASE });
+    else if (kind < 95) this.#write(compact(this.#pastRevision()));
+    else if (kind < 97) {
+      this.indexes.store.removeCompacted(random.between(1, 200));
+    } else if (kind < 99) this.#reload();
+    else this.#restore();
+    if (random.chance(300)) this.indexes.checkStore(this.indexes.store);
+  }
+
+  /** Ends all builds, and checks every revision that the store still has. */
+  finish(): void {
+    const { indexes, indexes: { store } } = this;
+    while (store.indexWork.hasBuilds || store.indexWork.hasDiscarded) {
+      this.#write(ADVANCE);
+    }
+    assertEquals(indexes.hasWork, false, "Builds or entries are left");
+    store.assertInvariants();
+    for (let at = store.compactRevision || 1; at <= store.revision; at++) {
+      indexes.checkStore(store, at);
+    }
+  }
+
+  #write(request: Request): void {
+    this.#model.expireKeys();
+    this.indexes.followTime();
+    // A transaction without writes evaluates its comparisons in a view, instead of in the log.
+    for (const compare of request.type === "transact" ? request.compares : []) {
+      const view = new View(() => this.indexes.store);
+      const { succeeded } = allSteps(query(
+        { ...transact(), compares: [compare] },
+        { view, responseBytesMax: Infinity },
+      ));
+      assertEquals(succeeded, this.indexes.isUnchanged(compare.queried!));
+    }
+    this.indexes.apply(request);
+  }
+
+  #pastRevision(): number {
+    const { compactRevision, revision } = this.#model;
+    return this.#random.between(compactRevision || 1, revision);
+  }
+
+  /** Reads a view of the current or of a past revision, or reads in a transaction in the log. */
+  #query(): void {
+    const { indexes, indexes: { store } } = this;
+    const request = this.#worker.nextQuery();
+    const kind = this.#random.below(4);
+    const revision = kind === 0 ? this.#pastRevision() : store.revision;
+    let answer = answerOf(request, new View(() => store, { revision }));
+    if (kind === 1) {
+      const read = transact({ type: "query", ...request });
+      const { result } = applyEntry(store, [read], store.timeMs).results[0]!;
+      const [first] = result.type === "transact" ? result.results : [];
+      if (first?.type === "query") answer = first;
+      else answer = result.type === "error" ? result.code : result.type;
+    }
+    indexes.checkAnswer(request, { answer, revision });
+    this.#worker.answered(request, answer);
+  }
+
+  #reload(): void {
+    const { state } = this.indexes.store;
+    this.indexes.store = Store.load(this.#rows, state, LIMITS);
+  }
+
+  /** Continues with a restored copy of the store, which has no history. */
+  #restore(): void {
+    const source = { rows: this.#rows, store: this.indexes.store };
+    const revision = source.store.revision + 1;
+    this.#rows = new FakeRows();
+    this.indexes.store = Store.load(this.#rows, EMPTY_STATE, LIMITS);
+    for (const step of restoreSteps(source, { id: "copy", revision })) {
+      const request = { type: "restore", step } as const;
+      applyEntry(this.indexes.store, [request], source.store.timeMs);
+      if (this.#random.chance(10)) this.#reload();
+    }
+    this.#model.apply({ type: "compact", revision, raise: true });
+  }
+}
+
+/** Returns what has happened in the run. */
+function runSeed(seed: number): Iterable<string> {
+  const random = new Random(seed, "indexes");
+  using _limits = smallerLimits({
+    indexBuildStepRecords: random.pick([1, 3, 6, 100]),
+    indexDeleteStepEntries: random.pick([1, 4, 100]),
+  });
+  const run = new Run(random);
+  try {
+    for (let count = 0; count < ACTIONS; count++) run.act();
+    run.finish();
+  } catch (cause) {
+    throw new Error(`The run with SEED=${seed} has failed`, { cause });
+  }
+  return run.indexes.counts.keys();
+}
+
+Deno.test("indexes: each equals a scan of its records, and refuses exactly the wrong writes", () => {
+  // Fixed seeds, so that the check of what they cover can't fail by chance.
+  const seen = new Set<string>();
+  for (let seed = 1; seed <= RUNS; seed++) {
+    for (const what of runSeed(seed)) seen.add(what);
+  }
+  const wanted = [
+    ...["new to ready", "new to failed", "building to ready"],
+    ...["building to failed", "failed to building", "failed to ready"],
+    ...["errors UNIQUE_VIOLATION", "errors INDEX_VALUE_INVALID"],
+    ...["comparisons true", "comparisons false"],
+  ];
+  assertEquals(wanted.filter((what) => !seen.has(what)), []);
+  runSeed(SEED);
+});
