@@ -39,6 +39,7 @@ const USAGE = `deno task sim             simulates clusters with faults
   --groups N              the number of Raft groups, including default
   --clients N             the number of clients of each group
   --queues                the clients use a queue, and nothing else
+  --indexes               the clients create, drop and query indexes, and write their records
   --watches N             the number of watches of each group
   --held-hours N          copies of writes arrive after the clients have been idle for so long
   --safety-ms N           the length of the phase with faults
@@ -68,7 +69,7 @@ deno task sim fuzz        sends random bytes to the HTTP/2 implementation
 const args: { _: unknown[]; [option: string]: unknown } = parseArgs(
   Deno.args.filter((arg) => arg !== "--"),
   {
-    boolean: ["explore", "help", "no-noise", "no-shorten", "queues"],
+    boolean: ["explore", "help", "indexes", "no-noise", "no-shorten", "queues"],
   },
 );
 const [command = "seeds", ...names] = args._.map(String);
@@ -109,6 +110,7 @@ function simulate(): void {
     without: list("without", FAULTS),
     isQuiet: Boolean(args["no-noise"]),
     hasQueues: args["queues"] ? true : undefined,
+    hasIndexes: args["indexes"] ? true : undefined,
     groups: integer("groups"),
     clients: integer("clients"),
     watches: integer("watches"),

@@ -37,6 +37,9 @@ import type { SimReplica } from "./replica.ts";
 import { must } from "./violation.ts";
 import type { Store } from "../../store.ts";
 import { QueueWorker } from "../store/queues/queue_worker.ts";
+import { answerOf } from "../store/secondary/index_model.ts";
+import { IndexWorker } from "../store/secondary/index_worker.ts";
+import { recordsAccess } from "../../store/reads/index_query.ts";
 import {
   CURRENT,
   type ModifyOperation,
@@ -117,6 +120,7 @@ export class Client {
   readonly #caller: Caller;
   #counts = 0;
   readonly #worker: QueueWorker | null;
+  readonly #indexWorker: IndexWorker | null;
 
   /** A client whose name starts with `d` sends only the atomic writes and reads of Deno KV. */
   constructor(name: string, host: SimGroup) {
@@ -132,6 +136,7 @@ export class Client {
     this.#worker = plan.hasQueues
       ? new QueueWorker(this.#random, Number(name.slice(1)))
       : null;
+    this.#indexWorker = plan.hasIndexes ? new IndexWorker(this.#random) : null;
     this.#host = host;
     this.#replica = this.#random.pick(host.replicas);
   }
@@ -188,6 +193,9 @@ export class Client {
     if (this.#worker) {
       return this.#write(this.#worker.next(this.#readableStore));
     }
+    if (this.#indexWorker && random.chance(700)) {
+      return this.#useIndexes(this.#indexWorker);
+    }
     const key = `k${random.below(this.#plan.keys)}.${
       // Change the keys over time: checking linearizability is fast only with few operations per
       // key.
@@ -232,6 +240,25 @@ export class Client {
       default:
         return random.chance(150) ? this.#compact() : this.#count();
     }
+  }
+
+  #useIndexes(worker: IndexWorker): void {
+    const random = this.#random;
+    const { model } = this.#host.oracle;
+    if (random.chance(700)) {
+      return this.#write(worker.nextWrite(model.now, this.#lease));
+    }
+    const ofIndex = worker.nextQuery();
+    const { range } = recordsAccess(ofIndex.range.index);
+    const isPast = random.chance(200);
+    const revision = isPast
+      ? Math.max(0, model.revision - random.below(60))
+      : 0;
+    const isLinearizable = !isPast && random.chance(700);
+    this.#query({ range, revision, isLinearizable, ofIndex }, ({ answer }) => {
+      worker.answered(ofIndex, answer!);
+      this.#think();
+    });
   }
 
   /** Reading a damaged file would throw here, where no node can handle it. */
@@ -591,7 +618,8 @@ export class Client {
     { operation, respond, fail }: Call,
   ): void {
     const { gate } = replica;
-    const { range, revision, isLinearizable } = operation.query!;
+    const query = operation.query!;
+    const { range, revision, isLinearizable } = query;
     const { timeoutMs } = this.#plan;
     const serializable = !isLinearizable;
     // The guest is often refused, which would leave too few linearizable reads to check.
@@ -602,7 +630,7 @@ export class Client {
       ? gate.confirmingStatements(access, caller)
       : [];
     if (statements.length > 0 && this.#random.chance(400)) {
-      const response = readAfterWait(replica, range, reader);
+      const response = readAfterWait(replica, query, reader);
       return this.#askWitness((statement) => {
         const isConfirmed = statements.includes(statement);
         this.#host.cluster.count(
@@ -615,7 +643,7 @@ export class Client {
     const read = (error: DkvError | null) => {
       if (error !== null) return fail(error);
       try {
-        const response = readAfterWait(replica, range, reader);
+        const response = readAfterWait(replica, query, reader);
         respond({ type: "query", response });
       } catch (error) {
         fail(error);
@@ -635,7 +663,7 @@ function isRefusal(result: Result): result is Result & { type: "error" } {
 
 function readAfterWait(
   { gate, group }: SimReplica,
-  range: KeyRange,
+  { range, ofIndex }: Query,
   reader: Reader,
 ): QueryResponse {
   const { store: { revision }, wallMs } = group!;
@@ -647,6 +675,9 @@ function readAfterWait(
     return { ...state, entries: entry === null ? [] : [entry] };
   }
   using views = gate.open(access, reader);
+  if (ofIndex !== undefined) {
+    return { ...state, entries: [], answer: answerOf(ofIndex, views.keys) };
+  }
   const entries: StoredEntry[] = [];
   for (let rest = range;;) {
     const page = views.keys.page(rest, SMALL_PAGE);

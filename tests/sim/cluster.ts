@@ -266,6 +266,11 @@ export class Cluster {
     });
     must(!problem, "the cluster converges", () => `${problem}`);
     const groups = this.liveGroups;
+    const unfinished = this.#await(
+      settleMs,
+      () => groups.find(({ oracle }) => oracle.indexes?.hasWork),
+    );
+    must(!unfinished, "every build and drop ends", () => `${unfinished}`);
     for (const { members, states, moments } of groups) {
       for (const replica of members) states.compareContents(replica);
       if (this.plan.setsAllClocks) moments.check(members[0]!);

@@ -4,6 +4,7 @@
  * @module
  */
 
+import type { Group } from "../../cluster/group/group.ts";
 import { isInvited } from "../../cluster/peer/identity.ts";
 import {
   futureMembersOf,
@@ -278,6 +279,11 @@ export class SimGroup {
       this.states.compareContents(replica);
     }
     return result;
+  }
+
+  /** Counts the replicas that stop while an index is being built. Tests look for such runs. */
+  ended({ store }: Group): void {
+    if (store.indexWork.hasBuilds) this.cluster.count("stops during builds");
   }
 
   #onPause({ machine, machine: { process }, group }: SimReplica): void {

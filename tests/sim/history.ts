@@ -8,6 +8,7 @@
 import type { Request } from "../../store/command.ts";
 import type {
   Operation as StoreOperation,
+  QueryRequest,
   WriteId,
 } from "../../proto/generated/kvstore.ts";
 import type { KeyRange, StoredEntry } from "../../store/range.ts";
@@ -22,7 +23,8 @@ import {
   type RegisterOutput,
 } from "./linearizable.ts";
 import type { Applied, Oracle } from "./oracle.ts";
-import { must, Violation } from "./violation.ts";
+import type { Answer } from "../store/secondary/index_model.ts";
+import { following, must, Violation } from "./violation.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
 
 /** A read that needs no log entry. */
@@ -32,6 +34,8 @@ export interface Query {
   readonly revision: number;
   /** False to read the local state of the node. */
   readonly isLinearizable: boolean;
+  /** Set for the query of an index. `range` then has the keys that the index covers. */
+  readonly ofIndex?: QueryRequest;
 }
 
 /** The response to a query. */
@@ -41,6 +45,8 @@ export interface QueryResponse {
   readonly revision: number;
   /** The read must not show the keys whose TTL has ended by this Unix time; 0 if it shows all. */
   readonly hiddenUntilMs: number;
+  /** The response to the query of an index. `entries` is then empty. */
+  readonly answer?: Answer;
 }
 
 /** One operation of one client. */
@@ -128,7 +134,7 @@ export class History {
 
   #checkResponse(
     operation: Operation,
-    { entries, revision, hiddenUntilMs }: QueryResponse,
+    { entries, revision, hiddenUntilMs, answer }: QueryResponse,
   ): void {
     const { query, minRevision, client } = operation;
     const { range, isLinearizable } = query!;
@@ -142,6 +148,14 @@ export class History {
       this.#acknowledged(revision);
     }
     const at = query!.revision || revision;
+    if (answer !== undefined) {
+      const read = { answer, revision: at, hiddenUntilMs };
+      return following(
+        "queries return what a scan finds",
+        client,
+        () => this.#oracle.indexes!.checkAnswer(query!.ofIndex!, read),
+      );
+    }
     const expected = [...this.#oracle.model.revisions[at]!.values()]
       .filter(({ key }) =>
         key >= range.start && (range.end === null || key < range.end)

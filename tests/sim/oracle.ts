@@ -17,8 +17,9 @@ import type { AppliedResult } from "../../store.ts";
 import type { Result } from "../../store/result.ts";
 import { Model } from "../store/model.ts";
 import { QueueModel } from "../store/queues/queue_model.ts";
+import { IndexModel } from "../store/secondary/index_model.ts";
 import { type Moment, SessionModel } from "./session_model.ts";
-import { must, Violation } from "./violation.ts";
+import { following, must } from "./violation.ts";
 
 /** A committed command and its expected result. */
 export interface Applied {
@@ -51,7 +52,7 @@ export interface Expiry {
 
 /** The committed log and its expected results. */
 export class Oracle {
-  readonly model = new Model();
+  readonly model: Model;
   /** The expected state at each index; position 0 is the empty state. */
   readonly expected: Expected[] = [
     {
@@ -77,8 +78,13 @@ export class Oracle {
   /** In a run with queues, it replaces `model`, which knows no queues. */
   readonly queues: QueueModel | null;
 
-  constructor({ hasQueues = false }: { hasQueues?: boolean } = {}) {
+  /** In a run with indexes, all commands go through it to `model`. */
+  readonly indexes: IndexModel | null;
+
+  constructor({ hasQueues = false, hasIndexes = false } = {}) {
     this.queues = hasQueues ? new QueueModel() : null;
+    this.indexes = hasIndexes ? new IndexModel() : null;
+    this.model = this.indexes?.model ?? new Model();
   }
 
   /** The last committed index. */
@@ -117,10 +123,10 @@ export class Oracle {
       model.wallTimeMs = batch.wallTimeMs;
       this.onWallTime(batch.wallTimeMs);
     }
-    if (batch?.commands.length === 0) model.expireKeys();
+    if (batch?.commands.length === 0) this.#expireKeys();
     const results = this.#applyToQueues(entry);
     for (const [at, command] of batch?.commands.entries() ?? []) {
-      model.expireKeys();
+      this.#expireKeys();
       const applied = this.#apply(command, entry.index, results[at]?.result);
       this.onApplied(applied);
     }
@@ -139,12 +145,24 @@ export class Oracle {
   }
 
   #applyToQueues(entry: Entry): readonly AppliedResult[] {
-    try {
-      return this.queues?.apply(toAppliedEntry(entry)).results ?? [];
-    } catch (error) {
-      const text = `at index ${entry.index}: ${(error as Error).message}`;
-      throw new Violation("queues follow their model", text);
-    }
+    return following(
+      "queues follow their model",
+      `at index ${entry.index}`,
+      () => this.queues?.apply(toAppliedEntry(entry)).results ?? [],
+    );
+  }
+
+  #expireKeys(): void {
+    this.model.expireKeys();
+    this.#withIndexes((indexes) => indexes.followTime());
+  }
+
+  /** Returns undefined in a run without indexes. */
+  #withIndexes<T>(use: (indexes: IndexModel) => T): T | undefined {
+    const { indexes, index } = this;
+    if (indexes === null) return undefined;
+    const rule = "indexes follow their model";
+    return following(rule, `at index ${index}`, () => use(indexes));
   }
 
   #apply(command: Command, index: Index, ofQueues?: Result): Applied {
@@ -171,14 +189,17 @@ export class Oracle {
     }
     const { model } = this;
     const before = model.revision;
-    const result = ofQueues ?? model.apply(request, command.caller) as Result;
+    const result = ofQueues ??
+      this.#withIndexes((indexes) => indexes.apply(request)) ??
+      model.apply(request, command.caller) as Result;
     if (request.type === "endSessions") {
       for (const client of request.clients.toSorted()) {
         this.#sessions.end(client, this.#now);
       }
     }
     const isWrite = request.type === "put" || request.type === "delete" ||
-      request.type === "transact" || request.type === "atomicWrite";
+      request.type === "transact" || request.type === "atomicWrite" ||
+      request.type === "createIndexes";
     const isRevision = model.revision !== before;
     const isChange = isWrite && !ofQueues
       ? isRevision

@@ -138,6 +138,8 @@ export interface Plan {
   readonly hasAdministrator: boolean;
   /** True if the clients use a queue, and nothing else. */
   readonly hasQueues: boolean;
+  /** True if most requests of the clients are about indexes and their records. */
+  readonly hasIndexes: boolean;
   readonly client: ClientPlan;
   readonly idle: IdlePlan | null;
   /** The mean time between two faults of a kind. Absent kinds don't occur. */
@@ -157,6 +159,8 @@ export interface PlanChanges {
   readonly safetyMs?: number | undefined;
   /** Default: for one seed in 16, unless `groups` is set. */
   readonly hasQueues?: boolean | undefined;
+  /** Default: for one seed in 8, unless `groups` is set. Never together with queues. */
+  readonly hasIndexes?: boolean | undefined;
   /** No lost, duplicated or reordered messages. */
   readonly isQuiet?: boolean;
 }
@@ -188,10 +192,8 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   for (const fault of changes.without ?? []) faults.delete(fault);
   const skew = random.pick([0, 0, 50]);
   const quiet = { losses: 0, duplicates: 0, isReordering: false };
-  const { hasQueues = seed % 16 === 0 && changes.groups === undefined } =
-    changes;
   const load = drawLoad(random, { groups, kinds });
-  return {
+  return withWorkload(changes, {
     ...load,
     ...drawLateCopies(seed, { load, changes }),
     seed,
@@ -225,9 +227,40 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
     watches: changes.watches ?? load.watches,
     idle,
     faults,
-    hasQueues,
-    ...hasQueues && { denoKvClients: 0, watches: 0, hasAdministrator: false },
+    hasQueues: false,
+    hasIndexes: false,
+  });
+}
+
+/** Turns some plans into runs with queues, or with indexes. */
+function withWorkload(changes: PlanChanges, plan: Plan): Plan {
+  const { seed } = plan;
+  const isDrawn =
+    (changes.groups ?? changes.hasQueues ?? changes.hasIndexes) === undefined;
+  const {
+    hasQueues = isDrawn && seed % 16 === 0,
+    hasIndexes = isDrawn && seed % 8 === 4,
+  } = changes;
+  // The models of queues and indexes know no permissions.
+  const hasAdministrator = false;
+  if (hasQueues) {
+    return {
+      ...plan,
+      hasQueues,
+      hasAdministrator,
+      denoKvClients: 0,
+      watches: 0,
+    };
+  }
+  if (!hasIndexes) return plan;
+  // With such small steps, many faults happen in the middle of a build or a drop.
+  const random = new Random(seed, "indexes");
+  const limits = {
+    ...plan.limits,
+    indexBuildStepRecords: random.pick([1, 1, 3]),
+    indexDeleteStepEntries: random.pick([1, 4]),
   };
+  return { ...plan, hasIndexes, hasAdministrator, limits };
 }
 
 interface Outline {

@@ -36,6 +36,9 @@ export function runSeed(seed: number, changes: PlanChanges = {}): Outcome {
     for (const [what, count] of oracle.queues?.counts ?? []) {
       cluster.count(`messages ${what}`, count);
     }
+    for (const [what, count] of oracle.indexes?.counts ?? []) {
+      cluster.count(`indexes: ${what}`, count);
+    }
     cluster.count("groups");
     cluster.count("leaders", elections.count);
     for (const [outcome, count] of Object.entries(history.counts)) {
@@ -78,7 +81,8 @@ export function commandFor(
   seed: number,
   changes: PlanChanges = {},
 ): string {
-  const { isQuiet, hasQueues, safetyMs, heldHours, ...others } = changes;
+  const { isQuiet, hasQueues, hasIndexes, safetyMs, heldHours, ...others } =
+    changes;
   const options = Object.entries({
     seed,
     ...others,
@@ -89,5 +93,6 @@ export function commandFor(
       value === undefined ? [] : `--${name} ${value}`
     );
   if (hasQueues) options.push("--queues");
+  if (hasIndexes) options.push("--indexes");
   return `deno task sim ${options.join(" ")}${isQuiet ? " --no-noise" : ""}`;
 }

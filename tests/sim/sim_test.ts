@@ -59,6 +59,19 @@ Deno.test("sim: queues with crashes, partitions and wrong clocks", () => {
   mustPass(SEED, changes);
 });
 
+Deno.test("sim: indexes with crashes during their builds", () => {
+  const only = ["crash", "crashAll", "partition", "transfer"] as const;
+  const changes = { ...SHORT, clients: 3, groups: 1, hasIndexes: true, only };
+  for (
+    let seed = 1;
+    !mustPass(seed, changes).has("stops during builds");
+    seed++
+  ) {
+    assert(seed < 20, "No run had such a crash");
+  }
+  mustPass(SEED, changes);
+});
+
 Deno.test("sim: crashes between the steps of an entry", () => {
   const changes = { ...SHORT, clients: 4, groups: 1, only: ["crash"] } as const;
   for (

@@ -4,6 +4,8 @@
  * @module
  */
 
+import { DkvError } from "../../base/errors.ts";
+
 /** A guarantee that a simulated run has broken. */
 export class Violation extends Error {
   override name = "Violation";
@@ -23,4 +25,15 @@ export function must(
   message: () => string,
 ): asserts condition {
   if (!condition) throw new Violation(check, message());
+}
+
+/** Runs the checks of a model, and reports a failed assertion as a violation of `rule`. */
+export function following<T>(rule: string, where: string, check: () => T): T {
+  try {
+    return check();
+  } catch (error) {
+    // Reading a damaged file is no violation: the node notices the damage and handles it.
+    if (error instanceof DkvError && error.code === "DATA_CORRUPT") throw error;
+    throw new Violation(rule, `${where}: ${(error as Error).message}`);
+  }
 }

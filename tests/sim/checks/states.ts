@@ -12,7 +12,7 @@ import type { Store } from "../../../store.ts";
 import type { KeyRange, StoredEntry } from "../../../store/range.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
-import { must } from "../violation.ts";
+import { following, must } from "../violation.ts";
 
 /** The states of all replicas. */
 export class States {
@@ -119,6 +119,11 @@ export class States {
     store.assertInvariants();
     // The hash covers the keys of queues.
     if (this.#oracle.queues !== null) return;
+    following(
+      "each index equals a scan of its records",
+      replica.member,
+      () => this.#oracle.indexes?.checkStore(store),
+    );
     const entries = listAll(store, {
       range: { start: "", end: null },
       revision: 0,
