@@ -14,7 +14,9 @@
  * @module
  */
 
+import { toLatin1 } from "../../base/latin1.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { isPlainObject, unwrap } from "./extended_json.ts";
 
 /** The encoding of null, and of a missing field. */
 export const NULL = "N";
@@ -31,17 +33,10 @@ const BYTES = "S";
 const ZERO = 0x8000;
 const POSITIVE = 0xc000;
 const NEGATIVE = 0x4000;
-/** The range of a JavaScript `Date`, before and after 1970. */
-const DATE_MS_MAX = 8.64e15;
 
 /** Matches unless a text is its own escaped UTF-8. */
 // deno-lint-ignore no-control-regex
 const NEEDS_ENCODING = /[^\x02-\x7f]/;
-const INTEGER = /^-?\d+$/;
-/** A time of RFC 3339. `Date.parse` would read a time without an offset in the machine's zone. */
-const ISO_TIME =
-  /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?(Z|[+-]\d\d:\d\d)$/;
-const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
 /** Matches every JSON text that has an integer with 16 or more digits, and a few other texts. */
 const MAY_HAVE_LONG_INTEGER = /(?:^|[\s:,[-])\d{16}/;
 const LONG_INTEGER = /^-?[1-9]\d{15,}$/;
@@ -144,48 +139,22 @@ function isPartOfNumber(character: string): boolean {
 }
 
 /** Encodes an object of Extended JSON. Returns null for any other value. */
-function encodeWrapped(value: unknown): string | null {
-  const date = onlyProperty(value, "$date");
-  if (date !== undefined) return encodeDate(date);
-  const digits = onlyProperty(value, "$numberLong") ??
-    onlyProperty(value, "$bigint");
-  if (digits !== undefined) return encodeBigint(digits);
-  return encodeBinary(onlyProperty(value, "$binary"));
+function encodeWrapped(json: unknown): string | null {
+  // Reading millions of digits as a bigint would take seconds, and the exponent of such a number
+  // wouldn't fit into its two bytes.
+  if (!isPlainObject(json) || Object.values(json).some(isLongText)) return null;
+  const value = unwrap(json);
+  if (value === undefined) return null;
+  if (value instanceof Date) return DATE + encodeNumber(value.getTime());
+  if (typeof value !== "bigint") {
+    return `${BYTES}${escapeBytes(toLatin1(value))}\0`;
+  }
+  const digits = String(value < 0n ? -value : value);
+  return NUMBER + encodeDecimal(value < 0n, digits, digits.length - 1);
 }
 
-/** The value of a property, if the object has no other property; otherwise undefined. */
-function onlyProperty(object: unknown, name: string): unknown {
-  if (typeof object !== "object" || object === null) return undefined;
-  const value: unknown = Reflect.get(object, name);
-  return value !== undefined && Object.keys(object).length === 1
-    ? value
-    : undefined;
-}
-
-function encodeDate(date: unknown): string | null {
-  const digits = onlyProperty(date, "$numberLong");
-  let ms = NaN;
-  if (typeof date === "string" && ISO_TIME.test(date)) ms = Date.parse(date);
-  if (typeof digits === "string" && INTEGER.test(digits)) ms = Number(digits);
-  return Math.abs(ms) <= DATE_MS_MAX ? DATE + encodeNumber(ms) : null;
-}
-
-function encodeBigint(text: unknown): string | null {
-  if (typeof text !== "string" || !INTEGER.test(text)) return null;
-  // The exponent of a much longer number wouldn't fit into its two bytes.
-  if (text.length > LIMITS.indexTupleBytesMax) return null;
-  const digits = text.replace(/^-?0*/, "");
-  return NUMBER + encodeDecimal(text[0] === "-", digits, digits.length - 1);
-}
-
-function encodeBinary(binary: unknown): string | null {
-  if (typeof binary !== "object" || binary === null) return null;
-  if (!("base64" in binary && "subType" in binary)) return null;
-  const { base64, subType } = binary;
-  const isValid = subType === "00" && Object.keys(binary).length === 2 &&
-    typeof base64 === "string" && base64.length % 4 === 0 &&
-    BASE64.test(base64);
-  return isValid ? `${BYTES}${escapeBytes(atob(base64))}\0` : null;
+function isLongText(value: unknown): boolean {
+  return typeof value === "string" && value.length > LIMITS.indexTupleBytesMax;
 }
 
 /** Encodes a finite number by its shortest decimal form, which is what `JSON.stringify` writes. */

@@ -178,19 +178,26 @@ export class KeyArena {
 
   /**
    * Negative if the key of an id comes before another key, 0 if they are equal, otherwise positive.
+   * Unless the result is 0, its absolute value is one more than the number of bytes with which the
+   * heads of both keys begin alike. `known` such bytes aren't compared again.
    */
-  compare(id: number, other: KeyView): number {
-    const { bytes, start, headBytes, long } = this.view(id, stored);
+  compare(id: number, other: KeyView, known = 0): number {
+    const { bytes, spans, long } = this.#chunks[id >>> CHUNK_BITS]!;
+    const span = spans[id % CHUNK_KEYS]!;
+    const start = span >> LENGTH_BITS;
+    const headBytes = span & HEAD_BYTES_MAX;
     const { bytes: otherBytes, start: otherStart } = other;
     const shared = Math.min(headBytes, other.headBytes);
-    for (let at = 0; at < shared; at++) {
+    for (let at = known; at < shared; at++) {
       const difference = bytes[start + at]! - otherBytes[otherStart + at]!;
-      if (difference !== 0) return difference;
+      if (difference !== 0) return difference < 0 ? -at - 1 : at + 1;
     }
-    if (long === null || other.long === null) {
-      return headBytes - other.headBytes;
+    if (shared < HEAD_BYTES_MAX) {
+      return Math.sign(headBytes - other.headBytes) * (shared + 1);
     }
-    return long === other.long ? 0 : long < other.long ? -1 : 1;
+    const key = long!.get(id)!;
+    if (key === other.long) return 0;
+    return key < other.long! ? -shared - 1 : shared + 1;
   }
 }
 

@@ -27,6 +27,8 @@ const LEAF_IDS_MAX = 512;
  * `push` fills a leaf only this far. Otherwise, the next key in any leaf would divide that leaf.
  */
 const PUSHED_IDS_MAX = 3 / 4 * LEAF_IDS_MAX;
+/** How many ids are tried as the end of a range before a binary search. */
+const NEAR_IDS = 2;
 /** The table that gives the leaf of each id grows in chunks, so that it never has to be copied. */
 const CHUNK_BITS = 13;
 const CHUNK_IDS = 1 << CHUNK_BITS;
@@ -224,11 +226,24 @@ export class KeyOrder {
 
   #cursorsOf(range: KeyRange): { first: Cursor; end: Cursor } {
     const end = endOf(range);
+    const first = this.#find(sought.ofString(range.start));
+    if (end !== null) {
+      return { first, end: this.#findFrom(first, sought.ofString(end)) };
+    }
     const last = this.#leaves.length - 1;
-    const after = end === null
-      ? { leaf: last, at: this.#leaves[last]!.size }
-      : this.#find(sought.ofString(end));
-    return { first: this.#find(sought.ofString(range.start)), end: after };
+    return { first, end: { leaf: last, at: this.#leaves[last]!.size } };
+  }
+
+  /**
+   * Finds the end of a range that begins at a cursor. It looks at the next ids before it
+   * searches, because the range for one value of a unique index has at most one key.
+   */
+  #findFrom({ leaf, at: first }: Cursor, key: KeyView): Cursor {
+    const { ids, size } = this.#leaves[leaf]!;
+    for (let at = first; at < Math.min(size, first + NEAR_IDS); at++) {
+      if (this.#options.keys.compare(ids[at]!, key) >= 0) return { leaf, at };
+    }
+    return this.#find(key);
   }
 
   /**
@@ -248,19 +263,38 @@ export class KeyOrder {
   #find(key: KeyView): Cursor {
     const { keys } = this.#options;
     const leaves = this.#leaves;
+    // How many bytes `key` has in common with the nearest keys that were found before and after it.
+    // All keys between these two begin with the fewer of these bytes, so comparisons skip them.
+    // That matters for long common prefixes, such as those of the entries of a secondary index.
+    let alikeBefore = 0;
+    let alikeAfter = 0;
     // Finds the last leaf whose first key is before `key`, or else the first leaf.
     let leaf = 0;
     for (let high = leaves.length; high - leaf > 1;) {
       const middle = leaf + high >>> 1;
-      if (keys.compare(leaves[middle]!.ids[0]!, key) < 0) leaf = middle;
-      else high = middle;
+      const known = Math.min(alikeBefore, alikeAfter);
+      const order = keys.compare(leaves[middle]!.ids[0]!, key, known);
+      if (order < 0) {
+        leaf = middle;
+        alikeBefore = -order - 1;
+      } else {
+        high = middle;
+        alikeAfter = order === 0 ? key.headBytes : order - 1;
+      }
     }
     const { ids, size } = leaves[leaf]!;
     let at = 0;
     for (let high = size; at < high;) {
       const middle = at + high >>> 1;
-      if (keys.compare(ids[middle]!, key) < 0) at = middle + 1;
-      else high = middle;
+      const known = Math.min(alikeBefore, alikeAfter);
+      const order = keys.compare(ids[middle]!, key, known);
+      if (order < 0) {
+        at = middle + 1;
+        alikeBefore = -order - 1;
+      } else {
+        high = middle;
+        alikeAfter = order === 0 ? key.headBytes : order - 1;
+      }
     }
     return { leaf, at };
   }
