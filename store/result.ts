@@ -110,10 +110,26 @@ export function resultBytes(result: Result | OperationResult): number {
       sumBytes(entries),
     );
   }
+  if (result.type === "error") return violationBytes(result);
+  if (result.type === "createIndexes") {
+    return result.indexes.reduce((sum, info) => sum + infoBytes(info), 0);
+  }
   return Object.values(result).reduce<number>(
     (sum, field) => sum + bytesOf(field),
     0,
   );
+}
+
+/** The keys that an error names can be as large as a request. */
+function violationBytes({ violation }: api.Error): number {
+  return (violation?.key.length ?? 0) + (violation?.otherKey?.length ?? 0);
+}
+
+function infoBytes({ index, error }: api.IndexInfo): number {
+  const { prefix, name, fields } = index;
+  const errorBytes = error ? error.message.length + violationBytes(error) : 0;
+  return OPERATION_OVERHEAD_BYTES + prefix.length + name.length +
+    fields.join().length + errorBytes;
 }
 
 function bytesOf(part: unknown): number {

@@ -378,7 +378,12 @@ export class Sessions {
     const roomBytes = this.#bytesMax / 2 - this.#bytes;
     const fits = resultBytes(kept) <= REMEMBERED_BYTES_MAX ||
       memoryBytes(kept) <= roomBytes;
-    return fits ? kept : RESULT_GONE;
+    if (fits) return kept;
+    // An error is only large because of the keys that it names. It must stay an error, because
+    // `RESULT_GONE` would tell the client that its write was applied.
+    return result.type === "error"
+      ? errorResult(result.code, result.message)
+      : RESULT_GONE;
   }
 
   /**

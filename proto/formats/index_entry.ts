@@ -258,7 +258,7 @@ function elementsAt(
       const encoded = encodeValue(value);
       if (encoded === null) return null;
       found.add(encoded);
-      // The caller refuses so many values, even after it has removed a null.
+      // The caller refuses this number of values, even after it has removed a null.
       if (found.size > LIMITS.indexEntriesPerRecordMax + 1) return found;
     }
   }

@@ -79,7 +79,7 @@ export function isNullAt(encoded: string, start: number): boolean {
   return encoded[start] === NULL;
 }
 
-/** The bounds of all encoded values that have the same type as this one. `end` is exclusive. */
+/** The bounds of all encoded values that have the same type as `encoded`. `end` is exclusive. */
 export function typeRangeOf(encoded: string): { start: string; end: string } {
   return {
     start: encoded[0]!,

@@ -265,7 +265,7 @@ export class KeyOrder {
     const leaves = this.#leaves;
     // How many bytes `key` has in common with the nearest keys that were found before and after it.
     // All keys between these two begin with the fewer of these bytes, so comparisons skip them.
-    // That matters for long common prefixes, such as those of the entries of a secondary index.
+    // That matters for long common prefixes, which the entries of a secondary index have.
     let alikeBefore = 0;
     let alikeAfter = 0;
     // Finds the last leaf whose first key is before `key`, or else the first leaf.

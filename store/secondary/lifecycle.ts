@@ -163,7 +163,8 @@ export class IndexLifecycle implements IndexWork {
 
   #checkLimits(wanted: readonly Index[]): ErrorResult | null {
     const definitions = this.#definitions;
-    const { indexesMax, indexesPerKeyMax } = LIMITS;
+    const indexesMax = LIMITS.indexesMax;
+    const indexesPerKeyMax = LIMITS.indexesPerKeyMax;
     const added = wanted.filter((index) => !definitions.get(index));
     const count = definitions.size + added.length;
     if (count > indexesMax) {

@@ -1,0 +1,166 @@
+/** Which entries a record has in an index, and how they sort. */
+
+import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
+import fc from "fast-check";
+import { DkvError } from "../../../base/errors.ts";
+import { LIMITS } from "../../../base/limits.ts";
+import {
+  encodeQueryValue,
+  hasNull,
+  isUnindexable,
+  parseRecord,
+  pathsOf,
+  positionOf,
+  positionsOf,
+  recordKeyOf,
+  tuplesOf,
+} from "../../../proto/formats/index_entry.ts";
+
+const bytesOf = (base64: string) =>
+  `{"$binary":{"base64":"${base64}","subType":"00"}}`;
+
+/** Values in ascending order. The texts in one row stand for the same value. */
+const ASCENDING = [
+  ["null"],
+  ["false"],
+  ["true"],
+  ["-1e300"],
+  ["-9007199254740993", '{"$numberLong":"-9007199254740993"}'],
+  ["-9007199254740992"],
+  ["-10"],
+  ["-1.25"],
+  ["-1.2"],
+  ["-5e-324"],
+  ["0", "-0", "0.0", '{"$numberLong":"-0"}'],
+  ["5e-324"],
+  ["0.1"],
+  ["1", "1.0", "1e0", '{"$numberLong":"001"}'],
+  ["1.05"],
+  ["2"],
+  ["10"],
+  ["9007199254740992"],
+  ["9007199254740993"],
+  ["1e21", "1000000000000000000000", '{"$bigint":"1000000000000000000000"}'],
+  ['""'],
+  ['"\\u0000"'],
+  ['"\\u0000a"'],
+  ['"\\u0001"'],
+  ['"12345678901234567"'],
+  ['"2026-01-01T00:00:00Z"'],
+  ['"a"', '"\\u0061"'],
+  ['"é"'],
+  ['"\\ud800"'],
+  ['"\\ud801"'],
+  ['"\\uffff"'],
+  ['"😀"'],
+  ['{"$date":{"$numberLong":"-1"}}'],
+  ['{"$date":"1970-01-01T00:00:00Z"}', '{"$date":"1970-01-01T01:00:00+01:00"}'],
+  ['{"$date":"2026-01-01T00:00:00.001Z"}'],
+  [bytesOf("")],
+  [bytesOf("AA==")],
+  [bytesOf("AAA=")],
+  [bytesOf("/w==")],
+];
+
+/** The tuples of a JSON text, or why it is refused. */
+function tuplesIn(
+  json: string,
+  ...fields: string[]
+): readonly string[] | string {
+  const record = parseRecord(new TextEncoder().encode(json));
+  const tuples = tuplesOf(record, pathsOf(fields));
+  return isUnindexable(tuples) ? tuples.reason : tuples;
+}
+
+function tuple(...values: unknown[]): string {
+  return values.map((value) => encodeQueryValue(JSON.stringify(value))).join(
+    "",
+  );
+}
+
+Deno.test("index entries: sort by their values, whatever key follows", () => {
+  const index = { prefix: "p/", fields: ["first", "n"] };
+  let previous = "";
+  for (const texts of ASCENDING) {
+    const encoded = tuple(1) + encodeQueryValue(texts[0]!);
+    for (const text of texts) {
+      const json = `{"first":1,"n":${text}}`;
+      assertEquals(tuplesIn(json, ...index.fields), [encoded], text);
+    }
+    assertLess(previous, encoded, texts[0]);
+    assertEquals(hasNull(encoded), texts[0] === "null");
+    for (const key of ["p/", "p/\0N", "p/\xff\xff"]) {
+      previous = positionOf(encoded, key, index.prefix);
+      assertEquals(recordKeyOf(previous, index), key);
+    }
+  }
+});
+
+Deno.test("index entries: any two numbers sort by their size", () => {
+  const number = fc.double({ noNaN: true, min: -1e308, max: 1e308 });
+  fc.assert(
+    fc.property(number, number, (a, b) => tuple(a) < tuple(b) === a < b),
+  );
+});
+
+Deno.test("index entries: missing fields, arrays, and values that aren't JSON objects", () => {
+  for (
+    const json of ["", "7", "[{}]", '{"a":1', "{}", '{"a":null}', '{"a":[]}']
+  ) assertEquals(tuplesIn(json, "a"), [], json);
+  assertEquals(parseRecord(Uint8Array.of(0x7b, 0xff)), null);
+  assertEquals(tuplesIn('{"a":"text"}', "a.length"), []);
+  assertEquals(tuplesIn("{}", "constructor"), []);
+  assertEquals(tuplesIn('{"a":{"$bigint":"1"}}', "a.$bigint"), []);
+  assertEquals(tuplesIn('\ufeff {"a":1}', "a", "b"), [tuple(1, null)]);
+  assertEquals(
+    tuplesIn('{"a":[{"b":[3,1]},{},[{"b":3}]],"c":"x"}', "a.b", "c"),
+    [tuple(1, "x"), tuple(3, "x")],
+  );
+  assertEquals(tuplesIn('{"a":1,"b":[]}', "a", "b"), [tuple(1, null)]);
+  const deep = `{"a":${"[".repeat(50_000)}1234567890123456${
+    "]".repeat(50_000)
+  }}`;
+  assertEquals(tuplesIn(deep, "a"), [tuple(1234567890123456)]);
+});
+
+Deno.test("index entries: a refusal names the field", () => {
+  const numbers = (length: number) => Array.from({ length }, (_, at) => at);
+  const { indexEntriesPerRecordMax, indexTupleBytesMax } = LIMITS;
+  for (
+    const [record, reason] of [
+      [{ a: {} }, '"a" is an object'],
+      [{ a: [1, { $date: "2026-01-01T00:00:00" }] }, '"a" is an object'],
+      [{ a: [1], b: [] }, '"a" and "b" are both arrays'],
+      [{ a: numbers(indexEntriesPerRecordMax + 1) }, '"a" has more than'],
+      [{ a: "x".repeat(indexTupleBytesMax) }, '"a", "b" take'],
+    ] as const
+  ) {
+    const found = tuplesIn(JSON.stringify(record), "a", "b");
+    assert(typeof found === "string" && found.includes(reason), reason);
+  }
+  const most = { a: [null, ...numbers(indexEntriesPerRecordMax)] };
+  assertEquals(
+    tuplesIn(JSON.stringify(most), "a").length,
+    indexEntriesPerRecordMax,
+  );
+});
+
+Deno.test("index entries: a range with one bound stays within the type of that bound", () => {
+  const values = [null, true, 1, 2, 3, "a"];
+  const select = (bounds: { start?: string; end?: string }) => {
+    const range = positionsOf({ equals: ['"k"'], ...bounds }, ["a", "b"]);
+    return ["j", "k", "kk"].flatMap((first) =>
+      values.filter((value) => {
+        const position = tuple(first, value) + "\xff";
+        return position >= range.start && position < range.end;
+      })
+    );
+  };
+  assertEquals(select({}), values);
+  assertEquals(select({ start: "2" }), [2, 3]);
+  assertEquals(select({ end: "2" }), [1]);
+  assertEquals(select({ start: "3", end: '"b"' }), [3, "a"]);
+  assertThrows(() => select({ start: "2", end: "1" }), DkvError, "before its");
+  assertThrows(() => select({ start: "[1]" }), DkvError, "Extended JSON");
+  assertThrows(() => positionsOf({ equals: ["1", "2"] }, ["a"]), DkvError);
+});

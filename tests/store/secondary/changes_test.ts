@@ -1,0 +1,327 @@
+/** How the store checks writes against indexes, and creates, builds and drops indexes. */
+
+import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
+import { LIMITS } from "../../../base/limits.ts";
+import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
+import type { Index, WriteId } from "../../../proto/generated/kvstore.ts";
+import { type Result, Store } from "../../../store.ts";
+import { TRUSTED } from "../../../store/caller.ts";
+import type { Request } from "../../../store/command.ts";
+import { Coverage } from "../../../store/secondary/coverage.ts";
+import {
+  entriesRange,
+  INDEX_KEYS,
+  recordKeyOfEntry,
+} from "../../../store/secondary/layout.ts";
+import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
+import {
+  ALL,
+  applyEntry,
+  applyOne,
+  del,
+  delRange,
+  encodeVersions,
+  grant,
+  LIST,
+  outcome,
+  put,
+  transact,
+} from "../requests.ts";
+
+const UNIQUE: Index = { prefix: "u/", name: "n", fields: ["n"], unique: true };
+const PLAIN: Index = { ...UNIQUE, unique: false };
+const ADVANCE: Request = { type: "advanceIndexes" };
+/** More records than a step of a build adds, or a step of a drop deletes. */
+const MANY = 2300;
+
+const create = (...indexes: Index[]): Request => (
+  { type: "createIndexes", indexes }
+);
+const drop = (index: Index): Request => ({ type: "dropIndex", index });
+const record = (name: string | number, n: unknown, lease = 0n) =>
+  put(`u/${name}`, JSON.stringify({ n }), lease);
+
+function outcomes(store: Store, ...requests: Request[]): string[] {
+  return applyEntry(store, requests).results.map(({ result }) =>
+    outcome(result)
+  );
+}
+
+function violationOf(result: Result) {
+  return result.type === "error" ? result.violation : undefined;
+}
+
+function definitionOf(store: Store, index: Index) {
+  return store.indexes.find(index, store.revision);
+}
+
+/** The records of an index's entries, in order, without the prefix. */
+function entriesOf(store: Store, index: Index): string[] {
+  const range = entriesRange(definitionOf(store, index).id);
+  return store.ranges.list(range, LIST).entries.map(({ key }) =>
+    recordKeyOfEntry(key, index).slice(index.prefix.length)
+  );
+}
+
+/** Does what the leader does. */
+function finishWork(store: Store): void {
+  const work = store.indexWork;
+  for (let steps = 0; work.hasBuilds || work.hasDiscarded; steps++) {
+    assertLess(steps, 100);
+    applyOne(store, ADVANCE);
+  }
+}
+
+/** A store with the records u/0, u/1 and so on, whose values descend. */
+function filledStore() {
+  const filled = emptyStore();
+  const records = Array.from({ length: MANY }, (_, at) => record(at, -at));
+  applyEntry(filled.store, records);
+  return filled;
+}
+
+const DESCENDING = Array.from({ length: MANY }, (_, at) => `${at}`).reverse();
+
+Deno.test("indexes: only the state after a command must be unique", () => {
+  const { store } = emptyStore();
+  applyEntry(store, [create(UNIQUE), record("a", 1), record("b", 2)]);
+  const { revision } = store;
+  for (
+    const [request, key, otherKey] of [
+      [record("c", [3, 1]), "u/c", "u/a"],
+      [transact(record("c", 3), record("d", 3)), "u/d", "u/c"],
+      [transact(record("c", 1), record("a", 1)), "u/c", "u/a"],
+      [transact(del("u/b"), record("c", 1)), "u/c", "u/a"],
+    ] as const
+  ) {
+    const violation = violationOf(applyOne(store, request));
+    assertEquals(violation, { index: "n", key, otherKey });
+  }
+  assertEquals(store.revision, revision);
+  for (
+    const [request, expected] of [
+      [transact(record("a", 2), record("b", 1)), "b,a"],
+      [transact(record("c", 1), del("u/b")), "c,a"],
+      [transact({ type: "rename", from: "u/c", to: "u/d" }), "d,a"],
+      [transact(record("0", 2), delRange({ start: "u/a", end: null })), "0"],
+      [transact(put("u/0", "no JSON"), record("e", [2, 2, 3])), "e,e"],
+    ] as const
+  ) {
+    assertEquals(outcomes(store, request), ["ok"]);
+    assertEquals(entriesOf(store, UNIQUE).join(), expected);
+  }
+});
+
+Deno.test("indexes: an ended lease or TTL frees its unique value, and entries make no events", () => {
+  const { store } = emptyStore();
+  const expiring = { ...record("b", 2), ttlMs: 1000 };
+  const first = [create(UNIQUE), grant(7n, 1000), record("a", 1, 7n), expiring];
+  applyEntry(store, first, 1);
+  const { events } = applyEntry(store, [record("c", [1, 2])], 2000);
+  assertEquals(events.map(({ key }) => key), ["u/a", "u/b", "u/c"]);
+  assertEquals(entriesOf(store, UNIQUE), ["c", "c"]);
+});
+
+Deno.test("indexes: a put that changes no indexed field writes no entry", () => {
+  const { store, rows } = emptyStore();
+  applyEntry(store, [create(UNIQUE, PLAIN), record("a", [1, 2])]);
+  const before = rows.size;
+  applyOne(store, put("u/a", '{"n":[2,1],"other":true}'));
+  assertEquals(rows.size, before + 1);
+});
+
+Deno.test("indexes: a retry gets the whole violation, also after a restart", () => {
+  const { store, rows } = emptyStore();
+  applyEntry(store, [create(UNIQUE), record("a", 1)]);
+  const writeId: WriteId = { client: "c", sequence: 1, doneBelow: 0 };
+  applyEntry(store, [[writeId, record("b", 1)], del("u/a")]);
+  const restarted = Store.load(rows, store.state, TEST_LIMITS);
+  const { results } = applyEntry(restarted, [[writeId, record("b", 1)]]);
+  assertEquals(violationOf(results[0]!.result)?.otherKey, "u/a");
+});
+
+Deno.test("indexes: the results that sessions keep of them count for the sessions' memory", () => {
+  const { store } = emptyStore({ sessionBytesMax: 100_000 });
+  applyEntry(store, [create(UNIQUE)]);
+  const writeId: WriteId = { client: "c", sequence: 1, doneBelow: 0 };
+  const invalid = record("k".repeat(100_000), {});
+  const [first, retry] = applyEntry(store, [
+    [writeId, invalid],
+    [writeId, invalid],
+  ]).results.map(({ result }) => [outcome(result), violationOf(result)?.key]);
+  assertEquals(first, ["INDEX_VALUE_INVALID", invalid.key]);
+  assertEquals(retry, ["INDEX_VALUE_INVALID", undefined]);
+});
+
+Deno.test("indexes: a build goes on beside writes, after restarts and compactions", () => {
+  const filled = filledStore();
+  let { store } = filled;
+  applyOne(store, create(UNIQUE));
+  assertEquals(definitionOf(store, UNIQUE).state, "building");
+  // The build has passed u/0 and u/1, and hasn't reached u/98 and u/99.
+  assertEquals(
+    outcomes(store, record("x", 0), del("u/0"), del("u/99"), record(98, 5)),
+    ["UNIQUE_VIOLATION", "ok", "ok", "ok"],
+  );
+  while (store.indexWork.hasBuilds) {
+    const { revision } = store;
+    applyEntry(store, [ADVANCE, { type: "compact", revision, raise: false }]);
+    while (store.removeCompacted(1000));
+    store = Store.load(filled.rows, store.state, TEST_LIMITS);
+  }
+  const kept = DESCENDING.filter((name) => !["0", "98", "99"].includes(name));
+  assertEquals(entriesOf(store, UNIQUE), [...kept, "98"]);
+  assertEquals(definitionOf(store, UNIQUE).state, "ready");
+});
+
+Deno.test("indexes: a restore continues a build", () => {
+  const { store, rows } = filledStore();
+  applyOne(store, create(UNIQUE));
+  const length = store.state.position;
+  const versions = Array.from({ length }, (_, at) => rows.readVersion(at + 1));
+  const restored = emptyStore().store;
+  applyOne(restored, create({ ...PLAIN, name: "replaced" }));
+  applyOne(restored, drop({ ...PLAIN, name: "replaced" }));
+  const value = encodeVersions(versions);
+  const commit = { databases: [], users: [], secret: "", quota: null };
+  const steps = [
+    { type: "begin", id: "r", revision: 1e6, databases: [] },
+    { type: "load", id: "r", block: 0, value, leases: [] },
+    { type: "commit", id: "r", blocks: 1, ...commit },
+  ] as const;
+  for (const step of steps) {
+    assert(!restored.indexWork.hasBuilds);
+    assertEquals(outcomes(restored, { type: "restore", step }), ["ok"]);
+  }
+  finishWork(restored);
+  assertEquals(entriesOf(restored, UNIQUE), DESCENDING);
+  assertEquals(outcomes(restored, record("x", -7)), ["UNIQUE_VIOLATION"]);
+});
+
+Deno.test("indexes: a failed build names the records, and starts again after one has changed", () => {
+  const { store } = filledStore();
+  applyEntry(store, [record("y", -1), record("z", -2), create(UNIQUE)]);
+  finishWork(store);
+  const { state, error } = definitionOf(store, UNIQUE);
+  assertEquals([state, error?.code], ["failed", "UNIQUE_VIOLATION"]);
+  assertMatch(error!.message, /"u\/1" and "u\/y"; "u\/2" and "u\/z"$/);
+  assertEquals(store.metrics.keys, store.contents.keys + 1);
+
+  applyEntry(store, [record("x", {}), create(UNIQUE)]);
+  assert(!store.indexWork.hasBuilds);
+  applyEntry(store, [del("u/y"), del("u/z"), create(UNIQUE)]);
+  finishWork(store);
+  assertEquals(definitionOf(store, UNIQUE).error?.code, "INDEX_VALUE_INVALID");
+
+  // This index gets the id of the failed index, whose drop must not delete its entries.
+  applyEntry(store, [del("u/x"), create(PLAIN), drop(UNIQUE)]);
+  finishWork(store);
+  assertEquals(entriesOf(store, PLAIN), DESCENDING);
+});
+
+Deno.test("indexes: without room, a build pauses and a drop goes on", () => {
+  const { store } = filledStore();
+  applyOne(store, create(UNIQUE));
+  finishWork(store);
+  applyEntry(store, [drop(UNIQUE), create(UNIQUE)]);
+  assert(store.indexWork.hasDiscarded);
+  const built = entriesOf(store, UNIQUE).length;
+  const command = { origin: 1, id: 1, writeId: null, caller: TRUSTED };
+  const commands = [{ ...command, request: ADVANCE }];
+  const batch = { timeMs: 0, commands, isFull: true };
+  store.apply({ index: store.appliedIndex + 1, term: 1, batch });
+  assertEquals(store.metrics.keys, MANY + built + 1);
+  finishWork(store);
+  assertEquals(entriesOf(store, UNIQUE), DESCENDING);
+});
+
+Deno.test("indexes: builds take turns", () => {
+  const { store } = filledStore();
+  applyEntry(store, [create(UNIQUE, PLAIN), ADVANCE, ADVANCE]);
+  const { cursor } = definitionOf(store, UNIQUE);
+  assertEquals(definitionOf(store, PLAIN).cursor, cursor);
+});
+
+Deno.test("indexes: puts with many entries and deletes of large values pause", () => {
+  const { store } = emptyStore();
+  applyOne(store, create(PLAIN));
+  const pausesOf = (...requests: Request[]) => {
+    const commands = requests.map((request, id) => (
+      { origin: 1, id, writeId: null, caller: TRUSTED, request }
+    ));
+    const index = store.appliedIndex + 1;
+    const batch = { timeMs: 0, commands };
+    const steps = store.applyInSteps({ index, term: 1, batch });
+    for (let pauses = 0;; pauses++) {
+      store.beginStep(500);
+      if (steps.next().done) return pauses;
+    }
+  };
+  const elements = Array.from({ length: 1000 }, (_, at) => at);
+  const puts = (names: string) => [...names].map((n) => record(n, elements));
+  assertLess(0, pausesOf(...puts("abcdefg")));
+  assertLess(0, pausesOf(transact(...puts("hijklmn"))));
+  assertLess(10, pausesOf(delRange(ALL)));
+  assertEquals(entriesOf(store, PLAIN), []);
+  const large = JSON.stringify({ text: "x".repeat(200_000) });
+  applyEntry(store, [put("u/a", large), put("u/b", large)]);
+  assertLess(0, pausesOf(delRange(ALL)));
+});
+
+Deno.test("indexes: their number, and the size of their entries, are limited", () => {
+  const { store } = emptyStore();
+  const most = Array.from(
+    { length: LIMITS.indexesPerKeyMax },
+    (_, at) => ({ ...PLAIN, name: `${at}` }),
+  );
+  const elements = Array.from({ length: 1000 }, (_, at) => at);
+  const puts = [..."abcdefgh"].map((name) => record(name, elements));
+  assertEquals(
+    outcomes(
+      store,
+      create(...most),
+      create(...most),
+      create({ ...PLAIN, prefix: "" }),
+      create({ ...PLAIN, prefix: "u/x" }),
+      create({ ...PLAIN, prefix: "v/" }),
+      record("k".repeat(1000), elements),
+      transact(...puts),
+    ).join(),
+    "ok,ok,INDEX_LIMIT,INDEX_LIMIT,ok,INDEX_VALUE_INVALID,REQUEST_TOO_LARGE",
+  );
+});
+
+Deno.test("indexes: not even root can read their keys", () => {
+  const { store } = emptyStore();
+  for (const range of [...INDEX_KEYS, { start: BOOKKEEPING, end: null }]) {
+    const refusal = store.refusalOf({ type: "read", range }, TRUSTED);
+    assertEquals(refusal?.code, "MALFORMED");
+  }
+});
+
+Deno.test("indexes: a key is covered by exactly the prefixes with which it begins", () => {
+  const prefixes = ["", "a", "a", "ab/", "abc", "b\xff", "\xff"];
+  const keys = [
+    "0",
+    "a",
+    "ab",
+    "ab/1",
+    "abcd",
+    "ac",
+    "b\xff\xff",
+    "c",
+    "\xff1",
+  ];
+  for (const some of [prefixes, prefixes.slice(1)]) {
+    const coverage = new Coverage(
+      some.toReversed().map((prefix) => ({ prefix })),
+    );
+    for (const key of keys) {
+      assertEquals(
+        (coverage.of(key) ?? []).map(({ prefix }) => prefix),
+        some.filter((prefix) => key.startsWith(prefix)),
+      );
+    }
+    assertEquals(coverage.of(BOOKKEEPING + "l"), null);
+  }
+});
