@@ -187,11 +187,21 @@ export type { LocalOptions } from "./recipes/feed.ts";
 export type { Mirror, MirrorOptions } from "./recipes/mirror.ts";
 export type { Tx, TxFunction, TxListOptions } from "./transaction.ts";
 export type {
-  IndexField,
+  CheckedIndex,
+  CheckedIndexes,
+  CheckedPath,
+  ElementOf,
+  Equals,
+  IndexDeclarations,
+  IndexEquals,
+  IndexName,
   IndexOptions,
   IndexRange,
   IndexValue,
-} from "./recipes/json_index.ts";
+  IndexValues,
+  ValueAt,
+  ValueRange,
+} from "./recipes/json_index_types.ts";
 export type {
   IndexListOptions,
   JsonIndex,

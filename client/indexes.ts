@@ -178,7 +178,7 @@ export class Indexes {
     const response = await endpoints.write(
       INDEXES_CREATE_INDEXES,
       { indexes },
-      limits,
+      { ...limits, hasTurn: this.#requests.hasTurn },
     );
     return response.indexes.map((info) => this.#infoOf(info));
   }
@@ -225,15 +225,18 @@ export class Indexes {
   async list(options: ListIndexesOptions = {}): Promise<IndexInfo[]> {
     checkOptions(options, LIST_OPTIONS);
     const range = this.#requests.prefix.range({ prefix: options.prefix ?? "" });
+    const { hasTurn } = this.#requests;
     let refusal: unknown;
     const lists = await Promise.all(
       this.#requests.shardsWith(range).map((shard) =>
         // A shard refuses if it has no index for this user. Another shard may still have one.
-        listShard(shard, { ...options, prefix: range.start }).catch((error) => {
-          if (!hasCode(error, "PERMISSION_DENIED")) throw error;
-          refusal = error;
-          return [];
-        })
+        listShard(shard, { ...options, prefix: range.start, hasTurn }).catch(
+          (error) => {
+            if (!hasCode(error, "PERMISSION_DENIED")) throw error;
+            refusal = error;
+            return [];
+          },
+        )
       ),
     );
     const all = lists.flat().sort(({ index: a }, { index: b }) =>
@@ -318,7 +321,7 @@ export class Indexes {
 
 async function listShard(
   { endpoints }: Shard,
-  options: ListIndexesOptions & { prefix: Key },
+  options: ListIndexesOptions & { prefix: Key; hasTurn: boolean },
 ): Promise<api.IndexInfo[]> {
   const { prefix, name, serializable = false } = options;
   const call = { ...options, read: { serializable } };

@@ -19,7 +19,7 @@ import { Cache, type CacheOptions } from "./recipes/cache.ts";
 import { contestOf, WAIT_OPTIONS, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
 import { LOCAL_OPTIONS } from "./recipes/feed.ts";
-import type { IndexField } from "./recipes/json_index.ts";
+import type { IndexDeclarations } from "./recipes/json_index_types.ts";
 import { checkSchema, type StandardSchema } from "./recipes/json_schema.ts";
 import { type JsonOptions, JsonView } from "./recipes/json_view.ts";
 import { Lock, type LockOptions } from "./recipes/lock.ts";
@@ -64,7 +64,7 @@ export class Keyspace extends KeyValue {
   /**
    * Returns the keys that start with `prefix` as JSON values of one type. The schema checks each
    * value that is written or read, and may be from any library that implements Standard Schema.
-   * With `indexes`, `by` finds records by a field.
+   * With `indexes`, `by` finds records by their fields.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -82,12 +82,12 @@ export class Keyspace extends KeyValue {
   json<
     Input = unknown,
     Output = Input,
-    Field extends IndexField<Output> = never,
+    const Declared extends IndexDeclarations = never,
   >(
     prefix: string,
     schema?: StandardSchema<Input, Output>,
-    options: JsonOptions<Field> = {},
-  ): JsonView<Input, Output, Field> {
+    options: JsonOptions<Output, Declared> = {},
+  ): JsonView<Input, Output, Declared> {
     return new JsonView(this.prefix(prefix).#requests, schema, options);
   }
 

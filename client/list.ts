@@ -87,7 +87,7 @@ export interface ScanOptions extends ListOptions {
    */
   readonly expected?: number;
   /**
-   * Count only the keys without the byte 0xff, which leaves out the entries of indexes. See
+   * Count only the keys without the byte 0xff, which leaves out old index entries. See
    * `CountRequest` in `proto/kvstore.proto`.
    */
   readonly isTextOnly?: boolean;
@@ -248,14 +248,15 @@ export const PAGE_OPTIONS = {
   cursor: "cursor",
 } as const satisfies OptionKinds<PageOptions>;
 
-const LIMIT = 100;
+/** The default size of a page. @internal */
+export const PAGE_LIMIT = 100;
 
 /** @internal */
 export async function page<Item extends Pick<Entry, "keyBytes">>(
   list: (options: ListOptions & { range: api.Range }) => AsyncIterable<Item>,
   options: PageOptions,
 ): Promise<Page<Item>> {
-  const { prefix: _, cursor, limit = LIMIT, ...others } = options;
+  const { prefix: _, cursor, limit = PAGE_LIMIT, ...others } = options;
   const all = toRange(listedKeys(options));
   const { reverse = false } = options;
   const range = cursor ? rangeAfter(cursor, { ...all, reverse }) : all;

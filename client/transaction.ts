@@ -17,6 +17,8 @@ import {
 } from "./arguments.ts";
 import { type Commit, TransactionRun } from "./transaction_run.ts";
 import { backoffMs } from "./transport/retry.ts";
+import type { QueryOperation } from "./index_query.ts";
+import type { Match } from "./transaction_query.ts";
 import {
   checkKeys,
   checkTarget,
@@ -125,6 +127,23 @@ export class Tx {
     for await (const entry of this.run.list(range, options)) {
       yield this.#stripped(entry);
     }
+  }
+
+  /** Queries an index; see `TransactionRun.matches`. @internal */
+  async *matches(
+    query: QueryOperation,
+    expected: number,
+  ): AsyncGenerator<Match> {
+    const matches = this.run.matches(this.fullQuery(query), expected);
+    for await (const { entry, position } of matches) {
+      yield { entry: this.#stripped(entry), position };
+    }
+  }
+
+  /** The query with the prefix of this transaction before the prefix of its index. @internal */
+  fullQuery(query: QueryOperation): QueryOperation {
+    const prefix = this.#prefix.add(query.index.prefix);
+    return { ...query, index: { ...query.index, prefix } };
   }
 
   /** Counts the keys in a `prefix` or `range`, by listing them. */

@@ -7,6 +7,7 @@
  *   read      check at the commit
  *   key       the same modRevision, which is 0 if the key is absent
  *   range     no key has a later modRevision, and the number of keys is the same
+ *   query     the same, for the records in a range of an index
  * ```
  *
  * So a transaction that writes takes effect at its commit, and a transaction that only reads takes
@@ -21,12 +22,18 @@ import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Contested } from "./contenders.ts";
 import type { Deadline } from "./transport/deadline.ts";
+import type {
+  QueriedRange,
+  QueryOperation,
+  QueryResult,
+} from "./index_query.ts";
 import {
   type FullTarget,
   type Key,
   keyOf,
   nameOf,
   toBytes,
+  toRange,
   type Value,
 } from "./keys.ts";
 import type { ScanOptions } from "./list.ts";
@@ -36,6 +43,7 @@ import {
   type Compare,
   type Expiry,
   type Increment,
+  isUnchanged,
   type Operation,
   type TransactResult,
 } from "./operation.ts";
@@ -43,6 +51,7 @@ import { PendingIncrement } from "./pending_increment.ts";
 import type { Requests } from "./requests.ts";
 import { Entry } from "./result.ts";
 import { includes, overlap, type Span, spanOf } from "./span.ts";
+import { type Match, matchesAmong, mergeMatches } from "./transaction_query.ts";
 
 /** @internal */
 export type Commit = (
@@ -91,14 +100,15 @@ export class TransactionRun {
   readonly guards: Compare[] = [];
   hasMessages = false;
   /**
-   * True once a read has found that this run can't commit: a key that it has read has changed, or
-   * its revision was compacted. The transaction then runs again, even if the function has caught
-   * the error of that read.
+   * True once a read has found that this run can't commit: a key that it has read has changed,
+   * its revision was compacted, or an index wasn't ready at its revision. The transaction then runs
+   * again, even if the function has caught the error of that read.
    */
   isOvertaken = false;
   /** True once the function has returned or failed. Further calls of its `Tx` then throw. */
   isOver = false;
-  readonly #deadline: Deadline;
+  /** The time limit of all runs of the transaction together. */
+  readonly deadline: Deadline;
   /** The writes that wait for the commit, by the name of their key; null for a delete. */
   readonly #writes = new Map<string, Write>();
   /** What the commit adds to stored values, by the name of their key, which isn't in `#writes`. */
@@ -115,6 +125,8 @@ export class TransactionRun {
   readonly #listed: Span[] = [];
   /** The part of each list that the function has seen. */
   readonly #ranges: (Span & { count: number })[] = [];
+  /** The part of each query's result that the function has seen. */
+  readonly #queried: QueriedRange[] = [];
   /**
    * The TTLs that `expiryOf` has returned, encoded as in `Entry.lease`, by the name of their key.
    * The commit compares them separately, because renewing a TTL doesn't change `modRevision`.
@@ -140,7 +152,7 @@ export class TransactionRun {
     { deadline, commit }: { deadline: Deadline; commit: Commit },
   ) {
     this.requests = requests;
-    this.#deadline = deadline;
+    this.deadline = deadline;
     this.atomic = new Atomic((request) => commit(request, deadline.left()));
   }
 
@@ -220,7 +232,7 @@ export class TransactionRun {
   async #getStored(key: Key, name: string): Promise<Entry | null> {
     if (this.#cached.has(name)) return this.#cached.get(name)!;
     const read = (revision: number) =>
-      this.requests.get(key, { revision, ...this.#deadline.left() });
+      this.requests.get(key, { revision, ...this.deadline.left() });
     if (this.#firstGet === null && this.#pinning === null) {
       const first = read(0).then((entry) => this.#note(name, entry));
       this.#firstGet = first;
@@ -289,6 +301,57 @@ export class TransactionRun {
     yield* ownWhile(() => true);
   }
 
+  /**
+   * Queries an index as the function must see it: the stored records, merged with the run's own
+   * writes. Writes made after the iteration has begun don't show. `expected` is how many records
+   * the caller will probably consume.
+   */
+  async *matches(
+    query: QueryOperation,
+    expected: number,
+  ): AsyncGenerator<Match> {
+    const span = this.#useIndex(query);
+    // Increments don't matter: they work only on numbers, which are in no index.
+    const written = new Set(
+      [...this.#writes.keys()].filter((name) => includes(span, name)),
+    );
+    const records = [...written].flatMap((name) => this.#own(name) ?? []);
+    const cleared = [...this.#cleared];
+    const isReplaced = ({ keyBytes }: Entry) => {
+      const name = toLatin1(keyBytes);
+      return written.has(name) ||
+        cleared.some((deleted) => includes(deleted, name));
+    };
+    const own = matchesAmong(records, query);
+    const stored = this.#storedMatches(query, expected + written.size);
+    yield* mergeMatches(stored, { own, isReplaced, reverse: query.reverse });
+  }
+
+  /** Counts what `matches` would yield. The store counts, unless the run has changed records. */
+  async countMatches(query: QueryOperation): Promise<number> {
+    const span = this.#useIndex(query);
+    const hasChanges =
+      [...this.#writes.keys()].some((name) => includes(span, name)) ||
+      this.#cleared.some((deleted) => overlap(span, deleted));
+    if (hasChanges) {
+      let count = 0;
+      for await (const _ of this.matches(query, Infinity)) count++;
+      return count;
+    }
+    const { count } = await this.#queryPage({ ...query, countOnly: true });
+    this.#queried.push({ query, count, revision: this.#revision });
+    return count;
+  }
+
+  /** Like `use`, for the keys that the index of a query covers. Returns these keys. */
+  #useIndex({ index }: QueryOperation): Span {
+    const range = toRange({ prefix: index.prefix });
+    this.use(range);
+    const span = spanOf(range);
+    this.#listed.push(span);
+    return span;
+  }
+
   /** See `Tx.inOrder`. */
   inOrder<Result>(key: Key, step: () => Promise<Result>): Promise<Result> {
     const name = nameOf(key);
@@ -348,7 +411,7 @@ export class TransactionRun {
     const { ok } = await atomic.commit();
     if (!ok && this.guards.length > 0) {
       const check = { compares: this.guards };
-      const options = this.#deadline.left();
+      const options = this.deadline.left();
       if ((await this.requests.transact(check, options)).succeeded) {
         return false;
       }
@@ -389,11 +452,25 @@ export class TransactionRun {
    */
   async #pin(read: Operation) {
     if (this.#pinning !== null) return void await this.#pinning;
+    const send = async (then: Operation) =>
+      await this.requests.transact(
+        { compares: this.#checks(), then: [then], isSnapshot: true },
+        this.deadline.left(),
+      );
     const pin = async () => {
       await this.#firstGet?.catch(() => {});
-      const { succeeded, revision, results } = await this.requests.transact(
-        { compares: this.#checks(), then: [read], isSnapshot: true },
-        this.#deadline.left(),
+      const { succeeded, revision, results } = await send(read).catch(
+        (error) => {
+          if (read.type !== "query") throw error;
+          // The other reads of the run must not fail because of an index. So a list chooses the
+          // revision, and the caller meets the error again when it repeats its query.
+          return send({
+            type: "list",
+            prefix: read.index.prefix,
+            limit: 1,
+            keysOnly: true,
+          });
+        },
       );
       this.#revision = revision;
       if (succeeded) return results[0];
@@ -412,7 +489,7 @@ export class TransactionRun {
     await this.#pin({ type: "list", range, limit: 1, keysOnly: true });
     const span = spanOf(range);
     const seen = { ...span, count: 0 };
-    const at = { revision: this.#revision, ...this.#deadline.left() };
+    const at = { revision: this.#revision, ...this.deadline.left() };
     try {
       for await (
         const entry of this.requests.list({ ...options, ...at, range })
@@ -427,6 +504,47 @@ export class TransactionRun {
     }
     if (seen.count === 0) this.#ranges.push(seen);
     Object.assign(seen, span);
+  }
+
+  /** Like `#scan`, for the stored records that match a query. */
+  async *#storedMatches(
+    query: QueryOperation,
+    expected: number,
+  ): AsyncGenerator<Match> {
+    const limit = Number.isFinite(expected) ? Math.ceil(expected) : undefined;
+    let page = await this.#queryPage({ ...query, limit });
+    const seen = { query, count: 0, last: "", revision: this.#revision };
+    this.#queried.push(seen);
+    while (true) {
+      for (const [at, entry] of page.entries.entries()) {
+        seen.count++;
+        seen.last = page.positions[at]!;
+        yield { entry, position: seen.last };
+      }
+      if (!page.more) break;
+      page = await this.#queryPage(
+        { ...query, after: seen.last },
+        page.hiddenUntilMs,
+      );
+    }
+    seen.last = "";
+  }
+
+  /** Reads one page of a query at the revision of the run. */
+  async #queryPage(
+    query: QueryOperation,
+    hiddenUntilMs?: number,
+  ): Promise<QueryResult> {
+    const result = await this.#pin(query);
+    if (result?.type === "query") return result;
+    const at = {
+      revision: this.#revision,
+      hiddenUntilMs,
+      ...this.deadline.left(),
+    };
+    return await this.requests.query({ ...query, ...at }).catch((error) =>
+      this.#fail(error)
+    );
   }
 
   #fail(error: unknown): never {
@@ -450,7 +568,7 @@ export class TransactionRun {
       checks.push({ ...range, count });
       if (count > 0) checks.push({ ...range, relation: "less", modRevision });
     }
-    return checks;
+    return [...checks, ...this.#queried.map(isUnchanged)];
   }
 
   /**

@@ -1,44 +1,250 @@
 /**
- * The indexes that a JSON view declares.
+ * The indexes that a JSON view declares, and the steps that make sure that the store has them. The
+ * store builds the indexes and keeps them up to date; a view only creates missing indexes.
  *
+ * @see docs/transactions.md#add-change-and-drop-an-index
  * @module
  */
 
-import { checkArgument, checkOptions } from "../arguments.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { delay } from "../../base/timer.ts";
+import {
+  type CallOptions,
+  checkArgument,
+  checkOptions,
+  describe,
+} from "../arguments.ts";
+import type { IndexDefinition } from "../index_query.ts";
+import { Indexes, type IndexInfo } from "../indexes.ts";
+import { nameOf } from "../keys.ts";
+import { Requests } from "../requests.ts";
+import type { Shards } from "../shards.ts";
+import type { Deadline } from "../transport/deadline.ts";
+import { keepRequestAlive } from "../transport/worker_requests.ts";
+import type { IndexOptions } from "./json_index_types.ts";
 
-/** What an index can sort. Records with `null`, or without the field, are not in the index. */
-export type IndexValue = string | number | boolean | Date;
-
-/** The fields of a type that can have an index. */
-export type IndexField<Value> = unknown extends Value ? string : {
-  [Field in keyof Value & string]-?: NonNullable<Value[Field]> extends
-    IndexValue ? Field : never;
-}[keyof Value & string];
-
-/** The definition of the index of one field. */
-export interface IndexOptions {
-  /** No two records may have the same value. Default: false. */
-  readonly unique?: boolean;
+/** An index of a view, with the defaults filled in. Its prefix is the view's own. @internal */
+export interface Declaration extends IndexDefinition {
+  readonly prefix: "";
+  readonly fields: readonly string[];
+  readonly unique: boolean;
 }
 
-/** @internal */
-export class Indexes {
-  /** The options of each index, by the name of its field. */
-  readonly all: ReadonlyMap<string, IndexOptions>;
+/**
+ * The `DeclaredIndexes` of each client, by the prefix and the declarations of their views. Without
+ * them, a program that makes a view for each request would check its indexes each time.
+ */
+const known = new WeakMap<Shards, Map<string, DeclaredIndexes>>();
+/** A client forgets the oldest declarations beyond this number, which only costs another check. */
+const KNOWN_MAX = 10_000;
 
-  constructor(indexes: Readonly<Record<string, IndexOptions>>) {
-    this.all = new Map(Object.entries(indexes));
-    for (const [field, options] of this.all) {
-      checkArgument(field, { kind: "object", value: options });
-      checkOptions(options, { unique: "boolean" });
+/** The pause before a query asks again whether a build has ended. It doubles each time. */
+const PAUSE_MS = { first: 10, max: 250 };
+
+/**
+ * Checks the option `indexes` of the view whose keys `requests` reaches.
+ *
+ * @throws {TypeError} for a wrong declaration.
+ * @throws {DkvError} CROSS_SHARD if there are indexes, and the prefix doesn't determine the shard.
+ * @internal
+ */
+export function declareIndexes(
+  requests: Requests,
+  indexes: object,
+): DeclaredIndexes {
+  const declarations = declarationsOf(indexes);
+  if (declarations.length === 0) return new DeclaredIndexes(requests, []);
+  const { shards, prefix } = requests;
+  shards.checkShardKeys([prefix.range({ prefix: "" })]);
+  const ofClient = known.get(shards) ?? new Map<string, DeclaredIndexes>();
+  known.set(shards, ofClient);
+  const id = JSON.stringify([nameOf(prefix.add("")), declarations]);
+  let declared = ofClient.get(id);
+  if (declared === undefined) {
+    if (ofClient.size >= KNOWN_MAX) {
+      ofClient.delete(ofClient.keys().next().value!);
     }
+    ofClient.set(id, declared = new DeclaredIndexes(requests, declarations));
+  }
+  return declared;
+}
+
+function declarationsOf(indexes: object): Declaration[] {
+  return Object.entries(indexes).map(
+    ([name, options]: [string, IndexOptions]) => {
+      checkArgument("The name of an index", { kind: "name", value: name });
+      checkArgument(name, { kind: "object", value: options });
+      checkOptions(options, { fields: "array", unique: "boolean" });
+      const { fields = [name], unique = false } = options;
+      if (fields.length === 0) {
+        throw new TypeError(
+          `The index ${describe(name)} needs at least one field`,
+        );
+      }
+      for (const field of fields) {
+        if (typeof field === "string" && !field.split(".").includes("")) {
+          continue;
+        }
+        throw new TypeError(
+          `A field of the index ${
+            describe(name)
+          } must be a path such as "profile.city", not ${describe(field)}`,
+        );
+      }
+      return { prefix: "", name, fields: [...fields], unique };
+    },
+  );
+}
+
+/**
+ * Creates the declared indexes that the store lacks, and remembers once that is done. All views of
+ * a client that have the same prefix and declarations share one such object.
+ *
+ * @internal
+ */
+export class DeclaredIndexes {
+  readonly #declarations: readonly Declaration[];
+  readonly #requests: Requests;
+  #isSettled: boolean;
+  /** The running check of the store's indexes, which concurrent calls share. */
+  #checking: Promise<readonly IndexInfo[]> | null = null;
+
+  constructor(requests: Requests, declarations: readonly Declaration[]) {
+    this.#declarations = declarations;
+    this.#requests = requests;
+    this.#isSettled = declarations.length === 0;
+  }
+
+  /**
+   * True once all indexes were seen to exist, and the unique indexes to be ready. From then on,
+   * writes needn't call `beforeWrite`.
+   */
+  get isSettled(): boolean {
+    return this.#isSettled;
+  }
+
+  /** @throws {TypeError} if the view has no index with this name. */
+  named(name: string): Declaration {
+    const found = this.#declarations.find((index) => index.name === name);
+    if (found !== undefined) return found;
+    throw new TypeError(`The view has no index ${describe(name)}`);
+  }
+
+  /**
+   * Resolves when all indexes exist. It doesn't wait for their builds, because the store checks
+   * writes from the start of a build.
+   *
+   * @throws {DkvError} the error of a unique index whose build has failed. Such an index refuses
+   *   nothing, so the write could add a duplicate.
+   */
+  async beforeWrite(deadline: Deadline): Promise<void> {
+    for (const { unique, error } of await this.#check(deadline)) {
+      if (unique && error) throw error;
+    }
+  }
+
+  /**
+   * Handles the `error` of a query, by repeating the query until the index can answer. Meanwhile,
+   * it creates an index that is missing, and restarts a failed build whose records were repaired.
+   *
+   * @throws {DkvError} INDEX_NOT_READY if the build takes longer than the deadline allows; the
+   *   error of a failed build; any error that has nothing to do with the state of the index.
+   */
+  async retry<Result>(
+    query: () => Promise<Result>,
+    { error, deadline }: { error: unknown; deadline: Deadline },
+  ): Promise<Result> {
+    let mayRestart = true;
+    for (let pauseMs = 0;; pauseMs = nextPauseMs(pauseMs)) {
+      const restarts: boolean = mayRestart && isBuildError(error);
+      if (restarts) mayRestart = false;
+      if (restarts || hasCode(error, "INDEX_NOT_FOUND")) {
+        this.#isSettled = false;
+        await this.#check(deadline);
+      } else if (!hasCode(error, "INDEX_NOT_READY")) throw error;
+      // A query that starts just before the deadline would time out, and hide the reason.
+      const { timeoutMs = Infinity, signal } = deadline.left();
+      if (timeoutMs < 2 * pauseMs) throw error;
+      if (pauseMs > 0) await deadline.wait(delay(pauseMs, signal));
+      try {
+        return await query();
+      } catch (next) {
+        error = next;
+      }
+    }
+  }
+
+  /** Creates what is missing, and returns the states of the indexes; none once they are settled. */
+  async #check(deadline: Deadline): Promise<readonly IndexInfo[]> {
+    const failure = "The store did not confirm the view's indexes";
+    // A check that is already running may have read the states before the caller repaired a record.
+    if (this.#checking) {
+      await deadline.wait(this.#checking.catch(() => {}), failure);
+    }
+    if (this.#isSettled) return [];
+    if (this.#checking === null) {
+      // Other calls wait for this check, too, so the caller's signal or short timeout must not end
+      // it.
+      const { timeoutMs = 0 } = deadline.left();
+      const limits = {
+        timeoutMs: Math.max(timeoutMs, this.#requests.connections.timeoutMs),
+      };
+      this.#checking = this.#createMissing(limits).finally(() =>
+        this.#checking = null
+      );
+      keepRequestAlive(this.#checking);
+    }
+    return await deadline.wait(this.#checking, failure);
+  }
+
+  /**
+   * Reads before it writes, so that a user who may only read, and a cluster with a full disk, can
+   * use the indexes that exist.
+   */
+  async #createMissing(limits: CallOptions): Promise<readonly IndexInfo[]> {
+    // Puts wait for these requests in their turns, and a client that is closing waits for the puts.
+    const { shards, prefix } = this.#requests;
+    const indexes = new Indexes(
+      new Requests(shards, { prefix, hasTurn: true }),
+    );
+    const lists = this.#declarations.map(({ name }) =>
+      indexes.list({ name, ...limits })
+    );
+    const stored = (await Promise.all(lists)).flat();
+    const infos: IndexInfo[] = [];
+    const missing: Declaration[] = [];
+    const failed: IndexInfo[] = [];
+    for (const declared of this.#declarations) {
+      const info = stored.find((index) => isSame(index, declared));
+      if (info === undefined) missing.push(declared);
+      else (info.state === "failed" ? failed : infos).push(info);
+    }
+    if (missing.length > 0) {
+      infos.push(...await indexes.start(missing, limits));
+    }
+    if (failed.length > 0) {
+      // Creating a failed index restarts its build if the records at fault have changed. If this
+      // client can't do that, the error of the build still says best what is wrong.
+      infos.push(...await indexes.start(failed, limits).catch(() => failed));
+    }
+    this.#isSettled = infos.every(({ unique, state }) =>
+      !unique || state === "ready"
+    );
+    return infos;
   }
 }
 
-/** Which values of an index to read. Default: all. */
-export interface IndexRange<Value> {
-  /** Only this value. */
-  readonly equals?: Value;
-  /** The values from `start` (inclusive) to `end` (exclusive). */
-  readonly range?: { readonly start?: Value; readonly end?: Value };
+/** True if a query has failed because the build of its index has failed. */
+function isBuildError(error: unknown): boolean {
+  return error instanceof DkvError && error.index !== undefined;
+}
+
+function nextPauseMs(pauseMs: number): number {
+  return Math.min(2 * pauseMs || PAUSE_MS.first, PAUSE_MS.max);
+}
+
+function isSame(a: IndexInfo, b: Declaration): boolean {
+  return a.name === b.name && a.unique === b.unique &&
+    a.fields.length === b.fields.length &&
+    a.fields.every((field, at) => field === b.fields[at]);
 }

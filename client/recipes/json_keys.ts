@@ -1,7 +1,8 @@
 /**
  * Tells the records of a JSON view from the other keys below its prefix. The key of a record is
  * text, and UTF-8 never has the byte 0xff. Earlier releases of the client kept the entries of
- * indexes in keys with that byte, and a restored backup still has them until `migrate` removes them.
+ * indexes in keys with that byte, and a restored backup still has them until `migrate` removes
+ * them.
  *
  * @module
  */

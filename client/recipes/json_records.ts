@@ -11,14 +11,15 @@ import {
   checkArgument,
   checkBytes,
   checkOptions,
-  describe,
   type Kinds,
 } from "../arguments.ts";
+import { cursorOf } from "../indexes.ts";
 import { KEYS } from "../keys.ts";
 import {
   type ListOptions,
   type Page,
   page,
+  PAGE_LIMIT,
   type PageOptions,
   type ScanOptions,
 } from "../list.ts";
@@ -31,7 +32,20 @@ import {
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
 import type { Deadline } from "../transport/deadline.ts";
-import type { Indexes, IndexRange, IndexValue } from "./json_index.ts";
+import type { DeclaredIndexes } from "./json_index.ts";
+import type {
+  IndexEquals,
+  IndexName,
+  IndexRange,
+  IndexValues,
+} from "./json_index_types.ts";
+import {
+  type IndexSource,
+  type Query,
+  queryOf,
+  TxIndexSource,
+  type UncheckedQuery,
+} from "./json_query.ts";
 import { isRecord, ofRecords } from "./json_keys.ts";
 import { type JsonRecord, toRecord } from "./json_results.ts";
 import {
@@ -47,31 +61,54 @@ import { parseJson, type StandardSchema, toStored } from "./json_schema.ts";
 export type NoReadOptions = { readonly [Name in keyof GetOptions]?: never };
 
 /** Options of {@linkcode JsonIndex.list}. */
-export type IndexListOptions<Value, Read = GetOptions> =
-  & IndexRange<Value>
+export type IndexListOptions<
+  Values extends readonly unknown[],
+  Read = GetOptions,
+> =
+  & IndexRange<Values>
   & Pick<ListOptions, "limit" | "reverse">
   & Read;
 
-/** The records in the order of one field, and then of their keys. Each call reads one revision. */
-export interface JsonIndex<Output, Value, Read = GetOptions> {
-  /** The first record with this value; null if there is none. */
-  get(value: Value, options?: Read): Promise<Output | null>;
+/**
+ * The records in the order of an index's fields, whose types are `Values`, and then of their keys.
+ * A record comes once for each element of an array that matches. Each call reads one revision.
+ *
+ * While the index is being built, the calls wait, and throw INDEX_NOT_READY once their time is up.
+ * If the build has failed, they throw its error.
+ */
+export interface JsonIndex<
+  Output,
+  Values extends readonly unknown[],
+  Read = GetOptions,
+> {
+  /** The first record with this value, or with these values of the first fields; null if none. */
+  get(value: IndexEquals<Values>, options?: Read): Promise<Output | null>;
   /** Iterates over the records. */
   list(
-    options?: IndexListOptions<Value, Read>,
+    options?: IndexListOptions<Values, Read>,
   ): AsyncGenerator<JsonRecord<Output>, void, undefined>;
   /** Returns a page of records, like `Client.page`. */
   page(
-    options?: IndexListOptions<Value, Read> & Pick<PageOptions, "cursor">,
+    options?: IndexListOptions<Values, Read> & Pick<PageOptions, "cursor">,
   ): Promise<Page<JsonRecord<Output>>>;
-  /** Counts the entries of the index, without reading their records. */
-  count(options?: IndexRange<Value> & Read): Promise<number>;
+  /** Counts the records that `list` would return. */
+  count(options?: IndexRange<Values> & Read): Promise<number>;
+}
+
+/** A {@linkcode JsonIndex} at run time, when its arguments can be anything. */
+interface UncheckedIndex<Output> {
+  get(value: unknown, options?: GetOptions): Promise<Output | null>;
+  list(
+    options?: UncheckedQuery,
+  ): AsyncGenerator<JsonRecord<Output>, void, undefined>;
+  page(options?: UncheckedQuery): Promise<Page<JsonRecord<Output>>>;
+  count(options?: UncheckedQuery): Promise<number>;
 }
 
 /** @internal */
 export interface Definition<Input, Output> {
   readonly schema: StandardSchema<Input, Output> | undefined;
-  readonly indexes: Indexes;
+  readonly indexes: DeclaredIndexes;
 }
 
 /**
@@ -88,10 +125,12 @@ export interface Source {
   ): Promise<(Entry | null)[]>;
   list(options: ScanOptions): AsyncIterable<Entry>;
   count(options: ScanOptions): Promise<number>;
+  readonly indexes: IndexSource;
   /** Missing in a transaction, whose own deadline limits all its steps. */
   deadline?(limits: CallOptions): Deadline;
 }
 
+const FILTER = { equals: "any", range: "object" } as const;
 const LIST = { limit: "number", reverse: "boolean" } as const;
 const PAGE = { ...LIST, limit: "count", cursor: "cursor" } as const;
 const PUT = { ...EXPIRY, keepTtl: "boolean" } as const;
@@ -105,7 +144,7 @@ type Scan = Omit<PageOptions, "range"> & { range: Range };
  */
 export class JsonReader<
   Output,
-  Field extends string = never,
+  Declared = never,
   Read extends GetOptions = GetOptions,
 > {
   readonly #source: Source;
@@ -180,19 +219,67 @@ export class JsonReader<
     return await this.#source.count({ ...keys, isTextOnly: true });
   }
 
-  /** Returns the index of a field. */
-  by<Name extends Field>(
-    field: Name,
-  ): JsonIndex<
-    Output,
-    Name extends keyof Output ? NonNullable<Output[Name]> : IndexValue,
-    Read
-  >;
-  by(field: string): JsonIndex<Output, unknown> {
-    if (!this.#definition.indexes.all.has(field)) {
-      throw new TypeError(`The view has no index ${describe(field)}`);
+  /**
+   * Returns a declared index, to query it.
+   *
+   * @throws {TypeError} if the view declares no index with this name.
+   */
+  by<Name extends IndexName<Declared>>(
+    name: Name,
+  ): JsonIndex<Output, IndexValues<Output, Declared, Name>, Read>;
+  by(name: string): UncheckedIndex<Output> {
+    const index = this.#definition.indexes.named(name);
+    const source = this.#source.indexes;
+    const checked = (kinds: Kinds, options: UncheckedQuery) => {
+      checkOptions(options, { ...FILTER, ...kinds, ...this.#readKinds });
+      return queryOf(index, options);
+    };
+    return {
+      get: async (equals, options = {}) => {
+        checkOptions(options, this.#readKinds);
+        const entry = await source.first(
+          queryOf(index, { ...options, equals }),
+        );
+        return entry ? await this.#valueOf(entry, options) : null;
+      },
+      list: (options = {}) =>
+        this.#listIndex(checked(LIST, options), options.limit),
+      page: async (options = {}) =>
+        await this.#pageOfIndex(checked(PAGE, options), options.limit),
+      count: async (options = {}) => await source.count(checked({}, options)),
+    };
+  }
+
+  async *#listIndex(
+    query: Query,
+    limit = Infinity,
+  ): AsyncGenerator<JsonRecord<Output>, void, undefined> {
+    let left = limit;
+    if (left <= 0) return;
+    for await (const { entry } of this.#source.indexes.matches(query, left)) {
+      yield await this.#parse(entry, query);
+      if (--left <= 0) return;
     }
-    throw new TypeError("The store answers no queries of indexes yet");
+  }
+
+  async #pageOfIndex(
+    query: Query,
+    limit = PAGE_LIMIT,
+  ): Promise<Page<JsonRecord<Output>>> {
+    const entries: JsonRecord<Output>[] = [];
+    let last = "";
+    // Asks for one record more than the page holds, to learn whether there is another page.
+    for await (
+      const { entry, position } of this.#source.indexes.matches(
+        query,
+        limit + 1,
+      )
+    ) {
+      if (entries.length === limit) return { entries, cursor: cursorOf(last) };
+      entries.push(await this.#parse(entry, query));
+      last = position;
+    }
+    return { entries, cursor: null };
   }
 
   #ofRecords(kinds: Kinds, options: PageOptions = {}): Scan {
@@ -257,8 +344,8 @@ export class JsonReader<
  * it. The writes throw like the writes of the view. An error that the function doesn't await fails
  * the transaction.
  */
-export class JsonTx<Input, Output = Input, Field extends string = never>
-  extends JsonReader<Output, Field, NoReadOptions> {
+export class JsonTx<Input, Output = Input, Declared = never>
+  extends JsonReader<Output, Declared, NoReadOptions> {
   readonly #tx: Tx;
   readonly #definition: Definition<Input, Output>;
 
@@ -275,6 +362,7 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
         }
         return count;
       },
+      indexes: new TxIndexSource(tx, definition.indexes),
     };
     super(source, definition, { isInTransaction: true });
     this.#tx = tx;
@@ -290,13 +378,14 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
     value: Input,
     options: Expiry & { readonly keepTtl?: boolean } = {},
   ): Promise<Output> {
-    return this.#tx.run.track(this.#tx.inOrder(key, async () => {
+    return this.#inOrder(key, async () => {
       checkOptions(options, PUT);
       const { schema } = this.#definition;
       const { text, output } = await toStored({ key, value }, schema);
+      await this.#checkIndexes();
       await this.#write(key, text, options);
       return output;
-    }));
+    });
   }
 
   /** Stores a value unless the key exists, and returns whether it has, like `Tx.putIfAbsent`. */
@@ -305,48 +394,60 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
     value: Input,
     options: Expiry = {},
   ): Promise<boolean> {
-    return this.#tx.run.track(this.#tx.inOrder(key, async () => {
+    return this.#inOrder(key, async () => {
       checkOptions(options, EXPIRY);
       const { text } = await toStored({ key, value }, this.#definition.schema);
-      if (await this.#tx.get(key) !== null) return false;
+      const [entry] = await Promise.all([
+        this.#tx.get(key),
+        this.#checkIndexes(),
+      ]);
+      if (entry !== null) return false;
       this.#tx.put(key, text, options);
       return true;
-    }));
+    });
   }
 
   /**
    * Replaces a value by what `change` makes of it, and returns the new value. The key keeps its
    * TTL, and the record keeps the fields that the schema doesn't know, as in `JsonView.update`.
+   * Later writes of the key wait for the update, so `change` must not await such a write.
    */
   update(
     key: string,
     change: (current: Output | null) => Input | Promise<Input>,
     options: RewriteOptions = {},
   ): Promise<Output> {
-    const { run } = this.#tx;
-    const read = async () => (await this.#tx.get(key))?.text() ?? null;
-    // `change` runs outside of `inOrder`, because it may itself write through a view. So another
-    // write of this transaction can change the key meanwhile, and the update then starts over.
-    const updateUntilDone = async (): Promise<Output> => {
+    return this.#inOrder(key, async () => {
       checkArgument("change", { kind: "callback", value: change });
       checkOptions(options, REWRITE_OPTIONS);
-      const text = await this.#tx.inOrder(key, read);
       const { schema } = this.#definition;
-      const next = await updated({ key, text }, { ...options, schema, change });
-      const isWritten = await this.#tx.inOrder(key, async () => {
-        if (await read() !== text) return false;
-        await this.#write(key, next.text, { keepTtl: true });
-        return true;
+      const [entry] = await Promise.all([
+        this.#tx.get(key),
+        this.#checkIndexes(),
+      ]);
+      const old = { key, text: entry?.text() ?? null };
+      const { text, output } = await updated(old, {
+        ...options,
+        schema,
+        change,
       });
-      return isWritten ? next.output : await updateUntilDone();
-    };
-    return run.track(updateUntilDone());
+      await this.#write(key, text, { keepTtl: true });
+      return output;
+    });
   }
 
   /** Deletes a record. */
   delete(key: string): Promise<void> {
-    const remove = () => Promise.resolve(this.#tx.delete(key));
-    return this.#tx.run.track(this.#tx.inOrder(key, remove));
+    return this.#inOrder(key, () => Promise.resolve(this.#tx.delete(key)));
+  }
+
+  /** Runs a write after the earlier writes of its key, and makes the commit wait for it. */
+  #inOrder<Result>(key: string, write: () => Promise<Result>): Promise<Result> {
+    return this.#tx.run.track(this.#tx.inOrder(key, write));
+  }
+
+  #checkIndexes(): Promise<void> {
+    return this.#definition.indexes.beforeWrite(this.#tx.run.deadline);
   }
 
   async #write(

@@ -29,9 +29,12 @@ import {
 import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
 import { Tx } from "../transaction.ts";
+import { Deadline } from "../transport/deadline.ts";
 import { update } from "../update.ts";
 import { Watch, type WatchOptions } from "../watch.ts";
-import { Indexes, type IndexOptions } from "./json_index.ts";
+import { type DeclaredIndexes, declareIndexes } from "./json_index.ts";
+import type { CheckedIndexes } from "./json_index_types.ts";
+import { ClientIndexSource } from "./json_query.ts";
 import { isRecord, ofRecords } from "./json_keys.ts";
 import {
   type Definition,
@@ -56,15 +59,20 @@ import {
   type RewriteOptions,
   updated,
 } from "./json_rewrite.ts";
-import { checkSchema, type StandardSchema, toStored } from "./json_schema.ts";
+import {
+  checkSchema,
+  type StandardSchema,
+  type Stored,
+  toStored,
+} from "./json_schema.ts";
 
 /** Options of `Client.json`. */
-export interface JsonOptions<Field extends string> {
+export interface JsonOptions<Output, Declared> {
   /**
-   * The fields that `by` can search. All programs that write the records must declare the same
-   * indexes.
+   * The indexes that `by` can query, by name. The view creates the indexes that the store lacks.
+   * It never drops an index.
    */
-  readonly indexes?: { readonly [Name in Field]: IndexOptions };
+  readonly indexes?: CheckedIndexes<Output, Declared>;
 }
 
 /** The result of {@linkcode JsonView.put}. */
@@ -86,12 +94,13 @@ export interface JsonMirror<Value>
 }
 
 /** The reads of a view outside of a transaction. */
-function sourceOf(requests: Requests): Source {
+function sourceOf(requests: Requests, indexes: DeclaredIndexes): Source {
   return {
     get: (key, options) => requests.get(key, options),
     getMany: (keys, options) => getMany(requests, keys, options),
     list: (options) => requests.list(options),
     count: (options) => requests.count(options),
+    indexes: new ClientIndexSource(requests, indexes),
     deadline: (limits) => requests.deadline(limits),
   };
 }
@@ -99,15 +108,16 @@ function sourceOf(requests: Requests): Source {
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /**
- * Reads and writes JSON values of one type. It stores what the schema makes of a value, and changes
- * the indexes in the same commit.
+ * Reads and writes JSON values of one type. It stores what the schema makes of a value. Before its
+ * first put or update, it creates the declared indexes that the store lacks.
  *
  * Writes throw like the same methods of `Client`, and a {@linkcode DkvError}: VALUE_INVALID if a
- * value doesn't match the schema or wouldn't come back equal, UNIQUE_VIOLATION if another
- * record has its value of a unique index.
+ * value doesn't match the schema or wouldn't come back equal, UNIQUE_VIOLATION if another record
+ * has its values of a unique index, INDEX_VALUE_INVALID if an index can't hold the value. If the
+ * build of a declared unique index has failed, puts and updates throw the error of the build.
  */
-export class JsonView<Input, Output = Input, Field extends string = never>
-  extends JsonReader<Output, Field> {
+export class JsonView<Input, Output = Input, Declared = never>
+  extends JsonReader<Output, Declared> {
   /** The same keys as plain text and bytes. Writes through it bypass the schema. */
   readonly keys: KeyValue;
   readonly #requests: Requests;
@@ -117,29 +127,23 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   constructor(
     requests: Requests,
     schema: StandardSchema<Input, Output> | undefined,
-    options: JsonOptions<Field>,
+    options: { readonly indexes?: object },
   ) {
     checkSchema(schema);
     checkOptions(options, { indexes: "object" });
-    const definition = { schema, indexes: new Indexes(options.indexes ?? {}) };
-    super(sourceOf(requests), definition);
+    const indexes = declareIndexes(requests, options.indexes ?? {});
+    const definition = { schema, indexes };
+    super(sourceOf(requests, indexes), definition);
     this.keys = new KeyValue(requests);
     this.#requests = requests;
     this.#definition = definition;
-    if (this.#hasIndexes) {
-      requests.shards.checkShardKeys([requests.prefix.range({ prefix: "" })]);
-    }
-  }
-
-  get #hasIndexes(): boolean {
-    return this.#definition.indexes.all.size > 0;
   }
 
   /**
    * Returns the view for use in a transaction of the same client, whatever the prefix of the
    * transaction.
    */
-  in(tx: Tx): JsonTx<Input, Output, Field> {
+  in(tx: Tx): JsonTx<Input, Output, Declared> {
     if (tx?.run?.requests.shards !== this.#requests.shards) {
       throw new TypeError("Expected a transaction of the view's client");
     }
@@ -155,18 +159,19 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   ): Promise<JsonPutResult<Output>> {
     checkOptions(options, PUT_OPTIONS);
     const stored = toStored({ key, value }, this.#definition.schema);
-    if (!(stored instanceof Promise)) {
+    if (!(stored instanceof Promise) && this.#definition.indexes.isSettled) {
       const result = await this.keys.put(key, stored.text, options);
       return { ...result, value: stored.output };
     }
-    stored.catch(() => {}); // The error is thrown below, by an await.
-    const turn = this.#turnOf(key, options);
-    return await this.#requests.inTurn(turn, async (requests, deadline) => {
-      const { text, output } = await deadline.wait(stored);
-      const left = { ...options, ...deadline.left() };
-      const result = await new KeyValue(requests).put(key, text, left);
-      return { ...result, value: output };
-    });
+    return await this.#writeLater(
+      { key, stored, options },
+      async (keys, { text, output }, left) => {
+        return {
+          ...await keys.put(key, text, { ...options, ...left }),
+          value: output,
+        };
+      },
+    );
   }
 
   /**
@@ -187,16 +192,14 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   ): Promise<boolean> {
     checkOptions(options, { ...CALL_OPTIONS, ...EXPIRY });
     const stored = toStored({ key, value }, this.#definition.schema);
-    if (!(stored instanceof Promise)) {
+    if (!(stored instanceof Promise) && this.#definition.indexes.isSettled) {
       return await this.keys.putIfAbsent(key, stored.text, options);
     }
-    stored.catch(() => {}); // The error is thrown below, by an await.
-    const turn = this.#turnOf(key, options);
-    return await this.#requests.inTurn(turn, async (requests, deadline) => {
-      const { text } = await deadline.wait(stored);
-      const left = { ...options, ...deadline.left() };
-      return await new KeyValue(requests).putIfAbsent(key, text, left);
-    });
+    return await this.#writeLater(
+      { key, stored, options },
+      (keys, { text }, left) =>
+        keys.putIfAbsent(key, text, { ...options, ...left }),
+    );
   }
 
   /**
@@ -214,6 +217,12 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     checkArgument("key", { kind: "text", value: key });
     checkArgument("change", { kind: "callback", value: change });
     checkOptions(options, { ...CALL_OPTIONS, ...REWRITE_OPTIONS });
+    const { indexes } = this.#definition;
+    if (!indexes.isSettled) {
+      const deadline = new Deadline(options);
+      await indexes.beforeWrite(deadline);
+      options = { ...options, ...deadline.left() };
+    }
     const rewrite = { ...options, schema: this.#definition.schema, change };
     let output: Output;
     await update(this.#requests, key, {
@@ -250,12 +259,24 @@ export class JsonView<Input, Output = Input, Field extends string = never>
    *
    * @throws what `change` throws for a valid record.
    */
-  migrate<Old = Output>(
+  async migrate<Old = Output>(
     change?: MigrateFunction<Old, Input>,
     options: MigrateOptions = {},
   ): Promise<MigrateResult> {
-    const { schema } = this.#definition;
-    return migrate(this.#requests, { ...options, schema, change });
+    const { schema, indexes } = this.#definition;
+    const result = await migrate(this.#requests, {
+      ...options,
+      schema,
+      change,
+    });
+    // Creates the indexes last, because their builds may need the repaired records. An error here
+    // must not hide what was migrated; the next write or query of the view meets it again.
+    if (result.cursor === null) {
+      await indexes.beforeWrite(this.#requests.deadline(options)).catch(
+        () => {},
+      );
+    }
+    return result;
   }
 
   /** Deletes records, like `Client.delete`. */
@@ -319,8 +340,30 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     };
   }
 
-  #turnOf(key: string, options: CallOptions) {
+  /**
+   * Sends a write that must first wait for an asynchronous schema, or until the indexes exist. The
+   * write takes a turn (`turns.ts`), so that later calls on its key don't overtake it.
+   */
+  #writeLater<Result>(
+    { key, stored, options }: {
+      key: string;
+      stored: Stored<Output> | Promise<Stored<Output>>;
+      options: CallOptions;
+    },
+    write: (
+      keys: KeyValue,
+      stored: Stored<Output>,
+      left: CallOptions,
+    ) => Promise<Result>,
+  ): Promise<Result> {
+    const checking = Promise.resolve(stored);
+    checking.catch(() => {}); // The error is thrown below, by an await.
     checkBytes("key", key);
-    return { ...options, targets: [this.#requests.prefix.key(key)] };
+    const turn = { ...options, targets: [this.#requests.prefix.key(key)] };
+    return this.#requests.inTurn(turn, async (requests, deadline) => {
+      const checked = await deadline.wait(checking);
+      await this.#definition.indexes.beforeWrite(deadline);
+      return await write(new KeyValue(requests), checked, deadline.left());
+    });
   }
 }

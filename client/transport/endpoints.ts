@@ -110,6 +110,8 @@ export interface RetryOptions extends CallOptions {
   readonly read?: { readonly serializable: boolean } | undefined;
   /** Replaces the timeout of the first attempt, for calls that are expensive to repeat. */
   readonly firstAttemptMs?: number | undefined;
+  /** True for a step of a write that has its turn (`turns.ts`). A closing client still sends it. */
+  readonly hasTurn?: boolean;
 }
 
 /** Options of the retries of a write that has a write id. */
@@ -425,7 +427,7 @@ export class Endpoints {
     const { signal, write: isWrite = false, read, position } = options;
     const { timeoutMs: totalMs = this.connections.timeoutMs } = options;
     const { firstAttemptMs = ATTEMPT_MS } = options;
-    if (this.connections.isClosing) throw closedError();
+    if (this.connections.isClosing && !options.hasTurn) throw closedError();
     const deadlineMs = performance.now() + totalMs;
     const leftMs = () => Math.max(1, deadlineMs - performance.now());
     let maybeApplied = false;

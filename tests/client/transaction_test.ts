@@ -10,6 +10,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import { z } from "zod";
+import { fromLatin1 } from "../../base/latin1.ts";
 import { type Client, connect, type Tx } from "../../client/client.ts";
 import { toRange } from "../../client/keys.ts";
 import { Users } from "../../client/users.ts";
@@ -22,7 +23,7 @@ const HOUR_MS = 3_600_000;
 const User = z.object({
   email: z.string(),
   score: z.number().default(0),
-  born: z.coerce.date().optional(),
+  born: z.date().optional(),
 });
 const INDEXES = { email: { unique: true }, score: {}, born: {} };
 const usersOf = (kv: Pick<Client, "json">) =>
@@ -146,15 +147,16 @@ clientSteps("transactions", {
     async (kv) => {
       const users = usersOf(kv);
       await users.put("ann", { email: "a" });
+      const invalid = { email: "e", score: NaN };
       const forgetful = kv.transaction((tx) => {
-        void users.in(tx).put("eve", { email: "a" });
+        void users.in(tx).put("eve", invalid);
         void users.in(tx).put("bob", { email: "b" });
       });
-      await rejectsWith("UNIQUE_VIOLATION", forgetful);
+      await rejectsWith("VALUE_INVALID", forgetful);
       assertEquals(await keysOf(users.list()), ["ann"]);
       await kv.transaction(async (tx) => {
         try {
-          await users.in(tx).put("eve", { email: "a" });
+          await users.in(tx).put("eve", invalid);
         } catch {
           void users.in(tx).update("eve", () => ({ email: "e" }));
         }
@@ -184,26 +186,29 @@ clientSteps("transactions", {
     });
   },
 
-  "a view leaves out the indexes of a view within its prefix": async (kv) => {
-    const all = kv.json("user/", User, { indexes: { born: {} } });
-    const inner = kv.json("user/a/", User, { indexes: INDEXES });
-    await using watch = all.watch();
-    await watch.started();
-    await inner.put("1", { email: "a" });
-    await all.put("b", { email: "b" });
-    using mirror = await all.mirror();
-    const { entries, cursor } = await all.page({ limit: 2 });
-    const lists = [
-      await keysOf(all.list({ limit: 2 })),
-      await kv.transaction((tx) => keysOf(all.in(tx).list({ limit: 2 }))),
-      entries.map(({ key }) => key),
-      mirror.list().map(({ key }) => key),
-      [(await watch.next()).value?.key, (await watch.next()).value?.key],
-    ];
-    for (const keys of lists) assertEquals(keys, ["a/1", "b"]);
-    const counted = await kv.transaction((tx) => all.in(tx).count());
-    assertEquals([await all.count(), counted, cursor], [2, 2, null]);
-  },
+  "a view leaves out the index entries that earlier releases have written":
+    async (kv) => {
+      const all = kv.json("user/", User);
+      await using watch = all.watch();
+      await watch.started();
+      await all.put("a/1", { email: "a" });
+      for (const key of ["user/a/\xffemail", "user/\xffemail"]) {
+        await kv.put(fromLatin1(key), "1");
+      }
+      await all.put("b", { email: "b" });
+      using mirror = await all.mirror();
+      const { entries, cursor } = await all.page({ limit: 2 });
+      const lists = [
+        await keysOf(all.list({ limit: 2 })),
+        await kv.transaction((tx) => keysOf(all.in(tx).list({ limit: 2 }))),
+        entries.map(({ key }) => key),
+        mirror.list().map(({ key }) => key),
+        [(await watch.next()).value?.key, (await watch.next()).value?.key],
+      ];
+      for (const keys of lists) assertEquals(keys, ["a/1", "b"]);
+      const counted = await kv.transaction((tx) => all.in(tx).count());
+      assertEquals([await all.count(), counted, cursor], [2, 2, null]);
+    },
 
   "contended transactions take few attempts, and have one deadline": async (
     kv,
@@ -505,36 +510,41 @@ clientSteps("transactions", {
     assertEquals(await users.by("score").get(102), { email: "b", score: 102 });
   },
 
-  "entries follow the TTL of their record, and a watch sees it expire": async (
-    kv,
-  ) => {
-    const users = usersOf(kv);
-    await users.put("ann", { email: "a" }, { ttlMs: HOUR_MS });
-    await users.expire("ann", 2 * HOUR_MS);
-    let isRenewed = false;
-    await kv.transaction(async (tx) => {
-      await users.in(tx).update("ann", () => ({ email: "b" }));
-      isRenewed ||= await kv.expire("user/ann", 3 * HOUR_MS);
-    });
-    const ends = await Array.fromAsync(
-      kv.list(),
-      ({ expiresAtMs }) => Math.round((expiresAtMs! - Date.now()) / HOUR_MS),
-    );
-    assertEquals(ends, [3, 3, 3]);
-    const { revision: from } = await users.put("bob", { email: "c" });
-    await users.delete("bob");
-    await using live = users.watch({ noPuts: true });
-    await live.synced();
-    await users.expire("ann", 1);
-    assert((await live.next()).value?.isExpired);
-    await using past = users.watch({ from, noPuts: true });
-    const changes = [await past.next(), await past.next()];
-    assertEquals(changes.map(({ value }) => [value?.key, value?.isExpired]), [[
-      "bob",
-      false,
-    ], ["ann", true]]);
-    assertEquals(await kv.count(), 0);
-  },
+  "a record keeps its TTL in an update, and leaves its indexes when it expires":
+    async (
+      kv,
+    ) => {
+      const users = usersOf(kv);
+      await users.put("ann", { email: "a" }, { ttlMs: HOUR_MS });
+      await users.expire("ann", 2 * HOUR_MS);
+      let isRenewed = false;
+      await kv.transaction(async (tx) => {
+        await users.in(tx).update("ann", () => ({ email: "b" }));
+        isRenewed ||= await kv.expire("user/ann", 3 * HOUR_MS);
+      });
+      const ends = await Array.fromAsync(
+        kv.list(),
+        ({ expiresAtMs }) => Math.round((expiresAtMs! - Date.now()) / HOUR_MS),
+      );
+      assertEquals(ends, [3]);
+      const { revision: from } = await users.put("bob", { email: "c" });
+      await users.delete("bob");
+      await using live = users.watch({ noPuts: true });
+      await live.synced();
+      await users.expire("ann", 1);
+      assert((await live.next()).value?.isExpired);
+      await using past = users.watch({ from, noPuts: true });
+      const changes = [await past.next(), await past.next()];
+      assertEquals(changes.map(({ value }) => [value?.key, value?.isExpired]), [
+        [
+          "bob",
+          false,
+        ],
+        ["ann", true],
+      ]);
+      assertEquals(await users.by("email").count(), 0);
+      assertEquals(await kv.count(), 0);
+    },
 
   "a view stores the output of its schema, in the order of the calls": async (
     kv,

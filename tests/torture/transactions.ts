@@ -67,10 +67,7 @@ async function checkHistory(kv: Client, revision: number): Promise<number> {
   return log.length;
 }
 
-/**
- * Compares the indexes with the sorted records. `count` would include stale entries, which `list`
- * skips.
- */
+/** Compares the indexes with the sorted records. */
 async function checkIndexes(kv: Client, revision: number): Promise<void> {
   const members = membersOf(kv);
   const records = await Array.fromAsync(members.list({ revision }));

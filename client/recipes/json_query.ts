@@ -1,0 +1,188 @@
+/**
+ * How a JSON view reads its indexes, in a transaction and outside.
+ *
+ * @module
+ */
+
+import { checkOptions, describe } from "../arguments.ts";
+import type { FieldValue, QueryOperation } from "../index_query.ts";
+import { positionOf } from "../indexes.ts";
+import type { GetOptions } from "../operation.ts";
+import type { Requests } from "../requests.ts";
+import type { Entry } from "../result.ts";
+import type { Tx } from "../transaction.ts";
+import type { Match } from "../transaction_query.ts";
+import type { Declaration, DeclaredIndexes } from "./json_index.ts";
+
+/** A query, with the options of its read. @internal */
+export type Query = QueryOperation & GetOptions;
+
+/** Reads the indexes of a view. Each method waits until the index is ready. @internal */
+export interface IndexSource {
+  /** The first record that matches, if there is one. */
+  first(query: Query): Promise<Entry | undefined>;
+  count(query: Query): Promise<number>;
+  /** The caller may stop at any time, and will probably do so after `expected` matches. */
+  matches(query: Query, expected: number): AsyncIterable<Match>;
+}
+
+/** The options of a query as a program may pass them, before they are checked. @internal */
+export interface UncheckedQuery extends GetOptions {
+  readonly equals?: unknown;
+  readonly range?: { readonly start?: unknown; readonly end?: unknown };
+  readonly limit?: number;
+  readonly reverse?: boolean;
+  readonly cursor?: string | null;
+}
+
+const BOUNDS = { start: "any", end: "any" } as const;
+
+/**
+ * Turns the options of a call into a query. Unlike other options, `equals` and the bounds must not
+ * be `undefined`: a program that has lost a customer's name must not get the orders of everyone.
+ *
+ * @throws {TypeError}
+ * @internal
+ */
+export function queryOf(index: Declaration, options: UncheckedQuery): Query {
+  const { range, reverse, cursor, timeoutMs, signal } = options;
+  const { revision = 0, serializable = false } = options;
+  const refuse = (text: string) =>
+    new TypeError(`A query of the index ${describe(index.name)} ${text}`);
+  let equals: FieldValue[] = [];
+  if ("equals" in options) {
+    equals = Array.isArray(options.equals)
+      ? [...options.equals]
+      : [options.equals];
+    if (equals[0] === undefined || equals[0] === null) {
+      throw refuse(`needs a value for its first field, not ${equals[0]}`);
+    }
+  }
+  if (range !== undefined) {
+    checkOptions(range, BOUNDS);
+    if (Object.values(range).includes(undefined)) {
+      throw refuse("has a bound that is undefined");
+    }
+  }
+  const used = equals.length + (range === undefined ? 0 : 1);
+  if (used > index.fields.length) {
+    throw refuse(
+      `has values for ${used} fields, but the index has only ${
+        index.fields.join(", ")
+      }`,
+    );
+  }
+  return {
+    type: "query",
+    index,
+    equals,
+    // The types of the values are checked when the query is encoded.
+    range: range as Query["range"],
+    reverse,
+    after: cursor ? positionOf(cursor) : undefined,
+    revision,
+    serializable,
+    timeoutMs,
+    signal,
+  };
+}
+
+/** Reads the indexes of a view outside of a transaction. @internal */
+export class ClientIndexSource implements IndexSource {
+  readonly #requests: Requests;
+  readonly #indexes: DeclaredIndexes;
+
+  constructor(requests: Requests, indexes: DeclaredIndexes) {
+    this.#requests = requests;
+    this.#indexes = indexes;
+  }
+
+  async first(query: Query): Promise<Entry | undefined> {
+    return (await this.#read({ ...query, limit: 1 })).entries[0];
+  }
+
+  async count(query: Query): Promise<number> {
+    return (await this.#read({ ...query, countOnly: true })).count;
+  }
+
+  async *matches(query: Query, expected: number): AsyncGenerator<Match> {
+    const open = async (limited: Query) => {
+      const pages = this.#requests.queryPages(limited, expected);
+      return { pages, first: await pages.next() };
+    };
+    const { pages, first } = await this.#whenReady(query, open);
+    for (let page = first; !page.done; page = await pages.next()) {
+      const { entries, positions } = page.value;
+      for (const [at, entry] of entries.entries()) {
+        query.signal?.throwIfAborted();
+        yield { entry, position: positions[at]! };
+      }
+    }
+  }
+
+  #read(query: Query) {
+    return this.#whenReady(query, (limited) => this.#requests.query(limited));
+  }
+
+  #whenReady<Result>(
+    query: Query,
+    read: (query: Query) => Promise<Result>,
+  ): Promise<Result> {
+    // No wait can make an index ready at a past revision.
+    if (query.revision) return read(query);
+    const deadline = this.#requests.deadline(query);
+    return read(query).catch((error) =>
+      this.#indexes.retry(() => read({ ...query, ...deadline.left() }), {
+        error,
+        deadline,
+      })
+    );
+  }
+}
+
+/** Reads the indexes of a view in a transaction. @internal */
+export class TxIndexSource implements IndexSource {
+  readonly #tx: Tx;
+  readonly #indexes: DeclaredIndexes;
+
+  constructor(tx: Tx, indexes: DeclaredIndexes) {
+    this.#tx = tx;
+    this.#indexes = indexes;
+  }
+
+  async first(query: Query): Promise<Entry | undefined> {
+    for await (const { entry } of this.matches(query, 1)) return entry;
+  }
+
+  async count(query: Query): Promise<number> {
+    try {
+      return await this.#tx.run.countMatches(this.#tx.fullQuery(query));
+    } catch (error) {
+      return await this.#runAgainWhenReady(query, error);
+    }
+  }
+
+  async *matches(query: Query, expected: number): AsyncGenerator<Match> {
+    try {
+      yield* this.#tx.matches(query, expected);
+    } catch (error) {
+      await this.#runAgainWhenReady(query, error);
+    }
+  }
+
+  /**
+   * Throws the error of a query. If the index wasn't ready at the revision of the run, it first
+   * waits for the index, and makes the transaction run again, at a later revision.
+   */
+  async #runAgainWhenReady(query: Query, error: unknown): Promise<never> {
+    const { run } = this.#tx;
+    const { requests, deadline } = run;
+    const probe = { ...this.#tx.fullQuery(query), limit: 1 };
+    await this.#indexes.retry(
+      () => requests.query({ ...probe, ...deadline.left() }),
+      { error, deadline },
+    );
+    run.isOvertaken = true;
+    throw error;
+  }
+}

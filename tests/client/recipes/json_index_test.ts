@@ -1,0 +1,431 @@
+/** Indexes in views and in transactions. The tests of the store cover what an index holds. */
+
+import { assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { z } from "zod";
+import { DkvError } from "../../../base/errors.ts";
+import { type Client, connect, type Tx } from "../../../client/client.ts";
+import { Users } from "../../../client/users.ts";
+import { CommandLine } from "../../cli/command_line.ts";
+import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
+
+const Order = z.object({
+  customer: z.string(),
+  createdAt: z.date().optional(),
+  cents: z.number().default(0),
+  tags: z.array(z.string()).default([]),
+});
+const ordersOf = (kv: Pick<Client, "json">, prefix: string) =>
+  kv.json(prefix, Order, {
+    indexes: { newest: { fields: ["customer", "createdAt"] }, tags: {} },
+  });
+const usersOf = (kv: Pick<Client, "json">, prefix: string, unique = true) =>
+  kv.json(prefix, undefined, { indexes: { email: { unique } } });
+const day = (number: number) => new Date(Date.UTC(2026, 0, number));
+const keysOf = (items: AsyncIterable<{ key: string }>) =>
+  Array.fromAsync(items, ({ key }) => key);
+const times = <Result>(length: number, run: (at: number) => Promise<Result>) =>
+  Promise.all(Array.from({ length }, (_, at) => run(at)));
+
+// Indexes outlast the keys that a step deletes, so each step has a prefix of its own.
+clientSteps("indexes of views", {
+  "a compound index has ranges, both directions and pages": inEachKind(
+    async (kv) => {
+      const orders = ordersOf(kv.prefix("ann/"), "order/");
+      await times(
+        6,
+        (at) =>
+          orders.put(`${5 - at}`, { customer: "ann", createdAt: day(at) }),
+      );
+      await orders.put("undated", { customer: "ann" });
+      await orders.put("other", { customer: "bob", createdAt: day(2) });
+      const newest = orders.by("newest");
+      const range = { start: day(1), end: day(4) };
+      assertEquals(await keysOf(newest.list({ equals: "ann", range })), [
+        ..."432",
+      ]);
+      assertEquals(await keysOf(newest.list({ equals: ["ann", null] })), [
+        "undated",
+      ]);
+      assertEquals(await keysOf(newest.list({ limit: 2, reverse: true })), [
+        "other",
+        "0",
+      ]);
+      assertEquals((await newest.get(["bob", day(2)]))?.createdAt, day(2));
+      assertEquals(
+        await newest.count({ equals: "ann", range: { end: day(2) } }),
+        2,
+      );
+      const pagesOf = async (index: Pick<typeof newest, "page">) => {
+        const pages: string[] = [];
+        let cursor: string | null = null;
+        do {
+          const page = await index.page({
+            equals: "ann",
+            reverse: true,
+            limit: 3,
+            cursor,
+          });
+          pages.push(
+            page.entries.map(({ key }) => key).join(),
+          );
+          cursor = page.cursor as string | null;
+        } while (cursor !== null);
+        return pages;
+      };
+      assertEquals(await pagesOf(newest), ["0,1,2", "3,4,5", "undated"]);
+      await kv.transaction(async (tx) => {
+        await orders.in(tx).put("new", { customer: "ann", createdAt: day(3) });
+        const pages = await pagesOf(
+          orders.in(tx).by("newest") as typeof newest,
+        );
+        assertEquals(pages, ["0,1,new", "2,3,4", "5,undated"]);
+      });
+    },
+  ),
+
+  "a mistake in a declaration or a query is refused": async (kv) => {
+    const wrong = [{ a: true }, { a: { fields: [] } }, { a: { fields: "a" } }, {
+      "a..b": {},
+    }, { a: { sparse: true } }];
+    for (const indexes of wrong) {
+      assertThrows(
+        () => kv.json("mistake/", undefined, { indexes } as never),
+        TypeError,
+      );
+    }
+    const newest = ordersOf(kv, "mistake/").by("newest");
+    for (
+      const query of [
+        { equals: undefined },
+        { equals: null },
+        { equals: [] },
+        { equals: ["ann", undefined] },
+        { equals: { name: "ann" } },
+        { equals: NaN },
+        { equals: ["ann", day(1), 3] },
+        { equals: ["ann", day(1)], range: { start: 1 } },
+        { range: { start: undefined } },
+        { range: { from: "ann" } },
+      ]
+    ) await assertRejects(() => newest.count(query as never), TypeError);
+    await rejectsWith("MALFORMED", newest.page({ cursor: "!" }));
+  },
+
+  "a unique index may be on a nested field or an array": async (kv) => {
+    const email = "ann@example.com";
+    const records = {
+      "profile.email": { profile: { email } },
+      emails: { emails: [email] },
+    };
+    for (const [name, record] of Object.entries(records)) {
+      const users = kv.json(`${name}/`, undefined, {
+        indexes: { [name]: { unique: true } },
+      });
+      // These first calls wait until the index exists, and still keep their order.
+      const [, read] = await Promise.all([
+        users.put("eve", {}),
+        users.get("eve"),
+        users.delete("eve"),
+        users.put("ann", record),
+      ]);
+      assertEquals([read, await keysOf(users.list())], [{}, ["ann"]]);
+      const error = await assertRejects(
+        () => users.put("bob", record),
+        DkvError,
+      );
+      assertEquals([error.code, error.index], ["UNIQUE_VIOLATION", name]);
+    }
+  },
+
+  "two releases declare one name differently, and a dropped index comes back":
+    async (kv) => {
+      const [old, next] = [
+        usersOf(kv, "release/", false),
+        usersOf(kv, "release/"),
+      ];
+      await times(50, (at) => old.put(`${at}`, { email: `${at}` }));
+      for (const view of [old, next, old]) {
+        assertEquals(await view.by("email").get("7"), { email: "7" });
+      }
+      await rejectsWith("UNIQUE_VIOLATION", old.put("twin", { email: "7" }));
+      const index = {
+        prefix: "release/",
+        name: "email",
+        fields: ["email"],
+        unique: true,
+      };
+      await kv.indexes.drop(index);
+      assertEquals(await next.by("email").count(), 50);
+      await kv.indexes.drop(index);
+      const counted = kv.transaction(async (tx) => {
+        await Promise.all([tx.get("a"), tx.get("b")]);
+        return await next.in(tx).by("email").count();
+      });
+      assertEquals(await counted, 50);
+    },
+
+  "a unique index over duplicates stops puts until the records are repaired":
+    async (kv) => {
+      await times(2, (at) => kv.json("twins/").put(`${at}`, { email: "a" }));
+      const users = usersOf(kv, "twins/");
+      const record = { email: "b" };
+      await rejectsWith("UNIQUE_VIOLATION", users.by("email").get("a"));
+      await rejectsWith("UNIQUE_VIOLATION", users.put("2", record));
+      await rejectsWith("UNIQUE_VIOLATION", users.update("2", () => record));
+      await rejectsWith(
+        "UNIQUE_VIOLATION",
+        kv.transaction((tx) => users.in(tx).put("2", record)),
+      );
+      await users.delete("1");
+      await users.put("2", record);
+      assertEquals(await keysOf(users.by("email").list()), ["0", "2"]);
+    },
+
+  "an index follows the commands put and revert": async (kv, cluster) => {
+    const users = usersOf(kv, "tools/");
+    const dkv = new CommandLine(cluster);
+    await users.put("ann", { email: "a" });
+    const { revision } = await users.put("bob", { email: "b" });
+    await users.delete("bob");
+    await dkv.prints(`put tools/ann '{"email":"c"}'`, /./);
+    await dkv.prints(`revert tools/bob --revision ${revision}`, /./);
+    assertEquals(await keysOf(users.by("email").list()), ["bob", "ann"]);
+    assertEquals(await keysOf(users.by("email").list({ revision })), [
+      "ann",
+      "bob",
+    ]);
+    for (const email of "bc") {
+      await rejectsWith("UNIQUE_VIOLATION", users.put("eve", { email }));
+    }
+  },
+
+  "a query in a transaction returns what it would return after the commit":
+    async (kv) => {
+      const orders = ordersOf(kv, "own/");
+      await times(
+        9,
+        (at) =>
+          orders.put(`${at}`, { customer: "ann", tags: ["b", `${at % 3}`] }),
+      );
+      const queries = [{}, { equals: "b" }, {
+        range: { start: "1", end: "c" },
+      }];
+      type Tags = Pick<ReturnType<typeof orders.by<"tags">>, "list" | "count">;
+      const resultsOf = (tags: Tags) =>
+        Promise.all(queries.flatMap((query) => [
+          keysOf(tags.list(query)),
+          keysOf(tags.list({ ...query, reverse: true, limit: 4 })),
+          tags.count(query),
+        ]));
+      const inside = await kv.transaction(async (tx) => {
+        tx.delete({ range: { start: "own/2", end: "own/5" } });
+        tx.put("own/8", "no JSON");
+        tx.put("owner", '{"customer":"eve","tags":["b"]}');
+        await orders.in(tx).delete("0");
+        await orders.in(tx).put("3", {
+          customer: "bob",
+          tags: ["c", "a", "b"],
+        });
+        await orders.in(tx).update("6", (old) => ({ ...old!, tags: ["1"] }));
+        return await resultsOf(orders.in(tx).by("tags") as Tags);
+      });
+      assertEquals(inside, await resultsOf(orders.by("tags")));
+      assertEquals(inside[3], [..."1357"]);
+    },
+
+  "changes in the seen part of an index are conflicts, and no others": async (
+    kv,
+  ) => {
+    const orders = ordersOf(kv, "seen/");
+    const put = (key: string, at: number, cents = 0) => () =>
+      orders.put(key, { customer: "ann", createdAt: day(at), cents });
+    const ofAnn = (tx: Tx, reverse: boolean) =>
+      keysOf(
+        orders.in(tx).by("newest").list({ equals: "ann", limit: 2, reverse }),
+      );
+    const reads = [
+      (tx: Tx) => ofAnn(tx, false),
+      (tx: Tx) => ofAnn(tx, true),
+      (tx: Tx) => orders.in(tx).by("newest").count({ equals: "ann" }),
+    ];
+    // Each change, with the number of attempts that it causes for each of the reads.
+    const cases: [() => Promise<unknown>, number[]][] = [
+      [put("new", 1), [2, 1, 2]],
+      [put("new", 5), [1, 2, 2]],
+      [put("4", 4, 99), [2, 2, 2]],
+      [put("6", 7), [1, 2, 2]],
+      [() => orders.delete("2"), [2, 1, 2]],
+      [() => orders.put("new", { customer: "bob" }), [1, 1, 1]],
+    ];
+    for (const [number, [disturb, expected]] of cases.entries()) {
+      for (const [at, read] of reads.entries()) {
+        await Promise.all([
+          orders.delete("new"),
+          ...[2, 4, 6].map((at) => put(`${at}`, at)()),
+        ]);
+        let attempts = 0;
+        await kv.transaction(async (tx) => {
+          await read(tx);
+          if (++attempts === 1) await disturb();
+          tx.put("result", "");
+        });
+        assertEquals(attempts, expected[at], `change ${number}, read ${at}`);
+      }
+    }
+  },
+
+  "a query of many records is one read of a transaction, at its revision":
+    async (kv) => {
+      const orders = ordersOf(kv, "many/");
+      await times(
+        1200,
+        (at) => orders.put(`${at}`, { customer: "ann", cents: 1 }),
+      );
+      const sumIn = async (tx: Tx) => {
+        let cents = 0;
+        for await (const { value } of orders.in(tx).by("newest").list()) {
+          cents += value.cents;
+        }
+        return cents;
+      };
+      await kv.transaction(async (tx) =>
+        tx.put("invoice", `${await sumIn(tx)}`)
+      );
+      assertEquals((await kv.get("invoice"))?.text(), "1200");
+      const sum = await kv.transaction(async (tx) => {
+        await orders.in(tx).by("tags").get("a");
+        await orders.delete("0");
+        return await sumIn(tx);
+      });
+      assertEquals(sum, 1200);
+    },
+
+  "writes in a transaction wait only for earlier writes of their key": async (
+    kv,
+  ) => {
+    const users = usersOf(kv, "together/");
+    await kv.transaction(async (tx) => {
+      // No update can end before all updates have read their record.
+      const allHaveRead = Promise.withResolvers<void>();
+      let count = 0;
+      const change = async () => {
+        const email = ++count;
+        if (count === 20) allHaveRead.resolve();
+        await allHaveRead.promise;
+        return { email };
+      };
+      await Promise.all([
+        times(20, (at) => users.in(tx).update(`${at}`, change)),
+        users.in(tx).put("0", { email: "put" }),
+        users.in(tx).delete("1"),
+      ]);
+    });
+    assertEquals([
+      await users.get("0"),
+      await users.get("1"),
+      await users.count(),
+    ], [{ email: "put" }, null, 19]);
+  },
+
+  "closing waits for a put that must first create its index": async (
+    kv,
+    cluster,
+  ) => {
+    const other = await connect(cluster.addresses, { timeoutMs: 60_000 });
+    await Promise.all([
+      usersOf(other, "closing/").put("ann", { email: "a" }),
+      other.close(),
+    ]);
+    await rejectsWith(
+      "UNIQUE_VIOLATION",
+      kv.put("closing/bob", '{"email":"a"}'),
+    );
+  },
+
+  "a user who may only read can query the indexes that exist": async (
+    kv,
+    cluster,
+  ) => {
+    await usersOf(kv, "roles/").put("ann", { email: "a" });
+    const admin = new Users(kv);
+    await admin.addRole("reader");
+    await admin.grantPermission("reader", "read", { prefix: "roles/" });
+    await admin.add("reader", "secret");
+    await admin.grantRole("reader", "reader");
+    await admin.add("root", "secret");
+    await admin.enableAuth();
+    await using reader = await connect(cluster.addresses, {
+      user: "reader",
+      password: "secret",
+      timeoutMs: 60_000,
+    });
+    const users = reader.json("roles/", undefined, {
+      indexes: { email: { unique: true }, name: {} },
+    });
+    assertEquals(await users.by("email").get("a"), { email: "a" });
+    await rejectsWith("PERMISSION_DENIED", users.by("name").get("Ann"));
+  },
+});
+
+/** Never runs: the type check of the tests fails if one of these mistakes compiles. */
+export async function mistakes(kv: Client, tx: Tx): Promise<void> {
+  const Post = z.object({
+    title: z.string(),
+    at: z.date(),
+    author: z.object({ city: z.string(), id: z.bigint() }).optional(),
+    comments: z.array(z.object({ stars: z.number() })),
+    tags: z.array(z.enum(["news", "sport"])),
+    extra: z.json(),
+  });
+  const posts = kv.json("post/", Post, {
+    indexes: {
+      tags: {},
+      "comments.stars": {},
+      "extra.any.path": {},
+      local: { fields: ["author.city", "at", "author.id"], unique: true },
+    },
+  });
+  await posts.by("tags").get("news");
+  await posts.by("comments.stars").count({ range: { start: 3 } });
+  const local = posts.in(tx).by("local");
+  await local.get(["Oslo", day(1), 7n]);
+  await local.page({ equals: "Oslo", range: { end: day(1) }, reverse: true });
+  await local.count({ equals: ["Oslo", day(1)], range: { start: 1n } });
+  const untyped = kv.json("post/", undefined, {
+    indexes: { any: { fields: ["a.b", "c"] } },
+  });
+  await untyped.by("any").count({ equals: [true], range: { start: "a" } });
+
+  // @ts-expect-error: The nested field is misspelled.
+  kv.json("post/", Post, { indexes: { "author.town": {} } });
+  // @ts-expect-error: An object can't be sorted.
+  kv.json("post/", Post, { indexes: { author: {} } });
+  // @ts-expect-error: The parts of a date are no fields.
+  kv.json("post/", Post, { indexes: { "at.getTime": {} } });
+  // @ts-expect-error: The length of an array is no field.
+  kv.json("post/", Post, { indexes: { "tags.length": {} } });
+  // @ts-expect-error: The second field is misspelled.
+  kv.json("post/", Post, { indexes: { new: { fields: ["title", "date"] } } });
+  // @ts-expect-error: An index needs a field.
+  kv.json("post/", Post, { indexes: { new: { fields: [] } } });
+  // @ts-expect-error: The option is misspelled.
+  kv.json("post/", Post, { indexes: { title: { uniqe: true } } });
+  // @ts-expect-error: The field has no index.
+  posts.by("title");
+  // @ts-expect-error: The view has no such index, with or without a schema.
+  untyped.by("other");
+  // @ts-expect-error: The array has no such element.
+  await posts.by("tags").get("weather");
+  // @ts-expect-error: The elements are numbers.
+  await posts.by("comments.stars").get("5");
+  // @ts-expect-error: The values are in the wrong order.
+  await local.get([day(1), "Oslo"]);
+  // @ts-expect-error: The index has only three fields.
+  await local.get(["Oslo", day(1), 7n, 1]);
+  // @ts-expect-error: The field after the city is a date.
+  local.list({ equals: "Oslo", range: { start: "2026" } });
+  // @ts-expect-error: Without `equals`, the range is for the city.
+  local.list({ range: { start: day(1) } });
+  // @ts-expect-error: No field is left for a range.
+  local.list({ equals: ["Oslo", day(1), 7n], range: { start: 1n } });
+}
