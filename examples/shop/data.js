@@ -2,5 +2,5 @@ import { connect } from "@dkv/client";
 
 export const client = await connect();
 export const orders = client.json("orders/", undefined, {
-  indexes: { user: {} },
+  indexes: { newest: { fields: ["user", "createdAt"] } },
 });

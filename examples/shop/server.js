@@ -47,15 +47,16 @@ app.use("/orders", ({ session }, response, next) => {
 });
 
 app.get("/orders", async ({ session: { user }, query }, response) => {
-  const { cursor } = query;
-  response.json(await orders.by("user").page({ equals: user, cursor }));
+  const page = { reverse: true, limit: 20, cursor: query.cursor };
+  response.json(await orders.by("newest").page({ equals: user, ...page }));
 });
 
 app.post("/orders/:item", limit, async ({ session, params }, response) => {
   const id = crypto.randomUUID();
+  const order = { user: session.user, item: params.item, createdAt: new Date() };
   // There is no order without its job, and no job without its order.
   await client.transaction(async (tx) => {
-    await orders.in(tx).put(id, { user: session.user, item: params.item });
+    await orders.in(tx).put(id, order);
     tx.enqueue("receipts", id);
   });
   response.status(201).json({ id });
