@@ -152,7 +152,7 @@ export function toStored<Output>(
   return andThen(schema["~standard"].validate(value), (result) => {
     const output = outputOf(key, result);
     const text = encode(key, output);
-    const again = schema["~standard"].validate(decodeExtendedJson(text));
+    const again = validateAgain(text, schema);
     if (!(again instanceof Promise)) {
       checkUnchanged(key, { output, again });
       return { text, output };
@@ -270,6 +270,26 @@ export function withDefaults<Output>(
     setField(stored, { path, part: partAt(output, path) });
   }
   return stored as Output;
+}
+
+/**
+ * The schema's result for the JSON of its own output. A transform may throw there, because it was
+ * written for the input, so an exception counts as a refusal.
+ */
+function validateAgain(
+  text: string,
+  schema: StandardSchema,
+): SchemaResult<unknown> | Promise<SchemaResult<unknown>> {
+  try {
+    const result = schema["~standard"].validate(decodeExtendedJson(text));
+    return result instanceof Promise ? result.catch(asRefusal) : result;
+  } catch (error) {
+    return asRefusal(error);
+  }
+}
+
+function asRefusal(error: unknown): SchemaResult<never> {
+  return { issues: [{ message: String(error) }] };
 }
 
 /** Refuses a write unless `again`, the schema's result for its own `output`, equals `output`. */

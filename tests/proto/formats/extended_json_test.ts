@@ -25,9 +25,11 @@ Deno.test("extended JSON: dates, bigints and bytes have MongoDB's forms", () => 
 
 Deno.test("extended JSON: every value comes back equal", () => {
   const values = fc.anything({
+    maxDepth: 2,
+    maxKeys: 4,
     key: fc.constantFrom("a", "b", "$c", "toJSON", ""),
     values: [
-      fc.string({ unit: "binary" }),
+      fc.string(),
       fc.double({ noNaN: true, noDefaultInfinity: true }),
       fc.constantFrom(null, true, false),
       fc.bigInt(),

@@ -1,0 +1,208 @@
+/** What views and queues do with old and invalid values, and how `migrate` rewrites them. */
+
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { z } from "zod";
+import {
+  type Client,
+  DELETE_RECORD,
+  InvalidValueError,
+} from "../../../client/client.ts";
+import { fromLatin1 } from "../../../base/latin1.ts";
+import { clientSteps, rejectsWith } from "../helpers.ts";
+
+const HOUR_MS = 3_600_000;
+const User = z.object({ logins: z.number(), plan: z.string().default("free") });
+
+const putAll = (kv: Client, texts: Record<string, string>) =>
+  Promise.all(
+    Object.entries(texts).map(([key, text]) => kv.put(`user/${key}`, text)),
+  );
+const storedTexts = (kv: Client) =>
+  Array.fromAsync(kv.list({ prefix: "user/" }), (entry) => entry.text());
+
+clientSteps("values", {
+  "an invalid record is in lists, pages, mirrors and watches, with its error":
+    async (kv) => {
+      const users = kv.json("user/", User);
+      await using watch = users.watch();
+      await watch.started();
+      await putAll(kv, {
+        a: "not JSON",
+        b: '{"logins":"1"}',
+        c: '{"logins":1}',
+      });
+      using mirror = await users.mirror();
+      const next = async () => (await watch.next()).value!;
+      for (
+        const records of [
+          await Array.fromAsync(users.list()),
+          await kv.transaction((tx) => Array.fromAsync(users.in(tx).list())),
+          (await users.page()).entries,
+          mirror.list(),
+          [await next(), await next(), await next()],
+        ]
+      ) {
+        assertEquals(records.map(({ key }) => key), ["a", "b", "c"]);
+        for (const record of records.slice(0, 2)) {
+          assert(record.error instanceof InvalidValueError);
+          assertThrows(() => record.value, InvalidValueError);
+        }
+        assertEquals(records[2]!.value, { logins: 1, plan: "free" });
+      }
+      await rejectsWith("VALUE_INVALID", users.get("b"));
+      await rejectsWith(
+        "VALUE_INVALID",
+        users.update("b", () => ({ logins: 1 })),
+      );
+    },
+
+  "writes return what they store, and updates keep unknown fields": async (
+    kv,
+  ) => {
+    const users = kv.json("user/", User);
+    const { value } = await users.put("a", { logins: 0 });
+    assertEquals(value, { logins: 0, plan: "free" });
+    const older = kv.json("user/", User.pick({ logins: true }));
+    await older.update("a", () => ({ logins: 1 }));
+    await kv.transaction((tx) =>
+      older.in(tx).update("a", () => ({ logins: 2 }))
+    );
+    assertEquals(await storedTexts(kv), ['{"logins":2,"plan":"free"}']);
+    await older.update("a", (old) => old!, { dropUnknownFields: true });
+    assertEquals(await storedTexts(kv), ['{"logins":2}']);
+  },
+
+  "migrate stores defaults and conversions once, and keeps TTLs and unknown fields":
+    async (kv) => {
+      const schema = User.extend({ born: z.coerce.date().optional() });
+      const users = kv.json("user/", schema);
+      await kv.put("user/a", '{"logins":1,"team":"red"}', { ttlMs: HOUR_MS });
+      await putAll(kv, {
+        b: '{"plan":"paid", "logins":1}',
+        c: '{"logins":1,"born":"1970-01-02"}',
+      });
+      const { lease } = (await kv.get("user/a"))!;
+      const first = await users.migrate(), second = await users.migrate();
+      assertEquals([first.rewritten, first.unchanged], [2, 1]);
+      assertEquals([second.rewritten, second.unchanged], [0, 3]);
+      assertEquals(await storedTexts(kv), [
+        '{"logins":1,"plan":"free","team":"red"}',
+        '{"plan":"paid", "logins":1}',
+        '{"logins":1,"plan":"free","born":{"$date":"1970-01-02T00:00:00.000Z"}}',
+      ]);
+      assertEquals((await kv.get("user/a"))?.lease, lease);
+    },
+
+  "migrate repairs and deletes invalid records, and reports the others": async (
+    kv,
+  ) => {
+    const users = kv.json("user/", User);
+    await putAll(kv, {
+      a: '{"logins":"7","team":"red"}',
+      b: "not JSON",
+      c: '{"logins":"x"}',
+      d: "null",
+    });
+    assertEquals((await users.migrate()).failed, 4);
+    const { rewritten, deleted, failures } = await users.migrate(
+      (old: { logins: string } | undefined) =>
+        old === undefined ? DELETE_RECORD : { logins: Number(old.logins) },
+    );
+    assertEquals([rewritten, deleted, failures.map(({ key }) => key)], [1, 1, [
+      "c",
+      "d",
+    ]]);
+    assertEquals(await storedTexts(kv), [
+      '{"logins":7,"plan":"free","team":"red"}',
+      '{"logins":"x"}',
+      "null",
+    ]);
+  },
+
+  "migrate overwrites no other write, and brings no deleted record back":
+    async (kv) => {
+      const users = kv.json("user/", User);
+      await putAll(kv, {
+        a: '{"logins":1}',
+        b: '{"logins":1}',
+        c: '{"logins":1}',
+      });
+      await users.migrate(async (user, { key }) => {
+        if (user.logins > 1) return { ...user, plan: "paid" };
+        if (key === "b") await users.delete(key);
+        else await users.put(key, { logins: 2 });
+        return key === "c" ? DELETE_RECORD : user;
+      });
+      assertEquals(
+        await storedTexts(kv),
+        Array(2).fill('{"logins":2,"plan":"paid"}'),
+      );
+    },
+
+  "migrate changes each record once across a limit, an abort and an error":
+    async (kv) => {
+      const users = kv.json("user/", User);
+      const keys = Array.from({ length: 220 }, (_, i) => `${1000 + i}`);
+      await Promise.all(keys.map((key) => users.put(key, { logins: 0 })));
+      const count = (user: z.output<typeof User>) => ({
+        ...user,
+        logins: user.logins + 1,
+      });
+      let { cursor } = await users.migrate(count, { limit: 10 });
+      const onProgress = (progress: { cursor: string | null }) =>
+        cursor = progress.cursor;
+      const controller = new AbortController();
+      await assertRejects(() =>
+        users.migrate((user) => {
+          controller.abort();
+          return count(user);
+        }, { cursor, onProgress, signal: controller.signal })
+      );
+      await assertRejects(() =>
+        users.migrate((user, { key }) => {
+          if (key === keys.at(-1)) throw new RangeError();
+          return count(user);
+        }, { cursor, onProgress }), RangeError);
+      const last = await users.migrate(count, { cursor });
+      assertEquals([last.rewritten, last.cursor], [10, null]);
+      assertEquals(
+        await storedTexts(kv),
+        keys.map(() => '{"logins":1,"plan":"free"}'),
+      );
+    },
+
+  "migrate removes the index keys of earlier clients, and no other binary keys":
+    async (kv) => {
+      await kv.put(fromLatin1("user/\xffemail\0\x01sann\0\x01"), "old entry");
+      await kv.put(fromLatin1("user/\xff\x01"), "binary");
+      await kv.json("user/", User).migrate();
+      assertEquals(await storedTexts(kv), ["binary"]);
+    },
+
+  "a queue stores the output of its schema, also of an asynchronous one":
+    async (kv) => {
+      let nextId = 0;
+      const Job = z.object({
+        id: z.number().default(() => nextId++),
+        at: z.date(),
+      });
+      const job = { at: new Date(0), secret: "" };
+      for (const schema of [Job, Job.refine(() => Promise.resolve(true))]) {
+        const queue = kv.queue(`jobs-${nextId}`, schema);
+        await kv.atomic().put("a", "").enqueue(queue, job, { id: "first" }).put(
+          "a",
+          "",
+        ).commit();
+        const stored = (await queue.get("first"))!.json<{ id: number }>();
+        assertEquals(Object.keys(stored), ["id", "at"]);
+        const second = Promise.withResolvers<unknown>();
+        await using _ = await queue.listen(
+          async ({ id, data }, { transaction }) => {
+            if (id !== "first") return second.resolve(data);
+            await transaction((tx) => tx.enqueue(queue, data));
+          },
+        );
+        assertEquals(await second.promise, { id: stored.id, at: job.at });
+      }
+    },
+});

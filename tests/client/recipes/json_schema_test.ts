@@ -1,0 +1,113 @@
+/** The rules for values, with Zod. `json_schema_interop_test.ts` has other libraries. */
+
+import { assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { z } from "zod";
+import { updated } from "../../../client/recipes/json_rewrite.ts";
+import {
+  InvalidValueError,
+  parseJson,
+  type StandardSchema,
+  toStored,
+} from "../../../client/recipes/json_schema.ts";
+import { RULES, type Schemas } from "../../schemas/rules.ts";
+
+/** `object` either removes unknown fields, or lets them through. */
+function schemasOf(object: typeof z.object | typeof z.looseObject): Schemas {
+  return {
+    account: object({
+      logins: z.number(),
+      plan: z.string().default("free"),
+      nickname: z.string().optional(),
+      profile: object({ city: z.string() }),
+      cards: z.array(object({ last4: z.string() })),
+    }),
+    event: object({
+      at: z.date(),
+      count: z.bigint(),
+      bytes: z.instanceof(Uint8Array),
+    }),
+    cents: object({ price: z.number().transform((euros) => 100 * euros) }),
+    lowerCase: object({ email: z.string().toLowerCase() }),
+    parsedDate: object({ at: z.string().transform((text) => new Date(text)) }),
+    dictionary: z.record(z.string(), z.unknown()),
+  };
+}
+
+for (const [rule, check] of Object.entries(RULES)) {
+  Deno.test(`values: ${rule}`, async () => {
+    await check(schemasOf(z.object));
+    await check(schemasOf(z.looseObject));
+  });
+}
+
+const key = "ann";
+const read = (text: string, schema: StandardSchema) =>
+  parseJson({ key, text: () => text }, schema);
+/** The JSON that an update stores if its function returns `value`. */
+const replaced = async (
+  text: string,
+  { schema, value }: { schema?: StandardSchema; value: unknown },
+) => (await updated({ key, text }, { schema, change: () => value })).text;
+
+Deno.test("values: a transform that works in place, or asynchronously, is noticed", async () => {
+  const inPlace = z.custom<{ price: number }>()
+    .transform((item) => Object.assign(item, { price: 100 * item.price }));
+  for (const schema of [inPlace, inPlace.refine(() => Promise.resolve(true))]) {
+    assertEquals(await read('{"price":2}', schema), { price: 2 });
+    await assertRejects(
+      async () => await toStored({ key, value: { price: 2 } }, schema),
+      InvalidValueError,
+      "changes its own output: price",
+    );
+  }
+});
+
+Deno.test("values: a transform that fails on its own output refuses the write", async () => {
+  const schema = z.any().transform((value) => ({ name: value.trim() }));
+  await assertRejects(
+    async () => await toStored({ key, value: "Ann" }, schema),
+    InvalidValueError,
+    "refuses its own output",
+  );
+});
+
+Deno.test("values: a read adds defaults in an array, unless the schema reorders it", () => {
+  const lines = z.array(
+    z.object({ id: z.number(), count: z.number().default(1) }),
+  );
+  const text = '[{"id":2},{"id":1,"count":5}]';
+  assertEquals(read(text, lines), [{ id: 2, count: 1 }, { id: 1, count: 5 }]);
+  const sorted = lines.transform((all) => all.sort((a, b) => a.id - b.id));
+  assertThrows(() => read(text, sorted), InvalidValueError, "0.count");
+});
+
+Deno.test("values: an update keeps no fields of another member of a union, or of a removed object", async () => {
+  const schema = z.discriminatedUnion("type", [
+    z.object({
+      type: z.literal("card"),
+      last4: z.string(),
+      owner: z.object({}),
+    }),
+    z.object({ type: z.literal("cash") }),
+  ]);
+  const text =
+    '{"type":"card","last4":"1","owner":{"new":1},"__proto__":{"new":2}}';
+  assertEquals(
+    await replaced(text, { schema, value: { type: "cash" } }),
+    '{"type":"cash","__proto__":{"new":2}}',
+  );
+});
+
+Deno.test("values: an update keeps the digits of large integers, or is refused", async () => {
+  const schema = z.object({ logins: z.number() }), value = { logins: 2 };
+  assertEquals(
+    await replaced('{"logins":1,"id":9007199254740993}', { schema, value }),
+    '{"logins":2,"id":9007199254740993}',
+  );
+  const twins = '{"logins":1,"ids":[9007199254740992,9007199254740993]}';
+  await assertRejects(
+    () => replaced(twins, { schema, value }),
+    InvalidValueError,
+    "would lose digits",
+  );
+});

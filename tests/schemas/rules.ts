@@ -1,0 +1,166 @@
+/**
+ * The rules for the values of views and queues, as checks that hold for every library of schemas.
+ * The ordinary tests run them with Zod, and `libraries.ts` runs them with the other libraries.
+ */
+
+import { deepStrictEqual, ok, rejects } from "node:assert/strict";
+import { updated } from "../../client/recipes/json_rewrite.ts";
+import {
+  InvalidValueError,
+  parseJson,
+  type StandardSchema,
+  toStored,
+} from "../../client/recipes/json_schema.ts";
+
+export interface Account {
+  logins: number;
+  plan?: string | undefined;
+  nickname?: string | undefined;
+  profile: { city: string };
+  cards: readonly { last4: string }[];
+}
+
+/** The same schemas in the words of one library. */
+export interface Schemas {
+  /** An `Account` whose `plan` has the default "free". */
+  readonly account: StandardSchema<unknown, Account>;
+  /** `{ at: Date, count: bigint, bytes: Uint8Array }` */
+  readonly event: StandardSchema;
+  /** `{ price: number }`, which the schema multiplies by 100. */
+  readonly cents: StandardSchema;
+  /** `{ email: string }`, which the schema turns into lower case. */
+  readonly lowerCase: StandardSchema;
+  /** `{ at: string }`, which the schema turns into a Date. */
+  readonly parsedDate: StandardSchema;
+  /** `Record<string, unknown>` */
+  readonly dictionary: StandardSchema<unknown, Record<string, unknown>>;
+}
+
+const key = "ann";
+const KNOWN = { logins: 1, profile: { city: "Ulm" }, cards: [{ last4: "1" }] };
+/** What a newer release of the program has stored. */
+const NEWER = {
+  logins: 1,
+  plan: "paid",
+  team: "red",
+  profile: { city: "Ulm", zip: "89073" },
+  cards: [{ last4: "1", brand: "visa" }],
+};
+
+const write = async (schema: StandardSchema, value: unknown) =>
+  await toStored({ key, value }, schema);
+const read = async (schema: StandardSchema, stored: unknown) =>
+  await parseJson({ key, text: () => JSON.stringify(stored) }, schema);
+
+/** Returns the value that an update stores, which must also be the value that it returns. */
+async function update<Value>(
+  schema: StandardSchema<unknown, Value>,
+  { stored, change, dropUnknownFields = false }: {
+    stored: unknown;
+    change: (old: Value) => unknown;
+    dropUnknownFields?: boolean;
+  },
+): Promise<unknown> {
+  const { text, output } = await updated(
+    { key, text: JSON.stringify(stored) },
+    { schema, dropUnknownFields, change: (old) => change(old!) },
+  );
+  deepStrictEqual(output, JSON.parse(text));
+  return output;
+}
+
+/** Expects VALUE_INVALID, whose message and first issue both name `field`. */
+async function isRefused(field: string, call: Promise<unknown>): Promise<void> {
+  await rejects(call, (error) => {
+    ok(error instanceof InvalidValueError, String(error));
+    const path = Array.from(
+      error.issues[0]?.path ?? [],
+      (step) => typeof step === "object" ? step.key : step,
+    );
+    deepStrictEqual([error.code, path.join(".")], ["VALUE_INVALID", field]);
+    ok(error.message.includes(`${field}: `), error.message);
+    return true;
+  });
+}
+
+export const RULES: Record<string, (schemas: Schemas) => Promise<void>> = {
+  "a write stores the output, at once if the schema is synchronous": async (
+    { account, lowerCase },
+  ) => {
+    const stored = toStored({ key, value: KNOWN }, account);
+    ok(!(stored instanceof Promise));
+    deepStrictEqual(JSON.parse(stored.text), { ...KNOWN, plan: "free" });
+    const { text } = await write(lowerCase, { email: "Ann@B.c" });
+    deepStrictEqual(text, '{"email":"ann@b.c"}');
+  },
+
+  "dates, bigints and bytes come back": async ({ event }) => {
+    const value = { at: new Date(5), count: 7n, bytes: Uint8Array.of(1, 2) };
+    const { text } = await write(event, value);
+    deepStrictEqual(await read(event, JSON.parse(text)), value);
+  },
+
+  "a write that wouldn't come back equal is refused": async (schemas) => {
+    const { account, cents, parsedDate, dictionary } = schemas;
+    const cards = [{ last4: 1 }];
+    await isRefused("cards.0.last4", write(account, { ...KNOWN, cards }));
+    await isRefused("price", write(cents, { price: 2 }));
+    await isRefused("at", write(parsedDate, { at: "2026-01-15" }));
+    await isRefused("tags", write(dictionary, { tags: new Set() }));
+  },
+
+  "a read returns what is stored, and defaults": async (schemas) => {
+    const { account, cents, lowerCase, parsedDate } = schemas;
+    deepStrictEqual(await read(account, NEWER), NEWER);
+    deepStrictEqual(await read(account, KNOWN), { ...KNOWN, plan: "free" });
+    deepStrictEqual(await read(cents, { price: 2 }), { price: 2 });
+    deepStrictEqual(await read(lowerCase, { email: "A" }), { email: "A" });
+    await isRefused("at", read(parsedDate, { at: "2026-01-15" }));
+    await isRefused("logins", read(account, { ...KNOWN, logins: "1" }));
+  },
+
+  "an update keeps unknown fields": async ({ account }) => {
+    for (
+      const change of [
+        (old: Account) => ({ ...old, logins: 2 }),
+        (old: Account) => Object.assign(old, { logins: 2 }),
+        () => ({ ...KNOWN, plan: "paid", logins: 2 }),
+      ]
+    ) {
+      const next = await update(account, { stored: NEWER, change });
+      deepStrictEqual(next, { ...NEWER, logins: 2 });
+    }
+  },
+
+  "an update doesn't lose an unknown field in an array that it changes": async (
+    { account },
+  ) => {
+    const cards = [{ last4: "2" }];
+    const change = (old: Account) => Object.assign(old, { cards });
+    const refused = update(account, { stored: NEWER, change });
+    await isRefused("cards.0.brand", refused);
+    const next = await update(account, { stored: KNOWN, change });
+    deepStrictEqual(next, { ...KNOWN, plan: "free", cards });
+  },
+
+  "an update removes known fields, and unknown fields on request": async (
+    { account, dictionary },
+  ) => {
+    const withoutNickname = await update(account, {
+      stored: { ...NEWER, nickname: "Annie" },
+      change: ({ nickname: _, ...others }) => others,
+    });
+    deepStrictEqual(withoutNickname, NEWER);
+    const withoutEntry = await update(dictionary, {
+      stored: { a: 1, b: 2 },
+      change: ({ b }) => ({ b }),
+    });
+    deepStrictEqual(withoutEntry, { b: 2 });
+    const onlyKnown = await update(account, {
+      stored: NEWER,
+      change: () => KNOWN,
+      dropUnknownFields: true,
+    });
+    deepStrictEqual(onlyKnown, { ...KNOWN, plan: "free" });
+  },
+};
