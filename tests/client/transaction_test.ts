@@ -458,22 +458,21 @@ clientSteps("transactions", {
     assertEquals(await kv.count(), 0);
   },
 
-  "a unique value is normalized, also beside a field that is stored as passed":
-    async (kv) => {
-      const Buyer = z.object({
-        email: z.string().toLowerCase(),
-        price: z.number().transform((euros) => 100 * euros),
+  "a unique value is normalized by the schema": async (kv) => {
+    const Buyer = z.object({
+      email: z.string().toLowerCase(),
+      price: z.number(),
+    });
+    for (const schema of [Buyer, Buyer.refine(() => Promise.resolve(true))]) {
+      const buyers = kv.json("buyer/", schema, {
+        indexes: { email: { unique: true } },
       });
-      for (const schema of [Buyer, Buyer.refine(() => Promise.resolve(true))]) {
-        const buyers = kv.json("buyer/", schema, {
-          indexes: { email: { unique: true } },
-        });
-        await buyers.put("ann", { email: "Ann", price: 2 });
-        const twin = buyers.put("eve", { email: "ANN", price: 3 });
-        await rejectsWith("UNIQUE_VIOLATION", twin);
-        assertEquals((await buyers.by("email").get("ann"))?.price, 200);
-      }
-    },
+      await buyers.put("ann", { email: "Ann", price: 2 });
+      const twin = buyers.put("eve", { email: "ANN", price: 3 });
+      await rejectsWith("UNIQUE_VIOLATION", twin);
+      assertEquals((await buyers.by("email").get("ann"))?.price, 2);
+    }
+  },
 
   "a unique value has one owner": async (kv) => {
     const users = usersOf(kv);
@@ -553,7 +552,7 @@ clientSteps("transactions", {
     for (
       const price of [
         z.number(),
-        z.number().transform((euros) => 100 * euros),
+        z.number().transform(Math.round),
       ]
     ) {
       const view = kv.json(

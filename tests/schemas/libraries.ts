@@ -1,4 +1,8 @@
-/** Checks `rules.ts` with Valibot, ArkType and Effect. Prints each library that has passed. */
+/**
+ * Checks `rules.ts` with Valibot, ArkType and Effect. Prints each library that has passed.
+ *
+ * @module
+ */
 
 import { type } from "arktype";
 import { Effect, Schema, SchemaTransformation } from "effect";

@@ -1,6 +1,8 @@
 /**
  * The rules for the values of views and queues, as checks that hold for every library of schemas.
  * The ordinary tests run them with Zod, and `libraries.ts` runs them with the other libraries.
+ *
+ * @module
  */
 
 import { deepStrictEqual, ok, rejects } from "node:assert/strict";

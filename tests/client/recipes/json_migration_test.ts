@@ -7,6 +7,7 @@ import {
   DELETE_RECORD,
   InvalidValueError,
 } from "../../../client/client.ts";
+import { hasCode } from "../../../base/errors.ts";
 import { fromLatin1 } from "../../../base/latin1.ts";
 import { clientSteps, rejectsWith } from "../helpers.ts";
 
@@ -170,6 +171,26 @@ clientSteps("values", {
         keys.map(() => '{"logins":1,"plan":"free"}'),
       );
     },
+
+  "migrate reports a record that a unique index refuses, and goes on": async (
+    kv,
+  ) => {
+    await kv.indexes.create({
+      prefix: "login/",
+      name: "email",
+      fields: ["email"],
+      unique: true,
+    });
+    const logins = kv.json<{ email: string }>("login/");
+    for (const email of ["A", "B", "a"]) await logins.put(email, { email });
+    const { rewritten, failures } = await logins.migrate(({ email }) => ({
+      email: email.toLowerCase(),
+    }));
+    const refusals = failures.map((
+      { key, error },
+    ) => [key, hasCode(error, "UNIQUE_VIOLATION")]);
+    assertEquals([rewritten, refusals], [1, [["A", true]]]);
+  },
 
   "migrate removes the index keys of earlier clients, and no other binary keys":
     async (kv) => {
