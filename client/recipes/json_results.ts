@@ -54,6 +54,22 @@ export function toRecord<Output>(
   }
 }
 
+/**
+ * Reads an entry for a mirror, which can't wait for a schema. A promise makes only this record
+ * invalid, because Zod also returns a promise if a synchronous transform throws on one value.
+ *
+ * @internal
+ */
+export function toRecordAtOnce<Output>(
+  entry: StoredText,
+  schema: StandardSchema<unknown, Output> | undefined,
+): JsonRecord<Output> {
+  const record = toRecord(entry, schema);
+  if (!(record instanceof Promise)) return record;
+  const error = new TypeError("A mirror needs a synchronous schema");
+  return invalidRecord(entry.key, error);
+}
+
 /** Reads the entries of a change as values. @internal */
 export async function toJsonChange<Output>(
   { type, key, revision, isExpired, entry, previous }: Change,

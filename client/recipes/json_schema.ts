@@ -182,11 +182,24 @@ export function parseJson<Output>(
   const { key } = entry, text = entry.text();
   const stored = decode(key, text);
   if (schema === undefined) return stored as Output;
-  // The schema gets a copy of its own, because a transform may change its input in place.
-  return andThen(
-    schema["~standard"].validate(decodeExtendedJson(text)),
-    (result) => withDefaults(key, { stored, output: outputOf(key, result) }),
-  );
+  return andThen(schema["~standard"].validate(stored), (result) => {
+    const output = outputOf(key, result);
+    if (isEncodedAs(output, text)) return output;
+    // Decodes the text again, because a transform may have changed `stored` in place.
+    return withDefaults(key, { stored: decodeExtendedJson(text), output });
+  });
+}
+
+/**
+ * Whether `text` is exactly the JSON of a value. That holds for the schema's output of a record
+ * that the same schema has written, and is faster to check than a comparison field by field.
+ */
+function isEncodedAs(value: unknown, text: string): boolean {
+  try {
+    return encodeExtendedJson(value) === text;
+  } catch {
+    return false;
+  }
 }
 
 /** @throws {InvalidValueError} if the text isn't JSON. @internal */

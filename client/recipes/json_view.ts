@@ -52,7 +52,7 @@ import {
   type JsonChange,
   type JsonRecord,
   toJsonChange,
-  toRecord,
+  toRecordAtOnce,
 } from "./json_results.ts";
 import {
   REWRITE_OPTIONS,
@@ -82,8 +82,8 @@ export interface JsonPutResult<Value> extends PutResult {
 }
 
 /**
- * A {@linkcode Mirror} of a view. Its reads are synchronous, so they throw a `TypeError` if the
- * schema isn't.
+ * A {@linkcode Mirror} of a view. Its reads are synchronous, so reading a value throws a
+ * `TypeError` if the schema isn't.
  */
 export interface JsonMirror<Value>
   extends Pick<Mirror, "isStale" | "close">, Disposable {
@@ -321,11 +321,8 @@ export class JsonView<Input, Output = Input, Declared = never>
   async mirror(options: MirrorOptions = {}): Promise<JsonMirror<Output>> {
     checkOptions(options, { ...LOCAL_OPTIONS, ...CALL_OPTIONS });
     const mirror = await Mirror.open(this.#requests, options);
-    const parse = (entry: Entry) => {
-      const record = toRecord(entry, this.#definition.schema);
-      if (!(record instanceof Promise)) return record;
-      throw new TypeError("A mirror needs a synchronous schema");
-    };
+    const parse = (entry: Entry) =>
+      toRecordAtOnce(entry, this.#definition.schema);
     return {
       get isStale() {
         return mirror.isStale;

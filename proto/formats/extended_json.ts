@@ -59,7 +59,7 @@ export function encodeExtendedJson(value: unknown): string {
  */
 export function decodeExtendedJson(text: string): unknown {
   const value = JSON.parse(text);
-  const mayHaveWrappers = text.includes('"$') || text.includes('"\\u0024');
+  const mayHaveWrappers = text.includes("$") || text.includes("\\u0024");
   return mayHaveWrappers ? unwrapAll(value) : value;
 }
 

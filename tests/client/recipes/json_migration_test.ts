@@ -57,6 +57,20 @@ clientSteps("values", {
       );
     },
 
+  "a transform that throws on one record leaves a mirror usable": async (
+    kv,
+  ) => {
+    await putAll(kv, { a: "null", b: '"bob"' });
+    using mirror = await kv.json(
+      "user/",
+      z.any().transform((name) => name.trim()),
+    ).mirror();
+    assertEquals(mirror.list().map(({ error }) => error !== undefined), [
+      true,
+      false,
+    ]);
+  },
+
   "writes return what they store, and updates keep unknown fields": async (
     kv,
   ) => {
