@@ -47,7 +47,7 @@ app.use("/orders", ({ session }, response, next) => {
 });
 
 app.get("/orders", async ({ session: { user }, query }, response) => {
-  const page = { reverse: true, limit: 20, cursor: query.cursor };
+  const page = { reverse: true, cursor: query.cursor };
   response.json(await orders.by("newest").page({ equals: user, ...page }));
 });
 

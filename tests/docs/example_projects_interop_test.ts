@@ -155,8 +155,11 @@ async function testShop(example: Example, cluster: TestCluster): Promise<void> {
   for (const [command = "", ...args] of runtimes) {
     await using _ = new Program(command, { args, cwd });
     const own = await example.fetch("/orders", { headers: { cookie } });
-    const { entries }: { entries: { key: string }[] } = await own.json();
-    assertEquals(entries.map(({ key }) => key), orders, command);
+    type Order = { key: string; value: { createdAt: string } };
+    const { entries }: { entries: Order[] } = await own.json();
+    assertEquals(entries.map(({ key }) => key).sort(), orders, command);
+    const times = entries.map(({ value }) => Date.parse(value.createdAt));
+    assertEquals(times, times.toSorted((a, b) => b - a), "newest first");
   }
   cluster.launch(leader);
   await cluster.ready(leader);
