@@ -181,6 +181,14 @@ clientSteps("indexes of views", {
       assertEquals(await keysOf(users.by("email").list()), ["0", "2"]);
     },
 
+  "migrate repairs records first, and then creates the indexes": async (kv) => {
+    await times(2, (at) => kv.json("repair/").put(`${at}`, { email: "a", at }));
+    await usersOf(kv, "repair/").migrate<{ at: number }>(({ at }) => ({
+      email: at,
+    }));
+    await rejectsWith("UNIQUE_VIOLATION", kv.put("repair/2", '{"email":1}'));
+  },
+
   "an index follows the commands put and revert": async (kv, cluster) => {
     const users = usersOf(kv, "tools/");
     const dkv = new CommandLine(cluster);
@@ -277,9 +285,11 @@ clientSteps("indexes of views", {
   "a query of many records is one read of a transaction, at its revision":
     async (kv) => {
       const orders = ordersOf(kv, "many/");
+      // The records are older than the index, so the first query waits for several steps of a build.
+      const plain = kv.json("many/");
       await times(
         1200,
-        (at) => orders.put(`${at}`, { customer: "ann", cents: 1 }),
+        (at) => plain.put(`${at}`, { customer: "ann", cents: 1 }),
       );
       const sumIn = async (tx: Tx) => {
         let cents = 0;
