@@ -258,6 +258,24 @@ clientSteps("transactions", {
     }
   },
 
+  "transactions that conflict over a range of an index take turns": async (
+    kv,
+  ) => {
+    const Guest = z.object({ room: z.number() });
+    const guests = kv.json("guest/", Guest, { indexes: { room: {} } });
+    assertEquals(await guests.by("room").count(), 0);
+    let attempts = 0;
+    const taken = await times(30, (at) =>
+      kv.transaction(async (tx) => {
+        attempts++;
+        const count = await guests.in(tx).by("room").count({ equals: 7 });
+        await guests.in(tx).put(`${at}`, { room: 7 });
+        return count;
+      }));
+    assertEquals(new Set(taken).size, 30);
+    assertLess(attempts, 61);
+  },
+
   "an increment is a conflict only if the transaction reads its key": async (
     kv,
   ) => {
