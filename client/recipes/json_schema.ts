@@ -65,7 +65,7 @@ export interface SchemaIssue {
  *   await kv.json("user/").put("ann", { tags: new Set() });
  * } catch (error) {
  *   if (!(error instanceof InvalidValueError)) throw error;
- *   console.log(error.issues[0]?.path); // ["tags"]
+ *   console.log(error.issues[0]?.path?.[0]); // tags
  * }
  * ```
  */
