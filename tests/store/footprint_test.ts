@@ -452,7 +452,9 @@ class WeighedStore {
     else checkIndexGrowth(ofIndexes, footprint, growthOf);
     const versions = all.filter(({ key }) => !isIndexKey(key));
     const accesses = accessesOf(footprint);
-    const added = new Set(versions.map(({ key }) => key));
+    const added = new Set(
+      versions.filter(({ version }) => version > 0).map(({ key }) => key),
+    );
     const weighed = versions.filter((row) => {
       assert(accesses.some((access) => covers(access, row)), row.key);
       // The reserve of the disk has room for a delete of each key.
@@ -495,7 +497,7 @@ class WeighedStore {
 
 /**
  * True for a key that a request may write without announcing its size: a listener, a kept id, an
- * order key, or the state of a message. `written` has all keys that the request has written; the
+ * order key, or the state of a message. `written` has all keys that the request has put; the
  * first state of a new message must be announced.
  */
 function isBookkeeping(key: string, written: ReadonlySet<string>): boolean {
