@@ -131,8 +131,10 @@ export type {
 } from "./recipes/queue_message.ts";
 export {
   DkvError,
+  type DkvErrorOptions,
   ERROR_ADVICE,
   type ErrorCode,
+  type IndexViolation,
   OutcomeUnknownError,
 } from "../base/errors.ts";
 export type { Change, Entry } from "./result.ts";
