@@ -18,7 +18,9 @@ import { FakeRows } from "../fake_rows.ts";
 import {
   applyEntry,
   compact,
+  del,
   grant,
+  put,
   restoreSteps,
   transact,
 } from "../requests.ts";
@@ -51,7 +53,8 @@ class Run {
     model.tick(model.wallTimeMs);
     model.expireKeys();
     this.indexes.followTime();
-    if (kind < 50) this.#write(this.#worker.nextWrite(model.now, LEASE));
+    if (kind < 48) this.#write(this.#worker.nextWrite(model.now, LEASE));
+    else if (kind < 50) this.#revert();
     else if (kind < 75) this.#query();
     else if (kind < 86) this.#write(ADVANCE);
     else if (kind < 88) this.#write(anyWrite(random, model.wallTimeMs));
@@ -91,6 +94,17 @@ class Run {
       assertEquals(succeeded, this.indexes.isUnchanged(compare.queried!));
     }
     this.indexes.apply(request);
+  }
+
+  /** Gives all keys the values of a past revision, in one transaction, as a revert does. */
+  #revert(): void {
+    const past = this.#model.at(this.#pastRevision());
+    const added = [...this.#model.now.keys()].filter((key) => !past.has(key));
+    const puts = past.values().map(({ key, value }) => ({
+      ...put(key),
+      value,
+    }));
+    this.#write(transact(...puts, ...added.map(del)));
   }
 
   #pastRevision(): number {
