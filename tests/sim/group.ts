@@ -4,7 +4,6 @@
  * @module
  */
 
-import type { Group } from "../../cluster/group/group.ts";
 import { isInvited } from "../../cluster/peer/identity.ts";
 import {
   futureMembersOf,
@@ -32,11 +31,14 @@ import { damageIn } from "./disk.ts";
 import { History } from "./history.ts";
 import type { Machine } from "./machine.ts";
 import { Oracle } from "./oracle.ts";
+import { Random } from "./random.ts";
 import { SimReplica } from "./replica.ts";
 import { must, Violation } from "./violation.ts";
 
 /** How often the full contents are compared, in parts of Ready cycles. */
 const CONTENTS_EVERY = 1000;
+/** Of 1,000 parts of Ready cycles during the build of an index, how many a crash follows. */
+const BUILD_CRASHES_PER_MILLE = 30;
 
 export class SimGroup {
   readonly id: GroupId;
@@ -65,6 +67,7 @@ export class SimGroup {
   readonly #durability: Durability;
   /** Members that have sent messages, and so perhaps votes. */
   readonly #active = new Set<MemberId>();
+  readonly #random: Random;
   #parts = 0;
   /** A single voter has no other clock than its own. */
   #wasAlone = false;
@@ -80,6 +83,7 @@ export class SimGroup {
     this.states = new States(oracle);
     this.#logs = new Logs(oracle);
     this.#durability = new Durability(oracle);
+    this.#random = new Random(plan.seed, `${id} builds`);
     this.id = id;
     this.cluster = cluster;
     this.clock = cluster.clock;
@@ -275,15 +279,23 @@ export class SimGroup {
     for (const watch of this.watches) watch.afterCycle(replica);
     checkBounds(replica, this.clients.length);
     if (replica.group!.store.isPaused) this.#onPause(replica);
+    if (replica.group!.store.indexWork.hasBuilds) this.#onBuild(replica);
     if (++this.#parts % CONTENTS_EVERY === 0) {
       this.states.compareContents(replica);
     }
     return result;
   }
 
-  /** Counts the replicas that stop while an index is being built. Tests look for such runs. */
-  ended({ store }: Group): void {
-    if (store.indexWork.hasBuilds) this.cluster.count("stops during builds");
+  /** A build is over so soon that crashes at random times would rarely interrupt it. */
+  #onBuild({ machine, machine: { process } }: SimReplica): void {
+    const { cluster } = this;
+    if (!cluster.plan.faults.has("crash")) return;
+    if (!this.#random.chance(BUILD_CRASHES_PER_MILLE)) return;
+    this.clock.after(0, () => {
+      if (machine.process !== process || cluster.isHealed) return;
+      cluster.count("crashes in builds");
+      machine.crash("crash in a build");
+    });
   }
 
   #onPause({ machine, machine: { process }, group }: SimReplica): void {

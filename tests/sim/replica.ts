@@ -63,7 +63,6 @@ export class SimReplica {
   }
 
   end(): void {
-    if (this.group !== null) this.#checks.ended(this.group);
     this.group = null;
     this.generation++;
     for (const lost of this.calls) lost();

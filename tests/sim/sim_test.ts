@@ -64,7 +64,7 @@ Deno.test("sim: indexes with crashes during their builds", () => {
   const changes = { ...SHORT, clients: 3, groups: 1, hasIndexes: true, only };
   for (
     let seed = 1;
-    !mustPass(seed, changes).has("stops during builds");
+    !mustPass(seed, changes).has("crashes in builds");
     seed++
   ) {
     assert(seed < 20, "No run had such a crash");
