@@ -154,7 +154,7 @@ class Run {
 function runSeed(seed: number): Iterable<string> {
   const random = new Random(seed, "indexes");
   using _limits = smallerLimits({
-    indexBuildStepRecords: random.pick([1, 3, 6, 100]),
+    indexBuildStepRecords: random.pick([1, 2, 4, 100]),
     indexDeleteStepEntries: random.pick([1, 4, 100]),
   });
   const run = new Run(random);
