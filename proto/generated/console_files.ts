@@ -74,6 +74,7 @@ import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with {
 import proto_formats_violation_trailer_ts from "../../proto/formats/violation_trailer.ts" with { type: "text" };
 import proto_formats_write_id_ts from "../../proto/formats/write_id.ts" with { type: "text" };
 import proto_generated_console_ts from "../../proto/generated/console.ts" with { type: "text" };
+import proto_generated_console_data_ts from "../../proto/generated/console_data.ts" with { type: "text" };
 import service_console_action_ts from "../../service/console/action.ts" with { type: "text" };
 import service_console_admin_ts from "../../service/console/admin.ts" with { type: "text" };
 import service_console_api_ts from "../../service/console/api.ts" with { type: "text" };
@@ -129,6 +130,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/violation_trailer.ts": proto_formats_violation_trailer_ts,
   "proto/formats/write_id.ts": proto_formats_write_id_ts,
   "proto/generated/console.ts": proto_generated_console_ts,
+  "proto/generated/console_data.ts": proto_generated_console_data_ts,
   "service/console/action.ts": service_console_action_ts,
   "service/console/admin.ts": service_console_admin_ts,
   "service/console/api.ts": service_console_api_ts,

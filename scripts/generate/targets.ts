@@ -93,6 +93,23 @@ const PEER: Target = {
   flat: /^(Message|Entry)\./,
 };
 
+/**
+ * The console has a module about the cluster, and a module about keys, indexes and queues. So a
+ * browser needn't download the second module for the first page.
+ */
+const FOR_BROWSERS: Omit<Target, "name"> = {
+  files: ["kvstore.proto"],
+  side: "client",
+  scalars: [["bytes", /./, "latin1"], ["int64", /\.lease$/, "bigint"], [
+    "uint64",
+    /Id$/,
+    "bigint",
+  ]],
+  required:
+    /^((Status|Watch)Response\.header|Event\.entry|Database\.quota|Permission\.range|Index(Info|Range)\.index)$/,
+  optional: /^(\w+Request|Compare|CreateDatabase|AddUser)\./,
+};
+
 export const TARGETS: readonly Target[] = [
   KVSTORE,
   {
@@ -114,20 +131,15 @@ export const TARGETS: readonly Target[] = [
     optional: /\.(writeId|enqueues)$|^RevertRequest\.keys$/,
   },
   {
-    // Browsers download it.
+    ...FOR_BROWSERS,
     name: "console",
-    files: ["kvstore.proto"],
-    side: "client",
+    methods: /\.v1\.(Users|Databases|Cluster\.(?!Finalize))/,
+  },
+  {
+    ...FOR_BROWSERS,
+    name: "console_data",
     methods:
-      /\.v1\.(History|Indexes|Users|Databases|Queues\.(?!Listen)|Cluster\.(?!Finalize)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch))/,
-    scalars: [["bytes", /./, "latin1"], ["int64", /\.lease$/, "bigint"], [
-      "uint64",
-      /Id$/,
-      "bigint",
-    ]],
-    required:
-      /^((Status|Watch)Response\.header|Event\.entry|Database\.quota|Permission\.range|Index(Info|Range)\.index)$/,
-    optional: /^(\w+Request|Compare|CreateDatabase|AddUser)\./,
+      /\.v1\.(History|Indexes|Queues\.(?!Listen)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch))/,
   },
   {
     name: "entry",

@@ -15,12 +15,13 @@ import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import { formatWriteId } from "../../proto/formats/write_id.ts";
 import {
   CLUSTER_METHODS,
-  type Compare,
   type Database,
-  KEY_VALUE_METHODS,
-  type Operation,
-  type Range,
 } from "../../proto/generated/console.ts";
+import type {
+  Compare,
+  Operation,
+  Range,
+} from "../../proto/generated/console_data.ts";
 
 /** Bytes as a string with one code unit per byte: see `base/latin1.ts`. */
 export type Bytes = string;
@@ -211,6 +212,10 @@ export async function writeIf(
   then: readonly Operation[],
   { database, refusal }: { database: string; refusal: string },
 ): Promise<void> {
+  // A static import would make the first page download the messages about keys.
+  const { KEY_VALUE_METHODS } = await import(
+    "../../proto/generated/console_data.ts"
+  );
   const request = { compares, then, else: [] };
   const result = await call(KEY_VALUE_METHODS.Transact, request, { database });
   if (!result.succeeded) throw new Error(refusal);

@@ -16,7 +16,7 @@ import { printable, shortened } from "../../base/text.ts";
 import { parseDenoKvText } from "../../proto/formats/denokv_key_text.ts";
 import { parseEntryKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvParts } from "../../proto/formats/folder.ts";
-import type { Entry } from "../../proto/generated/console.ts";
+import type { Entry } from "../../proto/generated/console_data.ts";
 import type { Bytes } from "./api.ts";
 import { currentPlace, href, hrefWith } from "./location.ts";
 import { durationText } from "./units.ts";

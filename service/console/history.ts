@@ -17,7 +17,7 @@ import {
   HISTORY_METHODS,
   KEY_VALUE_METHODS,
   type Range,
-} from "../../proto/generated/console.ts";
+} from "../../proto/generated/console_data.ts";
 import { type Action, actionButton } from "./action.ts";
 import {
   type Bytes,

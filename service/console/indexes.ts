@@ -15,13 +15,13 @@ import {
   typedFields,
   typedValueJson,
 } from "../../proto/formats/index_text.ts";
+import type { Database } from "../../proto/generated/console.ts";
 import {
-  type Database,
   type Index,
   INDEXES_METHODS,
   type IndexInfo,
   type IndexRange,
-} from "../../proto/generated/console.ts";
+} from "../../proto/generated/console_data.ts";
 import {
   type Action,
   actionButton,

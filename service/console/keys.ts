@@ -14,14 +14,13 @@ import {
   folderRange,
   joinFolders,
 } from "../../proto/formats/folder.ts";
+import { type Database, USERS_METHODS } from "../../proto/generated/console.ts";
 import {
-  type Database,
   type Entry,
   KEY_VALUE_METHODS,
   type Range,
   type TreeNode,
-  USERS_METHODS,
-} from "../../proto/generated/console.ts";
+} from "../../proto/generated/console_data.ts";
 import { type Action, actionButton, type Question } from "./action.ts";
 import {
   type Bytes,

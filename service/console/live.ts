@@ -12,7 +12,7 @@ import {
   type Event as KeyEvent,
   KEY_VALUE_METHODS,
   type Range,
-} from "../../proto/generated/console.ts";
+} from "../../proto/generated/console_data.ts";
 import { inTurn, shardsOf, stream } from "./api.ts";
 import { keyField, keyText, keyView, preview } from "./display.ts";
 import { timeText } from "./units.ts";

@@ -20,7 +20,7 @@ import {
   type QueueMessage,
   QUEUES_METHODS,
   type TransactResponse,
-} from "../../proto/generated/console.ts";
+} from "../../proto/generated/console_data.ts";
 import { actionButton } from "./action.ts";
 import { type Bytes, call, callShards, shardsOf } from "./api.ts";
 import { bytesOf, commandText, lineOf } from "./display.ts";

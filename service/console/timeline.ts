@@ -9,7 +9,10 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { counted } from "../../base/text.ts";
-import { HISTORY_METHODS, type Range } from "../../proto/generated/console.ts";
+import {
+  HISTORY_METHODS,
+  type Range,
+} from "../../proto/generated/console_data.ts";
 import { callShards } from "./api.ts";
 import { hrefWith } from "./location.ts";
 import { eventList, notableEvents } from "./overview.ts";

@@ -11,7 +11,7 @@ import { decodeUtf8, printable } from "../../base/text.ts";
 import {
   type Entry,
   KEY_VALUE_METHODS,
-} from "../../proto/generated/console.ts";
+} from "../../proto/generated/console_data.ts";
 import { commandLine } from "./action.ts";
 import { type Bytes, call } from "./api.ts";
 import {

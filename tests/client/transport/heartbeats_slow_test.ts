@@ -8,7 +8,7 @@ import { NodeConnection } from "../../../client/transport/connections.ts";
 import { callOf, Endpoint } from "../../../client/transport/endpoints.ts";
 import { FULL_BACKUP } from "../../../cluster/backup/request.ts";
 import { ORIGIN } from "../../../cluster/disk/timeline_block.ts";
-import { KEY_VALUE_METHODS } from "../../../proto/generated/console.ts";
+import { KEY_VALUE_METHODS } from "../../../proto/generated/console_data.ts";
 import {
   KEY_VALUE_LOCK,
   KEY_VALUE_WATCH,

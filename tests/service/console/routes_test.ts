@@ -28,8 +28,12 @@ const PATHS = [
 
 const ROOT = protobuf.parse(PROTO).root;
 
+const INDEX = { prefix: bytes("a/"), name: "a", fields: ["a"] };
+
 /** What only some methods need. */
 const OWN_FIELDS: Record<string, object> = {
+  CreateIndexes: { indexes: [INDEX] },
+  DropIndex: { index: INDEX },
   ChangeUsers: { addRole: "role" },
   ChangeDatabases: { delete: "default" },
   Grant: { ttlMs: 60_000 },
