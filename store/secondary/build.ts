@@ -81,9 +81,11 @@ export function* buildStep(
   }
   if (refusals.length === 0 && cursor !== null) return { ...stored, cursor };
   const ended = { ...stored, cursor: "", builtRevision: revision };
-  return refusals.length === 0
-    ? { ...ended, state: "ready" }
-    : { ...ended, state: "failed", ...failureOf(index, refusals) };
+  return refusals.length === 0 ? { ...ended, state: "ready" } : {
+    ...ended,
+    state: "failed",
+    ...failureOf(index, refusals, { hasUnread: cursor !== null }),
+  };
 }
 
 /** The records for a step, and the key of the record after them; null if there is none. */
@@ -135,11 +137,13 @@ function addEntries(
 
 /**
  * Sums up why a build has failed. The error may name any record, because only callers who may read
- * the whole prefix get to see it.
+ * the whole prefix get to see it. `hasUnread` is true if the build has stopped before the last
+ * record.
  */
 function failureOf(
   index: ActiveIndex,
   refusals: readonly ErrorResult[],
+  { hasUnread }: { hasUnread: boolean },
 ): Pick<StoredIndex, "error" | "culprits"> {
   const { code, message, violation } = refusals[0]!;
   const groups = refusals.filter((refusal) => refusal.code === code).map(
@@ -153,8 +157,10 @@ function failureOf(
     ? `The unique ${describeIndex(index)} can't be built, because records ` +
       `have the same ${index.fields.join(", ")}: ${names.join("; ")}`
     : [message, ...names.slice(1)].join(". It also refuses ");
+  const isComplete = !hasUnread && groups.length === refusals.length;
+  const rest = isComplete ? "" : ". More records may need a repair";
   return {
-    error: { code, message: text, violation },
+    error: { code, message: text + rest, violation },
     culprits: [...new Set(groups.flat())],
   };
 }

@@ -26,6 +26,8 @@ import {
 
 /** How many decoded definitions a reader keeps. */
 const CACHED_MAX = 256;
+/** How many indexes with the same prefix and name an error lists. */
+const NAMESAKES_SHOWN_MAX = 4;
 
 /** Each `revision` must be one whose rows the store still has, and must not be 0. */
 export class IndexReader {
@@ -47,15 +49,18 @@ export class IndexReader {
     if (index.fields.length > 0) {
       const record = this.#mvcc.findAt(definitionKey(index), revision);
       if (record !== undefined) return this.#decode(record);
-      throw notFoundError(index);
     }
     const namesakes = this.#within(namesakesRange(index), revision);
-    if (namesakes.length === 0) throw notFoundError(index);
+    if (namesakes.length === 0 || index.fields.length > 0) {
+      throw notFoundError(index, namesakes);
+    }
     if (namesakes.length === 1) return namesakes[0]!;
     throw new DkvError(
       "INDEX_INVALID",
       `There are ${namesakes.length} definitions of the ${
         describeIndex(index)
+      }: ${
+        describeNamesakes(namesakes)
       }. Name the fields, and whether it is unique`,
     );
   }
@@ -126,12 +131,27 @@ export function describeIndex(
   }`;
 }
 
-function notFoundError(index: Index): DkvError {
-  const fields = index.fields.length === 0
-    ? ""
-    : ` with the ${index.unique ? "unique " : ""}fields ${
-      index.fields.join(", ")
-    }`;
-  const text = `There is no ${describeIndex(index)}${fields}`;
+/** Says what tells an index from other indexes with its prefix and name: `city,age (unique)`. */
+function describeFields({ fields, unique }: Index): string {
+  return `${fields.join()} (${unique ? "unique" : "not unique"})`;
+}
+
+function describeNamesakes(namesakes: readonly StoredIndex[]): string {
+  const shown = namesakes.slice(0, NAMESAKES_SHOWN_MAX)
+    .map(({ index }) => describeFields(index));
+  if (namesakes.length > shown.length) shown.push("…");
+  return shown.join("; ");
+}
+
+/**
+ * `namesakes` are the existing indexes with the same prefix and name, which the caller may mean.
+ */
+function notFoundError(
+  index: Index,
+  namesakes: readonly StoredIndex[],
+): DkvError {
+  let text = `There is no ${describeIndex(index)}`;
+  if (index.fields.length > 0) text += ` on ${describeFields(index)}`;
+  if (namesakes.length > 0) text += `, only on ${describeNamesakes(namesakes)}`;
   return new DkvError("INDEX_NOT_FOUND", text);
 }

@@ -318,6 +318,18 @@ Deno.test("index queries: a dropped index stays readable in the past, but no com
   assertEquals(holds(store, queried), false);
 });
 
+Deno.test("index queries: an error lists the indexes that the caller may mean", () => {
+  const store = storeWith(INDEX, { ...INDEX, unique: true });
+  for (const fields of [[], ["n"]]) {
+    const { message } = assertThrows(
+      () => read(store, indexQuery({ ...INDEX, fields })),
+      DkvError,
+      "group,n (unique)",
+    );
+    assert(message.includes("group,n (not unique)"), message);
+  }
+});
+
 Deno.test("index queries: invalid transactions are refused before the log", () => {
   const all = indexQuery(INDEX);
   const queried = { ...all, last: "", count: 0, revision: 1 };

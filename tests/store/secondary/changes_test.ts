@@ -219,6 +219,14 @@ Deno.test("indexes: a failed build names the records, and starts again after one
   assertEquals(entriesOf(store, PLAIN), DESCENDING);
 });
 
+Deno.test("indexes: a failed build says if it hasn't named all records", () => {
+  const { store } = emptyStore();
+  const twins = Array.from({ length: 20 }, (_, at) => record(`t${at}`, 1));
+  applyEntry(store, [...twins, create(UNIQUE)]);
+  const { error } = definitionOf(store, UNIQUE);
+  assertMatch(error!.message, /"\. More records may need a repair$/);
+});
+
 Deno.test("indexes: without room, a build pauses and a drop goes on", () => {
   const { store } = filledStore();
   applyOne(store, create(UNIQUE));
