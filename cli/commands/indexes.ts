@@ -75,7 +75,7 @@ export const index = command({
   details: [
     "An index sorts the JSON objects below a prefix by some of their fields, such as email or profile.city. The store updates it with every write. create waits until the index is built; if a unique index finds duplicates, it fails and names them. list prints each index with its state and its number of entries.",
     `query prints records in the order of the index. --equals selects by the first fields, and --from and --to by the next field. A VALUE is JSON, such as 25, '"25"' or '{"$date":"2026-12-25T10:15:00Z"}'; any other word is a text. The exit code is 1 if there is nothing to print.`,
-    "drop keeps the records. A program that declares the index creates it again. If several indexes have the same prefix and name, choose with --fields and --unique.",
+    "drop keeps the records. A program that declares the index creates it again at its next query or start; until then, nothing refuses duplicates. If several indexes have the same prefix and name, choose with --fields and --unique.",
   ],
   examples: [
     `dkv put people/ann '{"city":"Oslo","age":31}'`,
