@@ -285,7 +285,8 @@ clientSteps("indexes of views", {
   "a query of many records is one read of a transaction, at its revision":
     async (kv) => {
       const orders = ordersOf(kv, "many/");
-      // The records are older than the index, so the first query waits for several steps of a build.
+      // The records are older than the index, so the first query waits for several steps of a
+      // build.
       const plain = kv.json("many/");
       await times(
         1200,
