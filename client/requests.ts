@@ -6,6 +6,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
+import { textOfKey } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { allWrites } from "../base/outcome.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
@@ -269,9 +270,13 @@ export class Requests {
   /** @throws {DkvError} CROSS_SHARD if the prefix of the index doesn't determine the shard. */
   shardOfIndex(index: api.Index): Shard {
     if (this.shard !== null) return this.shard;
-    const records = recordsOf(index);
-    this.shards.checkShardKeys([records]);
-    return this.shardOf(records);
+    const shard = this.shards.shardWith(recordsOf(index));
+    if (shard !== null) return shard;
+    const prefix = JSON.stringify(textOfKey(index.prefix));
+    throw new DkvError(
+      "CROSS_SHARD",
+      `An index must be in one shard, but the keys that start with ${prefix} can be in different shards. Use a prefix that includes the first "/" of the keys`,
+    );
   }
 
   /** @throws {DkvError} CROSS_SHARD, also for the guard of a lock in another shard. */

@@ -158,6 +158,9 @@ for (const shards of [0, 2]) {
     }
     await using kv = await connect(cluster.addresses, { ...PATIENT, database });
     const dkv = new CommandLine(cluster, { env: { DKV_DATABASE: database } });
+    if (shards > 0) {
+      await dkv.exits("index create code --prefix p", 4, /first "\/".*SHARD/);
+    }
     const setting = { cluster, kv, dkv };
     await createQueryAndDrop(setting);
     await showNoEntries(setting);
