@@ -180,12 +180,14 @@ async function readBatch(
 async function planFor<Old>(entry: Entry, job: Job<Old>): Promise<Plan> {
   const { key, modRevision } = entry, text = entry.text();
   let old: OldRecord;
+  let value: unknown;
   try {
-    old = await readOld({ key, text }, job.schema);
+    old = await readOld(entry, job.schema);
+    // A value that is nested too deeply overflows the stack here, which fails only this record.
+    value = copyOfValue(old);
   } catch (error) {
     return { outcome: "failed", error };
   }
-  let value = copyOfValue(old);
   try {
     if (job.change !== undefined) {
       value = await job.change(value as Old, { key, text, error: old.error });

@@ -425,7 +425,7 @@ export class JsonTx<Input, Output = Input, Declared = never>
         this.#tx.get(key),
         this.#checkIndexes(),
       ]);
-      const old = { key, text: entry?.text() ?? null };
+      const old = { key, value: entry?.value ?? null };
       const { text, output } = await updated(old, {
         ...options,
         schema,

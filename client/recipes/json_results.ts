@@ -9,7 +9,7 @@ import type { Change } from "../result.ts";
 import {
   parseJson,
   type StandardSchema,
-  type StoredText,
+  type StoredJson,
 } from "./json_schema.ts";
 
 /** A key of a view, and its value. */
@@ -38,7 +38,7 @@ export type JsonChange<Value> =
 
 /** Reads an entry as a record. Returns a promise only if the schema does. @internal */
 export function toRecord<Output>(
-  entry: StoredText,
+  entry: StoredJson,
   schema: StandardSchema<unknown, Output> | undefined,
 ): JsonRecord<Output> | Promise<JsonRecord<Output>> {
   const { key } = entry;
@@ -61,7 +61,7 @@ export function toRecord<Output>(
  * @internal
  */
 export function toRecordAtOnce<Output>(
-  entry: StoredText,
+  entry: StoredJson,
   schema: StandardSchema<unknown, Output> | undefined,
 ): JsonRecord<Output> {
   const record = toRecord(entry, schema);

@@ -11,6 +11,7 @@ import {
   isPlainObject,
   type Path,
 } from "../../proto/formats/extended_json.ts";
+import { toBytes } from "../keys.ts";
 import {
   arrayOn,
   differences,
@@ -26,6 +27,8 @@ import {
   parseJson,
   type StandardSchema,
   type Stored,
+  type StoredJson,
+  textOf,
   toStored,
   withDefaults,
 } from "./json_schema.ts";
@@ -46,6 +49,7 @@ export const REWRITE_OPTIONS = { dropUnknownFields: "boolean" } as const;
 /** A stored record, as the schema sees it. @internal */
 export interface OldRecord extends Pick<Versions, "stored" | "accepted"> {
   readonly key: string;
+  /** Empty if the stored bytes aren't UTF-8. */
   readonly text: string;
   /**
    * What a read returns. If a read fails with `error`, the stored value; undefined if the text
@@ -61,22 +65,22 @@ export interface Rewrite<Output> extends RewriteOptions {
 }
 
 /**
- * Computes what an update stores. `text` is the stored JSON; null if the key doesn't exist.
+ * Computes what an update stores. `bytes` is the stored value; null if the key doesn't exist.
  *
  * @throws {InvalidValueError} if the stored value or the result of `change` is invalid.
  * @internal
  */
 export async function updated<Output>(
-  { key, text }: { key: string; text: string | null },
+  { key, value: bytes }: { key: string; value: Uint8Array | null },
   { change, ...rewrite }: Rewrite<Output> & {
     change: (current: Output | null) => unknown;
   },
 ): Promise<Stored<Output>> {
   const { schema } = rewrite;
-  if (text === null) {
+  if (bytes === null) {
     return await toStored({ key, value: await change(null) }, schema);
   }
-  const old = await readOld({ key, text }, schema);
+  const old = await readOld({ key, value: bytes }, schema);
   if (old.error !== null) throw old.error;
   const value = await change(copyOfValue(old) as Output);
   return await rewritten(old, { ...rewrite, value });
@@ -84,12 +88,15 @@ export async function updated<Output>(
 
 /** Reads a record like `parseJson`, but also returns a record that is invalid. @internal */
 export async function readOld(
-  { key, text }: { key: string; text: string },
+  entry: StoredJson,
   schema: StandardSchema | undefined,
 ): Promise<OldRecord> {
+  const { key } = entry;
+  let text = "";
   let stored: unknown;
   let accepted: OldRecord["accepted"] = null;
   try {
+    text = textOf(entry);
     let value = stored = decode(key, text);
     if (schema !== undefined) {
       const result = await schema["~standard"].validate(decode(key, text));
@@ -149,7 +156,7 @@ export async function rewritten<Output>(
     }
     text = encode(key, merged);
     // Reads the result, because the schema may refuse a kept field beside the new fields.
-    output = await parseJson({ key, text: () => text }, schema);
+    output = await parseJson({ key, value: toBytes(text) }, schema);
   }
   return { text: withExactIntegers(old, text), output };
 }

@@ -126,7 +126,7 @@ export function checkSchema(schema: StandardSchema | undefined): void {
 }
 
 /** The JSON of a record or message, with the key or queue that errors name. @internal */
-export type StoredText = Pick<Entry, "key" | "text">;
+export type StoredJson = Pick<Entry, "key" | "value">;
 
 /** The JSON that a write stores, and the value that a read of this JSON returns. @internal */
 export interface Stored<Output> {
@@ -176,10 +176,10 @@ export function toStored<Output>(
  * @internal
  */
 export function parseJson<Output>(
-  entry: StoredText,
+  entry: StoredJson,
   schema: StandardSchema<unknown, Output> | undefined,
 ): Output | Promise<Output> {
-  const { key } = entry, text = entry.text();
+  const { key } = entry, text = textOf(entry);
   const stored = decode(key, text);
   if (schema === undefined) return stored as Output;
   return andThen(schema["~standard"].validate(stored), (result) => {
@@ -199,6 +199,29 @@ function isEncodedAs(value: unknown, text: string): boolean {
     return encodeExtendedJson(value) === text;
   } catch {
     return false;
+  }
+}
+
+/** Skips a byte order mark and refuses invalid UTF-8, as the store does for its indexes. */
+const decoder = new TextDecoder("utf-8", { fatal: true });
+
+/**
+ * The text of a stored value.
+ *
+ * @throws {InvalidValueError} if the value isn't UTF-8. A lenient decoder would replace the invalid
+ *   bytes, and the next update would store the replacements.
+ * @internal
+ */
+export function textOf({ key, value }: StoredJson): string {
+  try {
+    return decoder.decode(value);
+  } catch (cause) {
+    const issues = [{ message: "it isn't UTF-8" }];
+    throw new InvalidValueError(key, {
+      problem: "can't be read",
+      issues,
+      cause,
+    });
   }
 }
 

@@ -105,8 +105,6 @@ function sourceOf(requests: Requests, indexes: DeclaredIndexes): Source {
   };
 }
 
-const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
-
 /**
  * Reads and writes JSON values of one type. It stores what the schema makes of a value. Before its
  * first put or update, it creates the declared indexes that the store lacks.
@@ -228,8 +226,7 @@ export class JsonView<Input, Output = Input, Declared = never>
     await update(this.#requests, key, {
       ...options,
       change: async (bytes) => {
-        const text = bytes && decoder.decode(bytes);
-        const stored = await updated({ key, text }, rewrite);
+        const stored = await updated({ key, value: bytes }, rewrite);
         output = stored.output;
         return stored.text;
       },

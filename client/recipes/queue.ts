@@ -198,7 +198,7 @@ export class Queue<Input = Value, Output = Uint8Array>
       handler: async (message, context) => {
         // Without a schema, the type `Output` is `Uint8Array`, so the cast is safe.
         const data = this.#schema
-          ? await this.#parse(message.text())
+          ? await this.#parse(message.value)
           : message.value as Output;
         await handler(Object.assign(message, { data }), context);
       },
@@ -359,8 +359,8 @@ export class Queue<Input = Value, Output = Uint8Array>
       .count;
   }
 
-  #parse(text: string): Output | Promise<Output> {
-    return parseJson({ key: this.name, text: () => text }, this.#schema);
+  #parse(value: Uint8Array): Output | Promise<Output> {
+    return parseJson({ key: this.name, value }, this.#schema);
   }
 
   #describe(options: CallOptions): Promise<api.GetQueueResponse> {

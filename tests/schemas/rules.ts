@@ -6,6 +6,7 @@
  */
 
 import { deepStrictEqual, ok, rejects } from "node:assert/strict";
+import { toBytes } from "../../client/keys.ts";
 import { updated } from "../../client/recipes/json_rewrite.ts";
 import {
   InvalidValueError,
@@ -52,7 +53,7 @@ const NEWER = {
 const write = async (schema: StandardSchema, value: unknown) =>
   await toStored({ key, value }, schema);
 const read = async (schema: StandardSchema, stored: unknown) =>
-  await parseJson({ key, text: () => JSON.stringify(stored) }, schema);
+  await parseJson({ key, value: toBytes(JSON.stringify(stored)) }, schema);
 
 /** Returns the value that an update stores, which must also be the value that it returns. */
 async function update<Value>(
@@ -64,7 +65,7 @@ async function update<Value>(
   },
 ): Promise<unknown> {
   const { text, output } = await updated(
-    { key, text: JSON.stringify(stored) },
+    { key, value: toBytes(JSON.stringify(stored)) },
     { schema, dropUnknownFields, change: (old) => change(old!) },
   );
   deepStrictEqual(output, JSON.parse(text));

@@ -9,7 +9,7 @@ import {
 } from "../../../client/client.ts";
 import { hasCode } from "../../../base/errors.ts";
 import { fromLatin1 } from "../../../base/latin1.ts";
-import { clientSteps, rejectsWith } from "../helpers.ts";
+import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
 
 const HOUR_MS = 3_600_000;
 const User = z.object({ logins: z.number(), plan: z.string().default("free") });
@@ -56,6 +56,32 @@ clientSteps("values", {
         users.update("b", () => ({ logins: 1 })),
       );
     },
+
+  "a view reads the same bytes as JSON as an index does": async (kv) => {
+    const users = kv.json("bytes/", undefined, { indexes: { name: {} } });
+    await users.keys.put("marked", '\ufeff{"name":"Ann"}');
+    await users.keys.put("latin1", fromLatin1('{"name":"Zo\xeb"}'));
+    assertEquals(await users.by("name").count(), 1);
+    assertEquals(await users.by("name").get("Ann"), { name: "Ann" });
+    await rejectsWith("VALUE_INVALID", users.get("latin1"));
+    await rejectsWith("VALUE_INVALID", users.update("latin1", (old) => old));
+    const { failures } = await users.migrate();
+    assertEquals(failures.map(({ key }) => key), ["latin1"]);
+  },
+
+  "migrate covers all shards, and goes on after a deeply nested record":
+    inEachKind(async (kv) => {
+      const keys = [..."abcdef"].map((tenant) => `${tenant}/ann`);
+      const users = kv.json<{ logins?: number }>("t");
+      await Promise.all(keys.map((key) => users.put(key, {})));
+      await kv.put("tb/deep", "[".repeat(50_000) + "]".repeat(50_000));
+      const { rewritten, failures } = await users.migrate(
+        ({ logins = 0 }) => ({ logins: logins + 1 }),
+      );
+      assertEquals(failures.map(({ key }) => key), ["b/deep"]);
+      assertEquals(rewritten, keys.length);
+      for (const key of keys) assertEquals(await users.get(key), { logins: 1 });
+    }),
 
   "a transform that throws on one record leaves a mirror usable": async (
     kv,

@@ -2,6 +2,7 @@
 
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
+import { toBytes } from "../../../client/keys.ts";
 import { updated } from "../../../client/recipes/json_rewrite.ts";
 import {
   InvalidValueError,
@@ -42,12 +43,16 @@ for (const [rule, check] of Object.entries(RULES)) {
 
 const key = "ann";
 const read = (text: string, schema: StandardSchema) =>
-  parseJson({ key, text: () => text }, schema);
+  parseJson({ key, value: toBytes(text) }, schema);
 /** The JSON that an update stores if its function returns `value`. */
 const replaced = async (
   text: string,
   { schema, value }: { schema?: StandardSchema; value: unknown },
-) => (await updated({ key, text }, { schema, change: () => value })).text;
+) =>
+  (await updated({ key, value: toBytes(text) }, {
+    schema,
+    change: () => value,
+  })).text;
 
 Deno.test("values: a transform that works in place, or asynchronously, is noticed", async () => {
   const inPlace = z.custom<{ price: number }>()
