@@ -214,7 +214,11 @@ export class Indexes {
     checkOptions(options, CALL_OPTIONS);
     const request = { index: toIndex(index, this.#requests.prefix) };
     const { endpoints } = this.#requests.shardOfIndex(request.index);
-    await endpoints.write(INDEXES_DROP_INDEX, request, options);
+    try {
+      await endpoints.write(INDEXES_DROP_INDEX, request, options);
+    } finally {
+      this.#requests.shards.indexDrops++;
+    }
   }
 
   /**

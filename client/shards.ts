@@ -50,6 +50,8 @@ export class Shards {
   readonly turns: Turns = new Turns();
   /** The updates and transactions that try again after a conflict. */
   readonly conflictQueues: ConflictQueues = new Map();
+  /** Counts the client's drops of indexes. After a drop, views check their indexes again. */
+  indexDrops = 0;
   readonly #shards: (Shard | undefined)[];
 
   constructor(endpoints: Endpoints) {

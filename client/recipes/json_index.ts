@@ -38,6 +38,13 @@ const known = new WeakMap<Shards, Map<string, DeclaredIndexes>>();
 /** A client forgets the oldest declarations beyond this number, which only costs another check. */
 const KNOWN_MAX = 10_000;
 
+/**
+ * How long writes rely on a check that has found the indexes. Another program may drop a unique
+ * index, and a restore may remove it. Without a new check, a view that only writes would never
+ * notice, and would store duplicates.
+ */
+export const CHECK_VALID_MS = 30_000;
+
 /** The pause before a query asks again whether a build has ended. It doubles each time. */
 const PAUSE_MS = { first: 10, max: 250 };
 
@@ -97,30 +104,34 @@ function declarationsOf(indexes: object): Declaration[] {
 }
 
 /**
- * Creates the declared indexes that the store lacks, and remembers once that is done. All views of
- * a client that have the same prefix and declarations share one such object.
+ * Creates the declared indexes that the store lacks, and remembers for a while that it has. All
+ * views of a client that have the same prefix and declarations share one such object.
  *
  * @internal
  */
 export class DeclaredIndexes {
   readonly #declarations: readonly Declaration[];
   readonly #requests: Requests;
-  #isSettled: boolean;
+  /** When the last check began, if it has found all indexes; otherwise null. */
+  #confirmed: { readonly atMs: number; readonly indexDrops: number } | null =
+    null;
   /** The running check of the store's indexes, which concurrent calls share. */
   #checking: Promise<readonly IndexInfo[]> | null = null;
 
   constructor(requests: Requests, declarations: readonly Declaration[]) {
     this.#declarations = declarations;
     this.#requests = requests;
-    this.#isSettled = declarations.length === 0;
   }
 
   /**
-   * True once all indexes were seen to exist, and the unique indexes to be ready. From then on,
-   * writes needn't call `beforeWrite`.
+   * True if a recent check has found all indexes, and the unique indexes ready. Writes then needn't
+   * call `beforeWrite`.
    */
   get isSettled(): boolean {
-    return this.#isSettled;
+    if (this.#declarations.length === 0) return true;
+    const confirmed = this.#confirmed;
+    return confirmed?.indexDrops === this.#requests.shards.indexDrops &&
+      performance.now() - confirmed.atMs < CHECK_VALID_MS;
   }
 
   /** @throws {TypeError} if the view has no index with this name. */
@@ -159,7 +170,7 @@ export class DeclaredIndexes {
       const restarts: boolean = mayRestart && isBuildError(error);
       if (restarts) mayRestart = false;
       if (restarts || hasCode(error, "INDEX_NOT_FOUND")) {
-        this.#isSettled = false;
+        this.#confirmed = null;
         await this.#check(deadline);
       } else if (!hasCode(error, "INDEX_NOT_READY")) throw error;
       // A query that starts just before the deadline would time out, and hide the reason.
@@ -181,7 +192,7 @@ export class DeclaredIndexes {
     if (this.#checking) {
       await deadline.wait(this.#checking.catch(() => {}), failure);
     }
-    if (this.#isSettled) return [];
+    if (this.isSettled) return [];
     if (this.#checking === null) {
       // Other calls wait for this check, too, so the caller's signal or short timeout must not end
       // it.
@@ -207,6 +218,7 @@ export class DeclaredIndexes {
     const indexes = new Indexes(
       new Requests(shards, { prefix, hasTurn: true }),
     );
+    const start = { atMs: performance.now(), indexDrops: shards.indexDrops };
     const lists = this.#declarations.map(({ name }) =>
       indexes.list({ name, ...limits })
     );
@@ -227,9 +239,10 @@ export class DeclaredIndexes {
       // client can't do that, the error of the build still says best what is wrong.
       infos.push(...await indexes.start(failed, limits).catch(() => failed));
     }
-    this.#isSettled = infos.every(({ unique, state }) =>
+    const isComplete = infos.every(({ unique, state }) =>
       !unique || state === "ready"
     );
+    this.#confirmed = isComplete ? start : null;
     return infos;
   }
 }

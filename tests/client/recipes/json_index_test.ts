@@ -4,6 +4,7 @@ import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
 import { type Client, connect, type Tx } from "../../../client/client.ts";
+import { CHECK_VALID_MS } from "../../../client/recipes/json_index.ts";
 import { Users } from "../../../client/users.ts";
 import { CommandLine } from "../../cli/command_line.ts";
 import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
@@ -163,6 +164,37 @@ clientSteps("indexes of views", {
       });
       assertEquals(await counted, 50);
     },
+
+  "a view that only writes creates a dropped unique index again": async (
+    kv,
+    cluster,
+  ) => {
+    await using web = await connect(`http://${cluster.addresses[0]}`, {
+      timeoutMs: 60_000,
+    });
+    const users = usersOf(web, "dropped/");
+    const index = { prefix: "dropped/", name: "email" };
+    await users.put("ann", { email: "a" });
+    await web.indexes.drop(index);
+    const error = await assertRejects(
+      () => users.put("bob", { email: "a" }),
+      DkvError,
+    );
+    assertEquals(
+      [error.code, error.index, error.key, error.otherKey],
+      ["UNIQUE_VIOLATION", "email", "dropped/bob", "dropped/ann"],
+    );
+
+    // The view learns of another client's drop once its check is old.
+    await kv.indexes.drop(index);
+    const now = performance.now.bind(performance);
+    performance.now = () => now() + CHECK_VALID_MS;
+    try {
+      await rejectsWith("UNIQUE_VIOLATION", users.put("bob", { email: "a" }));
+    } finally {
+      Reflect.deleteProperty(performance, "now");
+    }
+  },
 
   "a unique index over duplicates stops puts until the records are repaired":
     async (kv) => {
