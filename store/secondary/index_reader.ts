@@ -18,7 +18,6 @@ import type { Mvcc } from "../mvcc.ts";
 import type { Key, KeyRange } from "../range.ts";
 import {
   definitionKey,
-  definitionsRange,
   entriesRange,
   namesakesRange,
   prefixRange,
@@ -78,11 +77,6 @@ export class IndexReader {
       "INDEX_NOT_READY",
       `The ${describeIndex(index)} is not complete at revision ${revision}`,
     );
-  }
-
-  /** The indexes whose prefix begins with `prefix`, sorted by prefix and name. */
-  list(prefix: Key, revision: number): StoredIndex[] {
-    return this.#within(definitionsRange(prefix), revision);
   }
 
   /** What users see of an index. */

@@ -21,9 +21,12 @@ import type { StoredEntry } from "../../../store/range.ts";
 import { queryIndex, stepsOf } from "../../../store/reads/index_query.ts";
 import { View } from "../../../store/reads/view.ts";
 import type { ResultOf } from "../../../store/result.ts";
+import { decodeDefinition } from "../../../store/secondary/index_reader.ts";
+import { definitionsRange } from "../../../store/secondary/layout.ts";
 import { deadlineOf } from "../../../proto/formats/deadline.ts";
 import { FakeRows } from "../fake_rows.ts";
 import { type IndexRules, Model } from "../model.ts";
+import { LIST } from "../requests.ts";
 import {
   compareRows,
   duplicatesOf,
@@ -154,7 +157,7 @@ export class IndexModel implements IndexRules {
     if (store.revision > model.revision) model.revisions.push(model.now);
     const after = new Map<string, Definition>();
     for (
-      const { index, state, error } of store.indexes.list("", store.revision)
+      const { index, state, error } of definitionsIn(store, store.revision)
     ) {
       const name = identityOf(index);
       const old = before.get(name);
@@ -297,7 +300,7 @@ export class IndexModel implements IndexRules {
   /** Throws unless a store has the right indexes at a revision, each equal to a scan. */
   checkStore(store: Store, revision = store.revision): void {
     const definitions = this.#definitionsAt(revision);
-    const listed = store.indexes.list("", revision);
+    const listed = definitionsIn(store, revision);
     assertEquals(
       new Map(listed.map(({ index, state }) => [identityOf(index), state])),
       new Map([...definitions].map(([name, { state }]) => [name, state])),
@@ -354,4 +357,10 @@ function summaryOf(
 
 function versionOf({ key, modRevision, value }: StoredEntry): string {
   return `${key} at ${modRevision}: ${String.fromCharCode(...value)}`;
+}
+
+/** The definitions of all indexes that a store has at a revision. */
+function definitionsIn(store: Store, revision: number) {
+  return store.ranges.list(definitionsRange(""), { ...LIST, revision }).entries
+    .map(({ value }) => decodeDefinition(value));
 }
