@@ -187,13 +187,12 @@ clientSteps("indexes of views", {
 
     // The view learns of another client's drop once its check is old.
     await kv.indexes.drop(index);
-    const now = performance.now.bind(performance);
-    performance.now = () => now() + CHECK_VALID_MS;
-    try {
-      await rejectsWith("UNIQUE_VIOLATION", users.put("bob", { email: "a" }));
-    } finally {
-      Reflect.deleteProperty(performance, "now");
-    }
+    // The clock is ahead only while the call begins, so that no timeout notices the jump.
+    const laterMs = performance.now() + CHECK_VALID_MS;
+    performance.now = () => laterMs;
+    const update = users.update("bob", () => ({ email: "a" }));
+    Reflect.deleteProperty(performance, "now");
+    await rejectsWith("UNIQUE_VIOLATION", update);
   },
 
   "a unique index over duplicates stops puts until the records are repaired":
