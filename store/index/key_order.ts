@@ -18,6 +18,8 @@
  */
 
 import { assert } from "../../base/errors.ts";
+import type { Mutable } from "../../base/protobuf.ts";
+import { BOOKKEEPING_HEAD_BYTES } from "../../proto/formats/bookkeeping.ts";
 import { endOf, type KeyRange } from "../range.ts";
 import { type KeyArena, KeyView } from "./key_arena.ts";
 
@@ -29,6 +31,8 @@ const LEAF_IDS_MAX = 512;
 const PUSHED_IDS_MAX = 3 / 4 * LEAF_IDS_MAX;
 /** How many ids are tried as the end of a range before a binary search. */
 const NEAR_IDS = 2;
+/** How many guesses of where the next key belongs are kept for bookkeeping keys. */
+const BOOKKEEPING_GUESSES = 16;
 /** The table that gives the leaf of each id grows in chunks, so that it never has to be copied. */
 const CHUNK_BITS = 13;
 const CHUNK_IDS = 1 << CHUNK_BITS;
@@ -85,10 +89,12 @@ export class KeyOrder {
   /** The number of the leaf of each id. */
   readonly #leafOf: Int32Array[] = [];
   /**
-   * The point after the id that was added last, where the next key often belongs. Other changes may
-   * have moved the ids since, so `add` checks it before use.
+   * Points where the next key often belongs, so that `add` needs no search: after the id that was
+   * added last, because keys often come in ascending order, or at the start of the range that was
+   * read last, because a unique index looks for a value just before it adds the value. Other
+   * changes may have moved the ids since, so `add` checks a guess before use.
    */
-  readonly #afterAdded = { leaf: 0, at: 0 };
+  readonly #guesses: Mutable<Cursor>[] = [];
 
   constructor(options: KeyOrderOptions) {
     this.#options = options;
@@ -102,8 +108,7 @@ export class KeyOrder {
   /** Adds an id, whose key must not exist yet. */
   add(id: number): void {
     const key = this.#options.keys.view(id, sought);
-    // Restores and imports often add keys in ascending order, which needs no search.
-    const guess = this.#afterAdded;
+    const guess = this.#guessFor(key);
     let { leaf: index, at } = this.#belongsAt(key, guess)
       ? guess
       : this.#find(key);
@@ -227,6 +232,9 @@ export class KeyOrder {
   #cursorsOf(range: KeyRange): { first: Cursor; end: Cursor } {
     const end = endOf(range);
     const first = this.#find(sought.ofString(range.start));
+    const guess = this.#guessFor(sought);
+    guess.leaf = first.leaf;
+    guess.at = first.at;
     if (end !== null) {
       return { first, end: this.#findFrom(first, sought.ofString(end)) };
     }
@@ -244,6 +252,19 @@ export class KeyOrder {
       if (this.#options.keys.compare(ids[at]!, key) >= 0) return { leaf, at };
     }
     return this.#find(key);
+  }
+
+  /**
+   * One put adds a record and an entry to each of its secondary indexes, far apart in the order.
+   * With a single guess, each of these keys would spoil the guess for the others. So a bookkeeping
+   * key selects its guess by the byte in which an entry has the low half of the id of its index.
+   */
+  #guessFor(key: KeyView): Mutable<Cursor> {
+    const slot = key.byteAt(0) === 0xff
+      ? 1 +
+        (key.byteAt(BOOKKEEPING_HEAD_BYTES + 1) & 0xff) % BOOKKEEPING_GUESSES
+      : 0;
+    return this.#guesses[slot] ??= { leaf: 0, at: 0 };
   }
 
   /**
