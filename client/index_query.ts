@@ -153,7 +153,7 @@ export function toIndexRange(
 ): api.IndexRange {
   return {
     index: toIndex(index, prefix),
-    equals: Array.from(equals, encodeFieldValue),
+    equals: [...equals].map(encodeFieldValue),
     start: range?.start === undefined
       ? undefined
       : encodeFieldValue(range.start),

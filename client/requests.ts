@@ -270,6 +270,8 @@ export class Requests {
   /** @throws {DkvError} CROSS_SHARD if the prefix of the index doesn't determine the shard. */
   shardOfIndex(index: api.Index): Shard {
     if (this.shard !== null) return this.shard;
+    // Without shards, a query needn't pay for the bytes of its range.
+    if (!this.shards.isSharded) return this.shardOf(NO_BYTES);
     const shard = this.shards.shardWith(recordsOf(index));
     if (shard !== null) return shard;
     const prefix = JSON.stringify(textOfKey(index.prefix));
