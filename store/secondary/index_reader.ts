@@ -33,6 +33,11 @@ export class IndexReader {
   readonly #mvcc: Pick<Mvcc, "findAt" | "visitAt" | "read" | "countAt">;
   /** The definition that was last read under each key, so that a query needn't decode it. */
   readonly #cached = new Map<Key, { position: number; stored: StoredIndex }>();
+  /**
+   * The last answer of `findReady`. Queries come in batches that read one revision, and often one
+   * index. Looking up the definition for each would take a fifth of the time of a small query.
+   */
+  #lastReady: { stored: StoredIndex; revision: number } | null = null;
 
   constructor(mvcc: Pick<Mvcc, "findAt" | "visitAt" | "read" | "countAt">) {
     this.#mvcc = mvcc;
@@ -70,8 +75,15 @@ export class IndexReader {
    * @throws {DkvError} also INDEX_NOT_READY, or the error with which the build has failed
    */
   findReady(index: Index, revision: number): StoredIndex {
+    const last = this.#lastReady;
+    if (last?.revision === revision && isSameIndex(last.stored.index, index)) {
+      return last.stored;
+    }
     const stored = this.find(index, revision);
-    if (stored.state === "ready") return stored;
+    if (stored.state === "ready") {
+      this.#lastReady = { stored, revision };
+      return stored;
+    }
     if (stored.error !== undefined) throw DkvError.fromResponse(stored.error);
     throw new DkvError(
       "INDEX_NOT_READY",
@@ -148,4 +160,10 @@ function notFoundError(
   if (index.fields.length > 0) text += ` on ${describeFields(index)}`;
   if (namesakes.length > 0) text += `, only on ${describeNamesakes(namesakes)}`;
   return new DkvError("INDEX_NOT_FOUND", text);
+}
+
+function isSameIndex(a: Index, b: Index): boolean {
+  return a.name === b.name && a.prefix === b.prefix && a.unique === b.unique &&
+    a.fields.length === b.fields.length &&
+    a.fields.every((field, at) => field === b.fields[at]);
 }
