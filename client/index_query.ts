@@ -172,10 +172,9 @@ export function toQueriedRange(
 
 function encodeFieldValue(value: FieldValue): string {
   if (isFieldValue(value)) return encodeExtendedJson(value);
+  const given = value instanceof Date ? "an invalid Date" : describe(value);
   throw new TypeError(
-    `A value of a query must be null, a boolean, a finite number, a bigint, text, a valid Date or a Uint8Array, not ${
-      describe(value)
-    }`,
+    `A value of a query must be null, a boolean, a finite number, a bigint, text, a valid Date or a Uint8Array, not ${given}`,
   );
 }
 

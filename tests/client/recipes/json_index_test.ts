@@ -109,6 +109,12 @@ clientSteps("indexes of views", {
         { range: { from: "ann" } },
       ]
     ) await assertRejects(() => newest.count(query as never), TypeError);
+    const since = { equals: "ann", range: { start: new Date("never") } };
+    await assertRejects(
+      () => newest.count(since),
+      TypeError,
+      "not an invalid Date",
+    );
     await rejectsWith("MALFORMED", newest.page({ cursor: "!" }));
   },
 
