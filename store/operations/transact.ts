@@ -163,7 +163,10 @@ function checkBranches(
   if (depth > DEPTH_MAX) throw tooMany("nested transactions", depth, DEPTH_MAX);
   const lists = { compares, then, else: otherwise };
   for (const [name, { length }] of Object.entries(lists)) {
-    if (length > max) throw tooMany(`operations in \`${name}\``, length, max);
+    if (length <= max) continue;
+    // The client library turns each read of a transaction's function into a compare.
+    const what = name === "compares" ? "reads and checks" : "operations";
+    throw tooMany(`${what} in a transaction (\`${name}\`)`, length, max);
   }
   compares.forEach(checkCompare);
   const left = max - Math.max(compares.length, then.length, otherwise.length);
