@@ -260,7 +260,7 @@ export class Tx {
    */
   async inOrder<Result>(
     key: Key,
-    step: () => Promise<Result>,
+    step: () => Result | Promise<Result>,
   ): Promise<Result> {
     return await this.run.inOrder(this.#full(key), step);
   }

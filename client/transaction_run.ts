@@ -353,9 +353,14 @@ export class TransactionRun {
   }
 
   /** See `Tx.inOrder`. */
-  inOrder<Result>(key: Key, step: () => Promise<Result>): Promise<Result> {
+  inOrder<Result>(
+    key: Key,
+    step: () => Result | Promise<Result>,
+  ): Result | Promise<Result> {
     const name = nameOf(key);
     const result = this.#steps.get(name)?.then(step, step) ?? step();
+    // A step that returns no promise has already ended, so the next step can run at once, too.
+    if (!(result instanceof Promise)) return result;
     const done = () =>
       this.#steps.get(name) === result && this.#steps.delete(name);
     this.#steps.set(name, result);

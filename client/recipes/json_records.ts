@@ -53,7 +53,12 @@ import {
   type RewriteOptions,
   updated,
 } from "./json_rewrite.ts";
-import { parseJson, type StandardSchema, toStored } from "./json_schema.ts";
+import {
+  parseJson,
+  type StandardSchema,
+  type Stored,
+  toStored,
+} from "./json_schema.ts";
 
 /**
  * Reads in a transaction take no options, because the transaction sets their revision and timeout.
@@ -340,9 +345,10 @@ export class JsonReader<
 }
 
 /**
- * A view in a transaction; `JsonView.in` returns it. Await each write before a read that must see
- * it. The writes throw like the writes of the view. An error that the function doesn't await fails
- * the transaction.
+ * A view in a transaction; `JsonView.in` returns it. `put` and `delete` take effect at once, like
+ * the writes of `Tx`. Await the other writes before a read that must see them, and also a `put`
+ * with `keepTtl` or an asynchronous schema. The writes throw like the writes of the view. An error
+ * that the function doesn't await fails the transaction.
  */
 export class JsonTx<Input, Output = Input, Declared = never>
   extends JsonReader<Output, Declared, NoReadOptions> {
@@ -378,13 +384,18 @@ export class JsonTx<Input, Output = Input, Declared = never>
     value: Input,
     options: Expiry & { readonly keepTtl?: boolean } = {},
   ): Promise<Output> {
-    return this.#inOrder(key, async () => {
+    return this.#inOrder(key, () => {
       checkOptions(options, PUT);
-      const { schema } = this.#definition;
-      const { text, output } = await toStored({ key, value }, schema);
-      await this.#checkIndexes();
-      await this.#write(key, text, options);
-      return output;
+      const { schema, indexes } = this.#definition;
+      const { keepTtl, ...expiry } = options;
+      const stored = toStored({ key, value }, schema);
+      if (stored instanceof Promise || keepTtl) {
+        return this.#putLater(key, stored, options);
+      }
+      this.#tx.put(key, stored.text, expiry);
+      // Only the commit waits for the indexes, so that the function's next read sees this write.
+      if (!indexes.isSettled) this.#tx.run.track(this.#checkIndexes());
+      return stored.output;
     });
   }
 
@@ -438,12 +449,27 @@ export class JsonTx<Input, Output = Input, Declared = never>
 
   /** Deletes a record. */
   delete(key: string): Promise<void> {
-    return this.#inOrder(key, () => Promise.resolve(this.#tx.delete(key)));
+    return this.#inOrder(key, () => this.#tx.delete(key));
   }
 
   /** Runs a write after the earlier writes of its key, and makes the commit wait for it. */
-  #inOrder<Result>(key: string, write: () => Promise<Result>): Promise<Result> {
+  #inOrder<Result>(
+    key: string,
+    write: () => Result | Promise<Result>,
+  ): Promise<Result> {
     return this.#tx.run.track(this.#tx.inOrder(key, write));
+  }
+
+  /** Finishes a put that must wait for an asynchronous schema, or read the TTL that it keeps. */
+  async #putLater(
+    key: string,
+    stored: Stored<Output> | Promise<Stored<Output>>,
+    options: Expiry & { keepTtl?: boolean },
+  ): Promise<Output> {
+    const { text, output } = await stored;
+    await this.#checkIndexes();
+    await this.#write(key, text, options);
+    return output;
   }
 
   #checkIndexes(): Promise<void> {

@@ -6,6 +6,7 @@ import {
   assert,
   assertEquals,
   assertLess,
+  assertMatch,
   assertRejects,
   assertThrows,
 } from "@std/assert";
@@ -373,7 +374,34 @@ clientSteps("transactions", {
     }
   },
 
+  "a view's put and delete in a transaction need no await": async (kv) => {
+    const Seat = z.object({ row: z.number() });
+    const seats = kv.json("seat/", Seat, { indexes: { row: {} } });
+    // The first round also creates the index.
+    for (const row of [1, 2]) {
+      const seen = await kv.transaction((tx) => {
+        for (const key of ["a", "b", "c"]) seats.in(tx).put(key, { row });
+        seats.in(tx).delete("b");
+        tx.delete("seat/c");
+        return Promise.all([
+          seats.in(tx).getMany(["a", "b", "c"]),
+          seats.in(tx).by("row").count({ equals: row }),
+        ]);
+      });
+      assertEquals(seen, [[{ row }, null, null], 1]);
+      assertEquals(await keysOf(seats.list()), ["a"]);
+    }
+  },
+
   "a transaction that fails changes nothing": async (kv, cluster) => {
+    const { message } = await rejectsWith(
+      "TOO_MANY_OPERATIONS",
+      kv.transaction(async (tx) => {
+        await tx.getMany(Array.from({ length: 129 }, (_, at) => `${at}`));
+        tx.put("read", "");
+      }),
+    );
+    assertMatch(message, /reads.*129, at most 128/);
     await rejectsWith(
       "TOO_MANY_OPERATIONS",
       kv.transaction((tx) => {
