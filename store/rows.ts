@@ -4,7 +4,11 @@
  *
  * @module
  */
-import type { UserRow } from "../proto/generated/entry.ts";
+import type {
+  MessageChange,
+  MessageHead,
+  UserRow,
+} from "../proto/generated/entry.ts";
 import type { Key } from "./range.ts";
 import type { KeyView } from "./index/key_arena.ts";
 import type { TimeOfDay } from "./eras.ts";
@@ -90,12 +94,57 @@ export interface CatalogueRow {
 /** A user, a role or a part of the catalogue. */
 export type SettingRow = UserRow | CatalogueRow;
 
+/** The parts of a message that stay on disk: an encoded MessageBody, and a MessageNote. */
+export type MessagePart = "body" | "note";
+
+/** What the store knows about a queue besides its messages. */
+export interface QueueRow {
+  readonly name: Key;
+  /** Message QueueState of `proto/entry.proto`. */
+  readonly data: Uint8Array;
+}
+
+/**
+ * The messages of queues on disk, by their numbers. The disk may buffer writes until its next
+ * commit, so a message that is removed soon costs no row. Reads see the buffered writes.
+ */
+export interface MessageRows {
+  /**
+   * Keeps the object itself, and encodes it only when the buffer is written. The store changes
+   * heads in place, and must call this method after each change.
+   */
+  putHead(head: MessageHead): void;
+  /** Inserts or replaces a part. Empty data removes it. The caller must not change `data` later. */
+  putPart(number: number, part: MessagePart, data: Uint8Array): void;
+  /** Reads a part that the head says exists. Throws `DkvError` DATA_CORRUPT if it is damaged. */
+  readPart(number: number, part: MessagePart): Uint8Array;
+  /** Removes a head, and the parts that the head says exist. */
+  remove(head: MessageHead): void;
+  /**
+   * Appends to the log of changes that backups read, and encodes the change at once. Not called
+   * while a restore loads messages.
+   */
+  log(change: MessageChange): void;
+  /** Reads up to `limit` heads with numbers above `after`, in ascending order. */
+  heads(after: number, limit: number): MessageHead[];
+
+  /** Stores the state of a queue. `data` encodes it, and is only called at the next commit. */
+  putQueue(queue: Key, data: () => Uint8Array): void;
+  removeQueue(queue: Key): void;
+  queues(): QueueRow[];
+
+  /** Removes all messages and queues. Backups then find a gap in the log of changes. */
+  clear(): void;
+}
+
 /**
  * All rows of the store. Writes belong to the open transaction of the disk, which also contains the
  * {@linkcode StoreState}. An exception in any method is fatal to the node. It must not become the
  * result of a command, because it doesn't happen on the other replicas.
  */
 export interface Rows {
+  readonly messages: MessageRows;
+
   appendVersion(row: VersionRow): void;
   /** Appends valid blocks without decoding them. */
   appendBlocks(blocks: readonly PlacedBlock[]): void;
@@ -205,6 +254,16 @@ export interface StoreState extends TimeOfDay {
    * can't tell who has written up to this index (`sessions.ts`).
    */
   readonly forgottenIndex: number;
+  /**
+   * The last value of the counter that numbers the messages of queues, their places and their
+   * deliveries. Changes of messages take no revisions, so revisions can't order them.
+   */
+  readonly sequence: number;
+  /**
+   * Counts the commits of Deno KV that only enqueued, and so took no revision. The count makes
+   * their versionstamps differ.
+   */
+  readonly stampCount: number;
   /** Absent unless a restore has loaded keys into this group. */
   readonly restore?: RestoreState;
 }
@@ -261,4 +320,6 @@ export const EMPTY_STATE: StoreState = {
   lastGroup: 0,
   hosts: null,
   forgottenIndex: 0,
+  sequence: 0,
+  stampCount: 0,
 };

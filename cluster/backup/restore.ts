@@ -263,7 +263,7 @@ async function load(
   };
   for await (const { versions, ...content } of contents(target.group)) {
     const block = target.blocks++;
-    const step = { type: "load", id, block, ...content } as const;
+    const step = { type: "load", id, block, messages: [], ...content } as const;
     const send = () => to.send(step).then(() => onProgress(versions));
     const loaded = send();
     loaded.catch(() => {}); // It is awaited in the order of the blocks.
@@ -282,6 +282,7 @@ async function* versionBlocks(group: BackupGroup): Blocks {
   const stepOf = (some: readonly PreparedBlock[]) => ({
     value: encodeBlocks(some),
     leases: [],
+    messages: [],
     versions: some.reduce((sum, { versions }) => sum + versions, 0),
   });
   const costOf = ({ meta, values, versions }: PreparedBlock) =>

@@ -117,6 +117,7 @@ const FULL_COMMIT_BYTES = 1024 * 1024;
 
 /** An open SQLite file. */
 export class SqliteRows implements Rows {
+  declare readonly messages: Rows["messages"];
   readonly #options: SqliteRowsOptions;
   readonly #path: string;
   #db!: DatabaseSync;

@@ -3317,10 +3317,763 @@ export function writePlannedOccurrence(writer: pb.Writer, message: PlannedOccurr
 }
 
 /**
- * A message of a queue, as the value of a key (store/queues/keys.ts). Backups contain this message,
- * StoredListener and ScheduleTimer, so their fields must stay. EnqueueRequest and QueueMessage say
- * more about the fields with the same names.
+ * The part of a queue's message that the store keeps in memory: all that it needs to decide which
+ * message runs next. Backups contain the messages from here to ScheduleTimer, so their fields must
+ * stay. EnqueueRequest and QueueMessage say more about the fields with the same names. `number`,
+ * `turn`, `arrival` and `delivery` are values of one counter of the store, its sequence. Times are
+ * Unix times, except for `timeout_at_ms`.
  */
+export interface MessageHead {
+  /** Identifies the message in its group, and never changes. The key of its rows on disk. */
+  readonly number: number;
+  /** The name of the queue, in Latin-1. */
+  readonly queue: string;
+  /** The id by which clients know the message. */
+  readonly id: string;
+  /** What the message is waiting for, or how it has ended. */
+  readonly state: imported.QueueMessageState;
+  /**
+   * Sorts the message among the messages in the same state. A running message keeps the turn that
+   * it had when it was ready, so that it can return to its place.
+   */
+  readonly turn: number;
+  /** Sorts the message among the messages with the same order key. */
+  readonly arrival: number;
+  /** Messages with a higher priority are delivered first. */
+  readonly priority: number;
+  /** Empty if the message has no order key. */
+  readonly orderKey: string;
+  /** When the message is or was due. For a dead or completed message: when it ended. */
+  readonly dueAtMs: number;
+  /** The size of the encoded MessageBody; 0 if the message has none. */
+  readonly bodyBytes: number;
+  /** The size of the encoded MessageNote; 0 if the message has none. */
+  readonly noteBytes: number;
+  /** The number of deliveries that have ended. */
+  readonly attempts: number;
+  /** The number of deliveries that have failed, and have used up a retry. */
+  readonly failures: number;
+  /** How often a listener was lost while it held this message. */
+  readonly losses: number;
+  /**
+   * How often a listener was lost while it held only this message. Such a message may be what
+   * crashes its listeners, so it becomes a dead letter after too many crashes.
+   */
+  readonly crashes: number;
+  /** The name of the listener that holds the message; empty unless the message is running. */
+  readonly holder: string;
+  /**
+   * Identifies the latest delivery, so that a handler of an earlier one can't finish the message.
+   */
+  readonly delivery: number;
+  /** When the latest delivery began. */
+  readonly deliveredAtMs: number;
+  /** True if the listener gets no other message during this delivery. */
+  readonly isAlone: boolean;
+  /** How long a delivery may take; 0 for no limit. */
+  readonly timeoutMs: number;
+  /** The log time at which the store fails the current delivery; 0 for never. */
+  readonly timeoutAtMs: number;
+  /** How long the id stays in use after the message is completed; 0 if the store chose the id. */
+  readonly keepIdMs: number;
+  /** For a completed message: until when clients can read it; 0 if only its id is kept. */
+  readonly keptUntilMs: number;
+  /** True if the message is blocked behind the running message with the same id. */
+  readonly isSuccessor: boolean;
+  /**
+   * True once a handler's transaction has added data although the quota or the disks were full.
+   * That is allowed only once for each message, or one message could fill the disks.
+   */
+  readonly hasUsedAllowance: boolean;
+}
+
+export function readMessageHead(reader: pb.Reader): MessageHead {
+  let $number: MessageHead["number"] = 0;
+  let $queue: MessageHead["queue"] = "";
+  let $id: MessageHead["id"] = "";
+  let $state: MessageHead["state"] = "ready";
+  let $turn: MessageHead["turn"] = 0;
+  let $arrival: MessageHead["arrival"] = 0;
+  let $priority: MessageHead["priority"] = 0;
+  let $orderKey: MessageHead["orderKey"] = "";
+  let $dueAtMs: MessageHead["dueAtMs"] = 0;
+  let $bodyBytes: MessageHead["bodyBytes"] = 0;
+  let $noteBytes: MessageHead["noteBytes"] = 0;
+  let $attempts: MessageHead["attempts"] = 0;
+  let $failures: MessageHead["failures"] = 0;
+  let $losses: MessageHead["losses"] = 0;
+  let $crashes: MessageHead["crashes"] = 0;
+  let $holder: MessageHead["holder"] = "";
+  let $delivery: MessageHead["delivery"] = 0;
+  let $deliveredAtMs: MessageHead["deliveredAtMs"] = 0;
+  let $isAlone: MessageHead["isAlone"] = false;
+  let $timeoutMs: MessageHead["timeoutMs"] = 0;
+  let $timeoutAtMs: MessageHead["timeoutAtMs"] = 0;
+  let $keepIdMs: MessageHead["keepIdMs"] = 0;
+  let $keptUntilMs: MessageHead["keptUntilMs"] = 0;
+  let $isSuccessor: MessageHead["isSuccessor"] = false;
+  let $hasUsedAllowance: MessageHead["hasUsedAllowance"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $number = reader.int64("number");
+        break;
+      }
+      case 18: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 26: {
+        $id = reader.string();
+        break;
+      }
+      case 32: {
+        $state = imported.readQueueMessageState(reader);
+        break;
+      }
+      case 40: {
+        $turn = reader.int64("turn");
+        break;
+      }
+      case 48: {
+        $arrival = reader.int64("arrival");
+        break;
+      }
+      case 56: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 66: {
+        $orderKey = reader.string();
+        break;
+      }
+      case 72: {
+        $dueAtMs = reader.int64("dueAtMs");
+        break;
+      }
+      case 80: {
+        $bodyBytes = reader.int64("bodyBytes");
+        break;
+      }
+      case 88: {
+        $noteBytes = reader.int64("noteBytes");
+        break;
+      }
+      case 96: {
+        $attempts = reader.int64("attempts");
+        break;
+      }
+      case 104: {
+        $failures = reader.int64("failures");
+        break;
+      }
+      case 112: {
+        $losses = reader.int64("losses");
+        break;
+      }
+      case 120: {
+        $crashes = reader.int64("crashes");
+        break;
+      }
+      case 130: {
+        $holder = reader.string();
+        break;
+      }
+      case 136: {
+        $delivery = reader.int64("delivery");
+        break;
+      }
+      case 144: {
+        $deliveredAtMs = reader.int64("deliveredAtMs");
+        break;
+      }
+      case 152: {
+        $isAlone = reader.bool();
+        break;
+      }
+      case 160: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 168: {
+        $timeoutAtMs = reader.int64("timeoutAtMs");
+        break;
+      }
+      case 176: {
+        $keepIdMs = reader.int64("keepIdMs");
+        break;
+      }
+      case 184: {
+        $keptUntilMs = reader.int64("keptUntilMs");
+        break;
+      }
+      case 192: {
+        $isSuccessor = reader.bool();
+        break;
+      }
+      case 200: {
+        $hasUsedAllowance = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25]);
+    }
+  }
+  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, timeoutAtMs: $timeoutAtMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, hasUsedAllowance: $hasUsedAllowance };
+}
+
+export function writeMessageHead(writer: pb.Writer, message: MessageHead): void {
+  if (message.number !== 0) {
+    writer.int64(1, message.number);
+  }
+  if (message.queue !== "") {
+    writer.latin1(2, message.queue);
+  }
+  if (message.id !== "") {
+    writer.string(3, message.id);
+  }
+  if (message.state !== "ready") {
+    writer.int64(4, imported.numberOfQueueMessageState(message.state));
+  }
+  if (message.turn !== 0) {
+    writer.int64(5, message.turn);
+  }
+  if (message.arrival !== 0) {
+    writer.int64(6, message.arrival);
+  }
+  if (message.priority !== 0) {
+    writer.int64(7, message.priority);
+  }
+  if (message.orderKey !== "") {
+    writer.string(8, message.orderKey);
+  }
+  if (message.dueAtMs !== 0) {
+    writer.int64(9, message.dueAtMs);
+  }
+  if (message.bodyBytes !== 0) {
+    writer.int64(10, message.bodyBytes);
+  }
+  if (message.noteBytes !== 0) {
+    writer.int64(11, message.noteBytes);
+  }
+  if (message.attempts !== 0) {
+    writer.int64(12, message.attempts);
+  }
+  if (message.failures !== 0) {
+    writer.int64(13, message.failures);
+  }
+  if (message.losses !== 0) {
+    writer.int64(14, message.losses);
+  }
+  if (message.crashes !== 0) {
+    writer.int64(15, message.crashes);
+  }
+  if (message.holder !== "") {
+    writer.string(16, message.holder);
+  }
+  if (message.delivery !== 0) {
+    writer.int64(17, message.delivery);
+  }
+  if (message.deliveredAtMs !== 0) {
+    writer.int64(18, message.deliveredAtMs);
+  }
+  if (message.isAlone !== false) {
+    writer.boolean(19, message.isAlone);
+  }
+  if (message.timeoutMs !== 0) {
+    writer.int64(20, message.timeoutMs);
+  }
+  if (message.timeoutAtMs !== 0) {
+    writer.int64(21, message.timeoutAtMs);
+  }
+  if (message.keepIdMs !== 0) {
+    writer.int64(22, message.keepIdMs);
+  }
+  if (message.keptUntilMs !== 0) {
+    writer.int64(23, message.keptUntilMs);
+  }
+  if (message.isSuccessor !== false) {
+    writer.boolean(24, message.isSuccessor);
+  }
+  if (message.hasUsedAllowance !== false) {
+    writer.boolean(25, message.hasUsedAllowance);
+  }
+}
+
+/** The part of a message that its enqueue writes, and that stays on disk until it is delivered. */
+export interface MessageBody {
+  /** The payload. */
+  readonly value: Uint8Array;
+  /** The pauses before retries; absent for the default pauses. */
+  readonly backoff: imported.Backoff | null;
+  /** The keys of Deno KV to which the message is written if it can't be delivered. */
+  readonly keysIfUndelivered: readonly (string)[];
+  /** When the message was enqueued, as Unix time. */
+  readonly enqueuedAtMs: number;
+  /** The W3C trace context of the enqueue. */
+  readonly traceParent?: string | undefined;
+}
+
+export function readMessageBody(reader: pb.Reader): MessageBody {
+  let $value: MessageBody["value"] = pb.NO_BYTES;
+  let $backoff: MessageBody["backoff"] | null = null;
+  const $keysIfUndelivered: MessageBody["keysIfUndelivered"][number][] = [];
+  let $enqueuedAtMs: MessageBody["enqueuedAtMs"] = 0;
+  let $traceParent: MessageBody["traceParent"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $value = reader.bytes();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $backoff = imported.readBackoff(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        reader.countElement($keysIfUndelivered);
+        $keysIfUndelivered.push(reader.latin1());
+        break;
+      }
+      case 32: {
+        $enqueuedAtMs = reader.int64("enqueuedAtMs");
+        break;
+      }
+      case 42: {
+        $traceParent = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { value: $value, backoff: $backoff, keysIfUndelivered: $keysIfUndelivered, enqueuedAtMs: $enqueuedAtMs, traceParent: $traceParent };
+}
+
+export function writeMessageBody(writer: pb.Writer, message: MessageBody): void {
+  if (message.value.length !== 0) {
+    writer.bytes(1, message.value);
+  }
+  if (message.backoff !== null) {
+    const opened = writer.open(2);
+    imported.writeBackoff(writer, message.backoff);
+    writer.close(opened);
+  }
+  for (const element of message.keysIfUndelivered) {
+    writer.latin1(3, element);
+  }
+  if (message.enqueuedAtMs !== 0) {
+    writer.int64(4, message.enqueuedAtMs);
+  }
+  if (message.traceParent !== undefined) {
+    writer.string(5, message.traceParent);
+  }
+}
+
+/**
+ * What handlers have reported about a message. It is separate from the MessageBody, so that a
+ * report doesn't write the payload again.
+ */
+export interface MessageNote {
+  /** Why the last delivery failed: the error, followed by its causes. */
+  readonly errors: readonly (imported.Failure)[];
+  /** The progress that a handler has reported last. */
+  readonly progress?: Uint8Array | undefined;
+  /** The result of a completed message. */
+  readonly result?: Uint8Array | undefined;
+}
+
+export function readMessageNote(reader: pb.Reader): MessageNote {
+  const $errors: MessageNote["errors"][number][] = [];
+  let $progress: MessageNote["progress"];
+  let $result: MessageNote["result"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($errors);
+        $errors.push(imported.readFailure(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        $progress = reader.bytes();
+        break;
+      }
+      case 26: {
+        $result = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { errors: $errors, progress: $progress, result: $result };
+}
+
+export function writeMessageNote(writer: pb.Writer, message: MessageNote): void {
+  for (const element of message.errors) {
+    const opened = writer.open(1);
+    imported.writeFailure(writer, element);
+    writer.close(opened);
+  }
+  if (message.progress !== undefined) {
+    writer.bytes(2, message.progress);
+  }
+  if (message.result !== undefined) {
+    writer.bytes(3, message.result);
+  }
+}
+
+/** A whole message, in a backup or in a step of a restore. */
+export interface MessageRow {
+  /** The state of the message. */
+  readonly head: MessageHead;
+  /** An encoded MessageBody; empty if the message has none. */
+  readonly body: Uint8Array;
+  /** An encoded MessageNote; empty if the message has none. */
+  readonly note: Uint8Array;
+}
+
+export function readMessageRow(reader: pb.Reader): MessageRow {
+  let $head: MessageRow["head"] | null = null;
+  let $body: MessageRow["body"] = pb.NO_BYTES;
+  let $note: MessageRow["note"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $head = readMessageHead(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        $body = reader.bytes();
+        break;
+      }
+      case 26: {
+        $note = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  $head ??= reader.absent(readMessageHead);
+  return { head: $head, body: $body, note: $note };
+}
+
+export function writeMessageRow(writer: pb.Writer, message: MessageRow): void {
+  if (message.head !== null) {
+    const opened = writer.open(1, message.head.queue.length + 2);
+    writeMessageHead(writer, message.head);
+    writer.close(opened);
+  }
+  if (message.body.length !== 0) {
+    writer.bytes(2, message.body);
+  }
+  if (message.note.length !== 0) {
+    writer.bytes(3, message.note);
+  }
+}
+
+/** Messages in a backup. */
+export interface MessagePage {
+  /** In the order of their numbers. */
+  readonly rows: readonly (MessageRow)[];
+}
+
+export function readMessagePage(reader: pb.Reader): MessagePage {
+  const $rows: MessagePage["rows"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($rows);
+        $rows.push(readMessageRow(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { rows: $rows };
+}
+
+export function writeMessagePage(writer: pb.Writer, message: MessagePage): void {
+  for (const element of message.rows) {
+    const opened = writer.open(1, element.body.length + 2 + element.note.length + 2);
+    writeMessageRow(writer, element);
+    writer.close(opened);
+  }
+}
+
+/**
+ * A change of a message, in the log of such changes that incremental backups read. It has whole
+ * parts and no differences, so applying it twice does no harm.
+ */
+export interface MessageChange {
+  /** The index of the Raft log entry that made the change. */
+  readonly index: number;
+  /** The revision of the store at the change. */
+  readonly revision: number;
+  /** As in MessageHead. */
+  readonly number: number;
+  /** The new head; absent if the message was removed. */
+  readonly head: MessageHead | null;
+  /** As in MessageRow; absent if the body is unchanged. */
+  readonly body?: Uint8Array | undefined;
+  /** As in MessageRow; absent if the note is unchanged. */
+  readonly note?: Uint8Array | undefined;
+}
+
+export function readMessageChange(reader: pb.Reader): MessageChange {
+  let $index: MessageChange["index"] = 0;
+  let $revision: MessageChange["revision"] = 0;
+  let $number: MessageChange["number"] = 0;
+  let $head: MessageChange["head"] | null = null;
+  let $body: MessageChange["body"];
+  let $note: MessageChange["note"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $index = reader.int64("index");
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 24: {
+        $number = reader.int64("number");
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $head = readMessageHead(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        $body = reader.bytes();
+        break;
+      }
+      case 50: {
+        $note = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { index: $index, revision: $revision, number: $number, head: $head, body: $body, note: $note };
+}
+
+export function writeMessageChange(writer: pb.Writer, message: MessageChange): void {
+  if (message.index !== 0) {
+    writer.int64(1, message.index);
+  }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.number !== 0) {
+    writer.int64(3, message.number);
+  }
+  if (message.head !== null) {
+    const opened = writer.open(4, message.head.queue.length + 2);
+    writeMessageHead(writer, message.head);
+    writer.close(opened);
+  }
+  if (message.body !== undefined) {
+    writer.bytes(5, message.body);
+  }
+  if (message.note !== undefined) {
+    writer.bytes(6, message.note);
+  }
+}
+
+/** A block of the log of messages' changes, on disk or in a backup. */
+export interface MessageChanges {
+  /** In the order in which they were made. */
+  readonly changes: readonly (MessageChange)[];
+}
+
+export function readMessageChanges(reader: pb.Reader): MessageChanges {
+  const $changes: MessageChanges["changes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($changes);
+        $changes.push(readMessageChange(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { changes: $changes };
+}
+
+export function writeMessageChanges(writer: pb.Writer, message: MessageChanges): void {
+  for (const element of message.changes) {
+    const opened = writer.open(1);
+    writeMessageChange(writer, element);
+    writer.close(opened);
+  }
+}
+
+/**
+ * What the store knows about a queue besides its messages, stored in its own row. Times are Unix
+ * times.
+ */
+export interface QueueState {
+  /** Counts the completed messages. */
+  readonly completed: number;
+  /** Counts the failed deliveries. */
+  readonly failed: number;
+  /** Counts the enqueued messages. */
+  readonly enqueued: number;
+  /** The ascending times of the recent deliveries that count against the rate limit, rounded up. */
+  readonly windowAtMs: readonly (number)[];
+  /** The number of deliveries at each of these times. */
+  readonly windowCounts: readonly (number)[];
+  /** The last Raft term that the rate limit has seen. */
+  readonly term: number;
+  /**
+   * A queue with a rate limit delivers nothing before this time, because the deliveries of an
+   * earlier leader may still be on their way.
+   */
+  readonly closedUntilMs: number;
+  /**
+   * Since when the queue has been waiting for a listener to become empty, so that a message that
+   * was lost repeatedly can run alone there; 0 if it isn't waiting.
+   */
+  readonly drainingSinceMs: number;
+  /** Until this time, the jobs count as quick, and go to few listeners in large batches. */
+  readonly quickUntilMs: number;
+  /** When the store must try again to deliver messages, even if no command arrives; 0 for never. */
+  readonly wakeAtMs: number;
+}
+
+export function readQueueState(reader: pb.Reader): QueueState {
+  let $completed: QueueState["completed"] = 0;
+  let $failed: QueueState["failed"] = 0;
+  let $enqueued: QueueState["enqueued"] = 0;
+  const $windowAtMs: QueueState["windowAtMs"][number][] = [];
+  const $windowCounts: QueueState["windowCounts"][number][] = [];
+  let $term: QueueState["term"] = 0;
+  let $closedUntilMs: QueueState["closedUntilMs"] = 0;
+  let $drainingSinceMs: QueueState["drainingSinceMs"] = 0;
+  let $quickUntilMs: QueueState["quickUntilMs"] = 0;
+  let $wakeAtMs: QueueState["wakeAtMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $completed = reader.int64("completed");
+        break;
+      }
+      case 16: {
+        $failed = reader.int64("failed");
+        break;
+      }
+      case 24: {
+        $enqueued = reader.int64("enqueued");
+        break;
+      }
+      case 32: {
+        reader.countElement($windowAtMs);
+        $windowAtMs.push(reader.int64("windowAtMs"));
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($windowAtMs);
+          $windowAtMs.push(reader.int64("windowAtMs"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      case 40: {
+        reader.countElement($windowCounts);
+        $windowCounts.push(reader.int64("windowCounts"));
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($windowCounts);
+          $windowCounts.push(reader.int64("windowCounts"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      case 48: {
+        $term = reader.int64("term");
+        break;
+      }
+      case 56: {
+        $closedUntilMs = reader.int64("closedUntilMs");
+        break;
+      }
+      case 64: {
+        $drainingSinceMs = reader.int64("drainingSinceMs");
+        break;
+      }
+      case 72: {
+        $quickUntilMs = reader.int64("quickUntilMs");
+        break;
+      }
+      case 80: {
+        $wakeAtMs = reader.int64("wakeAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
+    }
+  }
+  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs };
+}
+
+export function writeQueueState(writer: pb.Writer, message: QueueState): void {
+  if (message.completed !== 0) {
+    writer.int64(1, message.completed);
+  }
+  if (message.failed !== 0) {
+    writer.int64(2, message.failed);
+  }
+  if (message.enqueued !== 0) {
+    writer.int64(3, message.enqueued);
+  }
+  if (message.windowAtMs.length !== 0) {
+    const opened = writer.open(4);
+    for (const element of message.windowAtMs) {
+      writer.packedInt64(element);
+    }
+    writer.close(opened);
+  }
+  if (message.windowCounts.length !== 0) {
+    const opened = writer.open(5);
+    for (const element of message.windowCounts) {
+      writer.packedInt64(element);
+    }
+    writer.close(opened);
+  }
+  if (message.term !== 0) {
+    writer.int64(6, message.term);
+  }
+  if (message.closedUntilMs !== 0) {
+    writer.int64(7, message.closedUntilMs);
+  }
+  if (message.drainingSinceMs !== 0) {
+    writer.int64(8, message.drainingSinceMs);
+  }
+  if (message.quickUntilMs !== 0) {
+    writer.int64(9, message.quickUntilMs);
+  }
+  if (message.wakeAtMs !== 0) {
+    writer.int64(10, message.wakeAtMs);
+  }
+}
+
+/** A message of a queue as the value of a key, which is how older backups contain it. */
 export interface StoredMessage {
   /**
    * The payload. Only the record that the enqueue writes has it; later records of the message leave
@@ -3547,12 +4300,21 @@ export interface StoredListener {
   readonly holder: string;
   /** As in Listen. */
   readonly stream: number;
+  /** How many messages the listener may hold beyond `concurrency`. */
+  readonly prefetch: number;
+  /**
+   * The store's sequence (see MessageHead) when the listener got this stream. Deliveries up to that
+   * number may have reached the client on an earlier stream.
+   */
+  readonly since: number;
 }
 
 export function readStoredListener(reader: pb.Reader): StoredListener {
   let $concurrency: StoredListener["concurrency"] = 0;
   let $holder: StoredListener["holder"] = "";
   let $stream: StoredListener["stream"] = 0;
+  let $prefetch: StoredListener["prefetch"] = 0;
+  let $since: StoredListener["since"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3567,10 +4329,18 @@ export function readStoredListener(reader: pb.Reader): StoredListener {
         $stream = reader.int64("stream");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $prefetch = reader.int64("prefetch");
+        break;
+      }
+      case 40: {
+        $since = reader.int64("since");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { concurrency: $concurrency, holder: $holder, stream: $stream };
+  return { concurrency: $concurrency, holder: $holder, stream: $stream, prefetch: $prefetch, since: $since };
 }
 
 export function writeStoredListener(writer: pb.Writer, message: StoredListener): void {
@@ -3582,6 +4352,12 @@ export function writeStoredListener(writer: pb.Writer, message: StoredListener):
   }
   if (message.stream !== 0) {
     writer.int64(3, message.stream);
+  }
+  if (message.prefetch !== 0) {
+    writer.int64(4, message.prefetch);
+  }
+  if (message.since !== 0) {
+    writer.int64(5, message.since);
   }
 }
 
@@ -3918,6 +4694,7 @@ function readRestoreStep_load(reader: pb.Reader) {
   let $block: RestoreLoad["block"] = 0;
   let $value: RestoreLoad["value"] = pb.NO_BYTES;
   const $leases: RestoreLoad["leases"][number][] = [];
+  const $messages: RestoreLoad["messages"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3939,10 +4716,17 @@ function readRestoreStep_load(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        const outer = reader.enter();
+        reader.countElement($messages);
+        $messages.push(readMessageRow(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "load" as const, id: $id, block: $block, value: $value, leases: $leases };
+  return { type: "load" as const, id: $id, block: $block, value: $value, leases: $leases, messages: $messages };
 }
 
 function readRestoreStep_addUsers(reader: pb.Reader) {
@@ -4080,6 +4864,8 @@ export interface RestoreLoad {
   readonly value: Uint8Array;
   /** Leases of the group. They come last: after a block with leases, no block may have versions. */
   readonly leases: readonly (RestoredLease)[];
+  /** Messages of queues. They come after the versions, and before the leases. */
+  readonly messages: readonly (MessageRow)[];
 }
 
 export function readRestoreLoad(reader: pb.Reader): RestoreLoad {
@@ -4087,6 +4873,7 @@ export function readRestoreLoad(reader: pb.Reader): RestoreLoad {
   let $block: RestoreLoad["block"] = 0;
   let $value: RestoreLoad["value"] = pb.NO_BYTES;
   const $leases: RestoreLoad["leases"][number][] = [];
+  const $messages: RestoreLoad["messages"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4108,10 +4895,17 @@ export function readRestoreLoad(reader: pb.Reader): RestoreLoad {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        const outer = reader.enter();
+        reader.countElement($messages);
+        $messages.push(readMessageRow(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { id: $id, block: $block, value: $value, leases: $leases };
+  return { id: $id, block: $block, value: $value, leases: $leases, messages: $messages };
 }
 
 export function writeRestoreLoad(writer: pb.Writer, message: RestoreLoad): void {
@@ -4127,6 +4921,11 @@ export function writeRestoreLoad(writer: pb.Writer, message: RestoreLoad): void 
   for (const element of message.leases) {
     const opened = writer.open(4);
     writeRestoredLease(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.messages) {
+    const opened = writer.open(5, element.body.length + 2 + element.note.length + 2);
+    writeMessageRow(writer, element);
     writer.close(opened);
   }
 }

@@ -147,10 +147,14 @@ export const TARGETS: readonly Target[] = [
     imports: KVSTORE,
     side: "server",
     scalars: [
-      ["bytes", /\.(?!(value|operand|data|min|max)$)/, "latin1"],
+      [
+        "bytes",
+        /\.(?!(value|operand|data|min|max|body|note|progress|result)$)/,
+        "latin1",
+      ],
     ],
     required:
-      /^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access|Listen\.request|StoredIndex\.index)$/,
+      /^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access|Listen\.request|StoredIndex\.index|MessageRow\.head)$/,
     optional: /\.enqueues$/,
   },
   PEER,

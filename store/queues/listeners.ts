@@ -141,7 +141,13 @@ export class Listeners {
   /** Adds or replaces a listener. Its lease must exist. */
   listen({ request, stream }: Listen): void {
     const { queue, lease, concurrency, holder } = request;
-    this.#put(baseOf(queue), lease, { concurrency, holder, stream });
+    this.#put(baseOf(queue), lease, {
+      concurrency,
+      holder,
+      stream,
+      prefetch: 0,
+      since: 0,
+    });
   }
 
   /**

@@ -27,6 +27,7 @@ import type {
   VersionRow,
   VersionView,
 } from "../../store/rows.ts";
+import { FakeMessageRows } from "./fake_message_rows.ts";
 
 /** The defaults for tests. */
 export const TEST_LIMITS: StoreLimits = {
@@ -57,6 +58,7 @@ export function viewOf(row: ScannedVersion): VersionView {
 }
 
 export class FakeRows implements Rows {
+  readonly messages: FakeMessageRows = new FakeMessageRows();
   /** The index is the position - 1. Removed rows are undefined. */
   readonly #versions: (VersionRow | undefined)[] = [];
   readonly #leases = new Map<bigint, LeaseRow>();

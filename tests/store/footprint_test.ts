@@ -298,6 +298,7 @@ const COMMANDS: Kinds<Request> = {
       block: 0,
       value: encodeVersions([]),
       leases: [],
+      messages: [],
     },
   }),
   revoke: record({ type: constant("revoke"), lease }),
@@ -728,6 +729,7 @@ Deno.test("footprints: a restore writes what its steps carry, and a full disk ca
         block,
         value,
         leases: [],
+        messages: [],
       } as const;
       const carriedBytes = entries.reduce(
         (sum, { key, value }) => sum + key.length + value.length,

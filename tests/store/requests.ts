@@ -201,6 +201,7 @@ export function restoreSteps(
   const versions = rows.scanVersions(1, Infinity).map(({ position }) => ({
     value: encodeVersions([rows.readVersion(position)]),
     leases: [],
+    messages: [],
   }));
   const leases = rows.leases(null, Infinity).filter(({ lease }) =>
     isLease(lease)
@@ -208,7 +209,11 @@ export function restoreSteps(
     ...row,
     remainingMs: row.deadlineMs - store.state.timeMs,
   }));
-  const blocks = [...versions, { value: new Uint8Array(0), leases }];
+  const blocks = [...versions, {
+    value: new Uint8Array(0),
+    leases,
+    messages: [],
+  }];
   return [
     { type: "begin", id, revision, databases: [] },
     ...blocks.map((

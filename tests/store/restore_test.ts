@@ -55,6 +55,7 @@ const LOAD = {
   block: 0,
   value: bytes(""),
   leases: [],
+  messages: [],
 } as const;
 const COMMIT = {
   type: "commit",

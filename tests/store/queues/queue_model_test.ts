@@ -202,7 +202,13 @@ Deno.test("queues: after a restore, running messages are ready again and keep th
     restored,
     ([
       { type: "begin", revision: 2e14 },
-      { type: "load", block: 0, value: encodeVersions(versions), leases },
+      {
+        type: "load",
+        block: 0,
+        value: encodeVersions(versions),
+        leases,
+        messages: [],
+      },
       { type: "commit", blocks: 1 },
     ] as const).map((step) => ({
       type: "restore",

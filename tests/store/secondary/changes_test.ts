@@ -186,7 +186,7 @@ Deno.test("indexes: a restore continues a build", () => {
   const commit = { databases: [], users: [], secret: "", quota: null };
   const steps = [
     { type: "begin", id: "r", revision: 1e6, databases: [] },
-    { type: "load", id: "r", block: 0, value, leases: [] },
+    { type: "load", id: "r", block: 0, value, leases: [], messages: [] },
     { type: "commit", id: "r", blocks: 1, ...commit },
   ] as const;
   for (const step of steps) {
