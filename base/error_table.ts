@@ -26,6 +26,8 @@ export const ERROR_TABLE = {
   REVISION_COMPACTED: { grpc: 11, http: 410 },
   LEASE_NOT_FOUND: { grpc: 5, http: 404 },
   MESSAGE_NOT_HELD: { grpc: 9, http: 409 },
+  MESSAGE_NOT_KEPT: { grpc: 9, http: 409 },
+  MESSAGE_FAILED: { grpc: 9, http: 409 },
   LEASE_EXISTS: { grpc: 6, http: 409 },
   LEASE_INVALID: { grpc: 3, http: 400 },
   TOO_MANY_OPERATIONS: { grpc: 3, http: 400 },

@@ -51,6 +51,9 @@ export const ERROR_ADVICE = {
     "open a new watch without `from`, then read all keys again",
   LEASE_NOT_FOUND: "stop the work that depends on it, then create a new lease",
   MESSAGE_NOT_HELD: "nothing: another delivery has the message",
+  MESSAGE_NOT_KEPT:
+    "set the queue's `keep`, long and large enough, before you enqueue",
+  MESSAGE_FAILED: "remove the cause, then retry the dead letter",
   LEASE_EXISTS: "pass another id, or none",
   LEASE_INVALID: "use a value in the range that the message shows",
   TOO_MANY_OPERATIONS:

@@ -68,6 +68,23 @@ export const LIMITS = {
   queueBytesMax: 4 * KIB,
   /** The value of a message in a queue. */
   messageBytesMax: 1 * MIB,
+  /** The result of a completed message. */
+  messageResultBytesMax: 1 * MIB,
+  /** The progress that a listener reports for a message. */
+  messageProgressBytesMax: 4 * KIB,
+  /** The completed messages that a queue may be set to keep. */
+  keptBytesMax: 256 * MIB,
+  /** The deliveries that the rate limit of a queue may allow in its period. */
+  rateCountMax: 1_000_000,
+  /** The shortest period of a queue's rate limit. */
+  ratePerMsMin: 10,
+  /** The longest period of a queue's rate limit: a day. */
+  ratePerMsMax: 86_400_000,
+  /**
+   * A response of the service `Queues`. With its header, it stays below the 4 MiB that gRPC's
+   * clients accept by default.
+   */
+  queuePageBytesMax: 3 * MIB,
   /** The id of a message, its order key, and the name of its holder. */
   messageIdBytesMax: 255,
   /** The priority of a message, above or below 0. */
@@ -86,7 +103,7 @@ export const LIMITS = {
    * delivered.
    */
   undeliveredBytesMax: 8 * MIB,
-  /** The queue messages that one listener may process at the same time. */
+  /** The queue messages that one listener may hold at the same time, prefetched ones included. */
   listenerConcurrencyMax: 10_000,
   /** The name of a schedule. The name and the time of an occurrence form the id of its message. */
   scheduleNameBytesMax: 200,

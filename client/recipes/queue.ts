@@ -48,7 +48,8 @@ import {
 } from "./queue_message.ts";
 
 /** How many messages a queue has in each state, at one moment. */
-export interface QueueStatus extends Readonly<Record<MessageState, number>> {
+export interface QueueStatus
+  extends Readonly<Record<Exclude<MessageState, "completed">, number>> {
   /**
    * For how many milliseconds the oldest ready message has waited for a listener; 0 if none is
    * ready.
@@ -321,11 +322,11 @@ export class Queue<Input = Value, Output = Uint8Array>
     if (id === "" && Object(which).all !== true) {
       throw new TypeError("Expected the id of a message, or { all: true }");
     }
-    const allThroughRevision = id === ""
+    const allThrough = id === ""
       ? (await this.#describe(options)).header?.revision ?? 0
       : 0;
     const queue = this.path;
-    const request = { queue, action, id, allThroughRevision };
+    const request = { queue, action, id, allThrough };
     for (let total = 0, start: Key = "";;) {
       const change: api.Operation = {
         type: "changeMessages",

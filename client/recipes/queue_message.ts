@@ -68,7 +68,13 @@ export interface QueueTarget<Input> {
  * (`blocked`) or for its time (`delayed`); a listener has it (`running`); or it has failed too
  * often (`dead`).
  */
-export type MessageState = "ready" | "blocked" | "delayed" | "running" | "dead";
+export type MessageState =
+  | "ready"
+  | "blocked"
+  | "delayed"
+  | "running"
+  | "dead"
+  | "completed";
 
 /**
  * How many errors of a chain of causes are kept, and how much text of each. With these limits, they

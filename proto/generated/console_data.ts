@@ -102,7 +102,7 @@ export const QUEUES_LIST_QUEUES: pb.ClientMethod<ListQueuesRequest, ListQueuesRe
   readResponse: readListQueuesResponse,
 };
 
-/** Returns the counts, the listeners and the schedules of a queue. */
+/** Returns the counts, the settings, the listeners and the schedules of a queue. */
 export const QUEUES_GET_QUEUE: pb.ClientMethod<GetQueueRequest, GetQueueResponse, "unary"> = {
   path: "/kvstore.v1.Queues/GetQueue",
   kind: "unary",
@@ -131,15 +131,21 @@ export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageRe
  * finished it. All changes are operations of a transaction (`Operation`), so they can commit with
  * other writes: 1. Send `enqueue` in KeyValue.Transact. 2. Call Listen with a random lease id and a
  * TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send
- * `finish`. The same commit hands the next message to the listener. 4. To stop, send
- * `stop_listening`. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL,
- * OVERLOADED or NO_LEADER, don't send `finish` with that error: it would use up a retry. Go on
- * renewing the lease, and try the job again after a pause. A listener may hold a message for any
- * time, and `stop_listening` gives it back without using up a retry. Put the job's writes into the
- * transaction of its `finish`: a used-up quota or a full disk accepts a transaction that adds no
- * more than the messages that it completes. The field `queue` is always PREFIX + "queue:NAME/",
- * with any PREFIX that doesn't contain "/\0". A queue has the permissions and the shard of the keys
- * that begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes.
+ * `finish`. The same commit hands the next message to the listener. Writes that come before the end
+ * of the job go into a transaction with `report`, which commits only while the listener still holds
+ * the message. 4. To stop, send `stop_listening`. If the store refuses a write of a job, as with
+ * QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or NO_LEADER, don't send `finish` with that error: it would
+ * use up a retry. Go on renewing the lease, and try the job again after a pause. A listener may
+ * hold a message for any time, and `stop_listening` gives it back without using up a retry. Put the
+ * job's writes into the transaction of its `finish`: a used-up quota or a full disk accepts a
+ * transaction that adds no more than the messages that it completes. It accepts as much in a
+ * transaction with `report`, but only once for each message. An outage of the cluster doesn't count
+ * against a lease. So retry KeepAlive and `finish` until they succeed, or until the store answers
+ * LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a message takes no revision, and no watch
+ * reports it. Every response of this service is smaller than 4 MiB, the default limit of gRPC's
+ * clients. The field `queue` is always PREFIX + "queue:NAME/", with any PREFIX that doesn't contain
+ * "/\0". A queue has the permissions and the shard of the keys that begin with these bytes. Times
+ * are in Unix milliseconds, by the clocks of the nodes.
  */
 export const QUEUES_METHODS: {
   readonly ListQueues: typeof QUEUES_LIST_QUEUES;
@@ -1100,7 +1106,7 @@ export interface RangeResponse {
 }
 
 /** An operation of a transaction. store/operations/ has a module for each. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest;
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest | { readonly type: "report" } & ReportRequest | { readonly type: "configureQueue" } & ConfigureQueueRequest;
 
 export function writeOperation(writer: pb.Writer, message: Operation): void {
   switch (message?.type) {
@@ -1188,10 +1194,22 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
       writer.close(opened);
       break;
     }
+    case "report": {
+      const opened = writer.open(15);
+      writeReportRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "configureQueue": {
+      const opened = writer.open(16);
+      writeConfigureQueueRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
   }
 }
 
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse;
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
   let $result: pb.Mutable<OperationResult> | null = null;
@@ -1281,7 +1299,19 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
+      case 122: {
+        const outer = reader.enter();
+        $result = readOperationResult_report(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 130: {
+        const outer = reader.enter();
+        $result = readOperationResult_configureQueue(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
@@ -1683,6 +1713,44 @@ function readOperationResult_query(reader: pb.Reader) {
     }
   }
   return { type: "query" as const, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
+}
+
+function readOperationResult_report(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "report" as const, count: $count, next: $next };
+}
+
+function readOperationResult_configureQueue(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "configureQueue" as const, count: $count, next: $next };
 }
 
 export interface TransactRequest {
@@ -2899,15 +2967,16 @@ export interface EnqueueRequest {
   /** At most 1 MiB. */
   readonly value?: string | undefined;
   /**
-   * At most 255 bytes; empty lets the store choose one. While a message with this id exists in any
-   * state, and for `keep_id_ms` after its completion, the request changes nothing.
+   * At most 255 bytes; empty lets the store choose one. While a message with this id is unfinished
+   * or dead, and for `keep_id_ms` after its completion, the request changes nothing, unless it has
+   * `rerun`.
    */
   readonly id?: string | undefined;
   /** The message is due after this time. */
   readonly delayMs?: number | undefined;
   /**
    * From -1,000,000 to 1,000,000. Among the messages that are due, the highest priority comes
-   * first, and then the message that became due first.
+   * first, and then the message that became due first. Absent for the queue's default, or else 0.
    */
   readonly priority?: number | undefined;
   /**
@@ -2916,15 +2985,29 @@ export interface EnqueueRequest {
    * completed or dead.
    */
   readonly orderKey?: string | undefined;
-  /** Absent for 100, 1000, 5000, 30,000 and 60,000 ms, as in Deno KV. */
+  /**
+   * Absent for the queue's default, or else 100, 1000, 5000, 30,000 and 60,000 ms, as in Deno KV.
+   */
   readonly backoff?: Backoff | undefined;
-  /** Only with `id`. Absent for one hour. */
+  /** Only with `id`. Absent for the queue's default, or else one hour. */
   readonly keepIdMs?: number | undefined;
   /**
    * Only in the queue of Deno KV, as Deno encodes them. Instead of becoming dead, the message is
    * written to these keys.
    */
   readonly keysIfUndelivered?: readonly (string)[] | undefined;
+  /**
+   * How long each delivery may take; 0 for no limit. Absent for the queue's default, or else 0.
+   * After this time, the listener should stop the job and send `finish` with an error. One second
+   * later, the store fails the delivery itself. Time in which the cluster is down doesn't count.
+   */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * Only with `id`: this value runs even if the id is in use. It replaces the value of a message
+   * that waits, and it replaces a dead or completed message. If the message is running, this value
+   * runs after that delivery, however the delivery ends, unless a later `rerun` replaces it.
+   */
+  readonly rerun?: boolean | undefined;
   /** The span of the enqueue, as the header traceparent of W3C Trace Context. At most 255 bytes. */
   readonly traceParent?: string | undefined;
 }
@@ -2961,6 +3044,12 @@ export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest):
       writer.latin1(9, element);
     }
   }
+  if (message.timeoutMs !== undefined) {
+    writer.int64(10, message.timeoutMs);
+  }
+  if (message.rerun !== undefined) {
+    writer.boolean(11, message.rerun);
+  }
   if (message.traceParent !== undefined) {
     writer.string(15, message.traceParent);
   }
@@ -2970,6 +3059,30 @@ export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest):
 export interface Backoff {
   /** The pause before each retry, at most 100. A message that fails once more is dead. */
   readonly pausesMs: readonly (number)[];
+}
+
+export function readBackoff(reader: pb.Reader): Backoff {
+  const $pausesMs: Backoff["pausesMs"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        reader.countElement($pausesMs);
+        $pausesMs.push(reader.int64("pausesMs"));
+        break;
+      }
+      case 10: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($pausesMs);
+          $pausesMs.push(reader.int64("pausesMs"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { pausesMs: $pausesMs };
 }
 
 export function writeBackoff(writer: pb.Writer, message: Backoff): void {
@@ -3004,10 +3117,22 @@ export interface FinishRequest {
   /** As in QueueMessage. */
   readonly delivery?: number | undefined;
   /**
-   * Empty completes the message, which removes it. Otherwise, the message has failed: the error,
-   * then its causes, together at most 16 and 32,768 characters.
+   * Empty completes the message. Otherwise, the message has failed: the error, then its causes,
+   * together at most 16 and 32,768 characters.
    */
   readonly errors?: readonly (Failure)[] | undefined;
+  /** Only with `errors`: the message is dead at once, whatever retries it has left. */
+  readonly giveUp?: boolean | undefined;
+  /**
+   * Only with `errors`, and not with `give_up`: deliver the message again after this time, instead
+   * of the pause of its backoff. This uses up no retry.
+   */
+  readonly retryAfterMs?: number | undefined;
+  /**
+   * Only without `errors`: what the job has produced, at most 1 MiB. The store drops it unless the
+   * queue has the setting `keep`.
+   */
+  readonly result?: string | undefined;
 }
 
 export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
@@ -3029,6 +3154,287 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
       writeFailure(writer, element);
       writer.close(opened);
     }
+  }
+  if (message.giveUp !== undefined) {
+    writer.boolean(6, message.giveUp);
+  }
+  if (message.retryAfterMs !== undefined) {
+    writer.int64(7, message.retryAfterMs);
+  }
+  if (message.result !== undefined) {
+    writer.latin1(8, message.result);
+  }
+}
+
+/**
+ * Requires that a listener still holds a message, without ending the delivery. Otherwise, the whole
+ * transaction fails with MESSAGE_NOT_HELD. So a listener that has lost a message can't overwrite
+ * what the next listener writes.
+ */
+export interface ReportRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** The lease of the listener. */
+  readonly lease?: bigint | undefined;
+  /** The id of the message. */
+  readonly id?: string | undefined;
+  /** As in QueueMessage. */
+  readonly delivery?: number | undefined;
+  /**
+   * Replaces the progress of the message: any data, at most 4 KiB. The store drops it while the
+   * disk or the quota is full.
+   */
+  readonly progress?: string | undefined;
+}
+
+export function writeReportRequest(writer: pb.Writer, message: ReportRequest): void {
+  if (message.queue !== undefined) {
+    writer.latin1(1, message.queue);
+  }
+  if (message.lease !== undefined) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.id !== undefined) {
+    writer.string(3, message.id);
+  }
+  if (message.delivery !== undefined) {
+    writer.int64(4, message.delivery);
+  }
+  if (message.progress !== undefined) {
+    writer.latin1(5, message.progress);
+  }
+}
+
+/**
+ * Changes the settings of a queue. An absent field stays as it is, and an empty message removes the
+ * setting. Needs the permission to write the queue. Pausing, resuming and removing settings work
+ * with a full disk or quota, too.
+ */
+export interface ConfigureQueueRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** As in QueueSettings. */
+  readonly isPaused?: boolean | undefined;
+  /** As in QueueSettings. */
+  readonly rateLimit?: RateLimit | undefined;
+  /** As in QueueSettings. Replaces all defaults. */
+  readonly defaults?: MessageDefaults | undefined;
+  /** As in QueueSettings. */
+  readonly keep?: Retention | undefined;
+}
+
+export function writeConfigureQueueRequest(writer: pb.Writer, message: ConfigureQueueRequest): void {
+  if (message.queue !== undefined) {
+    writer.latin1(1, message.queue);
+  }
+  if (message.isPaused !== undefined) {
+    writer.boolean(2, message.isPaused);
+  }
+  if (message.rateLimit !== undefined) {
+    const opened = writer.open(3);
+    writeRateLimit(writer, message.rateLimit);
+    writer.close(opened);
+  }
+  if (message.defaults !== undefined) {
+    const opened = writer.open(4);
+    writeMessageDefaults(writer, message.defaults);
+    writer.close(opened);
+  }
+  if (message.keep !== undefined) {
+    const opened = writer.open(5);
+    writeRetention(writer, message.keep);
+    writer.close(opened);
+  }
+}
+
+/** The settings of a queue. The store applies them, so they hold for all senders and listeners. */
+export interface QueueSettings {
+  /**
+   * A paused queue hands out no messages. Enqueues, delays and schedules go on, and listeners can
+   * finish the messages that they hold.
+   */
+  readonly isPaused: boolean;
+  /** Absent for no limit. */
+  readonly rateLimit: RateLimit | null;
+  /** Absent for none. */
+  readonly defaults: MessageDefaults | null;
+  /** Absent if the queue keeps no completed messages. */
+  readonly keep: Retention | null;
+}
+
+export function readQueueSettings(reader: pb.Reader): QueueSettings {
+  let $isPaused: QueueSettings["isPaused"] = false;
+  let $rateLimit: QueueSettings["rateLimit"] | null = null;
+  let $defaults: QueueSettings["defaults"] | null = null;
+  let $keep: QueueSettings["keep"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $isPaused = reader.bool();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $rateLimit = readRateLimit(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $defaults = readMessageDefaults(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $keep = readRetention(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep };
+}
+
+/** At most `count` deliveries of a queue, retries included, begin in any period of `per_ms`. */
+export interface RateLimit {
+  /** From 1 to 1,000,000. */
+  readonly count: number;
+  /** From 10 ms to a day. */
+  readonly perMs: number;
+}
+
+export function readRateLimit(reader: pb.Reader): RateLimit {
+  let $count: RateLimit["count"] = 0;
+  let $perMs: RateLimit["perMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 16: {
+        $perMs = reader.int64("perMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { count: $count, perMs: $perMs };
+}
+
+export function writeRateLimit(writer: pb.Writer, message: RateLimit): void {
+  if (message.count !== 0) {
+    writer.int64(1, message.count);
+  }
+  if (message.perMs !== 0) {
+    writer.int64(2, message.perMs);
+  }
+}
+
+/**
+ * What the store fills in where an EnqueueRequest, or the message of a schedule, lacks a field. A
+ * change of the defaults doesn't affect the messages that exist already.
+ */
+export interface MessageDefaults {
+  /** As in EnqueueRequest. */
+  readonly backoff: Backoff | null;
+  /** As in EnqueueRequest. */
+  readonly priority?: number | undefined;
+  /** As in EnqueueRequest. */
+  readonly timeoutMs?: number | undefined;
+  /** As in EnqueueRequest. */
+  readonly keepIdMs?: number | undefined;
+}
+
+export function readMessageDefaults(reader: pb.Reader): MessageDefaults {
+  let $backoff: MessageDefaults["backoff"] | null = null;
+  let $priority: MessageDefaults["priority"];
+  let $timeoutMs: MessageDefaults["timeoutMs"];
+  let $keepIdMs: MessageDefaults["keepIdMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $backoff = readBackoff(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 24: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 32: {
+        $keepIdMs = reader.int64("keepIdMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { backoff: $backoff, priority: $priority, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs };
+}
+
+export function writeMessageDefaults(writer: pb.Writer, message: MessageDefaults): void {
+  if (message.backoff !== null) {
+    const opened = writer.open(1);
+    writeBackoff(writer, message.backoff);
+    writer.close(opened);
+  }
+  if (message.priority !== undefined) {
+    writer.int64(2, message.priority);
+  }
+  if (message.timeoutMs !== undefined) {
+    writer.int64(3, message.timeoutMs);
+  }
+  if (message.keepIdMs !== undefined) {
+    writer.int64(4, message.keepIdMs);
+  }
+}
+
+/**
+ * How long a queue keeps completed messages, with their values and results. The store removes the
+ * oldest ones when either bound is exceeded.
+ */
+export interface Retention {
+  /** The time since the completion, at least 1. */
+  readonly ageMs: number;
+  /**
+   * The size of all kept messages of the queue, from 1 byte to 256 MiB. Besides its value and its
+   * result, each message counts with a few hundred bytes.
+   */
+  readonly bytes: number;
+}
+
+export function readRetention(reader: pb.Reader): Retention {
+  let $ageMs: Retention["ageMs"] = 0;
+  let $bytes: Retention["bytes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $ageMs = reader.int64("ageMs");
+        break;
+      }
+      case 16: {
+        $bytes = reader.int64("bytes");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { ageMs: $ageMs, bytes: $bytes };
+}
+
+export function writeRetention(writer: pb.Writer, message: Retention): void {
+  if (message.ageMs !== 0) {
+    writer.int64(1, message.ageMs);
+  }
+  if (message.bytes !== 0) {
+    writer.int64(2, message.bytes);
   }
 }
 
@@ -3087,16 +3493,17 @@ export interface ChangeMessagesRequest {
   readonly queue?: string | undefined;
   /** What to do. */
   readonly action?: ChangeMessagesRequestAction | undefined;
-  /** The id of the message; empty with `all_through_revision`. */
+  /** The id of the message; empty with `all_through`. */
   readonly id?: string | undefined;
   /**
-   * Changes many messages instead of the message `id`: cancels the messages that existed at this
-   * revision, or drops or retries the messages that were dead at this revision.
+   * The `sequence` of a GetQueueResponse. Changes many messages instead of the message `id`:
+   * cancels the messages that existed at the time of that response, or drops or retries the
+   * messages that were dead then.
    */
-  readonly allThroughRevision?: number | undefined;
+  readonly allThrough?: number | undefined;
   /**
-   * With `all_through_revision`: the `next` of the previous response. Repeat the request until
-   * there is none.
+   * With `all_through`: the `next` of the previous response. Repeat the request until there is
+   * none.
    */
   readonly start?: string | undefined;
 }
@@ -3111,8 +3518,8 @@ export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMes
   if (message.id !== undefined) {
     writer.string(3, message.id);
   }
-  if (message.allThroughRevision !== undefined) {
-    writer.int64(4, message.allThroughRevision);
+  if (message.allThrough !== undefined) {
+    writer.int64(4, message.allThrough);
   }
   if (message.start !== undefined) {
     writer.latin1(5, message.start);
@@ -3120,12 +3527,13 @@ export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMes
 }
 
 /** What to do. */
-export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry";
+export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule";
 
 export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestAction): number {
   if (name === "cancel") return 0;
   if (name === "drop") return 1;
   if (name === "retry") return 2;
+  if (name === "runSchedule") return 3;
   throw new RangeError(`Unknown action: ${name}`);
 }
 
@@ -3220,7 +3628,7 @@ export function writeScheduleRequest(writer: pb.Writer, message: ScheduleRequest
 }
 
 export interface QueueChangeResponse {
-  /** The number of messages or schedules that the operation has changed. */
+  /** The number of messages, schedules or queues that the operation has changed. */
   readonly count: number;
   /** Where the next ChangeMessagesRequest starts; absent after the last page. */
   readonly next?: string | undefined;
@@ -3243,7 +3651,7 @@ export interface QueueMessage {
   readonly attempt: number;
   /** When it was enqueued. */
   readonly enqueuedAtMs: number;
-  /** When it is or was due; for a dead message, when it died. */
+  /** When it is or was due; for a dead or completed message, when it ended. */
   readonly dueAtMs: number;
   /** As in EnqueueRequest. */
   readonly priority: number;
@@ -3252,8 +3660,8 @@ export interface QueueMessage {
   /** Why the last delivery failed: the error, then its causes. */
   readonly errors: readonly (Failure)[];
   /**
-   * Only for a running message: the revision that handed it out. Together with the id, it
-   * identifies the delivery.
+   * Only for a running message: a number that identifies the delivery. Later deliveries have higher
+   * numbers.
    */
   readonly delivery: number;
   /**
@@ -3261,8 +3669,19 @@ export interface QueueMessage {
    * ListenResponse.
    */
   readonly holder: string;
+  /** The last `progress` of a ReportRequest. */
+  readonly progress?: string | undefined;
+  /**
+   * Only for a completed message: the `result` of its FinishRequest. ListMessages may return only
+   * its beginning.
+   */
+  readonly result?: string | undefined;
   /** As in EnqueueRequest. */
   readonly traceParent?: string | undefined;
+  /** How long each delivery may take; absent for no limit. */
+  readonly timeoutMs?: number | undefined;
+  /** Only for a running or completed message: when its last delivery began. */
+  readonly deliveredAtMs?: number | undefined;
 }
 
 export function readQueueMessage(reader: pb.Reader): QueueMessage {
@@ -3278,7 +3697,11 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
   const $errors: QueueMessage["errors"][number][] = [];
   let $delivery: QueueMessage["delivery"] = 0;
   let $holder: QueueMessage["holder"] = "";
+  let $progress: QueueMessage["progress"];
+  let $result: QueueMessage["result"];
   let $traceParent: QueueMessage["traceParent"];
+  let $timeoutMs: QueueMessage["timeoutMs"];
+  let $deliveredAtMs: QueueMessage["deliveredAtMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3332,18 +3755,34 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
         $holder = reader.string();
         break;
       }
+      case 106: {
+        $progress = reader.latin1();
+        break;
+      }
+      case 114: {
+        $result = reader.latin1();
+        break;
+      }
       case 122: {
         $traceParent = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 15]);
+      case 128: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 136: {
+        $deliveredAtMs = reader.int64("deliveredAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17]);
     }
   }
-  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderKey: $orderKey, errors: $errors, delivery: $delivery, holder: $holder, traceParent: $traceParent };
+  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderKey: $orderKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs };
 }
 
 /** Where a message is. */
-export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead";
+export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead" | "completed";
 
 export function readQueueMessageState(reader: pb.Reader): QueueMessageState {
   const number = reader.int64();
@@ -3352,6 +3791,7 @@ export function readQueueMessageState(reader: pb.Reader): QueueMessageState {
   if (number === 2) return "delayed";
   if (number === 3) return "running";
   if (number === 4) return "dead";
+  if (number === 5) return "completed";
   throw reader.malformed(`unknown state ${number}`);
 }
 
@@ -3361,6 +3801,7 @@ export function numberOfQueueMessageState(name: QueueMessageState): number {
   if (name === "delayed") return 2;
   if (name === "running") return 3;
   if (name === "dead") return 4;
+  if (name === "completed") return 5;
   throw new RangeError(`Unknown state: ${name}`);
 }
 
@@ -3383,8 +3824,8 @@ export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesReq
 export interface ListQueuesResponse {
   readonly header: Header | null;
   /**
-   * In the order of `queue`. A queue exists while it has messages, listeners, schedules or kept
-   * ids.
+   * In the order of `queue`. A queue exists while it has messages, listeners, schedules, settings
+   * or kept ids.
    */
   readonly queues: readonly (QueueStatus)[];
   /** Where the next page starts; empty after the last one. */
@@ -3436,6 +3877,21 @@ export interface QueueStatus {
   readonly dead: number;
   /** How long the oldest ready message has been due; 0 if none is ready. */
   readonly ageMs: number;
+  /** See QueueMessage.State. */
+  readonly completed: number;
+  /** As in QueueSettings. */
+  readonly isPaused: boolean;
+  /** The number of its listeners. */
+  readonly listeners: number;
+  /**
+   * The number of messages that were ever enqueued. The totals are for computing rates: they begin
+   * at 0 again when the queue has ceased to exist, and after a restore.
+   */
+  readonly enqueuedTotal: number;
+  /** The number of messages that were ever completed, kept or not. */
+  readonly completedTotal: number;
+  /** The number of deliveries that have ever failed. */
+  readonly failedTotal: number;
 }
 
 export function readQueueStatus(reader: pb.Reader): QueueStatus {
@@ -3446,6 +3902,12 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
   let $running: QueueStatus["running"] = 0;
   let $dead: QueueStatus["dead"] = 0;
   let $ageMs: QueueStatus["ageMs"] = 0;
+  let $completed: QueueStatus["completed"] = 0;
+  let $isPaused: QueueStatus["isPaused"] = false;
+  let $listeners: QueueStatus["listeners"] = 0;
+  let $enqueuedTotal: QueueStatus["enqueuedTotal"] = 0;
+  let $completedTotal: QueueStatus["completedTotal"] = 0;
+  let $failedTotal: QueueStatus["failedTotal"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3476,10 +3938,34 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
         $ageMs = reader.int64("ageMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        $completed = reader.int64("completed");
+        break;
+      }
+      case 72: {
+        $isPaused = reader.bool();
+        break;
+      }
+      case 80: {
+        $listeners = reader.int64("listeners");
+        break;
+      }
+      case 88: {
+        $enqueuedTotal = reader.int64("enqueuedTotal");
+        break;
+      }
+      case 96: {
+        $completedTotal = reader.int64("completedTotal");
+        break;
+      }
+      case 104: {
+        $failedTotal = reader.int64("failedTotal");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
     }
   }
-  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs };
+  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs, completed: $completed, isPaused: $isPaused, listeners: $listeners, enqueuedTotal: $enqueuedTotal, completedTotal: $completedTotal, failedTotal: $failedTotal };
 }
 
 export interface GetQueueRequest {
@@ -3501,6 +3987,10 @@ export interface GetQueueResponse {
   readonly listeners: readonly (QueueListener)[];
   /** The first 1000 schedules of the queue, sorted by name. */
   readonly schedules: readonly (QueueSchedule)[];
+  /** What ConfigureQueueRequests have set. */
+  readonly settings: QueueSettings | null;
+  /** Marks the moment of this response, for `all_through` in a ChangeMessagesRequest. */
+  readonly sequence: number;
 }
 
 export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
@@ -3508,6 +3998,8 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
   let $status: GetQueueResponse["status"] | null = null;
   const $listeners: GetQueueResponse["listeners"][number][] = [];
   const $schedules: GetQueueResponse["schedules"][number][] = [];
+  let $settings: GetQueueResponse["settings"] | null = null;
+  let $sequence: GetQueueResponse["sequence"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3536,10 +4028,20 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        const outer = reader.enter();
+        $settings = readQueueSettings(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 48: {
+        $sequence = reader.int64("sequence");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules };
+  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence };
 }
 
 /** A listener of a queue. */
@@ -3550,12 +4052,15 @@ export interface QueueListener {
   readonly concurrency: number;
   /** The number of messages that it holds. */
   readonly running: number;
+  /** As in ListenRequest. */
+  readonly prefetch: number;
 }
 
 export function readQueueListener(reader: pb.Reader): QueueListener {
   let $holder: QueueListener["holder"] = "";
   let $concurrency: QueueListener["concurrency"] = 0;
   let $running: QueueListener["running"] = 0;
+  let $prefetch: QueueListener["prefetch"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3570,10 +4075,14 @@ export function readQueueListener(reader: pb.Reader): QueueListener {
         $running = reader.int64("running");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $prefetch = reader.int64("prefetch");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { holder: $holder, concurrency: $concurrency, running: $running };
+  return { holder: $holder, concurrency: $concurrency, running: $running, prefetch: $prefetch };
 }
 
 /** A schedule, without its message. */
@@ -3628,15 +4137,15 @@ export interface ListMessagesRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue?: string | undefined;
   /**
-   * Ready and delayed messages come in the order of their delivery, dead ones in the order of their
-   * deaths, blocked ones by order key, and running ones by listener.
+   * Ready and delayed messages come in the order of their delivery, dead and completed ones in the
+   * order in which they ended, blocked ones by order key, and running ones by `delivery`.
    */
   readonly state?: QueueMessageState | undefined;
   /** The `next` of the previous page. */
   readonly start?: string | undefined;
-  /** The maximum number of messages; 0 for 1000. A page also ends after it has read 4 MiB. */
+  /** The maximum number of messages; 0 for 1000. A page also ends before it has read 3 MiB. */
   readonly limit?: number | undefined;
-  /** Cut each value after this many bytes; absent for whole values. */
+  /** Cut each value and each result after this many bytes; absent for whole ones. */
   readonly valueBytesMax?: number | undefined;
 }
 

@@ -213,7 +213,7 @@ export const QUEUES_LIST_QUEUES: pb.ClientMethod<ListQueuesRequest, ListQueuesRe
   readResponse: readListQueuesResponse,
 };
 
-/** Returns the counts, the listeners and the schedules of a queue. */
+/** Returns the counts, the settings, the listeners and the schedules of a queue. */
 export const QUEUES_GET_QUEUE: pb.ClientMethod<GetQueueRequest, GetQueueResponse, "unary"> = {
   path: "/kvstore.v1.Queues/GetQueue",
   kind: "unary",
@@ -238,19 +238,38 @@ export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageRe
 };
 
 /**
+ * Returns a message, and returns it again when it has changed; quick changes may become one
+ * response. The stream ends after a response in which the message is completed, dead or absent.
+ * Fails with MESSAGE_NOT_KEPT if the queue doesn't have the setting `keep`, or loses it. If the
+ * stream breaks, call it again on any node.
+ */
+export const QUEUES_WATCH_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageResponse, "stream"> = {
+  path: "/kvstore.v1.Queues/WatchMessage",
+  kind: "stream",
+  writeRequest: writeGetMessageRequest,
+  readResponse: readGetMessageResponse,
+};
+
+/**
  * Queues of messages. The store hands each message to one listener at a time, until a listener has
  * finished it. All changes are operations of a transaction (`Operation`), so they can commit with
  * other writes: 1. Send `enqueue` in KeyValue.Transact. 2. Call Listen with a random lease id and a
  * TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send
- * `finish`. The same commit hands the next message to the listener. 4. To stop, send
- * `stop_listening`. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL,
- * OVERLOADED or NO_LEADER, don't send `finish` with that error: it would use up a retry. Go on
- * renewing the lease, and try the job again after a pause. A listener may hold a message for any
- * time, and `stop_listening` gives it back without using up a retry. Put the job's writes into the
- * transaction of its `finish`: a used-up quota or a full disk accepts a transaction that adds no
- * more than the messages that it completes. The field `queue` is always PREFIX + "queue:NAME/",
- * with any PREFIX that doesn't contain "/\0". A queue has the permissions and the shard of the keys
- * that begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes.
+ * `finish`. The same commit hands the next message to the listener. Writes that come before the end
+ * of the job go into a transaction with `report`, which commits only while the listener still holds
+ * the message. 4. To stop, send `stop_listening`. If the store refuses a write of a job, as with
+ * QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or NO_LEADER, don't send `finish` with that error: it would
+ * use up a retry. Go on renewing the lease, and try the job again after a pause. A listener may
+ * hold a message for any time, and `stop_listening` gives it back without using up a retry. Put the
+ * job's writes into the transaction of its `finish`: a used-up quota or a full disk accepts a
+ * transaction that adds no more than the messages that it completes. It accepts as much in a
+ * transaction with `report`, but only once for each message. An outage of the cluster doesn't count
+ * against a lease. So retry KeepAlive and `finish` until they succeed, or until the store answers
+ * LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a message takes no revision, and no watch
+ * reports it. Every response of this service is smaller than 4 MiB, the default limit of gRPC's
+ * clients. The field `queue` is always PREFIX + "queue:NAME/", with any PREFIX that doesn't contain
+ * "/\0". A queue has the permissions and the shard of the keys that begin with these bytes. Times
+ * are in Unix milliseconds, by the clocks of the nodes.
  */
 export const QUEUES_METHODS: {
   readonly Listen: typeof QUEUES_LISTEN;
@@ -258,12 +277,14 @@ export const QUEUES_METHODS: {
   readonly GetQueue: typeof QUEUES_GET_QUEUE;
   readonly ListMessages: typeof QUEUES_LIST_MESSAGES;
   readonly GetMessage: typeof QUEUES_GET_MESSAGE;
+  readonly WatchMessage: typeof QUEUES_WATCH_MESSAGE;
 } = {
   Listen: QUEUES_LISTEN,
   ListQueues: QUEUES_LIST_QUEUES,
   GetQueue: QUEUES_GET_QUEUE,
   ListMessages: QUEUES_LIST_MESSAGES,
   GetMessage: QUEUES_GET_MESSAGE,
+  WatchMessage: QUEUES_WATCH_MESSAGE,
 };
 
 /**
@@ -2357,7 +2378,7 @@ export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): v
 }
 
 /** An operation of a transaction. store/operations/ has a module for each. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest;
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest | { readonly type: "report" } & ReportRequest | { readonly type: "configureQueue" } & ConfigureQueueRequest;
 
 export function readOperation(reader: pb.Reader): Operation {
   let $operation: pb.Mutable<Operation> | null = null;
@@ -2447,7 +2468,19 @@ export function readOperation(reader: pb.Reader): Operation {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
+      case 122: {
+        const outer = reader.enter();
+        $operation = readOperation_report(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 130: {
+        const outer = reader.enter();
+        $operation = readOperation_configureQueue(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
     }
   }
   if ($operation === null) throw reader.malformed("Operation is empty, or has an unknown operation");
@@ -2537,6 +2570,18 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
     case "query": {
       const opened = writer.open(14, message.cursor.length + 2);
       writeQueryRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "report": {
+      const opened = writer.open(15, message.queue.length + 2);
+      writeReportRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "configureQueue": {
+      const opened = writer.open(16, message.queue.length + 2);
+      writeConfigureQueueRequest(writer, message);
       writer.close(opened);
       break;
     }
@@ -2869,11 +2914,13 @@ function readOperation_enqueue(reader: pb.Reader) {
   let $value: EnqueueRequest["value"] = pb.NO_BYTES;
   let $id: EnqueueRequest["id"] = "";
   let $delayMs: EnqueueRequest["delayMs"] = 0;
-  let $priority: EnqueueRequest["priority"] = 0;
+  let $priority: EnqueueRequest["priority"];
   let $orderKey: EnqueueRequest["orderKey"] = "";
   let $backoff: EnqueueRequest["backoff"] | null = null;
   let $keepIdMs: EnqueueRequest["keepIdMs"];
   const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
+  let $timeoutMs: EnqueueRequest["timeoutMs"];
+  let $rerun: EnqueueRequest["rerun"];
   let $traceParent: EnqueueRequest["traceParent"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -2916,14 +2963,22 @@ function readOperation_enqueue(reader: pb.Reader) {
         $keysIfUndelivered.push(reader.textOrBytes());
         break;
       }
+      case 80: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 88: {
+        $rerun = reader.bool();
+        break;
+      }
       case 122: {
         $traceParent = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 15]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
     }
   }
-  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, traceParent: $traceParent };
+  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
 }
 
 function readOperation_finish(reader: pb.Reader) {
@@ -2932,6 +2987,9 @@ function readOperation_finish(reader: pb.Reader) {
   let $id: FinishRequest["id"] = "";
   let $delivery: FinishRequest["delivery"] = 0;
   const $errors: FinishRequest["errors"][number][] = [];
+  let $giveUp: FinishRequest["giveUp"];
+  let $retryAfterMs: FinishRequest["retryAfterMs"];
+  let $result: FinishRequest["result"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2957,17 +3015,29 @@ function readOperation_finish(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        $giveUp = reader.bool();
+        break;
+      }
+      case 56: {
+        $retryAfterMs = reader.int64("retryAfterMs");
+        break;
+      }
+      case 66: {
+        $result = reader.textOrBytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { type: "finish" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors };
+  return { type: "finish" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result };
 }
 
 function readOperation_changeMessages(reader: pb.Reader) {
   let $queue: ChangeMessagesRequest["queue"] = pb.NO_BYTES;
   let $action: ChangeMessagesRequest["action"] = "cancel";
   let $id: ChangeMessagesRequest["id"] = "";
-  let $allThroughRevision: ChangeMessagesRequest["allThroughRevision"] = 0;
+  let $allThrough: ChangeMessagesRequest["allThrough"] = 0;
   let $start: ChangeMessagesRequest["start"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -2984,7 +3054,7 @@ function readOperation_changeMessages(reader: pb.Reader) {
         break;
       }
       case 32: {
-        $allThroughRevision = reader.int64("allThroughRevision");
+        $allThrough = reader.int64("allThrough");
         break;
       }
       case 42: {
@@ -2994,7 +3064,7 @@ function readOperation_changeMessages(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "changeMessages" as const, queue: $queue, action: $action, id: $id, allThroughRevision: $allThroughRevision, start: $start };
+  return { type: "changeMessages" as const, queue: $queue, action: $action, id: $id, allThrough: $allThrough, start: $start };
 }
 
 function readOperation_stopListening(reader: pb.Reader) {
@@ -3120,7 +3190,81 @@ function readOperation_query(reader: pb.Reader) {
   return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, serializable: $serializable, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
 }
 
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse;
+function readOperation_report(reader: pb.Reader) {
+  let $queue: ReportRequest["queue"] = pb.NO_BYTES;
+  let $lease: ReportRequest["lease"] = 0n;
+  let $id: ReportRequest["id"] = "";
+  let $delivery: ReportRequest["delivery"] = 0;
+  let $progress: ReportRequest["progress"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 26: {
+        $id = reader.string();
+        break;
+      }
+      case 32: {
+        $delivery = reader.int64("delivery");
+        break;
+      }
+      case 42: {
+        $progress = reader.textOrBytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type: "report" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, progress: $progress };
+}
+
+function readOperation_configureQueue(reader: pb.Reader) {
+  let $queue: ConfigureQueueRequest["queue"] = pb.NO_BYTES;
+  let $isPaused: ConfigureQueueRequest["isPaused"];
+  let $rateLimit: ConfigureQueueRequest["rateLimit"] | null = null;
+  let $defaults: ConfigureQueueRequest["defaults"] | null = null;
+  let $keep: ConfigureQueueRequest["keep"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $isPaused = reader.bool();
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $rateLimit = readRateLimit(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $defaults = readMessageDefaults(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        $keep = readRetention(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type: "configureQueue" as const, queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep };
+}
+
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
   let $result: pb.Mutable<OperationResult> | null = null;
@@ -3210,7 +3354,19 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
+      case 122: {
+        const outer = reader.enter();
+        $result = readOperationResult_report(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 130: {
+        const outer = reader.enter();
+        $result = readOperationResult_configureQueue(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
@@ -3300,6 +3456,18 @@ export function writeOperationResult(writer: pb.Writer, message: OperationResult
     case "query": {
       const opened = writer.open(14);
       writeQueryResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "report": {
+      const opened = writer.open(15);
+      writeQueueChangeResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "configureQueue": {
+      const opened = writer.open(16);
+      writeQueueChangeResponse(writer, message);
       writer.close(opened);
       break;
     }
@@ -3701,6 +3869,44 @@ function readOperationResult_query(reader: pb.Reader) {
     }
   }
   return { type: "query" as const, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
+}
+
+function readOperationResult_report(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 18: {
+        $next = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "report" as const, count: $count, next: $next };
+}
+
+function readOperationResult_configureQueue(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 18: {
+        $next = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "configureQueue" as const, count: $count, next: $next };
 }
 
 export interface TransactRequest {
@@ -5277,15 +5483,21 @@ export function writeAtomicMutation(writer: pb.Writer, message: AtomicMutation):
 }
 
 export interface AtomicWriteResponse {
-  /** The revision of the write, which is its versionstamp. */
+  /** The revision of the write, which is the first 8 bytes of its versionstamp. */
   readonly revision: number;
   /** True if all checks held. */
   readonly succeeded: boolean;
+  /**
+   * The last 2 bytes of the versionstamp; absent for 0. A write that only enqueues takes no
+   * revision, so this number makes its versionstamp higher than all earlier ones.
+   */
+  readonly stampCount?: number | undefined;
 }
 
 export function readAtomicWriteResponse(reader: pb.Reader): AtomicWriteResponse {
   let $revision: AtomicWriteResponse["revision"] = 0;
   let $succeeded: AtomicWriteResponse["succeeded"] = false;
+  let $stampCount: AtomicWriteResponse["stampCount"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
@@ -5296,10 +5508,14 @@ export function readAtomicWriteResponse(reader: pb.Reader): AtomicWriteResponse 
         $succeeded = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [2, 3]);
+      case 32: {
+        $stampCount = reader.int64("stampCount");
+        break;
+      }
+      default: reader.skipUnknown(tag, [2, 3, 4]);
     }
   }
-  return { revision: $revision, succeeded: $succeeded };
+  return { revision: $revision, succeeded: $succeeded, stampCount: $stampCount };
 }
 
 export function writeAtomicWriteResponse(writer: pb.Writer, message: AtomicWriteResponse): void {
@@ -5308,6 +5524,9 @@ export function writeAtomicWriteResponse(writer: pb.Writer, message: AtomicWrite
   }
   if (message.succeeded !== false) {
     writer.boolean(3, message.succeeded);
+  }
+  if (message.stampCount !== undefined) {
+    writer.int64(4, message.stampCount);
   }
 }
 
@@ -5675,6 +5894,7 @@ function readPipelineResult_transact(reader: pb.Reader) {
 function readPipelineResult_atomicWrite(reader: pb.Reader) {
   let $revision: AtomicWriteResponse["revision"] = 0;
   let $succeeded: AtomicWriteResponse["succeeded"] = false;
+  let $stampCount: AtomicWriteResponse["stampCount"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
@@ -5685,10 +5905,14 @@ function readPipelineResult_atomicWrite(reader: pb.Reader) {
         $succeeded = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [2, 3]);
+      case 32: {
+        $stampCount = reader.int64("stampCount");
+        break;
+      }
+      default: reader.skipUnknown(tag, [2, 3, 4]);
     }
   }
-  return { type: "atomicWrite" as const, revision: $revision, succeeded: $succeeded };
+  return { type: "atomicWrite" as const, revision: $revision, succeeded: $succeeded, stampCount: $stampCount };
 }
 
 function readPipelineResult_query(reader: pb.Reader) {
@@ -7620,32 +7844,47 @@ export interface EnqueueRequest {
   /** At most 1 MiB. */
   readonly value: string | Uint8Array;
   /**
-   * At most 255 bytes; empty lets the store choose one. While a message with this id exists in any
-   * state, and for `keep_id_ms` after its completion, the request changes nothing.
+   * At most 255 bytes; empty lets the store choose one. While a message with this id is unfinished
+   * or dead, and for `keep_id_ms` after its completion, the request changes nothing, unless it has
+   * `rerun`.
    */
   readonly id: string;
   /** The message is due after this time. */
   readonly delayMs: number;
   /**
    * From -1,000,000 to 1,000,000. Among the messages that are due, the highest priority comes
-   * first, and then the message that became due first.
+   * first, and then the message that became due first. Absent for the queue's default, or else 0.
    */
-  readonly priority: number;
+  readonly priority?: number | undefined;
   /**
    * At most 255 bytes. Messages with the same order key run one at a time, in the order of their
    * enqueues, whatever their delays, priorities and retries. The next one runs when a message is
    * completed or dead.
    */
   readonly orderKey: string;
-  /** Absent for 100, 1000, 5000, 30,000 and 60,000 ms, as in Deno KV. */
+  /**
+   * Absent for the queue's default, or else 100, 1000, 5000, 30,000 and 60,000 ms, as in Deno KV.
+   */
   readonly backoff: Backoff | null;
-  /** Only with `id`. Absent for one hour. */
+  /** Only with `id`. Absent for the queue's default, or else one hour. */
   readonly keepIdMs?: number | undefined;
   /**
    * Only in the queue of Deno KV, as Deno encodes them. Instead of becoming dead, the message is
    * written to these keys.
    */
   readonly keysIfUndelivered: readonly (string | Uint8Array)[];
+  /**
+   * How long each delivery may take; 0 for no limit. Absent for the queue's default, or else 0.
+   * After this time, the listener should stop the job and send `finish` with an error. One second
+   * later, the store fails the delivery itself. Time in which the cluster is down doesn't count.
+   */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * Only with `id`: this value runs even if the id is in use. It replaces the value of a message
+   * that waits, and it replaces a dead or completed message. If the message is running, this value
+   * runs after that delivery, however the delivery ends, unless a later `rerun` replaces it.
+   */
+  readonly rerun?: boolean | undefined;
   /** The span of the enqueue, as the header traceparent of W3C Trace Context. At most 255 bytes. */
   readonly traceParent?: string | undefined;
 }
@@ -7655,11 +7894,13 @@ export function readEnqueueRequest(reader: pb.Reader): EnqueueRequest {
   let $value: EnqueueRequest["value"] = pb.NO_BYTES;
   let $id: EnqueueRequest["id"] = "";
   let $delayMs: EnqueueRequest["delayMs"] = 0;
-  let $priority: EnqueueRequest["priority"] = 0;
+  let $priority: EnqueueRequest["priority"];
   let $orderKey: EnqueueRequest["orderKey"] = "";
   let $backoff: EnqueueRequest["backoff"] | null = null;
   let $keepIdMs: EnqueueRequest["keepIdMs"];
   const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
+  let $timeoutMs: EnqueueRequest["timeoutMs"];
+  let $rerun: EnqueueRequest["rerun"];
   let $traceParent: EnqueueRequest["traceParent"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -7702,14 +7943,22 @@ export function readEnqueueRequest(reader: pb.Reader): EnqueueRequest {
         $keysIfUndelivered.push(reader.textOrBytes());
         break;
       }
+      case 80: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 88: {
+        $rerun = reader.bool();
+        break;
+      }
       case 122: {
         $traceParent = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 15]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
     }
   }
-  return { queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, traceParent: $traceParent };
+  return { queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
 }
 
 export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest): void {
@@ -7725,7 +7974,7 @@ export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest):
   if (message.delayMs !== 0) {
     writer.int64(4, message.delayMs);
   }
-  if (message.priority !== 0) {
+  if (message.priority !== undefined) {
     writer.int64(5, message.priority);
   }
   if (message.orderKey !== "") {
@@ -7741,6 +7990,12 @@ export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest):
   }
   for (const element of message.keysIfUndelivered) {
     writer.textOrBytes(9, element);
+  }
+  if (message.timeoutMs !== undefined) {
+    writer.int64(10, message.timeoutMs);
+  }
+  if (message.rerun !== undefined) {
+    writer.boolean(11, message.rerun);
   }
   if (message.traceParent !== undefined) {
     writer.string(15, message.traceParent);
@@ -7837,10 +8092,22 @@ export interface FinishRequest {
   /** As in QueueMessage. */
   readonly delivery: number;
   /**
-   * Empty completes the message, which removes it. Otherwise, the message has failed: the error,
-   * then its causes, together at most 16 and 32,768 characters.
+   * Empty completes the message. Otherwise, the message has failed: the error, then its causes,
+   * together at most 16 and 32,768 characters.
    */
   readonly errors: readonly (Failure)[];
+  /** Only with `errors`: the message is dead at once, whatever retries it has left. */
+  readonly giveUp?: boolean | undefined;
+  /**
+   * Only with `errors`, and not with `give_up`: deliver the message again after this time, instead
+   * of the pause of its backoff. This uses up no retry.
+   */
+  readonly retryAfterMs?: number | undefined;
+  /**
+   * Only without `errors`: what the job has produced, at most 1 MiB. The store drops it unless the
+   * queue has the setting `keep`.
+   */
+  readonly result?: string | Uint8Array | undefined;
 }
 
 export function readFinishRequest(reader: pb.Reader): FinishRequest {
@@ -7849,6 +8116,9 @@ export function readFinishRequest(reader: pb.Reader): FinishRequest {
   let $id: FinishRequest["id"] = "";
   let $delivery: FinishRequest["delivery"] = 0;
   const $errors: FinishRequest["errors"][number][] = [];
+  let $giveUp: FinishRequest["giveUp"];
+  let $retryAfterMs: FinishRequest["retryAfterMs"];
+  let $result: FinishRequest["result"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -7874,10 +8144,22 @@ export function readFinishRequest(reader: pb.Reader): FinishRequest {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        $giveUp = reader.bool();
+        break;
+      }
+      case 56: {
+        $retryAfterMs = reader.int64("retryAfterMs");
+        break;
+      }
+      case 66: {
+        $result = reader.textOrBytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors };
+  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result };
 }
 
 export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
@@ -7897,6 +8179,382 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
     const opened = writer.open(5);
     writeFailure(writer, element);
     writer.close(opened);
+  }
+  if (message.giveUp !== undefined) {
+    writer.boolean(6, message.giveUp);
+  }
+  if (message.retryAfterMs !== undefined) {
+    writer.int64(7, message.retryAfterMs);
+  }
+  if (message.result !== undefined) {
+    writer.textOrBytes(8, message.result);
+  }
+}
+
+/**
+ * Requires that a listener still holds a message, without ending the delivery. Otherwise, the whole
+ * transaction fails with MESSAGE_NOT_HELD. So a listener that has lost a message can't overwrite
+ * what the next listener writes.
+ */
+export interface ReportRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /** The lease of the listener. */
+  readonly lease: bigint;
+  /** The id of the message. */
+  readonly id: string;
+  /** As in QueueMessage. */
+  readonly delivery: number;
+  /**
+   * Replaces the progress of the message: any data, at most 4 KiB. The store drops it while the
+   * disk or the quota is full.
+   */
+  readonly progress?: string | Uint8Array | undefined;
+}
+
+export function readReportRequest(reader: pb.Reader): ReportRequest {
+  let $queue: ReportRequest["queue"] = pb.NO_BYTES;
+  let $lease: ReportRequest["lease"] = 0n;
+  let $id: ReportRequest["id"] = "";
+  let $delivery: ReportRequest["delivery"] = 0;
+  let $progress: ReportRequest["progress"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 26: {
+        $id = reader.string();
+        break;
+      }
+      case 32: {
+        $delivery = reader.int64("delivery");
+        break;
+      }
+      case 42: {
+        $progress = reader.textOrBytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, progress: $progress };
+}
+
+export function writeReportRequest(writer: pb.Writer, message: ReportRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.id !== "") {
+    writer.string(3, message.id);
+  }
+  if (message.delivery !== 0) {
+    writer.int64(4, message.delivery);
+  }
+  if (message.progress !== undefined) {
+    writer.textOrBytes(5, message.progress);
+  }
+}
+
+/**
+ * Changes the settings of a queue. An absent field stays as it is, and an empty message removes the
+ * setting. Needs the permission to write the queue. Pausing, resuming and removing settings work
+ * with a full disk or quota, too.
+ */
+export interface ConfigureQueueRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /** As in QueueSettings. */
+  readonly isPaused?: boolean | undefined;
+  /** As in QueueSettings. */
+  readonly rateLimit: RateLimit | null;
+  /** As in QueueSettings. Replaces all defaults. */
+  readonly defaults: MessageDefaults | null;
+  /** As in QueueSettings. */
+  readonly keep: Retention | null;
+}
+
+export function readConfigureQueueRequest(reader: pb.Reader): ConfigureQueueRequest {
+  let $queue: ConfigureQueueRequest["queue"] = pb.NO_BYTES;
+  let $isPaused: ConfigureQueueRequest["isPaused"];
+  let $rateLimit: ConfigureQueueRequest["rateLimit"] | null = null;
+  let $defaults: ConfigureQueueRequest["defaults"] | null = null;
+  let $keep: ConfigureQueueRequest["keep"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $isPaused = reader.bool();
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $rateLimit = readRateLimit(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $defaults = readMessageDefaults(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        $keep = readRetention(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep };
+}
+
+export function writeConfigureQueueRequest(writer: pb.Writer, message: ConfigureQueueRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.isPaused !== undefined) {
+    writer.boolean(2, message.isPaused);
+  }
+  if (message.rateLimit !== null) {
+    const opened = writer.open(3);
+    writeRateLimit(writer, message.rateLimit);
+    writer.close(opened);
+  }
+  if (message.defaults !== null) {
+    const opened = writer.open(4);
+    writeMessageDefaults(writer, message.defaults);
+    writer.close(opened);
+  }
+  if (message.keep !== null) {
+    const opened = writer.open(5);
+    writeRetention(writer, message.keep);
+    writer.close(opened);
+  }
+}
+
+/** The settings of a queue. The store applies them, so they hold for all senders and listeners. */
+export interface QueueSettings {
+  /**
+   * A paused queue hands out no messages. Enqueues, delays and schedules go on, and listeners can
+   * finish the messages that they hold.
+   */
+  readonly isPaused: boolean;
+  /** Absent for no limit. */
+  readonly rateLimit: RateLimit | null;
+  /** Absent for none. */
+  readonly defaults: MessageDefaults | null;
+  /** Absent if the queue keeps no completed messages. */
+  readonly keep: Retention | null;
+}
+
+export function readQueueSettings(reader: pb.Reader): QueueSettings {
+  let $isPaused: QueueSettings["isPaused"] = false;
+  let $rateLimit: QueueSettings["rateLimit"] | null = null;
+  let $defaults: QueueSettings["defaults"] | null = null;
+  let $keep: QueueSettings["keep"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $isPaused = reader.bool();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $rateLimit = readRateLimit(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $defaults = readMessageDefaults(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $keep = readRetention(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep };
+}
+
+export function writeQueueSettings(writer: pb.Writer, message: QueueSettings): void {
+  if (message.isPaused !== false) {
+    writer.boolean(1, message.isPaused);
+  }
+  if (message.rateLimit !== null) {
+    const opened = writer.open(2);
+    writeRateLimit(writer, message.rateLimit);
+    writer.close(opened);
+  }
+  if (message.defaults !== null) {
+    const opened = writer.open(3);
+    writeMessageDefaults(writer, message.defaults);
+    writer.close(opened);
+  }
+  if (message.keep !== null) {
+    const opened = writer.open(4);
+    writeRetention(writer, message.keep);
+    writer.close(opened);
+  }
+}
+
+/** At most `count` deliveries of a queue, retries included, begin in any period of `per_ms`. */
+export interface RateLimit {
+  /** From 1 to 1,000,000. */
+  readonly count: number;
+  /** From 10 ms to a day. */
+  readonly perMs: number;
+}
+
+export function readRateLimit(reader: pb.Reader): RateLimit {
+  let $count: RateLimit["count"] = 0;
+  let $perMs: RateLimit["perMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 16: {
+        $perMs = reader.int64("perMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { count: $count, perMs: $perMs };
+}
+
+export function writeRateLimit(writer: pb.Writer, message: RateLimit): void {
+  if (message.count !== 0) {
+    writer.int64(1, message.count);
+  }
+  if (message.perMs !== 0) {
+    writer.int64(2, message.perMs);
+  }
+}
+
+/**
+ * What the store fills in where an EnqueueRequest, or the message of a schedule, lacks a field. A
+ * change of the defaults doesn't affect the messages that exist already.
+ */
+export interface MessageDefaults {
+  /** As in EnqueueRequest. */
+  readonly backoff: Backoff | null;
+  /** As in EnqueueRequest. */
+  readonly priority?: number | undefined;
+  /** As in EnqueueRequest. */
+  readonly timeoutMs?: number | undefined;
+  /** As in EnqueueRequest. */
+  readonly keepIdMs?: number | undefined;
+}
+
+export function readMessageDefaults(reader: pb.Reader): MessageDefaults {
+  let $backoff: MessageDefaults["backoff"] | null = null;
+  let $priority: MessageDefaults["priority"];
+  let $timeoutMs: MessageDefaults["timeoutMs"];
+  let $keepIdMs: MessageDefaults["keepIdMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $backoff = readBackoff(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 24: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 32: {
+        $keepIdMs = reader.int64("keepIdMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { backoff: $backoff, priority: $priority, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs };
+}
+
+export function writeMessageDefaults(writer: pb.Writer, message: MessageDefaults): void {
+  if (message.backoff !== null) {
+    const opened = writer.open(1);
+    writeBackoff(writer, message.backoff);
+    writer.close(opened);
+  }
+  if (message.priority !== undefined) {
+    writer.int64(2, message.priority);
+  }
+  if (message.timeoutMs !== undefined) {
+    writer.int64(3, message.timeoutMs);
+  }
+  if (message.keepIdMs !== undefined) {
+    writer.int64(4, message.keepIdMs);
+  }
+}
+
+/**
+ * How long a queue keeps completed messages, with their values and results. The store removes the
+ * oldest ones when either bound is exceeded.
+ */
+export interface Retention {
+  /** The time since the completion, at least 1. */
+  readonly ageMs: number;
+  /**
+   * The size of all kept messages of the queue, from 1 byte to 256 MiB. Besides its value and its
+   * result, each message counts with a few hundred bytes.
+   */
+  readonly bytes: number;
+}
+
+export function readRetention(reader: pb.Reader): Retention {
+  let $ageMs: Retention["ageMs"] = 0;
+  let $bytes: Retention["bytes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $ageMs = reader.int64("ageMs");
+        break;
+      }
+      case 16: {
+        $bytes = reader.int64("bytes");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { ageMs: $ageMs, bytes: $bytes };
+}
+
+export function writeRetention(writer: pb.Writer, message: Retention): void {
+  if (message.ageMs !== 0) {
+    writer.int64(1, message.ageMs);
+  }
+  if (message.bytes !== 0) {
+    writer.int64(2, message.bytes);
   }
 }
 
@@ -7955,16 +8613,17 @@ export interface ChangeMessagesRequest {
   readonly queue: string | Uint8Array;
   /** What to do. */
   readonly action: ChangeMessagesRequestAction;
-  /** The id of the message; empty with `all_through_revision`. */
+  /** The id of the message; empty with `all_through`. */
   readonly id: string;
   /**
-   * Changes many messages instead of the message `id`: cancels the messages that existed at this
-   * revision, or drops or retries the messages that were dead at this revision.
+   * The `sequence` of a GetQueueResponse. Changes many messages instead of the message `id`:
+   * cancels the messages that existed at the time of that response, or drops or retries the
+   * messages that were dead then.
    */
-  readonly allThroughRevision: number;
+  readonly allThrough: number;
   /**
-   * With `all_through_revision`: the `next` of the previous response. Repeat the request until
-   * there is none.
+   * With `all_through`: the `next` of the previous response. Repeat the request until there is
+   * none.
    */
   readonly start?: string | Uint8Array | undefined;
 }
@@ -7973,7 +8632,7 @@ export function readChangeMessagesRequest(reader: pb.Reader): ChangeMessagesRequ
   let $queue: ChangeMessagesRequest["queue"] = pb.NO_BYTES;
   let $action: ChangeMessagesRequest["action"] = "cancel";
   let $id: ChangeMessagesRequest["id"] = "";
-  let $allThroughRevision: ChangeMessagesRequest["allThroughRevision"] = 0;
+  let $allThrough: ChangeMessagesRequest["allThrough"] = 0;
   let $start: ChangeMessagesRequest["start"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -7990,7 +8649,7 @@ export function readChangeMessagesRequest(reader: pb.Reader): ChangeMessagesRequ
         break;
       }
       case 32: {
-        $allThroughRevision = reader.int64("allThroughRevision");
+        $allThrough = reader.int64("allThrough");
         break;
       }
       case 42: {
@@ -8000,7 +8659,7 @@ export function readChangeMessagesRequest(reader: pb.Reader): ChangeMessagesRequ
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { queue: $queue, action: $action, id: $id, allThroughRevision: $allThroughRevision, start: $start };
+  return { queue: $queue, action: $action, id: $id, allThrough: $allThrough, start: $start };
 }
 
 export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMessagesRequest): void {
@@ -8013,8 +8672,8 @@ export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMes
   if (message.id !== "") {
     writer.string(3, message.id);
   }
-  if (message.allThroughRevision !== 0) {
-    writer.int64(4, message.allThroughRevision);
+  if (message.allThrough !== 0) {
+    writer.int64(4, message.allThrough);
   }
   if (message.start !== undefined) {
     writer.textOrBytes(5, message.start);
@@ -8022,13 +8681,14 @@ export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMes
 }
 
 /** What to do. */
-export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry";
+export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule";
 
 export function readChangeMessagesRequestAction(reader: pb.Reader): ChangeMessagesRequestAction {
   const number = reader.int64();
   if (number === 0) return "cancel";
   if (number === 1) return "drop";
   if (number === 2) return "retry";
+  if (number === 3) return "runSchedule";
   throw reader.malformed(`unknown action ${number}`);
 }
 
@@ -8036,6 +8696,7 @@ export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestA
   if (name === "cancel") return 0;
   if (name === "drop") return 1;
   if (name === "retry") return 2;
+  if (name === "runSchedule") return 3;
   throw new RangeError(`Unknown action: ${name}`);
 }
 
@@ -8199,7 +8860,7 @@ export function writeScheduleRequest(writer: pb.Writer, message: ScheduleRequest
 }
 
 export interface QueueChangeResponse {
-  /** The number of messages or schedules that the operation has changed. */
+  /** The number of messages, schedules or queues that the operation has changed. */
   readonly count: number;
   /** Where the next ChangeMessagesRequest starts; absent after the last page. */
   readonly next?: Uint8Array | undefined;
@@ -8239,18 +8900,26 @@ export interface ListenRequest {
   readonly queue: string | Uint8Array;
   /**
    * The lease that identifies the listener in its queue. When the lease ends, the stream fails with
-   * LEASE_NOT_FOUND. One of the listener's messages may have crashed the program, so these messages
-   * are then delivered one at a time. A message is dead after 10 listeners were lost while they
-   * held only that message. With 0, the call only waits: it writes nothing and takes no messages,
-   * and after the first response, the stream ends as soon as a message is ready.
+   * LEASE_NOT_FOUND, and the listener's messages go to other listeners. A message that was lost
+   * twice may be what crashes the program, so it then runs alone on a listener. It is dead after 10
+   * listeners were lost while they held only that message. With 0, the call only waits: it writes
+   * nothing and takes no messages, and after the first response, the stream ends as soon as a
+   * message is ready.
    */
   readonly lease: bigint;
   /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
   readonly ttlMs: number;
-  /** How many messages the listener holds at most, from 1 to 10,000. */
+  /** How many messages the listener works on at a time, from 1 to 10,000. */
   readonly concurrency: number;
   /** For people: the host and the process of the listener. At most 255 characters. */
   readonly holder: string;
+  /**
+   * How many further messages the listener holds, so that it can begin the next one without waiting
+   * for the commit of a `finish`. Together with `concurrency`, at most 10,000. These messages count
+   * as running: nobody can cancel them, and a higher priority doesn't overtake them. Messages with
+   * a timeout, and messages of a queue with a rate limit, are never handed out ahead.
+   */
+  readonly prefetch?: number | undefined;
 }
 
 export function readListenRequest(reader: pb.Reader): ListenRequest {
@@ -8259,6 +8928,7 @@ export function readListenRequest(reader: pb.Reader): ListenRequest {
   let $ttlMs: ListenRequest["ttlMs"] = 0;
   let $concurrency: ListenRequest["concurrency"] = 0;
   let $holder: ListenRequest["holder"] = "";
+  let $prefetch: ListenRequest["prefetch"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8281,10 +8951,14 @@ export function readListenRequest(reader: pb.Reader): ListenRequest {
         $holder = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        $prefetch = reader.int64("prefetch");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder };
+  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder, prefetch: $prefetch };
 }
 
 export function writeListenRequest(writer: pb.Writer, message: ListenRequest): void {
@@ -8302,6 +8976,9 @@ export function writeListenRequest(writer: pb.Writer, message: ListenRequest): v
   }
   if (message.holder !== "") {
     writer.string(5, message.holder);
+  }
+  if (message.prefetch !== undefined) {
+    writer.int64(6, message.prefetch);
   }
 }
 
@@ -8365,7 +9042,7 @@ export interface QueueMessage {
   readonly attempt: number;
   /** When it was enqueued. */
   readonly enqueuedAtMs: number;
-  /** When it is or was due; for a dead message, when it died. */
+  /** When it is or was due; for a dead or completed message, when it ended. */
   readonly dueAtMs: number;
   /** As in EnqueueRequest. */
   readonly priority: number;
@@ -8374,8 +9051,8 @@ export interface QueueMessage {
   /** Why the last delivery failed: the error, then its causes. */
   readonly errors: readonly (Failure)[];
   /**
-   * Only for a running message: the revision that handed it out. Together with the id, it
-   * identifies the delivery.
+   * Only for a running message: a number that identifies the delivery. Later deliveries have higher
+   * numbers.
    */
   readonly delivery: number;
   /**
@@ -8383,8 +9060,19 @@ export interface QueueMessage {
    * ListenResponse.
    */
   readonly holder: string;
+  /** The last `progress` of a ReportRequest. */
+  readonly progress?: Uint8Array | undefined;
+  /**
+   * Only for a completed message: the `result` of its FinishRequest. ListMessages may return only
+   * its beginning.
+   */
+  readonly result?: Uint8Array | undefined;
   /** As in EnqueueRequest. */
   readonly traceParent?: string | undefined;
+  /** How long each delivery may take; absent for no limit. */
+  readonly timeoutMs?: number | undefined;
+  /** Only for a running or completed message: when its last delivery began. */
+  readonly deliveredAtMs?: number | undefined;
 }
 
 export function readQueueMessage(reader: pb.Reader): QueueMessage {
@@ -8400,7 +9088,11 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
   const $errors: QueueMessage["errors"][number][] = [];
   let $delivery: QueueMessage["delivery"] = 0;
   let $holder: QueueMessage["holder"] = "";
+  let $progress: QueueMessage["progress"];
+  let $result: QueueMessage["result"];
   let $traceParent: QueueMessage["traceParent"];
+  let $timeoutMs: QueueMessage["timeoutMs"];
+  let $deliveredAtMs: QueueMessage["deliveredAtMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8454,14 +9146,30 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
         $holder = reader.string();
         break;
       }
+      case 106: {
+        $progress = reader.copy();
+        break;
+      }
+      case 114: {
+        $result = reader.copy();
+        break;
+      }
       case 122: {
         $traceParent = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 15]);
+      case 128: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 136: {
+        $deliveredAtMs = reader.int64("deliveredAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17]);
     }
   }
-  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderKey: $orderKey, errors: $errors, delivery: $delivery, holder: $holder, traceParent: $traceParent };
+  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderKey: $orderKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs };
 }
 
 export function writeQueueMessage(writer: pb.Writer, message: QueueMessage): void {
@@ -8503,13 +9211,25 @@ export function writeQueueMessage(writer: pb.Writer, message: QueueMessage): voi
   if (message.holder !== "") {
     writer.string(12, message.holder);
   }
+  if (message.progress !== undefined) {
+    writer.bytes(13, message.progress);
+  }
+  if (message.result !== undefined) {
+    writer.bytes(14, message.result);
+  }
   if (message.traceParent !== undefined) {
     writer.string(15, message.traceParent);
+  }
+  if (message.timeoutMs !== undefined) {
+    writer.int64(16, message.timeoutMs);
+  }
+  if (message.deliveredAtMs !== undefined) {
+    writer.int64(17, message.deliveredAtMs);
   }
 }
 
 /** Where a message is. */
-export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead";
+export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead" | "completed";
 
 export function readQueueMessageState(reader: pb.Reader): QueueMessageState {
   const number = reader.int64();
@@ -8518,6 +9238,7 @@ export function readQueueMessageState(reader: pb.Reader): QueueMessageState {
   if (number === 2) return "delayed";
   if (number === 3) return "running";
   if (number === 4) return "dead";
+  if (number === 5) return "completed";
   throw reader.malformed(`unknown state ${number}`);
 }
 
@@ -8527,6 +9248,7 @@ export function numberOfQueueMessageState(name: QueueMessageState): number {
   if (name === "delayed") return 2;
   if (name === "running") return 3;
   if (name === "dead") return 4;
+  if (name === "completed") return 5;
   throw new RangeError(`Unknown state: ${name}`);
 }
 
@@ -8568,8 +9290,8 @@ export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesReq
 export interface ListQueuesResponse {
   readonly header: Header | null;
   /**
-   * In the order of `queue`. A queue exists while it has messages, listeners, schedules or kept
-   * ids.
+   * In the order of `queue`. A queue exists while it has messages, listeners, schedules, settings
+   * or kept ids.
    */
   readonly queues: readonly (QueueStatus)[];
   /** Where the next page starts; empty after the last one. */
@@ -8637,6 +9359,21 @@ export interface QueueStatus {
   readonly dead: number;
   /** How long the oldest ready message has been due; 0 if none is ready. */
   readonly ageMs: number;
+  /** See QueueMessage.State. */
+  readonly completed: number;
+  /** As in QueueSettings. */
+  readonly isPaused: boolean;
+  /** The number of its listeners. */
+  readonly listeners: number;
+  /**
+   * The number of messages that were ever enqueued. The totals are for computing rates: they begin
+   * at 0 again when the queue has ceased to exist, and after a restore.
+   */
+  readonly enqueuedTotal: number;
+  /** The number of messages that were ever completed, kept or not. */
+  readonly completedTotal: number;
+  /** The number of deliveries that have ever failed. */
+  readonly failedTotal: number;
 }
 
 export function readQueueStatus(reader: pb.Reader): QueueStatus {
@@ -8647,6 +9384,12 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
   let $running: QueueStatus["running"] = 0;
   let $dead: QueueStatus["dead"] = 0;
   let $ageMs: QueueStatus["ageMs"] = 0;
+  let $completed: QueueStatus["completed"] = 0;
+  let $isPaused: QueueStatus["isPaused"] = false;
+  let $listeners: QueueStatus["listeners"] = 0;
+  let $enqueuedTotal: QueueStatus["enqueuedTotal"] = 0;
+  let $completedTotal: QueueStatus["completedTotal"] = 0;
+  let $failedTotal: QueueStatus["failedTotal"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8677,10 +9420,34 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
         $ageMs = reader.int64("ageMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        $completed = reader.int64("completed");
+        break;
+      }
+      case 72: {
+        $isPaused = reader.bool();
+        break;
+      }
+      case 80: {
+        $listeners = reader.int64("listeners");
+        break;
+      }
+      case 88: {
+        $enqueuedTotal = reader.int64("enqueuedTotal");
+        break;
+      }
+      case 96: {
+        $completedTotal = reader.int64("completedTotal");
+        break;
+      }
+      case 104: {
+        $failedTotal = reader.int64("failedTotal");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
     }
   }
-  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs };
+  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs, completed: $completed, isPaused: $isPaused, listeners: $listeners, enqueuedTotal: $enqueuedTotal, completedTotal: $completedTotal, failedTotal: $failedTotal };
 }
 
 export function writeQueueStatus(writer: pb.Writer, message: QueueStatus): void {
@@ -8704,6 +9471,24 @@ export function writeQueueStatus(writer: pb.Writer, message: QueueStatus): void 
   }
   if (message.ageMs !== 0) {
     writer.int64(7, message.ageMs);
+  }
+  if (message.completed !== 0) {
+    writer.int64(8, message.completed);
+  }
+  if (message.isPaused !== false) {
+    writer.boolean(9, message.isPaused);
+  }
+  if (message.listeners !== 0) {
+    writer.int64(10, message.listeners);
+  }
+  if (message.enqueuedTotal !== 0) {
+    writer.int64(11, message.enqueuedTotal);
+  }
+  if (message.completedTotal !== 0) {
+    writer.int64(12, message.completedTotal);
+  }
+  if (message.failedTotal !== 0) {
+    writer.int64(13, message.failedTotal);
   }
 }
 
@@ -8740,6 +9525,10 @@ export interface GetQueueResponse {
   readonly listeners: readonly (QueueListener)[];
   /** The first 1000 schedules of the queue, sorted by name. */
   readonly schedules: readonly (QueueSchedule)[];
+  /** What ConfigureQueueRequests have set. */
+  readonly settings: QueueSettings | null;
+  /** Marks the moment of this response, for `all_through` in a ChangeMessagesRequest. */
+  readonly sequence: number;
 }
 
 export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
@@ -8747,6 +9536,8 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
   let $status: GetQueueResponse["status"] | null = null;
   const $listeners: GetQueueResponse["listeners"][number][] = [];
   const $schedules: GetQueueResponse["schedules"][number][] = [];
+  let $settings: GetQueueResponse["settings"] | null = null;
+  let $sequence: GetQueueResponse["sequence"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8775,11 +9566,21 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        const outer = reader.enter();
+        $settings = readQueueSettings(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 48: {
+        $sequence = reader.int64("sequence");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
   $status ??= reader.absent(readQueueStatus);
-  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules };
+  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence };
 }
 
 export function writeGetQueueResponse(writer: pb.Writer, message: GetQueueResponse): void {
@@ -8803,6 +9604,14 @@ export function writeGetQueueResponse(writer: pb.Writer, message: GetQueueRespon
     writeQueueSchedule(writer, element);
     writer.close(opened);
   }
+  if (message.settings !== null) {
+    const opened = writer.open(5);
+    writeQueueSettings(writer, message.settings);
+    writer.close(opened);
+  }
+  if (message.sequence !== 0) {
+    writer.int64(6, message.sequence);
+  }
 }
 
 /** A listener of a queue. */
@@ -8813,12 +9622,15 @@ export interface QueueListener {
   readonly concurrency: number;
   /** The number of messages that it holds. */
   readonly running: number;
+  /** As in ListenRequest. */
+  readonly prefetch: number;
 }
 
 export function readQueueListener(reader: pb.Reader): QueueListener {
   let $holder: QueueListener["holder"] = "";
   let $concurrency: QueueListener["concurrency"] = 0;
   let $running: QueueListener["running"] = 0;
+  let $prefetch: QueueListener["prefetch"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8833,10 +9645,14 @@ export function readQueueListener(reader: pb.Reader): QueueListener {
         $running = reader.int64("running");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $prefetch = reader.int64("prefetch");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { holder: $holder, concurrency: $concurrency, running: $running };
+  return { holder: $holder, concurrency: $concurrency, running: $running, prefetch: $prefetch };
 }
 
 export function writeQueueListener(writer: pb.Writer, message: QueueListener): void {
@@ -8848,6 +9664,9 @@ export function writeQueueListener(writer: pb.Writer, message: QueueListener): v
   }
   if (message.running !== 0) {
     writer.int64(3, message.running);
+  }
+  if (message.prefetch !== 0) {
+    writer.int64(4, message.prefetch);
   }
 }
 
@@ -8921,15 +9740,15 @@ export interface ListMessagesRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string | Uint8Array;
   /**
-   * Ready and delayed messages come in the order of their delivery, dead ones in the order of their
-   * deaths, blocked ones by order key, and running ones by listener.
+   * Ready and delayed messages come in the order of their delivery, dead and completed ones in the
+   * order in which they ended, blocked ones by order key, and running ones by `delivery`.
    */
   readonly state: QueueMessageState;
   /** The `next` of the previous page. */
   readonly start: string | Uint8Array;
-  /** The maximum number of messages; 0 for 1000. A page also ends after it has read 4 MiB. */
+  /** The maximum number of messages; 0 for 1000. A page also ends before it has read 3 MiB. */
   readonly limit: number;
-  /** Cut each value after this many bytes; absent for whole values. */
+  /** Cut each value and each result after this many bytes; absent for whole ones. */
   readonly valueBytesMax?: number | undefined;
 }
 

@@ -57,7 +57,7 @@ const KVSTORE: Target = {
   scalars: [
     ["bytes", /^WriteId\.client$/, "recurring"],
     ["bytes", /^(Range|Compare)\.end$/, "upperBound"],
-    ["bytes", /\.(?!(value|operand|data|step)$)/, "latin1"],
+    ["bytes", /\.(?!(value|operand|data|step|progress|result)$)/, "latin1"],
     [
       "string",
       /^(AddUser|AddTokenUser|RolePermission|LogInRequest|ListUsersRequest)\.(user|role)$/,
@@ -139,7 +139,7 @@ export const TARGETS: readonly Target[] = [
     ...FOR_BROWSERS,
     name: "console_data",
     methods:
-      /\.v1\.(History|Indexes|Queues\.(?!Listen)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch))/,
+      /\.v1\.(History|Indexes|Queues\.(?!Listen|Watch)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch))/,
   },
   {
     name: "entry",

@@ -57,6 +57,7 @@ const VERBS: Readonly<Record<QueueMessage["state"], readonly Verb[]>> = {
   delayed: ["cancel"],
   running: [],
   dead: ["retry", "drop"],
+  completed: [],
 };
 
 /** A queue, and its database or shard. */
@@ -182,7 +183,7 @@ function changeButton(verb: Verb, { queue, database }: Place, id = ""): VNode {
     async run(_, { signal }) {
       const options = { database, signal };
       const { header } = await call(GetQueue, { queue }, options);
-      const which = id ? { id } : { allThroughRevision: header?.revision ?? 0 };
+      const which = id ? { id } : { allThrough: header?.revision ?? 0 };
       const change = { type: "changeMessages", queue, action: verb } as const;
       for (let start: Bytes | undefined = ""; start !== undefined;) {
         const { results: [result] }: TransactResponse = await call(

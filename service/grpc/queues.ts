@@ -74,6 +74,8 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
       status: view.status(queue),
       listeners: view.listeners(queue),
       schedules: view.schedules(queue),
+      settings: null,
+      sequence: view.sequence,
     })),
 
   ListMessages(request, { service }, options) {
@@ -92,6 +94,12 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
       (view) => ({ message: view.message(queue, id) }),
       ({ message }) => message ? [message] : [],
     ),
+
+  WatchMessage({ queue }) {
+    checkQueue(queue);
+    const text = "The queue keeps no completed messages";
+    throw new DkvError("MESSAGE_NOT_KEPT", text);
+  },
 };
 
 /** Reads one queue, in one step. */

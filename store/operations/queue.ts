@@ -20,7 +20,7 @@ import { type Access, all, type Footprint } from "../footprint.ts";
 import { MESSAGE_OVERHEAD_BYTES, rangeWith } from "../queues/keys.ts";
 import { heldKey } from "../queues/listeners.ts";
 import type { Key } from "../range.ts";
-import { errorResult } from "../result.ts";
+import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
 import { isSteps } from "../pace.ts";
 import { GRANT } from "./grant.ts";
@@ -63,6 +63,24 @@ function checkBetween(
 ): void {
   if (value >= min && value <= max) return;
   throw malformed(`The ${what} must be ${min} to ${max}, not ${value}`);
+}
+
+function checkSize(
+  what: string,
+  data: Uint8Array | undefined,
+  bytesMax: number,
+): void {
+  if (data === undefined || data.length <= bytesMax) return;
+  const text =
+    `The ${what} is too large: ${data.length} bytes, at most ${bytesMax}`;
+  throw new DkvError("VALUE_TOO_LARGE", text);
+}
+
+function notHeld({ id }: { id: string }): ErrorResult {
+  const text = `The listener doesn't hold the message ${
+    printable(id)
+  } any more. ${NOTHING_CHANGED}`;
+  return errorResult("MESSAGE_NOT_HELD", text);
 }
 
 function malformed(text: string): DkvError {
@@ -138,13 +156,9 @@ export function readQueue(queue: Key): Footprint {
 export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
   check(request) {
     const { queue, value, id, orderKey, keysIfUndelivered: keys } = request;
-    const { delayMs, keepIdMs = 0, priority, backoff } = request;
+    const { delayMs, keepIdMs = 0, priority = 0, backoff } = request;
     checkQueue(queue);
-    if (value.length > LIMITS.messageBytesMax) {
-      const text =
-        `The message is too large: ${value.length} bytes, at most ${LIMITS.messageBytesMax}`;
-      throw new DkvError("VALUE_TOO_LARGE", text);
-    }
+    checkSize("message", value, LIMITS.messageBytesMax);
     checkBetween("bytes of an id", id.length, NAME_BYTES);
     checkBetween("bytes of an order key", orderKey.length, NAME_BYTES);
     const { traceParent = "" } = request;
@@ -208,12 +222,7 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
   },
 
   apply(request, execution) {
-    if (heldKey(execution.mvcc, request) === undefined) {
-      const text = `The listener doesn't hold the message ${
-        printable(request.id)
-      } any more. ${NOTHING_CHANGED}`;
-      return errorResult("MESSAGE_NOT_HELD", text);
-    }
+    if (heldKey(execution.mvcc, request) === undefined) return notHeld(request);
     return execution.changeQueues(
       { type: "finish", count: 0 },
       ({ listeners }) => ({ count: Number(listeners.finish(request)) }),
@@ -221,12 +230,32 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
   },
 };
 
-export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
-  check({ queue, id, allThroughRevision }) {
+export const REPORT: OperationDefinition<api.ReportRequest> = {
+  check({ queue, progress }) {
     checkQueue(queue);
-    checkRevision(allThroughRevision);
-    if ((id === "") === (allThroughRevision > 0)) return;
-    throw malformed("Expected either an id or all_through_revision");
+    checkSize("progress", progress, LIMITS.messageProgressBytesMax);
+  },
+
+  footprint: ({ queue }) => use(queue),
+
+  apply(request, execution) {
+    if (heldKey(execution.mvcc, request) === undefined) return notHeld(request);
+    return execution.changeQueues({ type: "report", count: 0 }, () => ({}));
+  },
+};
+
+export const CONFIGURE_QUEUE: OperationDefinition<api.ConfigureQueueRequest> = {
+  check: ({ queue }) => checkQueue(queue),
+  footprint: ({ queue }) => use(queue),
+  apply: () => errorResult("MALFORMED", "Queues have no settings yet"),
+};
+
+export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
+  check({ queue, id, allThrough }) {
+    checkQueue(queue);
+    checkRevision(allThrough);
+    if ((id === "") === (allThrough > 0)) return;
+    throw malformed("Expected either an id or all_through");
   },
 
   footprint: ({ queue, action }) =>

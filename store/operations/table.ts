@@ -55,6 +55,7 @@ const OPERATIONS: {
   readonly [Kind in Operation as Kind["type"]]: OperationDefinition<Kind>;
 } = {
   changeMessages: queue.CHANGE_MESSAGES,
+  configureQueue: queue.CONFIGURE_QUEUE,
   delete: DELETE,
   enqueue: queue.ENQUEUE,
   finish: queue.FINISH,
@@ -65,6 +66,7 @@ const OPERATIONS: {
   query: QUERY,
   range: RANGE,
   rename: RENAME,
+  report: queue.REPORT,
   schedule: queue.SCHEDULE,
   stopListening: queue.STOP_LISTENING,
   transact: defineTransact(operationOf),

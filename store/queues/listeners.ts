@@ -94,7 +94,7 @@ export function listenersOf(
  */
 export function heldKey(
   mvcc: Pick<Mvcc, "find">,
-  { queue, lease, id, delivery }: FinishRequest,
+  { queue, lease, id, delivery }: Omit<FinishRequest, "errors">,
 ): KeyRecord | undefined {
   const key = baseOf(queue) + KIND.running + listenerOf(lease) + id;
   const record = mvcc.find(key);

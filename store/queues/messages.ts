@@ -170,7 +170,7 @@ export class Messages {
       base,
       id,
       value,
-      priority: request.priority,
+      priority: request.priority ?? 0,
       orderKey,
       backoff: request.backoff,
       traceParent: request.traceParent,
@@ -390,7 +390,7 @@ export class Messages {
 
   /** Cancels, drops or retries one message, or one page of messages. */
   change(request: ChangeMessagesRequest): QueueChangeResponse {
-    const { queue, action, id, allThroughRevision, start = "" } = request;
+    const { queue, action, id, allThrough, start = "" } = request;
     const base = baseOf(queue);
     if (id !== "") return { count: Number(this.#changeOne(base, id, action)) };
     const { mvcc } = this.#writer;
@@ -407,7 +407,7 @@ export class Messages {
         const since = kind === KIND.dead
           ? record
           : mvcc.find(base + KIND.message + id)!;
-        if (since.modRevision > allThroughRevision) continue;
+        if (since.modRevision > allThrough) continue;
         count += Number(this.#changeOne(base, id, action));
       }
     }

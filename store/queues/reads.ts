@@ -25,7 +25,10 @@ import { readErrors, readMessage, readValue } from "./messages.ts";
 import { readSchedule } from "./schedules.ts";
 import type { Key } from "../range.ts";
 
-export type QueueSource = Pick<Mvcc, "count" | "find" | "read" | "visit">;
+export type QueueSource = Pick<
+  Mvcc,
+  "count" | "find" | "read" | "revision" | "visit"
+>;
 
 /**
  * A queue's age is the longest wait among the first ready messages of its priorities. Only this
@@ -63,6 +66,12 @@ export function queueStatus(
     running: count(KIND.running),
     dead: count(KIND.dead),
     ageMs: Math.round(nowMs - oldestMs),
+    completed: 0,
+    isPaused: false,
+    listeners: count(KIND.listener),
+    enqueuedTotal: 0,
+    completedTotal: 0,
+    failedTotal: 0,
   };
 }
 
@@ -73,6 +82,7 @@ export function queueListeners(
   return listenersOf(mvcc, base, PAGE_ITEMS_MAX).map((name) => ({
     ...readListener(mvcc, base, name)!,
     running: mvcc.count(runningRange(base, name), 0),
+    prefetch: 0,
   }));
 }
 
@@ -162,6 +172,7 @@ export function listMessages(
   base: Key,
   { state, start, limit, valueBytesMax }: api.ListMessagesRequest,
 ): Pick<api.ListMessagesResponse, "messages" | "next"> {
+  if (state === "completed") return { messages: [], next: "" };
   const { start: first, end } = rangeWith(base + KIND[state]);
   const count = Math.min(limit || Infinity, PAGE_ITEMS_MAX);
   const messages: api.QueueMessage[] = [];

@@ -38,6 +38,11 @@ export class QueueView {
     this.#clocks = clocks;
   }
 
+  /** Marks the present moment, for the `all_through` of a later request. */
+  get sequence(): number {
+    return this.#source().revision;
+  }
+
   /** The names of the queues that begin with `prefix`, from the queue `start` on. */
   names(range: { prefix: Key; start: Key }): IteratorObject<Key> {
     return basesIn(this.#source, range).map(queueOf);

@@ -569,7 +569,7 @@ Deno.test("group: when most reserves run low, the leader refuses to retry jobs, 
       const request = transact({
         type: "changeMessages",
         ...change,
-        allThroughRevision: 0,
+        allThrough: 0,
       });
       return [leader, follower].map((node) => world.propose(node, request));
     });

@@ -127,7 +127,7 @@ export class QueueModel {
         ? 0
         : one.isSuspect
         ? -1e9
-        : -one.priority;
+        : -(one.priority ?? 0);
     return this.#messages.filter((one) => one.state === state)
       .sort((a, b) => rank(a) - rank(b) || a.turn - b.turn);
   }

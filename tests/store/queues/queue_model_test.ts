@@ -165,7 +165,7 @@ Deno.test("queues: need the permissions of their keys, and no room but for new m
   const range = { key: "app/", rangeEnd: "app0" };
   applyEntry(store, secure([{ access: "write", ...range }]));
   const ann = { type: "user", name: "ann", credential: 0 } as const;
-  const drop = { action: "drop", id: "a", allThroughRevision: 0 } as const;
+  const drop = { action: "drop", id: "a", allThrough: 0 } as const;
   const requests = [
     transact(enqueue(QUEUE)),
     transact(enqueue("queue:jobs/")),

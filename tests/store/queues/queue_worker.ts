@@ -102,7 +102,7 @@ export class QueueWorker {
       queue,
       action,
       id: isAll ? "" : random.pick(IDS),
-      allThroughRevision: isAll ? 2 ** 50 : 0,
+      allThrough: isAll ? 2 ** 50 : 0,
     };
   }
 
