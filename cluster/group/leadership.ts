@@ -66,6 +66,11 @@ export class Leadership {
   readonly #fit = new Set<MemberId>();
   /** The unfit voters that could still store writes as the leader, which a full disk can't. */
   readonly #standIns = new Set<MemberId>();
+  /**
+   * True if this replica has been unfit ever since it took over. It then hands over only to a fit
+   * follower. Otherwise, the leadership would go round while all disks are full by turns.
+   */
+  #isStandIn = false;
   /** The voters that have reported a full disk to this leader. */
   readonly #full = new Set<MemberId>();
   /** The voters among them that have also reported that their reserved space runs low. */
@@ -182,6 +187,7 @@ export class Leadership {
   /** Call when the role or the term changes. The followers report their fitness to each leader. */
   roleChanged(): void {
     this.#forgetCandidates();
+    this.#isStandIn = this.#unfitReason() !== null;
     this.#full.clear();
     this.#lowOnReserve.clear();
     this.#sinceTick = this.#spaceTick = this.#ticks;
@@ -209,10 +215,12 @@ export class Leadership {
    */
   stepDownIfUnfit(): void {
     const reason = this.#unfitReason();
+    this.#isStandIn &&= reason !== null;
     if (reason === null) return;
     if (this.#ticks - this.#last.tick < PAUSE_TICKS_MIN) return;
     const isFull = this.#options.outputs.writeRefusal() !== null;
-    const candidates = [...this.#fit, ...isFull ? this.#standIns : []];
+    const standIns = isFull && !this.#isStandIn ? this.#standIns : [];
+    const candidates = [...this.#fit, ...standIns];
     const target = candidates.find((id) => this.#mayTransferTo(id));
     if (target !== undefined) this.#transfer(target, reason);
   }
