@@ -333,9 +333,8 @@ function writeDatabaseContents(
   for (const [database, shards] of byDatabase) {
     const total = shards.map(({ contents }) => contents).reduce(addContents);
     keys.push([{ database }, total.keys]);
-    if (total.indexes === undefined) continue;
     for (const state of ["ready", "building", "failed"] as const) {
-      indexes.push([{ database, state }, total.indexes[state]]);
+      indexes.push([{ database, state }, total.indexes?.[state] ?? 0]);
     }
   }
   text.add({
