@@ -1,12 +1,13 @@
 /**
- * The depth and age of the queues in the groups that a node leads.
+ * The depth, age, listeners and totals of the queues in the groups that a node leads.
  *
  * @module
  */
 
 import { Buffer } from "node:buffer";
-import type { MetricsText, Series } from "../base/metrics.ts";
+import type { Labels, MetricsText, Series } from "../base/metrics.ts";
 import { MESSAGE_STATES, queuePartsOf } from "../proto/formats/queue_path.ts";
+import type { QueueStatus } from "../proto/generated/kvstore.ts";
 import type { KeyReader } from "../store/reads/visible_keys.ts";
 import type { Contents } from "../store/index/key_census.ts";
 import { basesIn } from "../store/queues/keys.ts";
@@ -29,27 +30,48 @@ export function writeQueueMetrics(
   text: MetricsText,
   groups: Iterable<LedKeys>,
 ): void {
-  const messages: Series[] = [];
-  const ages: Series[] = [];
+  const queues: { labels: Labels; status: QueueStatus }[] = [];
   for (const { database, ranges, wallMs } of groups) {
-    const bases = basesIn(() => ranges).take(QUEUES_MAX - ages.length);
+    const bases = basesIn(() => ranges).take(QUEUES_MAX - queues.length);
     for (const base of bases) {
       const status = queueStatus(ranges, base, wallMs);
       const labels = { database, queue: labelOf(status.queue) };
-      for (const state of MESSAGE_STATES) {
-        messages.push([{ ...labels, state }, status[state]]);
-      }
-      ages.push([labels, status.ageMs / 1000]);
+      queues.push({ labels, status });
     }
   }
+  const messages = queues.flatMap(({ labels, status }) =>
+    MESSAGE_STATES.map((state): Series => [{ ...labels, state }, status[state]])
+  );
+  const seriesOf = (valueOf: (status: QueueStatus) => number) =>
+    queues.map(({ labels, status }): Series => [labels, valueOf(status)]);
   text.add({
     dkv_queue_messages: [
-      "On the leader: the messages of a queue that are ready, blocked, delayed, running or dead.",
+      "On the leader: the messages of a queue that are ready, blocked, delayed, running, dead, or completed and kept.",
       messages,
     ],
     dkv_queue_age_seconds: [
       "On the leader: how long the oldest due message of a queue has waited for a listener.",
-      ages,
+      seriesOf(({ ageMs }) => ageMs / 1000),
+    ],
+    dkv_queue_listeners: [
+      "On the leader: the listeners of a queue.",
+      seriesOf(({ listeners }) => listeners),
+    ],
+    dkv_queue_paused: [
+      "On the leader: whether a queue is paused.",
+      seriesOf(({ isPaused }) => Number(isPaused)),
+    ],
+    dkv_queue_enqueued_total: [
+      "On the leader: the messages that were added to a queue.",
+      seriesOf(({ enqueuedTotal }) => enqueuedTotal),
+    ],
+    dkv_queue_completed_total: [
+      "On the leader: the messages of a queue that listeners have completed.",
+      seriesOf(({ completedTotal }) => completedTotal),
+    ],
+    dkv_queue_failed_total: [
+      "On the leader: the deliveries of a queue that have failed.",
+      seriesOf(({ failedTotal }) => failedTotal),
     ],
   });
 }
