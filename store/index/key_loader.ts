@@ -1,7 +1,7 @@
 /**
- * Builds the indexes of keys, leases and renewals from the rows on disk when a replica starts. A
- * million keys take seconds, so a node does this in steps, and serves its other databases in
- * between.
+ * Builds the indexes of keys, leases, renewals and messages from the rows on disk when a replica
+ * starts. A million keys take seconds, so a node does this in steps, and serves its other databases
+ * in between.
  *
  * @module
  */
@@ -12,19 +12,27 @@ import {
 } from "../../proto/formats/deadline.ts";
 import { KeyIndex } from "./key_index.ts";
 import { LeaseIndex } from "../leases.ts";
+import { MessageHeads } from "../queues/message_heads.ts";
 import { newRenewalIndex } from "../renewals.ts";
-import type { Rows } from "../rows.ts";
+import type { MessageRows, Rows } from "../rows.ts";
 
 /** How many versions one step loads. That takes about a millisecond. */
 const STEP_VERSIONS = 2048;
 const STEP_LEASES = 512;
+const STEP_MESSAGES = 1024;
+
+/** The rows that a {@linkcode KeyLoader} reads. */
+interface LoadedRows extends Pick<Rows, "visitVersions" | "leases"> {
+  readonly messages: Pick<MessageRows, "heads" | "queues">;
+}
 
 export class KeyLoader {
   readonly keys = new KeyIndex({ isLoading: true });
   readonly leases = new LeaseIndex();
   readonly renewals = newRenewalIndex();
+  readonly messages = new MessageHeads();
   readonly #steps = this.#load();
-  #rows!: Pick<Rows, "visitVersions" | "leases">;
+  #rows!: LoadedRows;
   #position = 0;
 
   /** The position of the last row that has been loaded into the index. */
@@ -36,13 +44,14 @@ export class KeyLoader {
    * Does the next step of the work, and returns false when the indexes are complete. The rows must
    * not change between two steps.
    */
-  step(rows: Pick<Rows, "visitVersions" | "leases">): boolean {
+  step(rows: LoadedRows): boolean {
     this.#rows = rows;
     return !this.#steps.next().done;
   }
 
   *#load(): Generator<void> {
     yield* this.#loadLeases();
+    yield* this.#loadMessages();
     for (; this.#loadVersions(); yield) {
       if (this.keys.mustSort) yield* this.keys.sort();
     }
@@ -65,6 +74,21 @@ export class KeyLoader {
       return !this.keys.mustSort;
     });
     return this.#position > before;
+  }
+
+  /** Loads the queues and the heads of their messages. Bodies and notes stay on the disk. */
+  *#loadMessages(): Generator<void> {
+    let count = 0;
+    for (const { name, data } of this.#rows.messages.queues()) {
+      this.messages.addQueue(name, data);
+      if (++count % STEP_MESSAGES === 0) yield;
+    }
+    for (let last = 0;; yield) {
+      const page = this.#rows.messages.heads(last, STEP_MESSAGES);
+      for (const head of page) this.messages.add(head);
+      if (page.length < STEP_MESSAGES) return;
+      last = page.at(-1)!.number;
+    }
   }
 
   *#loadLeases(): Generator<void> {

@@ -332,7 +332,8 @@ Deno.test("key index: loading gives the same index as adding the versions one by
         const loader = new KeyLoader();
         const visitVersions: Rows["visitVersions"] = (from, limit, visit) =>
           rows.slice(from - 1, from - 1 + limit).map(viewOf).every(visit);
-        while (loader.step({ visitVersions, leases: () => [] }));
+        const messages = { heads: () => [], queues: () => [] };
+        while (loader.step({ visitVersions, leases: () => [], messages }));
         assertEquals(
           contentsOf(loader.keys, rows.length - 3),
           contentsOf(added, rows.length - 3),

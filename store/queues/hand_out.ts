@@ -1,0 +1,233 @@
+/**
+ * Decides which ready messages go to which listeners at the end of a log entry. Messages go in the
+ * order of their priorities and turns, each to the listener that holds the fewest. Free handlers
+ * are served before any listener prefetches. A paused queue hands out nothing, and a queue with a
+ * rate limit no more than that allows (`rate_window.ts`).
+ *
+ * A "suspect" is a message whose listeners were lost more than once, so it may be what crashes
+ * them. When its turn comes, it runs alone on an empty listener: if that listener is lost too, the
+ * store knows which message to blame. At most half of the listeners do so at once, while the others
+ * skip the suspects. If no listener is empty, the least busy listener gets nothing for two seconds,
+ * so that it can become empty. After that, suspects run like other messages until a listener is
+ * empty.
+ *
+ * The work grows with the messages that are handed out, not with the backlog or the listeners.
+ *
+ * @see docs/decisions.md#the-store-hands-out-the-messages-of-queues
+ * @module
+ */
+
+import type { QueueSettings } from "../../proto/generated/kvstore.ts";
+import type { Head } from "./head.ts";
+import type { ListenerLimits, ListenerLoad, Room } from "./listener_loads.ts";
+import { firstReady, type QueueIndex } from "./queue_index.ts";
+import { advanceWindow, countDeliveries, reopensAtMs } from "./rate_window.ts";
+
+/** How long a listener gets no messages, so that it becomes empty and can run a suspect alone. */
+export const DRAIN_MS = 2000;
+/** A job is quick if it completes within this time after its hand-out. */
+const QUICK_JOB_MS = 50;
+/**
+ * After a quick job has completed, its queue's next jobs are expected to be quick for this long.
+ */
+const QUICK_FOR_MS = 100;
+/**
+ * While jobs are quick, the messages of one log entry are divided among this many listeners, and
+ * among more only if these lack room. Spreading them over all listeners would be slower: each
+ * listener's batch costs a response, a request and another response, which take as long as several
+ * quick jobs.
+ */
+const QUICK_BATCHES = 2;
+
+export interface HandOutInput {
+  /**
+   * The queue's listeners, sorted by name. Pass the same array until a listener changes, and then a
+   * new array. Each new array costs time in proportion to its length.
+   */
+  readonly listeners: readonly ListenerLimits[];
+  readonly settings: QueueSettings;
+  /** The Unix time of the log entry. */
+  readonly nowMs: number;
+  /** The Raft term of the log entry. */
+  readonly term: number;
+  /**
+   * Chooses among equally busy listeners. It must vary between entries, but not between replicas.
+   */
+  readonly rotation: number;
+}
+
+/** A message and the listener that gets it. */
+export interface Assignment {
+  readonly head: Head;
+  /** The name of the listener. */
+  readonly holder: string;
+  /** True for a suspect that runs alone: its listener gets nothing else meanwhile. */
+  readonly isAlone: boolean;
+}
+
+/**
+ * Notes in `queue.state` whether the queue's jobs are quick. Call it when a running message
+ * completes, before its head changes.
+ */
+export function noteCompletion(
+  queue: QueueIndex,
+  head: Head,
+  nowMs: number,
+): void {
+  const isQuick = nowMs - head.deliveredAtMs < QUICK_JOB_MS;
+  queue.state.quickUntilMs = isQuick ? nowMs + QUICK_FOR_MS : 0;
+}
+
+/**
+ * Chooses the messages to hand out, and their listeners. It changes no message: the caller must
+ * carry out all assignments, and save `queue.state`. If messages are held back until a certain
+ * time, that time is in `queue.state.wakeAtMs`, and the caller must call again then.
+ */
+export function planHandOut(
+  queue: QueueIndex,
+  input: HandOutInput,
+): Assignment[] {
+  const { state } = queue;
+  const { settings: { isPaused, rateLimit }, nowMs } = input;
+  const ready = queue.count("ready");
+  const allowed = rateLimit ? advanceWindow(state, rateLimit, input) : Infinity;
+  state.wakeAtMs = 0;
+  queue.listeners.refresh(input.listeners);
+  if (isPaused || ready === 0 || queue.listeners.size === 0) {
+    state.drainingSinceMs = 0;
+    return [];
+  }
+  const assignments = new Plan(queue, input).assign(Math.min(ready, allowed));
+  if (rateLimit) {
+    countDeliveries(state, rateLimit, { nowMs, count: assignments.length });
+    if (assignments.length === allowed && ready > allowed) {
+      // Nothing can be handed out before then, so an earlier time would be of no use.
+      state.wakeAtMs = reopensAtMs(state, rateLimit);
+    }
+  }
+  return assignments;
+}
+
+/** One hand-out in one queue, while it is being planned. */
+class Plan {
+  readonly #queue: QueueIndex;
+  readonly #nowMs: number;
+  /** A rate limit is meant for the starts of jobs, so its messages must not wait in a listener. */
+  readonly #mayPrefetch: boolean;
+  /** Of equally busy listeners, the listener with this rank is served first. */
+  readonly #firstRank: number;
+  readonly #assignments: Assignment[] = [];
+  readonly #unsuspected: Iterator<Head, undefined>;
+  readonly #suspects: Iterator<Head, undefined>;
+  /** The first unassigned message of `#unsuspected`. */
+  #nextUnsuspected: Head | undefined;
+  /** The first unassigned message of `#suspects`; undefined once the plan skips the suspects. */
+  #nextSuspect: Head | undefined;
+
+  constructor(queue: QueueIndex, { settings, nowMs, rotation }: HandOutInput) {
+    this.#queue = queue;
+    this.#nowMs = nowMs;
+    this.#mayPrefetch = !settings.rateLimit;
+    // Scrambles the rotation. If it grew in steps of the number of listeners, the same listener
+    // would always be first.
+    this.#firstRank = (Math.imul(rotation, 0x9e3779b1) >>> 16) %
+      queue.listeners.size;
+    this.#unsuspected = queue.unsuspected();
+    this.#suspects = queue.suspects();
+    this.#nextUnsuspected = this.#unsuspected.next().value;
+    this.#nextSuspect = this.#suspects.next().value;
+  }
+
+  /** Assigns at most `countMax` messages. */
+  assign(countMax: number): Assignment[] {
+    const { state, listeners } = this.#queue;
+    if (this.#nextSuspect === undefined) state.drainingSinceMs = 0;
+    const batchSize = this.#areJobsQuick
+      ? Math.ceil(countMax / QUICK_BATCHES)
+      : 1;
+    for (let left; (left = countMax - this.#assignments.length) > 0;) {
+      const head = firstReady(this.#nextUnsuspected, this.#nextSuspect);
+      if (head === undefined) break;
+      const listener = listeners.leastBusy("handler", this.#firstRank) ??
+        (this.#mayWait(head)
+          ? listeners.leastBusy("prefetch", this.#firstRank)
+          : undefined);
+      if (listener === undefined) break;
+      if (head === this.#nextSuspect) this.#placeSuspect(listener);
+      else this.#assignBatch(listener, Math.min(batchSize, left));
+    }
+    return this.#assignments;
+  }
+
+  get #areJobsQuick(): boolean {
+    // More time than `QUICK_FOR_MS` can only be left if the clocks were set back.
+    const leftMs = this.#queue.state.quickUntilMs - this.#nowMs;
+    return leftMs > 0 && leftMs <= QUICK_FOR_MS;
+  }
+
+  /**
+   * True if a message may wait in a listener for a handler. A message with a timeout may not,
+   * because its time runs from the hand-out.
+   */
+  #mayWait(head: Head): boolean {
+    return this.#mayPrefetch && head.timeoutMs === 0;
+  }
+
+  /** Gives a listener the next messages, at most `countMax`, and stops before a suspect. */
+  #assignBatch(listener: ListenerLoad, countMax: number): void {
+    const { name: holder, held, concurrency, prefetch } = listener;
+    const room: Room = held < concurrency ? "handler" : "prefetch";
+    const free = concurrency + (room === "prefetch" ? prefetch : 0) - held;
+    let count = 0;
+    for (; count < countMax && count < free; count++) {
+      const head = firstReady(this.#nextUnsuspected, this.#nextSuspect);
+      if (head === undefined || head === this.#nextSuspect) break;
+      if (room === "prefetch" && !this.#mayWait(head)) break;
+      this.#assignments.push({ head, holder, isAlone: false });
+      this.#nextUnsuspected = this.#unsuspected.next().value;
+    }
+    this.#queue.listeners.plan(listener, count);
+  }
+
+  /**
+   * Assigns the suspect whose turn has come, or else skips all suspects for the rest of this plan.
+   * `listener` is the least busy listener with room.
+   */
+  #placeSuspect(listener: ListenerLoad): void {
+    const { state, listeners } = this.#queue;
+    const isolatingMax = Math.max(1, Math.floor(listeners.size / 2));
+    if (listener.held === 0 && listeners.isolating < isolatingMax) {
+      state.drainingSinceMs = 0;
+      this.#assignSuspect(listener, { isAlone: true });
+      return listeners.planAlone(listener);
+    }
+    if (listeners.isolating > 0) {
+      // A listener that runs a suspect will be empty afterwards, and can take the next suspect.
+      this.#nextSuspect = undefined;
+      return;
+    }
+    // The start of the wait lies in the future if the clocks were set back.
+    if (state.drainingSinceMs === 0 || state.drainingSinceMs > this.#nowMs) {
+      state.drainingSinceMs = this.#nowMs;
+    }
+    if (this.#nowMs >= state.drainingSinceMs + DRAIN_MS) {
+      this.#assignSuspect(listener, { isAlone: false });
+      return listeners.plan(listener, 1);
+    }
+    state.wakeAtMs = state.drainingSinceMs + DRAIN_MS;
+    this.#nextSuspect = undefined;
+    // Ignores the rotation, or equally busy listeners would take turns and none would become empty.
+    listeners.setAside(
+      listeners.leastBusy("handler", 0) ?? listeners.leastBusy("prefetch", 0)!,
+    );
+  }
+
+  #assignSuspect(
+    listener: ListenerLoad,
+    { isAlone }: { isAlone: boolean },
+  ): void {
+    const head = this.#nextSuspect!;
+    this.#assignments.push({ head, holder: listener.name, isAlone });
+    this.#nextSuspect = this.#suspects.next().value;
+  }
+}

@@ -1,0 +1,132 @@
+/**
+ * The head of a message: the small, changing part that stays in memory. This module says how heads
+ * are sorted in each state, and what else follows from a head alone.
+ *
+ * @module
+ */
+
+import sortedBtree from "sorted-btree";
+import { type Mutable, NO_BYTES } from "../../base/protobuf.ts";
+import {
+  type MessageHead,
+  readMessageHead,
+} from "../../proto/generated/entry.ts";
+import { decodeRow } from "../decode_row.ts";
+
+/** Only `MessageIndex` may change a head that it holds, because it sorts heads by their fields. */
+export type Head = Mutable<MessageHead>;
+export type MessageState = Head["state"];
+
+/** A head in which every field has its default. Copy it to make a new head. */
+export const EMPTY_HEAD: MessageHead = decodeRow(readMessageHead, NO_BYTES);
+/**
+ * A message is a "suspect" once this many listeners were lost while they held it: it may be what
+ * crashes them. A single loss is usually an accident, such as a deployment.
+ */
+export const SUSPECT_LOSSES_MIN = 2;
+/** About how much memory a head and its entries in the index take, besides its texts. */
+const HEAD_OVERHEAD_BYTES = 300;
+
+/** True if the message has been on so many lost listeners that it may have crashed them. */
+export function isSuspect(head: MessageHead): boolean {
+  return head.losses >= SUSPECT_LOSSES_MIN;
+}
+
+/** About how much memory a message takes on each replica. */
+export function headBytes({ id, orderKey }: MessageHead): number {
+  return HEAD_OVERHEAD_BYTES + id.length + orderKey.length;
+}
+
+/** How much a completed message counts against its queue's limit `keep.bytes`. */
+export function keptBytesOf(head: MessageHead): number {
+  return headBytes(head) + head.bodyBytes + head.noteBytes;
+}
+
+/** True if a message changes by itself at the Unix time that {@linkcode timerMsOf} returns. */
+export function hasTimer({ state }: MessageHead): boolean {
+  return state === "delayed" || state === "completed";
+}
+
+/**
+ * The Unix time at which a delayed message becomes ready, or at which the store stops keeping a
+ * completed message. If only the id of a completed message is left, it is when that id is free.
+ */
+export function timerMsOf(head: MessageHead): number {
+  if (head.state === "delayed") return head.dueAtMs;
+  return head.keptUntilMs > 0 ? head.keptUntilMs : head.dueAtMs + head.keepIdMs;
+}
+
+/** Compares like `Array.prototype.sort`. */
+export type HeadOrder = (a: MessageHead, b: MessageHead) => number;
+
+export function compareTexts(a: string, b: string): number {
+  return a === b ? 0 : a < b ? -1 : 1;
+}
+
+/**
+ * The orders of heads. Each ends with the message's unique `number`, so two heads are never equal,
+ * and the order doesn't depend on when a replica has inserted them.
+ */
+export const ORDER = {
+  ready: (a, b) =>
+    b.priority - a.priority || a.turn - b.turn || a.number - b.number,
+  delayed: (a, b) =>
+    a.dueAtMs - b.dueAtMs || a.turn - b.turn || a.number - b.number,
+  // Successors come last, because they wait for a message with their id and not for an order key.
+  blocked: (a, b) =>
+    Number(a.isSuccessor) - Number(b.isSuccessor) ||
+    compareTexts(a.orderKey, b.orderKey) ||
+    a.arrival - b.arrival || a.number - b.number,
+  running: (a, b) => a.delivery - b.delivery || a.number - b.number,
+  turn: (a, b) => a.turn - b.turn || a.number - b.number,
+  orderKey: (a, b) =>
+    compareTexts(a.orderKey, b.orderKey) || a.number - b.number,
+  timer: (a, b) =>
+    timerMsOf(a) - timerMsOf(b) || a.turn - b.turn || a.number - b.number,
+  timeout: (a, b) => a.timeoutAtMs - b.timeoutAtMs || a.number - b.number,
+} as const satisfies Record<string, HeadOrder>;
+
+/** A sorted set. The package is a CommonJS module, so its class is the property `default`. */
+export function newSortedSet<Item>(compare: (a: Item, b: Item) => number) {
+  return new sortedBtree.default<Item, undefined>(undefined, compare);
+}
+export type SortedSet<Item> = ReturnType<typeof newSortedSet<Item>>;
+
+/** The numbers of a head that a cursor contains. They are all that the orders of states compare. */
+const CURSOR_FIELDS = [
+  "priority",
+  "turn",
+  "dueAtMs",
+  "arrival",
+  "delivery",
+  "number",
+] as const;
+
+/**
+ * Encodes the position of a message within its state, so that the next page of a list can begin
+ * there, even if the message has gone by then.
+ */
+export function cursorOf(head: MessageHead): string {
+  return [
+    ...CURSOR_FIELDS.map((field) => head[field].toString(36)),
+    Number(head.isSuccessor),
+    head.state === "blocked" ? head.orderKey : "",
+  ].join(".");
+}
+
+/**
+ * Decodes a cursor into a made-up head that sorts at the cursor's position. Null for any text that
+ * {@linkcode cursorOf} can't have returned: cursors come from clients.
+ */
+export function headAtCursor(cursor: string): Head | null {
+  const parts = cursor.split(".");
+  if (parts.length < CURSOR_FIELDS.length + 2) return null;
+  const head = { ...EMPTY_HEAD };
+  for (const field of CURSOR_FIELDS) {
+    head[field] = parseInt(parts.shift()!, 36);
+    if (!Number.isSafeInteger(head[field])) return null;
+  }
+  head.isSuccessor = parts.shift() === "1";
+  head.orderKey = parts.join(".");
+  return head;
+}

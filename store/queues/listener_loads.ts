@@ -1,0 +1,179 @@
+/**
+ * The listeners of one queue, sorted by how many messages they hold. With it, a hand-out finds the
+ * least busy listener without looking at all listeners.
+ *
+ * It is only a cache, of the listeners' keys and of the running messages. Its answers must not
+ * depend on anything else, because a replica that has restarted begins without it.
+ *
+ * @module
+ */
+
+import { type Head, newSortedSet, type SortedSet } from "./head.ts";
+
+/** What a listener has asked for. */
+export interface ListenerLimits {
+  /** The `holder` in the heads of its messages. */
+  readonly name: string;
+  /** The number of its handlers. 0 if it is stopping or has no stream: it then gets no messages. */
+  readonly concurrency: number;
+  /** How many further messages may wait in the listener for a handler. */
+  readonly prefetch: number;
+}
+
+/** A listener that may get messages. */
+export interface ListenerLoad extends ListenerLimits {
+  /** The position of the listener in the order of the names. */
+  readonly rank: number;
+  /** How many messages it holds, including the messages that are planned for it. */
+  readonly held: number;
+}
+
+interface Entry extends ListenerLoad {
+  held: number;
+  /** True if the listener runs a suspect alone. It then gets no other message. */
+  isIsolating: boolean;
+  /** True if `held` and `isIsolating` may differ from the running messages. */
+  isStale: boolean;
+}
+
+/** Where a listener can put a message: on a free handler, or among its prefetched messages. */
+export type Room = "handler" | "prefetch";
+type Position = Pick<ListenerLoad, "held" | "rank">;
+
+const byLoad = (a: Position, b: Position) => a.held - b.held || a.rank - b.rank;
+
+/** What {@linkcode ListenerLoads} needs from its queue. */
+interface RunningMessages {
+  heldBy(holder: string): ReadonlySet<Head>;
+}
+
+export class ListenerLoads {
+  readonly #running: RunningMessages;
+  #limits: readonly ListenerLimits[] = [];
+  #byName = new Map<string, Entry>();
+  #byRank: Entry[] = [];
+  /**
+   * A listener is in `handler` while it has a free handler, then in `prefetch` until it is full.
+   */
+  readonly #withRoom: Record<Room, SortedSet<Position>> = {
+    handler: newSortedSet(byLoad),
+    prefetch: newSortedSet(byLoad),
+  };
+  /**
+   * The listeners with `isStale`. They are sorted again once per hand-out, not once per message.
+   */
+  #stale: Entry[] = [];
+  #isolating = 0;
+
+  constructor(running: RunningMessages) {
+    this.#running = running;
+  }
+
+  /** The number of listeners that may get messages, whether or not they have room now. */
+  get size(): number {
+    return this.#byRank.length;
+  }
+
+  /** How many of the listeners that {@linkcode size} counts run a suspect alone. */
+  get isolating(): number {
+    return this.#isolating;
+  }
+
+  /** Call when a listener gets or loses a message. */
+  markChanged(holder: string): void {
+    const entry = this.#byName.get(holder);
+    if (entry !== undefined) this.#markStale(entry);
+  }
+
+  /**
+   * Brings the loads up to date; call it before each hand-out. `limits` are the queue's listeners,
+   * sorted by name. Pass the same array until a listener changes, and then a new array: only a new
+   * array is read.
+   */
+  refresh(limits: readonly ListenerLimits[]): void {
+    if (limits !== this.#limits) this.#replace(limits);
+    for (let entry; (entry = this.#stale.pop()) !== undefined;) {
+      const held = this.#running.heldBy(entry.name);
+      const isIsolating = held.size === 1 &&
+        held.values().next().value!.isAlone;
+      this.#move(entry, held.size, isIsolating);
+      entry.isStale = false;
+    }
+  }
+
+  #replace(limits: readonly ListenerLimits[]): void {
+    this.#limits = limits;
+    this.#byRank = limits.filter(({ concurrency }) => concurrency > 0)
+      .map(({ name, concurrency, prefetch }, rank) => ({
+        name,
+        concurrency,
+        prefetch,
+        rank,
+        held: 0,
+        isIsolating: false,
+        isStale: true,
+      }));
+    this.#byName = new Map(this.#byRank.map((entry) => [entry.name, entry]));
+    this.#stale = [...this.#byRank];
+    this.#withRoom.handler.clear();
+    this.#withRoom.prefetch.clear();
+    this.#isolating = 0;
+  }
+
+  /**
+   * Of the listeners with this kind of room, the listener that holds the fewest messages. Among
+   * equally busy listeners, it is the first from `firstRank` on, wrapping around at the end.
+   */
+  leastBusy(room: Room, firstRank: number): ListenerLoad | undefined {
+    const listeners = this.#withRoom[room];
+    const first = listeners.minKey();
+    if (first === undefined) return undefined;
+    const { held } = first;
+    const next = first.rank >= firstRank
+      ? first
+      : listeners.nextHigherKey({ held, rank: firstRank - 1 });
+    return this.#byRank[(next?.held === held ? next : first).rank];
+  }
+
+  /** Counts messages that are planned for a listener, until the next {@linkcode refresh}. */
+  plan(listener: ListenerLoad, count: number): void {
+    const entry = this.#byRank[listener.rank]!;
+    this.#move(entry, entry.held + count, false);
+    this.#markStale(entry);
+  }
+
+  /** Counts a listener as running a suspect alone, until the next {@linkcode refresh}. */
+  planAlone(listener: ListenerLoad): void {
+    const entry = this.#byRank[listener.rank]!;
+    this.#move(entry, 1, true);
+    this.#markStale(entry);
+  }
+
+  /** Hides a listener from {@linkcode leastBusy} until the next {@linkcode refresh}. */
+  setAside(listener: ListenerLoad): void {
+    const entry = this.#byRank[listener.rank]!;
+    this.#setOf(entry)?.delete(entry);
+    this.#markStale(entry);
+  }
+
+  #markStale(entry: Entry): void {
+    if (!entry.isStale) this.#stale.push(entry);
+    entry.isStale = true;
+  }
+
+  #move(entry: Entry, held: number, isIsolating: boolean): void {
+    this.#setOf(entry)?.delete(entry);
+    this.#isolating += Number(isIsolating) - Number(entry.isIsolating);
+    entry.held = held;
+    entry.isIsolating = isIsolating;
+    this.#setOf(entry)?.set(entry, undefined);
+  }
+
+  #setOf(entry: Entry): SortedSet<Position> | undefined {
+    const { held, concurrency, prefetch, isIsolating } = entry;
+    if (isIsolating || held >= concurrency + prefetch) return undefined;
+    return held < concurrency
+      ? this.#withRoom.handler
+      : this.#withRoom.prefetch;
+  }
+}

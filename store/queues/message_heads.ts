@@ -1,0 +1,200 @@
+/**
+ * The heads of all messages of a store, in memory: the index of each queue, and the timers that
+ * span all queues. A replica builds them from its disk when it starts (`key_loader.ts`). Afterwards
+ * only `MessageIndex` changes them, which also writes each change to the disk.
+ *
+ * @module
+ */
+
+import { assert } from "../../base/errors.ts";
+import type { Key } from "../range.ts";
+import {
+  compareTexts,
+  hasTimer,
+  type Head,
+  headBytes,
+  newSortedSet,
+  ORDER,
+  timerMsOf,
+} from "./head.ts";
+import { QueueIndex } from "./queue_index.ts";
+
+/** Counts the messages of all queues. */
+export interface MessageTotals {
+  /** The messages that haven't completed, including dead letters. */
+  unfinished: number;
+  /** The completed messages, also if only their id is kept. */
+  completed: number;
+  /** About how much memory all messages take. */
+  bytes: number;
+}
+
+/** The Unix time at which a queue that is held back must hand out messages again. */
+interface Wake {
+  readonly atMs: number;
+  readonly queue: QueueIndex;
+}
+
+export class MessageHeads {
+  readonly totals: MessageTotals = { unfinished: 0, completed: 0, bytes: 0 };
+  readonly #queues = new Map<Key, QueueIndex>();
+  readonly #names = newSortedSet<Key>(compareTexts);
+  /** The delayed and the completed messages, by the Unix time of their next change. */
+  readonly #timers = newSortedSet<Head>(ORDER.timer);
+  /** The running messages that have a timeout, by the log time at which it ends. */
+  readonly #timeouts = newSortedSet<Head>(ORDER.timeout);
+  readonly #wakes = newSortedSet<Wake>((a, b) =>
+    a.atMs - b.atMs || compareTexts(a.queue.queue, b.queue.queue)
+  );
+  readonly #wakeOf = new Map<QueueIndex, Wake>();
+
+  queue(name: Key): QueueIndex | undefined {
+    return this.#queues.get(name);
+  }
+
+  /** The names of the queues from `start` on, ascending. Queues may come and go meanwhile. */
+  *names(start: Key): Generator<Key> {
+    let name = this.#queues.has(start)
+      ? start
+      : this.#names.nextHigherKey(start);
+    for (; name !== undefined; name = this.#names.nextHigherKey(name)) {
+      yield name;
+    }
+  }
+
+  /** Adds a queue without messages. `state` is its encoded `QueueState`, if it has a row. */
+  addQueue(name: Key, state?: Uint8Array): QueueIndex {
+    const queue = new QueueIndex(name, state);
+    this.#queues.set(name, queue);
+    this.#names.set(name, undefined);
+    this.fileWake(queue);
+    return queue;
+  }
+
+  /** Removes a queue that has no messages. */
+  removeQueue(queue: QueueIndex): void {
+    this.#unfileWake(queue);
+    this.#queues.delete(queue.queue);
+    this.#names.delete(queue.queue);
+  }
+
+  /** Call after `state.wakeAtMs` of a queue may have changed. */
+  fileWake(queue: QueueIndex): void {
+    const atMs = queue.state.wakeAtMs;
+    if (atMs === (this.#wakeOf.get(queue)?.atMs ?? 0)) return;
+    this.#unfileWake(queue);
+    if (atMs === 0) return;
+    const wake = { atMs, queue };
+    this.#wakes.set(wake, undefined);
+    this.#wakeOf.set(queue, wake);
+  }
+
+  #unfileWake(queue: QueueIndex): void {
+    const wake = this.#wakeOf.get(queue);
+    if (wake !== undefined) this.#wakes.delete(wake);
+    this.#wakeOf.delete(queue);
+  }
+
+  /** The queues that wait for a time, in the order of these times. */
+  waitingQueues(): QueueIndex[] {
+    return this.#wakes.keysArray().map(({ queue }) => queue);
+  }
+
+  /** Adds a message to its queue, which must exist. */
+  add(head: Head): void {
+    const queue = this.#queueOf(head);
+    // All heads of a queue share one string. A name can be ten times as large as a head.
+    head.queue = queue.queue;
+    queue.addId(head);
+    this.#file(queue, head);
+  }
+
+  /** Changes fields of a message, other than its number, queue and id, and sorts it in again. */
+  change(head: Head, change: Partial<Head>, sizes: PartSizes): void {
+    const queue = this.#queueOf(head);
+    const { isSuccessor = head.isSuccessor } = change;
+    const changesRole = isSuccessor !== head.isSuccessor;
+    if (changesRole) queue.removeId(head);
+    this.#unfile(queue, head);
+    Object.assign(head, change);
+    head.bodyBytes = sizes.body?.length ?? head.bodyBytes;
+    head.noteBytes = sizes.note?.length ?? head.noteBytes;
+    this.#file(queue, head);
+    if (changesRole) queue.addId(head);
+  }
+
+  remove(head: Head): void {
+    const queue = this.#queueOf(head);
+    this.#unfile(queue, head);
+    queue.removeId(head);
+  }
+
+  /** Removes all messages and queues. */
+  clear(): void {
+    Object.assign(this.totals, { unfinished: 0, completed: 0, bytes: 0 });
+    this.#queues.clear();
+    this.#names.clear();
+    this.#timers.clear();
+    this.#timeouts.clear();
+    this.#wakes.clear();
+    this.#wakeOf.clear();
+  }
+
+  #queueOf(head: Head): QueueIndex {
+    const queue = this.#queues.get(head.queue);
+    assert(queue !== undefined, "A message belongs to an unknown queue");
+    return queue;
+  }
+
+  #file(queue: QueueIndex, head: Head): void {
+    queue.file(head);
+    if (hasTimer(head)) this.#timers.set(head, undefined);
+    if (hasTimeout(head)) this.#timeouts.set(head, undefined);
+    this.#count(head, 1);
+  }
+
+  #unfile(queue: QueueIndex, head: Head): void {
+    queue.unfile(head);
+    if (hasTimer(head)) this.#timers.delete(head);
+    if (hasTimeout(head)) this.#timeouts.delete(head);
+    this.#count(head, -1);
+  }
+
+  #count(head: Head, change: 1 | -1): void {
+    if (head.state === "completed") this.totals.completed += change;
+    else this.totals.unfinished += change;
+    this.totals.bytes += change * headBytes(head);
+  }
+
+  /** The Unix time of the first timer of a message or a queue; Infinity if there is none. */
+  get nextDueMs(): number {
+    const head = this.#timers.minKey();
+    const wakeMs = this.#wakes.minKey()?.atMs ?? Infinity;
+    return head === undefined ? wakeMs : Math.min(timerMsOf(head), wakeMs);
+  }
+
+  /** The message or the queue with the first timer, if that is due at the Unix time `wallMs`. */
+  firstDue(wallMs: number): Head | QueueIndex | undefined {
+    const { nextDueMs } = this;
+    if (nextDueMs > wallMs) return undefined;
+    const head = this.#timers.minKey();
+    if (head !== undefined && timerMsOf(head) === nextDueMs) return head;
+    return this.#wakes.minKey()?.queue;
+  }
+
+  /** The running message with the first timeout, if that has ended at the log time `timeMs`. */
+  firstTimedOut(timeMs: number): Head | undefined {
+    const head = this.#timeouts.minKey();
+    return head !== undefined && head.timeoutAtMs <= timeMs ? head : undefined;
+  }
+}
+
+/** The new parts of a message, of which only the sizes matter here. An absent part stays. */
+interface PartSizes {
+  readonly body?: { readonly length: number } | undefined;
+  readonly note?: { readonly length: number } | undefined;
+}
+
+function hasTimeout({ state, timeoutAtMs }: Head): boolean {
+  return state === "running" && timeoutAtMs > 0;
+}

@@ -1,0 +1,294 @@
+/**
+ * Stores the messages of all queues. Every change of a message goes through here, so that the
+ * memory, the disk, the digest and the log for backups always agree. The rules of queues are
+ * elsewhere (`messages.ts`, `hand_out.ts`).
+ *
+ * A message has up to three parts. Its head (`head.ts`) is small, changes often, and is also in
+ * memory. Its body has the value and the options, and its note has errors, progress and result;
+ * these two are only on disk. Messages aren't keys, so their changes take no revision and leave no
+ * history.
+ *
+ * @module
+ */
+
+import { assert } from "../../base/errors.ts";
+import { encode, type Mutable, NO_BYTES } from "../../base/protobuf.ts";
+import {
+  type MessageBody,
+  type MessageNote,
+  readMessageBody,
+  readMessageNote,
+  writeQueueState,
+} from "../../proto/generated/entry.ts";
+import { decodeRow } from "../decode_row.ts";
+import type { Digest } from "../digest.ts";
+import type { Key } from "../range.ts";
+import type { MessageRows, StoreState } from "../rows.ts";
+import type { Head, MessageState } from "./head.ts";
+import type { MessageHeads, MessageTotals } from "./message_heads.ts";
+import { QueueIndex } from "./queue_index.ts";
+
+export { type Head, QueueIndex };
+
+/** Numbers that tell the kinds of changes apart in the digest (`digest.ts`). */
+const DIGEST_KIND = {
+  head: 40,
+  body: 41,
+  note: 42,
+  remove: 43,
+  queue: 44,
+  close: 45,
+  clear: 46,
+} as const;
+/** Stands for each state in the digest. */
+const STATE_CODE: Record<MessageState, number> = {
+  ready: 0,
+  blocked: 1,
+  delayed: 2,
+  running: 3,
+  dead: 4,
+  completed: 5,
+};
+
+/** What changes together with the head of a message. */
+export interface UpdateOptions {
+  /** The encoded `MessageBody`. If absent, the body stays; if empty, it is removed. */
+  readonly body?: Uint8Array | undefined;
+  /** The encoded `MessageNote`. If absent, the note stays; if empty, it is removed. */
+  readonly note?: Uint8Array | undefined;
+  /** True if a restore would undo the change anyway, as with a hand-out. Backups then skip it. */
+  readonly isTransient?: boolean | undefined;
+}
+const ONLY_HEAD: UpdateOptions = {};
+
+/** What {@linkcode MessageIndex} needs from the store. */
+export interface MessageIndexParts {
+  readonly rows: { readonly messages: MessageRows };
+  readonly digest: Digest;
+  readonly state:
+    & Pick<StoreState, "appliedIndex" | "revision" | "restore">
+    & Mutable<Pick<StoreState, "sequence">>;
+}
+
+export class MessageIndex {
+  readonly #rows: MessageRows;
+  readonly #digest: Digest;
+  readonly #state: MessageIndexParts["state"];
+  readonly #heads: MessageHeads;
+
+  /** `heads` is what a `KeyLoader` has loaded from the same rows. */
+  constructor({ rows, digest, state }: MessageIndexParts, heads: MessageHeads) {
+    this.#rows = rows.messages;
+    this.#digest = digest;
+    this.#state = state;
+    this.#heads = heads;
+  }
+
+  get totals(): Readonly<MessageTotals> {
+    return this.#heads.totals;
+  }
+
+  /** The last number that {@linkcode nextSequence} has returned. */
+  get sequence(): number {
+    return this.#state.sequence;
+  }
+
+  /** Returns a number above all earlier ones: for a new message, a turn or a delivery. */
+  nextSequence(): number {
+    return ++this.#state.sequence;
+  }
+
+  /** The index of a queue; undefined unless the queue is open. */
+  queue(name: Key): QueueIndex | undefined {
+    return this.#heads.queue(name);
+  }
+
+  /** The names of the open queues from `start` on, ascending. Queues may come and go meanwhile. */
+  names(start: Key): Iterable<Key> {
+    return this.#heads.names(start);
+  }
+
+  /**
+   * Returns the index of a queue, and creates the index and the queue's row if they are missing.
+   */
+  open(name: Key): QueueIndex {
+    const existing = this.#heads.queue(name);
+    if (existing !== undefined) return existing;
+    const queue = this.#heads.addQueue(name);
+    this.saveState(queue);
+    return queue;
+  }
+
+  /** Writes `queue.state`, and sets the queue's timer to its `wakeAtMs`. Call it after a change. */
+  saveState(queue: QueueIndex): void {
+    const { state } = queue;
+    assert(this.queue(queue.queue) === queue, "A closed queue has changed");
+    this.#heads.fileWake(queue);
+    this.#rows.putQueue(queue.queue, () => encode(writeQueueState, state));
+    const digest = this.#digest;
+    digest.number(DIGEST_KIND.queue);
+    digest.text(queue.queue);
+    digest.number(state.enqueued);
+    digest.number(state.completed);
+    digest.number(state.failed);
+    digest.number(state.term);
+    digest.number(state.closedUntilMs);
+    digest.number(state.drainingSinceMs);
+    digest.number(state.quickUntilMs);
+    digest.number(state.wakeAtMs);
+    // Deliveries only add to the last count of the rate window, so the digest has seen the others.
+    digest.number(state.windowAtMs.length);
+    digest.number(state.windowAtMs.at(-1) ?? 0);
+    digest.number(state.windowCounts.at(-1) ?? 0);
+  }
+
+  /**
+   * Forgets a queue and its counters, unless it still has messages. Call it when a queue has no
+   * listeners and no settings, or each name that was ever used would take memory.
+   */
+  close(queue: QueueIndex): void {
+    if (!queue.isEmpty || this.queue(queue.queue) !== queue) return;
+    this.#heads.removeQueue(queue);
+    this.#rows.removeQueue(queue.queue);
+    this.#digest.number(DIGEST_KIND.close);
+    this.#digest.text(queue.queue);
+  }
+
+  /**
+   * Adds a message, and opens its queue. The index keeps `head`, and sets its `bodyBytes` and
+   * `noteBytes`. The id must be free. `body` and `note` are encoded; empty means none.
+   */
+  add(head: Head, body: Uint8Array, note: Uint8Array = NO_BYTES): void {
+    this.open(head.queue);
+    head.bodyBytes = body.length;
+    head.noteBytes = note.length;
+    this.#heads.add(head);
+    // These fields are left out of the digest of later changes, because they are long.
+    this.#digest.text(head.queue);
+    this.#digest.text(head.id);
+    this.#digest.text(head.orderKey);
+    this.#write(head, {
+      body: body.length > 0 ? body : undefined,
+      note: note.length > 0 ? note : undefined,
+    });
+  }
+
+  /**
+   * Changes a message in place. `change` must not contain the number, the queue or the id, nor the
+   * sizes of the parts, which follow from `options`.
+   */
+  update(
+    head: Head,
+    change: Partial<Head>,
+    options: UpdateOptions = ONLY_HEAD,
+  ): void {
+    this.#heads.change(head, change, options);
+    this.#write(head, options);
+  }
+
+  #write(head: Head, { body, note, isTransient }: UpdateOptions): void {
+    const { number } = head;
+    if (body !== undefined) this.#writePart(number, "body", body);
+    if (note !== undefined) this.#writePart(number, "note", note);
+    this.#rows.putHead(head);
+    this.#digestHead(head);
+    if (isTransient !== true) this.#log(number, head, body, note);
+  }
+
+  #writePart(number: number, part: "body" | "note", data: Uint8Array): void {
+    this.#rows.putPart(number, part, data);
+    this.#digest.number(DIGEST_KIND[part]);
+    this.#digest.bytes(data);
+  }
+
+  #digestHead(head: Head): void {
+    const digest = this.#digest;
+    digest.number(DIGEST_KIND.head);
+    digest.number(head.number);
+    digest.number(
+      STATE_CODE[head.state] << 2 | Number(head.isAlone) << 1 |
+        Number(head.isSuccessor),
+    );
+    digest.number(head.turn);
+    digest.number(head.priority);
+    digest.number(head.dueAtMs);
+    digest.number(head.delivery);
+    digest.text(head.holder);
+    digest.number(head.attempts);
+    digest.number(head.failures);
+    digest.number(head.losses);
+    digest.number(head.crashes);
+    digest.number(head.timeoutAtMs);
+    digest.number(head.keptUntilMs);
+  }
+
+  /** Removes a message with all its parts. Its queue stays open. */
+  remove(head: Head): void {
+    this.#heads.remove(head);
+    this.#rows.remove(head);
+    this.#digest.number(DIGEST_KIND.remove);
+    this.#digest.number(head.number);
+    this.#log(head.number, null, undefined, undefined);
+  }
+
+  /** Removes all messages and queues, for a restore. */
+  clear(): void {
+    this.#heads.clear();
+    this.#rows.clear();
+    this.#digest.number(DIGEST_KIND.clear);
+  }
+
+  /**
+   * Records a change for `backup --follow`. What a restore loads isn't recorded: after a restore, a
+   * backup copies all messages anyway.
+   */
+  #log(
+    number: number,
+    head: Head | null,
+    body: Uint8Array | undefined,
+    note: Uint8Array | undefined,
+  ): void {
+    const { appliedIndex, revision, restore } = this.#state;
+    if (restore?.isLoading) return;
+    const index = appliedIndex + 1;
+    this.#rows.log({ index, revision, number, head, body, note });
+  }
+
+  /** Reads the body of a message; null if it has none. Throws `DkvError` DATA_CORRUPT. */
+  body(head: Head): MessageBody | null {
+    if (head.bodyBytes === 0) return null;
+    return decodeRow(readMessageBody, this.#rows.readPart(head.number, "body"));
+  }
+
+  /** Reads the note of a message; null if it has none. Throws `DkvError` DATA_CORRUPT. */
+  note(head: Head): MessageNote | null {
+    if (head.noteBytes === 0) return null;
+    return decodeRow(readMessageNote, this.#rows.readPart(head.number, "note"));
+  }
+
+  /** The Unix time from which {@linkcode firstDue} returns something; Infinity if never. */
+  get nextDueMs(): number {
+    return this.#heads.nextDueMs;
+  }
+
+  /**
+   * What has been due the longest at the Unix time `wallMs`: a delayed message, a completed message
+   * whose time is over, or a queue whose `wakeAtMs` has come. The caller must change or remove it,
+   * or the next call returns it again.
+   */
+  firstDue(wallMs: number): Head | QueueIndex | undefined {
+    return this.#heads.firstDue(wallMs);
+  }
+
+  /**
+   * A running message whose `timeoutAtMs` has come at the log time `timeMs`, the earliest first.
+   */
+  firstTimedOut(timeMs: number): Head | undefined {
+    return this.#heads.firstTimedOut(timeMs);
+  }
+
+  /** The queues whose `wakeAtMs` is set, in the order of these times. */
+  waitingQueues(): QueueIndex[] {
+    return this.#heads.waitingQueues();
+  }
+}

@@ -1,0 +1,249 @@
+/**
+ * The messages of one queue in memory: by id, by state, by listener and by order key. Each
+ * operation takes at most logarithmic time. Everything here follows from the heads of the messages,
+ * so a replica that loads the heads from its disk gets the same answers as the others.
+ *
+ * @module
+ */
+
+import { assert } from "../../base/errors.ts";
+import { type Mutable, NO_BYTES } from "../../base/protobuf.ts";
+import {
+  type QueueState,
+  readQueueState,
+} from "../../proto/generated/entry.ts";
+import { decodeRow } from "../decode_row.ts";
+import type { Key } from "../range.ts";
+import {
+  cursorOf,
+  EMPTY_HEAD,
+  type Head,
+  headAtCursor,
+  isSuspect,
+  keptBytesOf,
+  type MessageState,
+  newSortedSet,
+  ORDER,
+  type SortedSet,
+} from "./head.ts";
+import { ListenerLoads } from "./listener_loads.ts";
+
+const NO_HEADS: ReadonlySet<Head> = new Set();
+
+export class QueueIndex {
+  /** The name of the queue. */
+  readonly queue: Key;
+  /** Counters and timers of the queue. Call `MessageIndex.saveState` after a change. */
+  readonly state: Mutable<QueueState>;
+  /** The queue's listeners, sorted by how busy they are. */
+  readonly listeners: ListenerLoads = new ListenerLoads(this);
+  readonly #byId = new Map<string, Head>();
+  readonly #successors = new Map<string, Head>();
+  /** The messages in each state. `ready` lacks the suspects, and `completed` the bare ids. */
+  readonly #byState: Record<MessageState, SortedSet<Head>> = {
+    ready: newSortedSet<Head>(ORDER.ready),
+    delayed: newSortedSet<Head>(ORDER.delayed),
+    blocked: newSortedSet<Head>(ORDER.blocked),
+    running: newSortedSet<Head>(ORDER.running),
+    dead: newSortedSet<Head>(ORDER.turn),
+    completed: newSortedSet<Head>(ORDER.turn),
+  };
+  /** The ready suspects. They are apart, so that a hand-out can skip any number of them at once. */
+  readonly #suspects = newSortedSet<Head>(ORDER.ready);
+  /** The ready, delayed and running messages that have an order key. */
+  readonly #orderKeyOwners = newSortedSet<Head>(ORDER.orderKey);
+  /** The running messages, by the name of their listener. */
+  readonly #held = new Map<string, Set<Head>>();
+  /** For each NAME, the number of unfinished messages with an id of the form NAME@…. */
+  readonly #occurrences = new Map<string, number>();
+  #keptBytes = 0;
+
+  /** `state` is the queue's encoded `QueueState`, if it has a row. */
+  constructor(queue: Key, state: Uint8Array = NO_BYTES) {
+    this.queue = queue;
+    this.state = decodeRow(readQueueState, state);
+  }
+
+  /** True if the queue has no message, and keeps no id of a completed message. */
+  get isEmpty(): boolean {
+    return this.#byId.size === 0 && this.#successors.size === 0;
+  }
+
+  /** The size of the completed messages that are kept, as `keptBytesOf` counts it. */
+  get keptBytes(): number {
+    return this.#keptBytes;
+  }
+
+  /** The message with an id, in any state, even if only its id is kept. Never a successor. */
+  find(id: string): Head | undefined {
+    return this.#byId.get(id);
+  }
+
+  /** The message that was enqueued with `rerun`, and waits for the running message with its id. */
+  successorOf(id: string): Head | undefined {
+    return this.#successors.get(id);
+  }
+
+  /**
+   * The number of messages in a state. A completed message doesn't count if only its id is kept.
+   */
+  count(state: MessageState): number {
+    const suspects = state === "ready" ? this.#suspects.size : 0;
+    return this.#byState[state].size + suspects;
+  }
+
+  /** The first message that {@linkcode inOrder} would yield. */
+  first(state: MessageState): Head | undefined {
+    const first = this.#byState[state].minKey();
+    return state === "ready"
+      ? firstReady(first, this.#suspects.minKey())
+      : first;
+  }
+
+  /**
+   * Yields the messages in a state, in the order of that state (`ORDER` in `head.ts`). It begins at
+   * `cursor`, which includes the message from which {@linkcode cursorOf} made it; a malformed
+   * cursor means the beginning. The caller may change or remove messages meanwhile.
+   */
+  *inOrder(state: MessageState, cursor = ""): Generator<Head> {
+    const start = headAtCursor(cursor);
+    let head = start === null
+      ? this.first(state)
+      : this.#after(state, { ...start, number: start.number - 1 });
+    while (head !== undefined) {
+      // The search continues from a copy, because the caller may move the message.
+      const position = { ...head };
+      yield head;
+      head = this.#after(state, position);
+    }
+  }
+
+  /** The first ready message whose priority is below the given one. */
+  firstReadyBelow(priority: number): Head | undefined {
+    return this.#after("ready", { ...EMPTY_HEAD, priority, turn: Infinity });
+  }
+
+  #after(state: MessageState, position: Head): Head | undefined {
+    const next = this.#byState[state].nextHigherKey(position);
+    if (state !== "ready") return next;
+    return firstReady(next, this.#suspects.nextHigherKey(position));
+  }
+
+  /** The position of a message within its state, for {@linkcode inOrder}. */
+  cursorOf(head: Head): string {
+    return cursorOf(head);
+  }
+
+  /** The ready messages that are suspects, in order. The queue must not change meanwhile. */
+  suspects(): IterableIterator<Head> {
+    return this.#suspects.keys();
+  }
+
+  /** The ready messages that aren't suspects, in order. The queue must not change meanwhile. */
+  unsuspected(): IterableIterator<Head> {
+    return this.#byState.ready.keys();
+  }
+
+  /**
+   * The running messages of a listener. The order of the set differs between replicas: sort the
+   * messages by `delivery` before their order decides anything.
+   */
+  heldBy(holder: string): ReadonlySet<Head> {
+    return this.#held.get(holder) ?? NO_HEADS;
+  }
+
+  /** True if a message with this order key is ready, delayed or running. */
+  isOrderKeyTaken(orderKey: string): boolean {
+    const position = { ...EMPTY_HEAD, orderKey, number: -1 };
+    return this.#orderKeyOwners.nextHigherKey(position)?.orderKey === orderKey;
+  }
+
+  /** The message that has waited longest for an order key. Never a successor. */
+  firstBlocked(orderKey: string): Head | undefined {
+    const position = { ...EMPTY_HEAD, orderKey, arrival: -1 };
+    const head = this.#byState.blocked.nextHigherKey(position);
+    return head?.orderKey === orderKey && !head.isSuccessor ? head : undefined;
+  }
+
+  /** How many messages of a schedule haven't completed. Their ids are `SCHEDULE@TIME`. */
+  occurrences(schedule: string): number {
+    return this.#occurrences.get(schedule) ?? 0;
+  }
+
+  /** Makes a message findable by its id, which must be free. Only for `message_heads.ts`. */
+  addId(head: Head): void {
+    const heads = head.isSuccessor ? this.#successors : this.#byId;
+    const before = heads.size;
+    heads.set(head.id, head);
+    assert(heads.size > before, "Two messages of a queue have the same id");
+  }
+
+  /** Reverses {@linkcode addId}. */
+  removeId(head: Head): void {
+    (head.isSuccessor ? this.#successors : this.#byId).delete(head.id);
+  }
+
+  /**
+   * Sorts a message into its state. The head must not change until {@linkcode unfile}, or it would
+   * no longer be found. Only for `message_heads.ts`.
+   */
+  file(head: Head): void {
+    const { state } = head;
+    if (state === "completed") {
+      if (head.keptUntilMs === 0) return;
+      this.#keptBytes += keptBytesOf(head);
+    } else this.#countOccurrence(head.id, 1);
+    this.#setOf(head).set(head, undefined);
+    if (ownsOrderKey(head)) this.#orderKeyOwners.set(head, undefined);
+    if (state !== "running") return;
+    const held = this.#held.get(head.holder);
+    if (held !== undefined) held.add(head);
+    else this.#held.set(head.holder, new Set<Head>().add(head));
+    this.listeners.markChanged(head.holder);
+  }
+
+  /** Reverses {@linkcode file}. */
+  unfile(head: Head): void {
+    const { state } = head;
+    if (state === "completed") {
+      if (head.keptUntilMs === 0) return;
+      this.#keptBytes -= keptBytesOf(head);
+    } else this.#countOccurrence(head.id, -1);
+    const wasFiled = this.#setOf(head).delete(head);
+    assert(wasFiled, "A message has changed without its index");
+    if (ownsOrderKey(head)) this.#orderKeyOwners.delete(head);
+    if (state !== "running") return;
+    const held = this.#held.get(head.holder)!;
+    if (held.size > 1) held.delete(head);
+    else this.#held.delete(head.holder);
+    this.listeners.markChanged(head.holder);
+  }
+
+  #setOf(head: Head): SortedSet<Head> {
+    const isApart = head.state === "ready" && isSuspect(head);
+    return isApart ? this.#suspects : this.#byState[head.state];
+  }
+
+  #countOccurrence(id: string, change: 1 | -1): void {
+    if (!id.includes("@")) return;
+    const schedule = id.slice(0, id.lastIndexOf("@"));
+    const count = this.occurrences(schedule) + change;
+    if (count > 0) this.#occurrences.set(schedule, count);
+    else this.#occurrences.delete(schedule);
+  }
+}
+
+/** Of two ready messages, each of which may be missing, the message whose turn comes first. */
+export function firstReady(
+  a: Head | undefined,
+  b: Head | undefined,
+): Head | undefined {
+  if (a === undefined || b === undefined) return a ?? b;
+  return ORDER.ready(a, b) < 0 ? a : b;
+}
+
+/** True if later messages with the order key of this message must wait for it. */
+function ownsOrderKey({ orderKey, state }: Head): boolean {
+  return orderKey !== "" &&
+    (state === "ready" || state === "running" || state === "delayed");
+}
