@@ -401,6 +401,11 @@ export const LIMITS = {
    * `dkv backup --follow` resumes. Lease renewals fill it fastest.
    */
   timelineBytesMax: 64 * MIB,
+  /**
+   * The size of a replica's log of the changes of queued messages, from which `dkv backup --follow`
+   * resumes. It is on disk, and doesn't count against quotas.
+   */
+  messageLogBytesMax: 128 * MIB,
   /** One frame between nodes. */
   peerFrameBytesMax: FRAME_BYTES,
   /** Unacknowledged frames to one peer. */

@@ -140,6 +140,11 @@ export class Writer {
     return message;
   }
 
+  /** The size of the message so far. */
+  get length(): number {
+    return this.#at - this.#start;
+  }
+
   /**
    * Returns the message as a temporary view. Unlike after `finish`, the next `reset` lets later
    * messages overwrite it.

@@ -1,13 +1,18 @@
 /**
- * The encoding of the SQLite rows of leases, sessions, users and the catalogue, each with a
- * checksum. `version_block.ts` encodes the versions of keys.
+ * The encoding of the SQLite rows of leases, sessions, users, queues and the catalogue, each with
+ * a checksum. `version_block.ts` encodes the versions of keys.
  *
  * @module
  */
 
 import { crc32 } from "node:zlib";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
-import type { CatalogueRow, LeaseRow, SessionRow } from "../../store/rows.ts";
+import type {
+  CatalogueRow,
+  LeaseRow,
+  QueueRow,
+  SessionRow,
+} from "../../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 
@@ -28,10 +33,11 @@ interface Records {
   session: SessionRow;
   user: UserRow;
   catalogue: CatalogueRow;
+  queue: QueueRow & { readonly kind: "queue" };
 }
 export type RecordTable = keyof Records;
 export type RecordRow = Records[RecordTable];
-export const RECORD_TABLES = ["session", "user", "catalogue"] as const;
+export const RECORD_TABLES = ["session", "user", "catalogue", "queue"] as const;
 
 export const TABLE_OF_KIND: Readonly<Record<RecordRow["kind"], RecordTable>> = {
   session: "session",
@@ -41,6 +47,7 @@ export const TABLE_OF_KIND: Readonly<Record<RecordRow["kind"], RecordTable>> = {
   group: "catalogue",
   drainingNode: "catalogue",
   alarm: "catalogue",
+  queue: "queue",
 };
 
 export type RecordColumns = [
@@ -59,6 +66,18 @@ export type TimelineColumns = [
   revision: number,
   timeMs: number,
   offsetBytes: number,
+];
+
+/** The columns of the tables `message_head`, `message_body` and `message_note`. */
+export type MessageColumns = [number: number, crc: number, data: Uint8Array];
+
+/** The columns of table `message_log`. `bytes` estimates the space that the row takes. */
+export type MessageLogColumns = [
+  lastIndex: number,
+  timeMs: number,
+  bytes: number,
+  crc: number,
+  data: Uint8Array,
 ];
 
 /**

@@ -50,6 +50,14 @@ const recordSchema = (table: string) => `
     PRIMARY KEY (kind, name)
   ) STRICT, WITHOUT ROWID;`;
 
+const messageSchema = (table: string) => `
+  CREATE TABLE ${table} (
+    number INTEGER PRIMARY KEY, crc INTEGER NOT NULL, data BLOB NOT NULL
+  ) STRICT;`;
+
+/** How many rows of messages one statement inserts. That takes half the time of single inserts. */
+export const MESSAGE_INSERT_ROWS = 16;
+
 const SCHEMA = `
 CREATE TABLE state (
   name TEXT PRIMARY KEY, data TEXT NOT NULL, crc INTEGER NOT NULL
@@ -67,6 +75,11 @@ ${RECORD_TABLES.map(recordSchema).join("")}
   crc INTEGER NOT NULL, data BLOB NOT NULL, last_index INTEGER PRIMARY KEY,
   after_index INTEGER NOT NULL, revision INTEGER NOT NULL, time_ms INTEGER NOT NULL,
   offset_bytes INTEGER NOT NULL
+) STRICT;
+${["message_head", "message_body", "message_note"].map(messageSchema).join("")}
+CREATE TABLE message_log (
+  last_index INTEGER PRIMARY KEY, time_ms INTEGER NOT NULL, bytes INTEGER NOT NULL,
+  crc INTEGER NOT NULL, data BLOB NOT NULL
 ) STRICT;
 `;
 
@@ -257,6 +270,7 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
     location: rows<[number, string, path: string]>("PRAGMA database_list"),
     walFrames: rows<WalColumns>("PRAGMA wal_checkpoint(NOOP)"),
     ...rowStatements({ write, rows }),
+    ...messageStatements({ write, rows }),
     stateAll: rows<[string, unknown, number]>(
       "SELECT name, data, crc FROM state",
     ),
@@ -281,10 +295,13 @@ const PACKED_BLOCK =
   "unhex(printf('%016x%08x%08x%08x%08x', position, crc, value_crc, " +
   "length(meta), length(value))) || meta || value";
 
-function rowStatements({ write, rows }: {
+/** Prepares a statement that changes rows, or a query. */
+interface Preparer {
   write(text: string): WriteStatement;
   rows<Columns>(text: string): Query<Columns>;
-}) {
+}
+
+function rowStatements({ write, rows }: Preparer) {
   const records = (table: row.RecordTable) => ({
     put: write(`INSERT OR REPLACE INTO ${table} VALUES (?, ?, ?, ?)`),
     remove: write(`DELETE FROM ${table} WHERE kind = ? AND name = ?`),
@@ -330,6 +347,8 @@ function rowStatements({ write, rows }: {
     session: records("session"),
     user: records("user"),
     catalogue: records("catalogue"),
+    queue: records("queue"),
+    queueClear: write("DELETE FROM queue"),
     timelinePut: write("INSERT INTO timeline VALUES (?, ?, ?, ?, ?, ?, ?)"),
     timelineRemove: write("DELETE FROM timeline WHERE last_index <= ?"),
     timelineAfter: rows<row.TimelineColumns>(
@@ -338,5 +357,52 @@ function rowStatements({ write, rows }: {
     timelineLast: rows<row.TimelineColumns>(
       "SELECT * FROM timeline ORDER BY last_index DESC LIMIT 1",
     ),
+  };
+}
+
+function messageStatements({ write, rows }: Preparer) {
+  const statementsOf = (table: string) => {
+    const insert = (count: number) =>
+      write(
+        `INSERT OR REPLACE INTO ${table} VALUES ${
+          new Array(count).fill("(?, ?, ?)").join()
+        }`,
+      );
+    const select = (condition: string) =>
+      rows<row.MessageColumns>(`SELECT * FROM ${table} WHERE ${condition}`);
+    return {
+      put: insert(1),
+      putMany: insert(MESSAGE_INSERT_ROWS),
+      // Takes the numbers as a JSON array.
+      remove: write(
+        `DELETE FROM ${table} WHERE number IN (SELECT atom FROM json_each(?))`,
+      ),
+      clear: write(`DELETE FROM ${table}`),
+      get: select("number = ?"),
+      page: select("number > ? ORDER BY number LIMIT ?"),
+      range: select("number > ? AND number <= ?"),
+    };
+  };
+  const nextBlock =
+    "FROM message_log WHERE last_index > ? ORDER BY last_index LIMIT 1";
+  return {
+    message: {
+      head: statementsOf("message_head"),
+      body: statementsOf("message_body"),
+      note: statementsOf("message_note"),
+    },
+    // A flush can come between the writes of a message's parts, so any table may have the highest.
+    messageNumberMax: rows<[number]>(
+      "SELECT max((SELECT ifnull(max(number), 0) FROM message_head), " +
+        "(SELECT ifnull(max(number), 0) FROM message_body), " +
+        "(SELECT ifnull(max(number), 0) FROM message_note))",
+    ),
+    messageLogPut: write("INSERT INTO message_log VALUES (?, ?, ?, ?, ?)"),
+    messageLogRemove: write("DELETE FROM message_log WHERE last_index <= ?"),
+    messageLogAfter: rows<row.MessageLogColumns>(`SELECT * ${nextBlock}`),
+    messageLogSummary: rows<[lastIndex: number, timeMs: number, bytes: number]>(
+      `SELECT last_index, time_ms, bytes ${nextBlock}`,
+    ),
+    messageLogBytes: rows<[number]>("SELECT total(bytes) FROM message_log"),
   };
 }

@@ -54,6 +54,9 @@ import type { UserRow } from "../../proto/generated/entry.ts";
 import { corruptError, isFull, translateError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
 import type { OnDurable } from "./journal.ts";
+import { MessageLog, type MessageLogBlock } from "./message_log.ts";
+import { SqliteMessageRows } from "./message_rows.ts";
+import { MessageTable } from "./message_table.ts";
 import { RedoLog, type WriteStatement } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
 import {
@@ -117,7 +120,7 @@ const FULL_COMMIT_BYTES = 1024 * 1024;
 
 /** An open SQLite file. */
 export class SqliteRows implements Rows {
-  declare readonly messages: Rows["messages"];
+  readonly messages: SqliteMessageRows;
   readonly #options: SqliteRowsOptions;
   readonly #path: string;
   #db!: DatabaseSync;
@@ -153,6 +156,11 @@ export class SqliteRows implements Rows {
   constructor(options: SqliteRowsOptions) {
     this.#options = options;
     this.#path = options.path;
+    this.messages = new SqliteMessageRows({
+      path: options.path,
+      run: (run) => this.#run(run),
+      changed: () => this.#dirty = true,
+    });
     this.#open(options.image);
   }
 
@@ -272,20 +280,34 @@ export class SqliteRows implements Rows {
    * the changes of leases, users and the catalogue that the entry has made.
    */
   endEntry(state: StoreState): void {
-    this.#write(() => this.#timeline.endEntry(state));
+    this.#write(() => {
+      this.#timeline.endEntry(state);
+      this.messages.endEntry(state);
+    });
   }
 
   /**
-   * Writes the buffered versions and timeline events to their tables. Backups read only the tables,
-   * and would otherwise miss the newest entries.
+   * Writes the buffered versions, timeline events and changes of messages to their tables. Backups
+   * read only the tables, and would otherwise miss the newest entries.
    */
   endBlocks(): void {
     this.#flushVersions();
     this.#run(() => this.#timeline.flush());
+    this.messages.endLogBlock();
   }
 
   versionBlocks(range: BlockRange): BlockPage {
     return this.#run(() => this.#versions.blocks(range));
+  }
+
+  /** An encoded MessagePage with the first messages of a range of numbers. */
+  messagePage(range: BlockRange): BlockPage {
+    return this.messages.page(range);
+  }
+
+  /** See {@linkcode MessageLog.after}. */
+  messageLogAfter(index: number): MessageLogBlock | "end" | "gap" {
+    return this.messages.logAfter(index);
   }
 
   timelineAfter(index: number): TimelineBlock | null {
@@ -352,7 +374,7 @@ export class SqliteRows implements Rows {
    * because they are written to the write-ahead log first, and then to the file.
    */
   get pendingBytes(): number {
-    return 2 * (this.#redo.bytes + this.#versions.bufferBytes) +
+    return 2 * (this.#changedBytes + this.#versions.bufferBytes) +
       this.#wal.restBytes;
   }
 
@@ -373,7 +395,7 @@ export class SqliteRows implements Rows {
   /** True if the open transaction takes too much memory, or too much space for a full disk. */
   get isCommitOverdue(): boolean {
     return this.#redo.isFull ||
-      this.#redo.bytes >= FULL_COMMIT_BYTES && this.full;
+      this.#changedBytes >= FULL_COMMIT_BYTES && this.full;
   }
 
   /**
@@ -447,9 +469,10 @@ export class SqliteRows implements Rows {
     return pragmaOf(this.#db, "page_count") * pragmaOf(this.#db, "page_size");
   }
 
-  /** Size of the data, including the versions that wait in the buffer, but not the timeline. */
+  /** Size of the data, including what waits in buffers, but not the logs for backups. */
   get usedBytes(): number {
-    return this.bytes - this.freeBytes + this.#versions.bufferBytes -
+    return this.bytes - this.freeBytes + this.#versions.bufferBytes +
+      this.messages.bufferBytes - this.messages.logBytes -
       this.#run(() => this.#timeline.bytes);
   }
 
@@ -521,6 +544,11 @@ export class SqliteRows implements Rows {
 
   // ---------------------------------------------------------------- private
 
+  /** About how many bytes of pages the open transaction changes. */
+  get #changedBytes(): number {
+    return this.#redo.bytes + this.messages.pendingBytes;
+  }
+
   #open(image: Uint8Array | undefined): void {
     this.#run(() => {
       this.#db = openDatabase(this.#path, { ...this.#options, image });
@@ -537,6 +565,7 @@ export class SqliteRows implements Rows {
   #forget(): void {
     this.#timeline = new TimelineTable(this.#sql, this.#path);
     this.#versions = new VersionTable(this.#sql, this.#options);
+    this.messages.reset(this.#sql);
     this.#sessions.clear();
     this.#unsaved.clear();
     this.#clean();
@@ -545,6 +574,7 @@ export class SqliteRows implements Rows {
   /** Resets what is tracked for the open transaction, after that transaction has ended. */
   #clean(): void {
     this.#redo.clear();
+    this.messages.committed();
     this.#isCommitPostponed = this.#hasRestarted = this.#dirty = false;
   }
 
@@ -560,6 +590,7 @@ export class SqliteRows implements Rows {
       reserve?.hasRoomFor(2 * this.#redo.bytes) === false;
     if (isHopeless) return false;
     this.endBlocks();
+    this.messages.flush();
     this.#writeSessions();
     for (const [name, value] of this.#unsaved) {
       const data = JSON.stringify(value);
@@ -567,7 +598,7 @@ export class SqliteRows implements Rows {
     }
     this.#unsaved.clear();
     while (!this.#tryWriting(() => this.#sql.commit.run())) {
-      if (reserve?.release(this.#redo.bytes)) continue;
+      if (reserve?.release(this.#changedBytes)) continue;
       this.#isCommitPostponed = true;
       return false;
     }
@@ -691,6 +722,8 @@ export function verifyDatabase(db: DatabaseSync, path: string): void {
   if (problem !== null) throw corruptError(path, problem);
   const sql = prepareStatements(db, new RedoLog());
   new VersionTable(sql, { path }).verify();
+  new MessageTable(sql, path).verify();
+  new MessageLog(sql, path).verify();
   for (const table of RECORD_TABLES) {
     for (const row of sql[table].all.all()) recordOf(row, { table, path });
   }

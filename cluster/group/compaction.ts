@@ -193,6 +193,11 @@ export class RowRemoval {
     return () => this.#pins.delete(pin);
   }
 
+  /** True while a full backup has pinned {@linkcode ALL_ROWS}. */
+  get areAllRowsPinned(): boolean {
+    return this.#livePins().some(({ revision }) => revision === ALL_ROWS);
+  }
+
   /** True while a client waits for the removal. */
   get isForced(): boolean {
     return this.#isForced;
@@ -248,8 +253,7 @@ export class RowRemoval {
   step(store: CompactableStore, { isDiskFull = false } = {}): boolean {
     const { compactRevision, physicalRevision } = store.state;
     const isUrgent = this.#isForced || isDiskFull;
-    const pinned = this.#pins.values()
-      .filter((pin) => this.timeMs - pin.timeMs < LIMITS.pinnedHistoryMsMax)
+    const pinned = this.#livePins()
       .filter(({ revision }) => revision !== ALL_ROWS || !isUrgent)
       .reduce((min, { revision }) => Math.min(min, revision), compactRevision);
     if (pinned < physicalRevision) return false;
@@ -257,6 +261,12 @@ export class RowRemoval {
     if (store.removeCompacted(STEP_ROWS, pinned)) return this.isDue(store);
     this.#isForced &&= pinned < compactRevision;
     return false;
+  }
+
+  /** The pins that haven't expired. */
+  #livePins() {
+    return this.#pins.values()
+      .filter((pin) => this.timeMs - pin.timeMs < LIMITS.pinnedHistoryMsMax);
   }
 }
 

@@ -70,15 +70,15 @@ export class Housekeeping {
     step({ type: "compacted", index: target });
   }
 
-  /** Shortens the timeline, and deletes one tick's share of the compacted rows if they are due. */
+  /**
+   * Shortens the timeline and the message log, and deletes one tick's share of the compacted rows
+   * if they are due.
+   */
   removeRows(): void {
-    const { disk, jobs, logClock, outputs, settings, store } = this.#options;
+    const { disk, jobs, logClock, outputs, store } = this.#options;
     const { rowRemoval } = this;
-    disk.rows.pruneTimeline({
-      revision: store().state.physicalRevision,
-      timeMs: logClock.timeMs - settings.historyMs,
-    }, { isDiskFull: outputs.writeRefusal() !== null });
     rowRemoval.timeMs = logClock.timeMs;
+    this.#pruneBackupLogs();
     if (!rowRemoval.isDue(store())) return;
     let stepsLeft = rowRemoval.stepsInTick(store());
     jobs.run("removeRows", () => {
@@ -88,6 +88,21 @@ export class Housekeeping {
       const hasMore = rowRemoval.step(store(), { isDiskFull });
       disk.saveStoreState(store().state);
       return hasMore && (--stepsLeft > 0 || isDiskFull);
+    });
+  }
+
+  /** Shortens the two logs from which incremental backups continue. */
+  #pruneBackupLogs(): void {
+    const { disk, logClock, outputs, settings, store } = this.#options;
+    const timeMs = logClock.timeMs - settings.historyMs;
+    const isDiskFull = outputs.writeRefusal() !== null;
+    const revision = store().state.physicalRevision;
+    disk.rows.pruneTimeline({ revision, timeMs }, { isDiskFull });
+    // A full backup needs all changes of messages since it began, however many they are.
+    if (this.rowRemoval.areAllRowsPinned && !isDiskFull) return;
+    disk.rows.messages.pruneLog({
+      timeMs,
+      isDiskTight: isDiskFull || outputs.isDiskTight(),
     });
   }
 }
