@@ -34,6 +34,7 @@ import {
   type CronTimer,
   unplannedTimers,
 } from "./store/queues/schedules.ts";
+import { QueueReader } from "./store/queues/reader.ts";
 import { Queues } from "./store/queues/queues.ts";
 import {
   isWithin,
@@ -121,6 +122,8 @@ export class Store {
   readonly eventHistory: EventHistory;
   /** Finds the definitions of secondary indexes. */
   readonly indexes: IndexReader;
+  /** Reads the queues. */
+  readonly queues: QueueReader;
   readonly #parts: StoreParts;
   readonly #index: KeyIndex;
   readonly #mvcc: Mvcc;
@@ -163,6 +166,7 @@ export class Store {
     const keyHistory = this.keyHistory = new KeyHistory(forReaders);
     this.eventHistory = new EventHistory({ ...forReaders, keyHistory });
     this.indexes = new IndexReader(mvcc);
+    this.queues = new QueueReader({ keys: visible });
     const users = new Users(base);
     const catalogue = new Catalogue(base);
     const pace = new Pace();
@@ -329,6 +333,7 @@ export class Store {
   apply(entry: AppliedEntry): Applied {
     this.beginStep(Infinity);
     const results = allSteps(this.#entrySteps(entry));
+    this.takeQueueSignals();
     return { results, events: this.takeEvents() };
   }
 
@@ -363,6 +368,14 @@ export class Store {
    */
   takeEvents(): WatchEvent[] {
     return this.#parts.keys.takeEvents();
+  }
+
+  /**
+   * Returns the topics (`store/queues/topics.ts`) of the changes of queues since the last call.
+   * Pass them to `QueueSignals.publish` after each log entry.
+   */
+  takeQueueSignals(): Iterable<string> {
+    return this.#parts.queues.topics.take();
   }
 
   *#entrySteps(

@@ -55,6 +55,7 @@ import {
   ownStatement,
   type ParallelReader,
 } from "../cluster/group/parallel_read.ts";
+import type { QueueSignals } from "../cluster/group/queue_signals.ts";
 import type { ReadGate, WaitingReader } from "../cluster/group/read_gate.ts";
 import { gateOf, type ReadableReplica, sharedCatchUp, waitAt } from "./gate.ts";
 import {
@@ -82,6 +83,7 @@ interface ServedReplica extends ParallelReader {
   >;
   readonly configuration: Configuration;
   readonly watchers: Pick<Watchers, "add">;
+  readonly queueSignals: Pick<QueueSignals, "subscribe">;
   readonly divergence: DkvError | null;
   readonly lacksLeader: boolean;
   readonly wallMs: number;
@@ -539,6 +541,11 @@ export class KeyValueService {
     const { range, caller } = options;
     this.admission.check({ type: "read", range }, caller);
     return this.#group.watchers.add({ ...PLAIN, ...options });
+  }
+
+  /** Tells streams when queues have changed. */
+  get queueSignals(): Pick<QueueSignals, "subscribe"> {
+    return this.#group.queueSignals;
   }
 
   /** Call when a watch that has refused events can take more. */

@@ -27,6 +27,7 @@ import type { Job, Jobs } from "./jobs.ts";
 import type { LogClock } from "./log_clock.ts";
 import type { Pacing } from "./pacing.ts";
 import type { Proposals } from "./proposals.ts";
+import { QueueSignals } from "./queue_signals.ts";
 
 /** A step applies entries until their size reaches this, unless an entry pauses before. */
 const APPLY_STEP_BYTES = 64 * 1024;
@@ -65,6 +66,7 @@ export interface ApplierOptions {
 /** Owns the store of a replica, and brings the store up to the commit index. */
 export class Applier {
   readonly watchers: Watchers;
+  readonly queueSignals = new QueueSignals();
   readonly #options: ApplierOptions;
   readonly #stepLimits: StepLimits;
   #store: Store;
@@ -169,6 +171,7 @@ export class Applier {
     this.#appliedTerm = term;
     logClock.set(this.#store.state.timeMs);
     this.watchers.replaceStore(this.#store);
+    this.queueSignals.publishAll();
     outputs.usersChanged();
     proposals.settleSubmittedUnknown();
   }
@@ -242,6 +245,7 @@ export class Applier {
     }
     this.watchers.publish(store.takeEvents(), this.#stepLimits.eventsKeptMax);
     if (!done) return false;
+    this.queueSignals.publish(store.takeQueueSignals());
     this.#commandsApplied += results.length;
     for (const { origin, id, result } of results) {
       if (origin === ownOrigin) proposals.settle(id, result);

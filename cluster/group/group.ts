@@ -45,6 +45,7 @@ import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";
 import type { RowRemoval } from "./compaction.ts";
+import type { QueueSignals } from "./queue_signals.ts";
 import { refusalError } from "./forwarded_proposals.ts";
 import {
   type GroupOptions,
@@ -76,6 +77,7 @@ export class Group {
   /** The limits for pending requests and watches, shared with the database's other shards. */
   readonly budgets: GroupBudgets;
   readonly watchers: Watchers;
+  readonly queueSignals: QueueSignals;
   readonly rowRemoval: RowRemoval;
   readonly stateCheck: StateCheck;
   readonly leadership: Leadership;
@@ -115,6 +117,7 @@ export class Group {
     });
     this.budgets = parts.budgets;
     this.watchers = parts.applier.watchers;
+    this.queueSignals = parts.applier.queueSignals;
     this.rowRemoval = parts.housekeeping.rowRemoval;
     this.stateCheck = parts.stateCheck;
     this.leadership = parts.leadership;

@@ -9,9 +9,9 @@ import { DkvError } from "../../base/errors.ts";
 import type { Store, StoreState } from "../../store.ts";
 import type { Caller } from "../../store/caller.ts";
 import type { Footprint } from "../../store/footprint.ts";
+import type { QueueReader } from "../../store/queues/reader.ts";
 import { HistoryView } from "../../store/reads/history.ts";
 import { LeaseView } from "../../store/reads/lease_view.ts";
-import { QueueView } from "../../store/reads/queue_view.ts";
 import { View, type ViewOptions } from "../../store/reads/view.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";
@@ -80,8 +80,9 @@ export class Views implements Disposable {
     return new LeaseView(this.#store, options);
   }
 
-  get queues(): QueueView {
-    return new QueueView(() => this.#store().ranges, this.#replica);
+  /** Valid only during the current step of the read. */
+  get queues(): QueueReader {
+    return this.#store().queues;
   }
 
   get timeline(): TimelineView {

@@ -57,6 +57,7 @@ export const KIND = {
   listener: "l",
   schedule: "c",
   timer: "t",
+  settings: "o",
 } as const;
 
 const QUEUE_KEYS = bookkeepingKey("queue", "");

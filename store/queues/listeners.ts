@@ -31,12 +31,14 @@ import {
   idOf,
   KIND,
   listenerOf,
+  queueOf,
   type QueueWriter,
   rangeWith,
   readStored,
   SUSPECTS,
 } from "./keys.ts";
 import { type Messages, readMessage, type Release } from "./messages.ts";
+import { TOPIC, type Topics } from "./topics.ts";
 import type { Key } from "../range.ts";
 
 /**
@@ -104,6 +106,7 @@ export function heldKey(
 export class Listeners {
   readonly #writer: QueueWriter;
   readonly #messages: Messages;
+  readonly #topics: Topics;
   /**
    * The cached state of each queue with listeners, by the queue's base (the prefix of its keys).
    */
@@ -114,7 +117,8 @@ export class Listeners {
    */
   readonly #changed = new Set<Key>();
 
-  constructor(writer: QueueWriter, messages: Messages) {
+  constructor(writer: QueueWriter, messages: Messages, topics: Topics) {
+    this.#topics = topics;
     this.#writer = writer;
     this.#messages = messages;
   }
@@ -125,6 +129,7 @@ export class Listeners {
    */
   onReady(base: Key, key: Key): void {
     this.#changed.add(base);
+    this.#topics.add(TOPIC.ready(queueOf(base)));
     const cached = this.#cache.get(base);
     if (cached !== undefined && key < cached.readyFrom) cached.readyFrom = key;
   }
@@ -341,6 +346,7 @@ export class Listeners {
       base + KIND.running + listener.name + idOf(base, ready.key),
     );
     listener.running++;
+    this.#topics.add(TOPIC.delivered(queueOf(base), listener.name));
   }
 }
 

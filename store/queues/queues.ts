@@ -14,12 +14,14 @@ import { baseOfKey, basesIn, isQueueKey, KIND, QueueWriter } from "./keys.ts";
 import { Listeners } from "./listeners.ts";
 import { Messages } from "./messages.ts";
 import { Schedules } from "./schedules.ts";
+import { Topics } from "./topics.ts";
 
 export class Queues {
   readonly writer: QueueWriter;
   readonly messages: Messages;
   readonly listeners: Listeners;
   readonly schedules: Schedules;
+  readonly topics = new Topics();
   readonly #keys: Keys;
 
   constructor(parts: { mvcc: Mvcc; keys: Keys }) {
@@ -29,7 +31,7 @@ export class Queues {
       writer,
       (base, key) => this.listeners.onReady(base, key),
     );
-    this.listeners = new Listeners(writer, this.messages);
+    this.listeners = new Listeners(writer, this.messages, this.topics);
     this.schedules = new Schedules(writer, this.messages);
   }
 

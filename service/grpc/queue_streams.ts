@@ -1,0 +1,263 @@
+/**
+ * The streams of the service `Queues`. The store chooses the messages of a listener
+ * (`store/queues/listeners.ts`). So a stream only reads what its replica has applied, on any node,
+ * and losing the stream loses nothing.
+ *
+ * @module
+ */
+
+import { randomInt } from "node:crypto";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import type { Views } from "../../cluster/group/views.ts";
+import type * as api from "../../proto/generated/kvstore.ts";
+import { TRUSTED } from "../../store/caller.ts";
+import { readQueue } from "../../store/operations/queue.ts";
+import { printable } from "../../store/operations/validate.ts";
+import { baseOf, KIND, listenerOf } from "../../store/queues/keys.ts";
+import type { QueueReader } from "../../store/queues/reader.ts";
+import { messageBytes } from "../../store/queues/reads.ts";
+import { TOPIC } from "../../store/queues/topics.ts";
+import { type Key, rangeOf } from "../../store/range.ts";
+import type { KeyValueService } from "../key_value_service.ts";
+import type { StreamCall } from "../server/handler.ts";
+
+/** A response of `Listen` is at most this large, unless it has only one message. */
+const RESPONSE_BYTES = 256 * 1024;
+
+/** What the streams need from the service of their database. */
+type StreamService = Pick<
+  KeyValueService,
+  "admit" | "gate" | "queueSignals" | "readQueue" | "reads" | "watch" | "write"
+>;
+
+/** A call of a stream, and the queue that it names. */
+export interface QueueCall {
+  readonly service: StreamService;
+  readonly queue: Key;
+  readonly call: StreamCall;
+}
+
+export function bytesOf(messages: readonly api.QueueMessage[]): number {
+  return messages.reduce((sum, message) => sum + messageBytes(message), 0);
+}
+
+/** Serves a call of `Listen` with a lease. The first response is empty. */
+export async function* listen(
+  target: QueueCall,
+  request: api.ListenRequest,
+): AsyncGenerator<api.QueueMessage[]> {
+  const { service, queue, call } = target;
+  const { lease } = request;
+  // Tells this stream from other streams of the same listener.
+  const stream = randomInt(1, 2 ** 48);
+  let sentThrough = 0;
+  let mayBeListening = false;
+  using changes = new QueueChanges(target);
+
+  /** Ends the stream if its listener has left, was lost, or has another stream. */
+  function checkListener(): void {
+    using views = changes.openViews();
+    const current = views.queues.streamOf(queue, lease);
+    if (current === stream) return;
+    mayBeListening = false;
+    if (current !== null) {
+      const text = "Another stream has taken over the listener";
+      return changes.end(new DkvError("UNREACHABLE", text));
+    }
+    const hasLeft = views.leases.find(lease) !== null;
+    const text = `The lease ${lease} of the listener has ended`;
+    changes.end(hasLeft ? null : new DkvError("LEASE_NOT_FOUND", text));
+  }
+
+  const readUnsent = (queues: QueueReader) =>
+    queues.deliveries(queue, lease, {
+      after: sentThrough,
+      bytesMax: RESPONSE_BYTES,
+    });
+
+  try {
+    await service.write({ type: "listen", request, stream }, call)
+      .catch((error) => {
+        mayBeListening = hasCode(error, "OUTCOME_UNKNOWN");
+        throw error;
+      });
+    mayBeListening = true;
+    const name = listenerOf(lease);
+    changes.subscribe(TOPIC.delivered(queue, name));
+    changes.watch(KIND.listener + name, checkListener);
+    checkListener();
+    yield [];
+    while (await changes.next()) {
+      const { messages, hasMore } = await changes.read(readUnsent);
+      if (hasMore) changes.wake();
+      if (messages.length === 0 || changes.hasEnded) continue;
+      sentThrough = messages.at(-1)!.delivery;
+      yield messages;
+    }
+  } finally {
+    // Pauses the listener, so that the store gives no further messages to a program that may be
+    // dead. If that write fails, the messages become free when the listener's lease ends.
+    if (mayBeListening) {
+      service.write(
+        { type: "pauseListener", queue, lease, stream, sentThrough },
+        { caller: TRUSTED, timeoutMs: null },
+      ).catch(() => {});
+    }
+  }
+}
+
+/**
+ * Serves a call of `Listen` without a lease: returns one empty response, and ends as soon as a
+ * message is ready.
+ */
+export async function* awaitReady(
+  target: QueueCall,
+): AsyncGenerator<api.QueueMessage[]> {
+  const { service, queue, call } = target;
+  using changes = new QueueChanges(target);
+  await service.admit(readQueue(queue), call);
+  changes.subscribe(TOPIC.ready(queue));
+  changes.watch(KIND.settings, changes.wake);
+  yield [];
+  while (await changes.next()) {
+    using views = changes.openViews();
+    if (views.queues.hasReady(queue)) return;
+  }
+}
+
+/**
+ * Serves a call of `WatchMessage`: returns the message after each change, or null if it is absent.
+ *
+ * @throws {DkvError} MESSAGE_NOT_KEPT
+ */
+export async function* watchMessage(
+  target: QueueCall,
+  id: string,
+): AsyncGenerator<api.QueueMessage | null> {
+  const { service, queue, call } = target;
+  using changes = new QueueChanges(target);
+  // The replica must have caught up. Otherwise, a message that was just enqueued would be absent.
+  await service.reads.read(readQueue(queue), call, function* () {});
+  changes.subscribe(TOPIC.message(queue, id));
+  changes.watch(KIND.settings, changes.wake);
+
+  function readMessage(queues: QueueReader): { messages: api.QueueMessage[] } {
+    if (queues.settings(queue).keep === null) {
+      const text = `The queue ${printable(queue)} keeps no completed messages`;
+      throw new DkvError("MESSAGE_NOT_KEPT", text);
+    }
+    const message = queues.message(queue, id);
+    return { messages: message === null ? [] : [message] };
+  }
+
+  while (await changes.next()) {
+    const { messages: [message] } = await changes.read(readMessage);
+    yield message ?? null;
+    if (message === undefined) return;
+    if (message.state === "completed" || message.state === "dead") return;
+  }
+}
+
+/** Lets a stream wait until there may be something new for it in a queue, or until it must end. */
+class QueueChanges implements Disposable {
+  readonly #target: QueueCall;
+  readonly #subscriptions = new DisposableStack();
+  /** True if something has happened since the stream last read the queue. */
+  #isStale = true;
+  /** Undefined while the stream goes on. Then the error that ends it, or null for a normal end. */
+  #end: DkvError | null | undefined;
+  #resolve = () => {};
+
+  constructor(target: QueueCall) {
+    this.#target = target;
+    const { signal } = target.call;
+    if (signal.aborted) this.end(null);
+    signal.addEventListener("abort", () => this.end(null));
+  }
+
+  get hasEnded(): boolean {
+    return this.#end !== undefined;
+  }
+
+  /** Wakes the stream whenever the store signals a topic (`store/queues/topics.ts`). */
+  subscribe(topic: string): void {
+    const { queueSignals } = this.#target.service;
+    this.#subscriptions.defer(queueSignals.subscribe(topic, this.wake));
+  }
+
+  /**
+   * Watches one of the queue's keys, given without the queue's base. Each stream needs a watch: the
+   * watch ends the stream if the user loses the permission, or if the replica stops or is cut off.
+   */
+  watch(key: Key, onChange: () => void): void {
+    const { service, queue, call } = this.#target;
+    const watch = service.watch({
+      caller: call.caller,
+      range: rangeOf(baseOf(queue) + key),
+      fromRevision: 0,
+      deliver() {
+        onChange();
+        return true;
+      },
+      cancel: (error) =>
+        this.end(
+          error.code === "REVISION_COMPACTED"
+            ? new DkvError("UNREACHABLE", "The node was behind. Call again")
+            : error,
+        ),
+    });
+    this.#subscriptions.defer(watch.stop);
+  }
+
+  readonly wake = (): void => {
+    this.#isStale = true;
+    this.#resolve();
+  };
+
+  /** Ends the stream with an error, or normally with null. Only the first call counts. */
+  end(error: DkvError | null): void {
+    if (this.#end === undefined) this.#end = error;
+    this.#resolve();
+  }
+
+  /**
+   * Resolves with true when the stream should read the queue, which it does at first without
+   * waiting. Resolves with false if the stream has ended normally, and rejects if it has failed.
+   */
+  async next(): Promise<boolean> {
+    if (!this.#isStale && !this.hasEnded) {
+      await new Promise<void>((resolve) => this.#resolve = resolve);
+    }
+    if (this.#end) throw this.#end;
+    this.#isStale = false;
+    return !this.hasEnded;
+  }
+
+  /** Reads messages as soon as the client has taken enough of its earlier responses. */
+  read<Result extends { readonly messages: readonly api.QueueMessage[] }>(
+    read: (queues: QueueReader) => Result,
+  ): Promise<Result> {
+    const { service, queue, call: { reader } } = this.#target;
+    return service.readQueue.run(() => {
+      this.#isStale = false;
+      using views = this.openViews();
+      views.check(readQueue(queue));
+      return read(views.queues);
+    }, {
+      kind: "push",
+      reader,
+      timeoutMs: Infinity,
+      bytesOf: ({ messages }) => bytesOf(messages),
+    });
+  }
+
+  /** Opens views of the store without checking permissions: they were checked at the beginning. */
+  openViews(): Views {
+    const { service, call } = this.#target;
+    return service.gate.openForAdmitted(call.caller);
+  }
+
+  [Symbol.dispose](): void {
+    this.#subscriptions.dispose();
+  }
+}
