@@ -114,8 +114,8 @@ export class QuotaCheck {
   /**
    * Counts a write, and reserves room for it. Returns a function to call when the write has ended,
    * or null if nothing was reserved. A write that needs no room, such as a delete, is possible even
-   * in a full database. So is a write that completes messages of a queue, and adds no more than
-   * they take (`store/queues/balance.ts`).
+   * in a full database. So is the write of a job that adds no more than the job's message
+   * takes (`store/queues/balance.ts`).
    *
    * @throws {DkvError} QUOTA_EXCEEDED
    */
@@ -191,13 +191,14 @@ export class QuotaCheck {
     const limit = this.#limits.keys;
     const store = this.#options.store();
     const accesses = accessesOf(footprint);
-    const messages = accesses.filter((access) =>
-      access.type === "useQueue" && needsRoom(access)
-    );
     const entries = accesses.filter((access) => access.type === "store");
     const isNew = ({ key, from }: StoreAccess) =>
       (from ?? key) === key && !store.has(key);
-    const messageKeys = KEYS_PER_MESSAGE * messages.length;
+    const messageKeys = accesses.reduce(
+      (sum, access) =>
+        sum + (access.type === "useQueue" ? access.addedKeys ?? 0 : 0),
+      0,
+    );
     const indexKeysOf = (access: Access) => Math.max(0, growthOf(access).net);
     const indexKeys = largestSum(footprint, indexKeysOf);
     const added = messageKeys + indexKeys +

@@ -12,7 +12,7 @@
  * @module
  */
 
-import type { FinishRequest, Index } from "../proto/generated/kvstore.ts";
+import type { Index } from "../proto/generated/kvstore.ts";
 import {
   isWithin,
   type Key,
@@ -50,23 +50,31 @@ export type Access =
     readonly type: "useQueue";
     readonly queue: Key;
     /**
-     * The most that a new message or schedule writes; 0 if the request adds none. Besides that, a
-     * change writes only a small record for its listener, and for each message that it moves.
+     * The most that a new message, schedule, result or setting writes; 0 if the request adds none.
+     * Besides that, a change writes only small records: for its queue, for its listener, and for
+     * each message that it moves. A new message may also get the default backoff of its queue.
      */
     readonly addedBytes: number;
-    /** What the request writes only if the disk and the quota have room: the errors of a job. */
+    /** What the addition counts as in a quota of keys; absent for nothing. */
+    readonly addedKeys?: number;
+    /**
+     * What the request writes only if the disk and the quota have room, such as the errors or the
+     * progress of a job.
+     */
     readonly optionalBytes?: number;
     /**
      * True if such changes can go on for ever without a new message, as the failures and retries of
      * a job can. The queue doesn't grow, but its history does.
      */
     readonly mayRecur?: boolean;
-    /** Set if the request starts a listener: how many messages the listener may hold at a time. */
-    readonly takes?: number;
+    /** True if the request starts a listener. */
+    readonly startsListener?: boolean;
     /** True if the id of the added message may stay stored after the message is completed. */
     readonly keepsId?: boolean;
     /** The running message that the request completes, and so removes. */
-    readonly completes?: FinishRequest;
+    readonly completes?: Delivery;
+    /** A running message without which the request fails, and which goes on running. */
+    readonly holds?: Delivery;
     /** True if the request may take running messages from their listener, but leave them stored. */
     readonly releases?: boolean;
   }
@@ -100,6 +108,14 @@ export type Access =
     /** True if the action adds to the state, so that a full disk refuses it. */
     readonly grows?: boolean;
   };
+
+/** Names a message that the store has handed to a listener. See FinishRequest in kvstore.proto. */
+export interface Delivery {
+  readonly queue: Key;
+  readonly lease: bigint;
+  readonly id: string;
+  readonly delivery: number;
+}
 
 /** A write that gives a key a new version, such as a put. */
 export interface StoreAccess {

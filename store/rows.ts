@@ -320,6 +320,7 @@ export const EMPTY_STATE: StoreState = {
   lastGroup: 0,
   hosts: null,
   forgottenIndex: 0,
-  sequence: 0,
+  // Not 0, which in the `all_through` of a request means that the field is absent.
+  sequence: 1,
   stampCount: 0,
 };

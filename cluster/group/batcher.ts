@@ -33,7 +33,7 @@ export interface BatcherOptions {
   readonly core: Pick<ReplicaStatus, "term" | "canPropose">;
   readonly store: () => Pick<
     Store,
-    "clusterVersion" | "ranges" | "indexGrowth"
+    "clusterVersion" | "ranges" | "indexGrowth" | "queues"
   >;
   readonly clock: Pick<
     GroupClock,
@@ -185,7 +185,7 @@ export class Batcher {
     const need = spaceNeedOf(footprint);
     if (need === "none") return false;
     if (leadership.lacksReserve) {
-      return !this.#listenerAllowance.admit(footprint, store().ranges);
+      return !this.#listenerAllowance.admit(footprint);
     }
     return need === "free" && !paysForItsBytes(footprint, store());
   };

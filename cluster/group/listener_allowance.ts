@@ -10,13 +10,11 @@
 
 import { MIB } from "../../base/limits.ts";
 import { findIn, type Footprint } from "../../store/footprint.ts";
-import type { Mvcc } from "../../store/mvcc.ts";
-import { baseOf, KIND, rangeWith } from "../../store/queues/keys.ts";
 
-/** Enough for about 2,000 messages that listeners take and give back. */
+/** Enough for about 2,000 starts of listeners. */
 const ALLOWANCE_BYTES = 1 * MIB;
-/** Taking a message and giving it back each delete one key and write another key. */
-const VERSIONS_PER_MESSAGE = 4;
+/** The versions of a listener's key, from its start to its removal. */
+const VERSIONS_PER_LISTENER = 4;
 /** About the size of such a version, without the name of its queue. */
 const VERSION_BYTES = 100;
 
@@ -31,18 +29,17 @@ export class ListenerAllowance {
 
   /**
    * True if a request starts a listener, and some of the allowance is left. The listener is then
-   * charged for its own record, and for the messages that it takes at once.
+   * charged for the versions of its key.
    */
-  admit(footprint: Footprint, keys: Pick<Mvcc, "count">): boolean {
+  admit(footprint: Footprint): boolean {
     const listener = findIn(
       footprint,
-      (access) => access.type === "useQueue" && access.takes ? access : null,
+      (access) =>
+        access.type === "useQueue" && access.startsListener ? access : null,
     );
     if (listener === null || this.#leftBytes <= 0) return false;
-    const { queue, takes = 0 } = listener;
-    const stored = keys.count(rangeWith(baseOf(queue) + KIND.message), 0);
-    const versions = VERSIONS_PER_MESSAGE * (1 + Math.min(takes, stored));
-    this.#leftBytes -= versions * (queue.length + VERSION_BYTES);
+    const versionBytes = listener.queue.length + VERSION_BYTES;
+    this.#leftBytes -= VERSIONS_PER_LISTENER * versionBytes;
     return true;
   }
 }

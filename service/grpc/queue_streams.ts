@@ -27,7 +27,7 @@ const RESPONSE_BYTES = 256 * 1024;
 /** What the streams need from the service of their database. */
 type StreamService = Pick<
   KeyValueService,
-  "admit" | "gate" | "queueSignals" | "readQueue" | "reads" | "watch" | "write"
+  "admit" | "gate" | "queueSignals" | "readQueue" | "watch" | "write"
 >;
 
 /** A call of a stream, and the queue that it names. */
@@ -137,7 +137,7 @@ export async function* watchMessage(
   const { service, queue, call } = target;
   using changes = new QueueChanges(target);
   // The replica must have caught up. Otherwise, a message that was just enqueued would be absent.
-  await service.reads.read(readQueue(queue), call, function* () {});
+  await service.admit(readQueue(queue), call);
   changes.subscribe(TOPIC.message(queue, id));
   changes.watch(KIND.settings, changes.wake);
 

@@ -49,7 +49,8 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
             if (isFull) return { queues, next: queue };
             queues.push(views.queues.status(queue, views.timeline.wallMs));
           }
-          start = `${queue}\0\xff`;
+          // The next possible name: no name has a zero byte after a slash.
+          start = `${queue}\x01`;
           yield;
         }
         // The list leaves out the queues that the caller may not read. If none is left, an empty

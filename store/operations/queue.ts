@@ -17,23 +17,35 @@ import {
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { type Access, all, type Footprint } from "../footprint.ts";
-import { MESSAGE_OVERHEAD_BYTES, rangeWith } from "../queues/keys.ts";
+import {
+  KEYS_PER_MESSAGE,
+  MESSAGE_OVERHEAD_BYTES,
+  rangeWith,
+} from "../queues/keys.ts";
 import { heldKey } from "../queues/listeners.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
 import { isSteps } from "../pace.ts";
 import { GRANT } from "./grant.ts";
-import { checkLease, checkRevision, printable } from "./validate.ts";
+import { checkCount, checkLease, printable } from "./validate.ts";
 
 type QueueAccess = Extract<Access, { type: "useQueue" }>;
 
 const NAME_BYTES = [0, LIMITS.messageIdBytesMax] as const;
 const DURATION_MS = [0, LIMITS.leaseTtlMsMax] as const;
+const PRIORITY = [
+  -LIMITS.messagePriorityMax,
+  LIMITS.messagePriorityMax,
+] as const;
+const RETRIES = [0, LIMITS.messageRetriesMax] as const;
 /** The most bytes that a character takes in UTF-8. */
 const CHARACTER_BYTES_MAX = 3;
 /** The most bytes that a number takes in a stored record. */
 const NUMBER_BYTES_MAX = 9;
+/** The most bytes that the stored settings of a queue take, mainly for the default backoff. */
+const SETTINGS_BYTES_MAX = MESSAGE_OVERHEAD_BYTES +
+  NUMBER_BYTES_MAX * LIMITS.messageRetriesMax;
 /**
  * While the disk or the quota is full, a listener for which its queue has no message can only start
  * if the database has fewer leases than this. Listeners would otherwise grow without a limit.
@@ -65,6 +77,13 @@ function checkBetween(
   throw malformed(`The ${what} must be ${min} to ${max}, not ${value}`);
 }
 
+function checkScheduleName(name: string): void {
+  checkBetween("bytes of a schedule's name", name.length, [
+    1,
+    LIMITS.scheduleNameBytesMax,
+  ]);
+}
+
 function checkSize(
   what: string,
   data: Uint8Array | undefined,
@@ -81,6 +100,19 @@ function notHeld({ id }: { id: string }): ErrorResult {
     printable(id)
   } any more. ${NOTHING_CHANGED}`;
   return errorResult("MESSAGE_NOT_HELD", text);
+}
+
+/** Checks the options that a message shares with the defaults of its queue. */
+function checkOptions(options: api.MessageDefaults): void {
+  const { keepIdMs = 0, priority = 0, timeoutMs = 0, backoff } = options;
+  checkBetween("time to keep an id in ms", keepIdMs, DURATION_MS);
+  checkBetween("time limit of a job in ms", timeoutMs, DURATION_MS);
+  checkBetween("priority", priority, PRIORITY);
+  if (backoff === null) return;
+  checkBetween("number of retries", backoff.pausesMs.length, RETRIES);
+  for (const ms of backoff.pausesMs) {
+    checkBetween("backoff in ms", ms, DURATION_MS);
+  }
 }
 
 function malformed(text: string): DkvError {
@@ -130,6 +162,7 @@ function add(message: api.EnqueueRequest, moreBytes = 0): Footprint {
     type: "useQueue",
     queue,
     addedBytes: bytesOfMessage(message) + moreBytes,
+    addedKeys: KEYS_PER_MESSAGE,
     keepsId: id !== "" && keepIdMs !== 0,
   };
   if (keysIfUndelivered.length === 0) return change;
@@ -156,25 +189,15 @@ export function readQueue(queue: Key): Footprint {
 export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
   check(request) {
     const { queue, value, id, orderKey, keysIfUndelivered: keys } = request;
-    const { delayMs, keepIdMs = 0, priority = 0, backoff } = request;
     checkQueue(queue);
     checkSize("message", value, LIMITS.messageBytesMax);
     checkBetween("bytes of an id", id.length, NAME_BYTES);
     checkBetween("bytes of an order key", orderKey.length, NAME_BYTES);
     const { traceParent = "" } = request;
     checkBetween("bytes of a trace parent", traceParent.length, NAME_BYTES);
-    checkBetween("delay in ms", delayMs, DURATION_MS);
-    checkBetween("time to keep an id in ms", keepIdMs, DURATION_MS);
-    checkBetween("priority", priority, [
-      -LIMITS.messagePriorityMax,
-      LIMITS.messagePriorityMax,
-    ]);
-    const { pausesMs = [] } = backoff ?? {};
-    checkBetween("number of retries", pausesMs.length, [
-      0,
-      LIMITS.messageRetriesMax,
-    ]);
-    for (const ms of pausesMs) checkBetween("backoff in ms", ms, DURATION_MS);
+    checkBetween("delay in ms", request.delayMs, DURATION_MS);
+    checkOptions(request);
+    if (request.rerun && id === "") throw malformed("rerun needs an id");
     if (keys.length === 0) return;
     if (denoKvDatabaseOf(queue) === null || keys.includes("")) {
       throw malformed(
@@ -198,8 +221,18 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
 };
 
 export const FINISH: OperationDefinition<api.FinishRequest> = {
-  check({ queue, errors }) {
+  check({ queue, errors, giveUp, retryAfterMs, result }) {
     checkQueue(queue);
+    checkSize("result", result, LIMITS.messageResultBytesMax);
+    if (errors.length === 0) {
+      if (!giveUp && retryAfterMs === undefined) return;
+      throw malformed("give_up and retry_after_ms need an error");
+    }
+    if (result !== undefined) throw malformed("A failed job has no result");
+    if (retryAfterMs !== undefined) {
+      checkBetween("time until the retry in ms", retryAfterMs, DURATION_MS);
+      if (giveUp) throw malformed("A job can't both give up and be retried");
+    }
     checkBetween("number of errors", errors.length, [
       0,
       LIMITS.messageErrorsMax,
@@ -211,9 +244,10 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
   },
 
   footprint(request) {
-    const { queue, id, errors } = request;
+    const { queue, id, errors, result } = request;
     if (errors.length === 0) {
-      return { type: "useQueue", queue, addedBytes: 0, completes: request };
+      const addedBytes = result?.length ?? 0;
+      return { type: "useQueue", queue, addedBytes, completes: request };
     }
     const errorBytes = CHARACTER_BYTES_MAX * charactersOf(errors) +
       MESSAGE_OVERHEAD_BYTES * errors.length;
@@ -236,7 +270,13 @@ export const REPORT: OperationDefinition<api.ReportRequest> = {
     checkSize("progress", progress, LIMITS.messageProgressBytesMax);
   },
 
-  footprint: ({ queue }) => use(queue),
+  footprint: (request) => ({
+    type: "useQueue",
+    queue: request.queue,
+    addedBytes: 0,
+    optionalBytes: request.progress?.length ?? 0,
+    holds: request,
+  }),
 
   apply(request, execution) {
     if (heldKey(execution.mvcc, request) === undefined) return notHeld(request);
@@ -244,22 +284,79 @@ export const REPORT: OperationDefinition<api.ReportRequest> = {
   },
 };
 
+/** False if a request leaves the rate limit as it is, or removes it with an empty message. */
+function setsRateLimit(limit: api.RateLimit | null): limit is api.RateLimit {
+  return limit !== null && (limit.count !== 0 || limit.perMs !== 0);
+}
+
+function setsKeep(keep: api.Retention | null): keep is api.Retention {
+  return keep !== null && (keep.ageMs !== 0 || keep.bytes !== 0);
+}
+
+function setsDefaults(defaults: api.MessageDefaults | null): boolean {
+  return Object.values(defaults ?? {}).some((value) =>
+    value !== null && value !== undefined
+  );
+}
+
 export const CONFIGURE_QUEUE: OperationDefinition<api.ConfigureQueueRequest> = {
-  check: ({ queue }) => checkQueue(queue),
-  footprint: ({ queue }) => use(queue),
+  check({ queue, rateLimit, defaults, keep }) {
+    checkQueue(queue);
+    if (setsRateLimit(rateLimit)) {
+      checkBetween("count of a rate limit", rateLimit.count, [
+        1,
+        LIMITS.rateCountMax,
+      ]);
+      checkBetween("period of a rate limit in ms", rateLimit.perMs, [
+        LIMITS.ratePerMsMin,
+        LIMITS.ratePerMsMax,
+      ]);
+    }
+    if (defaults !== null) checkOptions(defaults);
+    if (!setsKeep(keep)) return;
+    checkBetween("time to keep completed messages in ms", keep.ageMs, [
+      1,
+      LIMITS.leaseTtlMsMax,
+    ]);
+    checkBetween("bytes of completed messages to keep", keep.bytes, [
+      1,
+      LIMITS.keptBytesMax,
+    ]);
+  },
+
+  // An operator must be able to pause a queue, and to stop keeping its messages, on a full disk.
+  footprint({ queue, rateLimit, defaults, keep }) {
+    if (setsRateLimit(rateLimit) || setsDefaults(defaults) || setsKeep(keep)) {
+      const addedBytes = queue.length + SETTINGS_BYTES_MAX;
+      return { type: "useQueue", queue, addedBytes, addedKeys: 1 };
+    }
+    return use(queue);
+  },
+
   apply: () => errorResult("MALFORMED", "Queues have no settings yet"),
 };
 
 export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
-  check({ queue, id, allThrough }) {
+  check({ queue, action, id, allThrough }) {
     checkQueue(queue);
-    checkRevision(allThrough);
+    checkCount("all_through", allThrough);
+    if (action === "runSchedule") checkScheduleName(id);
     if ((id === "") === (allThrough > 0)) return;
     throw malformed("Expected either an id or all_through");
   },
 
-  footprint: ({ queue, action }) =>
-    action === "retry" ? useAgain(queue) : use(queue),
+  footprint({ queue, action, id }) {
+    if (action === "retry") return useAgain(queue);
+    if (action !== "runSchedule") return use(queue);
+    // Only the store knows the size of the schedule's message, so `apply` checks for room, too.
+    return {
+      type: "useQueue",
+      queue,
+      addedBytes: queue.length + id.length + MESSAGE_OVERHEAD_BYTES,
+      addedKeys: KEYS_PER_MESSAGE,
+      optionalBytes: LIMITS.messageBytesMax,
+    };
+  },
 
   apply: (request, execution) =>
     execution.changeQueues(
@@ -283,10 +380,7 @@ export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
   check(request, limits) {
     const { message, name, everyMs, cron, timeZone } = request;
     ENQUEUE.check(message, limits);
-    checkBetween("bytes of a schedule's name", name.length, [
-      1,
-      LIMITS.scheduleNameBytesMax,
-    ]);
+    checkScheduleName(name);
     if (message.id !== "" || message.delayMs !== 0) {
       throw malformed("The message of a schedule must have no id and no delay");
     }
@@ -352,13 +446,17 @@ export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
       1,
       LIMITS.listenerConcurrencyMax,
     ]);
+    checkBetween("prefetch", request.prefetch ?? 0, [
+      0,
+      LIMITS.listenerConcurrencyMax - concurrency,
+    ]);
     checkBetween("length of a holder", holder.length, NAME_BYTES);
   },
 
   // Listening may create a lease, but the footprint says `renewLease`. A full disk refuses
   // `grantLease`, and then no listener could start to empty the queue.
-  footprint: ({ request: { queue, lease, concurrency } }) =>
-    all({ ...useAgain(queue), takes: concurrency }, readQueue(queue), {
+  footprint: ({ request: { queue, lease } }) =>
+    all({ ...useAgain(queue), startsListener: true }, readQueue(queue), {
       type: "renewLease",
       lease,
     }),

@@ -1,9 +1,11 @@
 /**
- * Weighs what a transaction adds against the messages that it completes. A transaction that adds no
- * more than it removes is accepted although a quota is used up or the disks are full. Otherwise, a
- * backlog that has taken all the room could never drain, because each job stores a result.
+ * Weighs what the transaction of a job adds against the job's message. A transaction that adds no
+ * more than the message takes is accepted although a quota is used up or the disks are full: the
+ * message _pays_ for it. Otherwise, a backlog that has taken all the room could never drain,
+ * because each job stores a result.
  *
- * A message pays only once: the store refuses every further transaction that completes it.
+ * A message pays at most twice. It pays for one transaction with `report`, which the store then
+ * notes in the message, and for the transaction that completes it.
  *
  * @see docs/decisions.md#a-refused-job-waits-in-its-listener
  * @module
@@ -16,17 +18,15 @@ import {
   largestSum,
   needsRoom,
 } from "../footprint.ts";
-import type { KeyRecord } from "../index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { GrowthOf } from "../secondary/growth.ts";
-import { baseOf, KEYS_PER_MESSAGE, KIND } from "./keys.ts";
-import { heldKey } from "./listeners.ts";
-
-type KeyFinder = Pick<Mvcc, "find">;
+import { KEYS_PER_MESSAGE } from "./keys.ts";
+import type { QueueReader } from "./reader.ts";
 
 /** What the balance needs from the store. `Store` explains each member. */
 export interface BalanceNeeds {
-  readonly ranges: KeyFinder;
+  readonly ranges: Pick<Mvcc, "find">;
+  readonly queues: Pick<QueueReader, "held" | "settings">;
   indexGrowth(footprint: Footprint): GrowthOf;
 }
 
@@ -35,31 +35,43 @@ export interface BalanceNeeds {
  * it takes on the disk. `VERSION_OVERHEAD_BYTES` counts only the version's numbers within a block.
  */
 const VERSION_WEIGHT_BYTES = 32;
+/** The most bytes that one pause of a backoff takes in a stored message. */
+const PAUSE_BYTES_MAX = 7;
 
 /**
- * A new message weighs this many times its size. A completed message stays on the disk until the
- * history is compacted, so jobs that each enqueue a successor of their own size could fill any
- * disk. With this factor, all successors of a message are together no larger than that message.
+ * A new message weighs this many times its size. Otherwise, a job could enqueue a successor of its
+ * own size, and a chain of such jobs would never make room. With this factor, each successor is at
+ * most half as large as its predecessor, so the chain ends.
  */
 const SUCCESSOR_WEIGHT = 2;
 
-/** True if a request completes messages that have at least as many bytes as the request adds. */
+/** A running message that pays for a request. */
+interface Payer {
+  readonly bytes: number;
+  /** True if the request completes the message, and the message has never paid before. */
+  readonly paysOnlyNow: boolean;
+}
+
+/** True if the messages that pay for a request have at least as many bytes as the request adds. */
 export function paysForItsBytes(
   footprint: Footprint,
   store: BalanceNeeds,
 ): boolean {
-  const keys = store.ranges;
-  const completed = completedMessages(footprint, keys);
-  if (completed.size === 0) return false;
+  const { ranges: keys, queues } = store;
+  const payers = payersOf(footprint, queues);
+  if (payers.size === 0) return false;
   const indexGrowthOf = store.indexGrowth(footprint);
   const growthOf = (access: Access): number => {
-    const message = completed.get(access);
-    if (message !== undefined) {
-      // The message's state key is about as long as the key of its record.
-      const keyBytes = message.key.length + VERSION_WEIGHT_BYTES;
-      return -(message.valueBytes + KEYS_PER_MESSAGE * keyBytes);
+    if (access.type === "useQueue") {
+      const { queue, addedBytes, completes } = access;
+      const paidBytes = payers.get(access)?.bytes ?? 0;
+      if (addedBytes === 0) return -paidBytes;
+      const { keep, defaults } = queues.settings(queue);
+      // The store drops the result of a job unless the queue keeps completed messages.
+      if (completes) return (keep === null ? 0 : addedBytes) - paidBytes;
+      const pauses = defaults?.backoff?.pausesMs.length ?? 0;
+      return SUCCESSOR_WEIGHT * (addedBytes + pauses * PAUSE_BYTES_MAX);
     }
-    if (access.type === "useQueue") return SUCCESSOR_WEIGHT * access.addedBytes;
     if (access.type !== "store") return needsRoom(access) ? Infinity : 0;
     const { key, valueBytes, rewritesValue } = access;
     const from = rewritesValue ? key : access.from;
@@ -71,21 +83,26 @@ export function paysForItsBytes(
   return largestSum(footprint, growthOf) <= 0;
 }
 
-/** True if a request completes messages that have at least as many keys as the request adds. */
+/** True if the messages that pay for a request count as at least as many keys as it adds. */
 export function paysForItsKeys(
   footprint: Footprint,
   store: BalanceNeeds,
 ): boolean {
-  const keys = store.ranges;
-  const completed = completedMessages(footprint, keys);
-  if (completed.size === 0) return false;
+  const { ranges: keys, queues } = store;
+  const payers = payersOf(footprint, queues);
+  if (payers.size === 0) return false;
+  // All messages count as the same number of keys, so a chain of successors never ends. If one of
+  // its messages could pay twice, the chain would add keys for ever.
+  const mayEnqueue = payers.values().every(({ paysOnlyNow }) => paysOnlyNow);
   const indexGrowthOf = store.indexGrowth(footprint);
   // Deletes don't count: the transactions of many jobs could name the same key, and only the first
   // would remove it.
   const growthOf = (access: Access): number => {
-    if (completed.has(access)) return -KEYS_PER_MESSAGE;
-    if (access.type === "useQueue" && needsRoom(access)) {
-      return KEYS_PER_MESSAGE + Number(access.keepsId === true);
+    if (payers.has(access)) return -KEYS_PER_MESSAGE;
+    if (access.type === "useQueue" && access.addedKeys !== undefined) {
+      if (!mayEnqueue) return Infinity;
+      const isKept = access.keepsId || queues.settings(access.queue).keep;
+      return access.addedKeys + (isKept ? 1 : 0);
     }
     if (access.type !== "store") return 0;
     const { key, from = key } = access;
@@ -96,25 +113,28 @@ export function paysForItsKeys(
 }
 
 /**
- * The accesses of a request that are sure to remove a message if their branch runs, each with the
- * record of that message. A message that is named twice is listed once.
+ * The accesses of a request whose messages pay if their branch runs. A message that is named twice
+ * is listed once.
  */
-function completedMessages(
+function payersOf(
   footprint: Footprint,
-  keys: KeyFinder,
-): Map<Access, KeyRecord> {
-  const completed = new Map<Access, KeyRecord>();
+  queues: BalanceNeeds["queues"],
+): Map<Access, Payer> {
+  const payers = new Map<Access, Payer>();
   const seen = new Set<string>();
   for (const access of accessesOf(footprint)) {
     if (access.type !== "useQueue") continue;
     // This operation could take a message from its listener before a later operation completes it.
     // The transaction would succeed, and the message would stay.
     if (access.releases) return new Map();
-    const { completes } = access;
-    if (completes === undefined || !heldKey(keys, completes)) continue;
-    const key = baseOf(completes.queue) + KIND.message + completes.id;
-    if (!seen.has(key)) completed.set(access, keys.find(key)!);
-    seen.add(key);
+    const delivery = access.completes ?? access.holds;
+    const held = delivery && queues.held(delivery);
+    if (!held || access.holds && held.hasUsedAllowance) continue;
+    const name = delivery.queue + "\0" + delivery.id;
+    if (seen.has(name)) continue;
+    seen.add(name);
+    const paysOnlyNow = !access.holds && !held.hasUsedAllowance;
+    payers.set(access, { bytes: held.bytes, paysOnlyNow });
   }
-  return completed;
+  return payers;
 }

@@ -6,6 +6,7 @@
  */
 
 import type * as api from "../../proto/generated/kvstore.ts";
+import type { Delivery } from "../footprint.ts";
 import type { Key } from "../range.ts";
 import {
   baseOf,
@@ -16,7 +17,7 @@ import {
   queueOf,
   rangeWith,
 } from "./keys.ts";
-import { readListener, runningRange } from "./listeners.ts";
+import { heldKey, readListener, runningRange } from "./listeners.ts";
 import * as reads from "./reads.ts";
 
 export class QueueReader {
@@ -62,6 +63,16 @@ export class QueueReader {
   /** Null if the queue has no message with this id. */
   message(queue: Key, id: string): api.QueueMessage | null {
     return reads.findMessage(this.#keys, baseOf(queue), id);
+  }
+
+  /** What a running message takes in the store. Null if its listener no longer holds it. */
+  held(
+    delivery: Delivery,
+  ): { bytes: number; hasUsedAllowance: boolean } | null {
+    if (heldKey(this.#keys, delivery) === undefined) return null;
+    const key = baseOf(delivery.queue) + KIND.message + delivery.id;
+    const bytes = this.#keys.find(key)!.valueBytes + 2 * (key.length + 32);
+    return { bytes, hasUsedAllowance: false };
   }
 
   /** True if a message waits for a listener. */

@@ -52,6 +52,7 @@ class Fixture {
         metrics: { keys: this.keys, sessions: 0, leases: 0 },
         has: (key) => key === "old",
         valueBytesOf: () => 0,
+        queues: emptyStore().store.queues,
         ranges: { find: () => undefined },
         indexGrowth: () => () => ({ added: 0, addedBytes: 0, net: 0 }),
       }),

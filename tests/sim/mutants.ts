@@ -693,8 +693,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/queues/balance_test.ts",
     what: "a transaction gets past the quota by completing one message twice",
     file: "store/queues/balance.ts",
-    find: "if (!seen.has(key)) completed.set(",
-    replace: "completed.set(",
+    find: "if (seen.has(name)) continue;",
+    replace: "",
   },
   {
     name: "suspect-forgotten",
