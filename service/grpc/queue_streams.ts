@@ -13,9 +13,13 @@ import type * as api from "../../proto/generated/kvstore.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { readQueue } from "../../store/operations/queue.ts";
 import { printable } from "../../store/operations/validate.ts";
-import { baseOf, KIND, listenerOf } from "../../store/queues/keys.ts";
+import {
+  baseOf,
+  KIND,
+  listenerOf,
+  MESSAGE_OVERHEAD_BYTES,
+} from "../../store/queues/keys.ts";
 import type { QueueReader } from "../../store/queues/reader.ts";
-import { messageBytes } from "../../store/queues/reads.ts";
 import { TOPIC } from "../../store/queues/topics.ts";
 import { type Key, rangeOf } from "../../store/range.ts";
 import type { KeyValueService } from "../key_value_service.ts";
@@ -37,8 +41,17 @@ export interface QueueCall {
   readonly call: StreamCall;
 }
 
+/** About how much memory messages take, for the budget of responses that clients haven't read. */
 export function bytesOf(messages: readonly api.QueueMessage[]): number {
-  return messages.reduce((sum, message) => sum + messageBytes(message), 0);
+  let bytes = 0;
+  for (const { valueBytes, progress, result, errors } of messages) {
+    bytes += MESSAGE_OVERHEAD_BYTES + valueBytes + (progress?.length ?? 0) +
+      (result?.length ?? 0);
+    for (const { name, message, stack } of errors) {
+      bytes += name.length + message.length + stack.length;
+    }
+  }
+  return bytes;
 }
 
 /** Serves a call of `Listen` with a lease. The first response is empty. */
