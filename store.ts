@@ -35,6 +35,7 @@ import {
   unplannedTimers,
 } from "./store/queues/schedules.ts";
 import { QueueReader } from "./store/queues/reader.ts";
+import { MessageIndex } from "./store/queues/message_index.ts";
 import { Queues } from "./store/queues/queues.ts";
 import {
   isWithin,
@@ -174,6 +175,7 @@ export class Store {
       ...base,
       ...loadIndexes({ ...base, mvcc, pace }),
       pace,
+      messageIndex: new MessageIndex(base, loader.messages),
       leases,
       renewals,
       mvcc,

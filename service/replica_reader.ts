@@ -35,8 +35,8 @@ const SAMPLE_MS = 50;
 const POLL_MS = 5;
 
 interface SectionRequest extends BackupRequest {
-  /** Called when the section begins, with the state that it copies; again if it starts over. */
-  onBegin?(): void;
+  /** Called while the replica has the state that the section copies; again if it starts over. */
+  readonly onBegin?: () => void;
 }
 
 interface Reading {
@@ -128,7 +128,13 @@ export class ReplicaReader {
       opened = gate.openBackup();
     }
     const view = opened;
-    const source = { ...name, store: view.store, rows: hosted.disk.rows };
+    const { onBegin } = request;
+    const source = {
+      ...name,
+      store: view.store,
+      rows: hosted.disk.rows,
+      onBegin,
+    };
     const steps = since
       ? incrementalSection(source, since)
       : fullSection(source);
@@ -143,10 +149,10 @@ export class ReplicaReader {
       return steps.next();
     };
     try {
-      request.onBegin?.();
       let next = step();
       while (!next.done) {
-        yield next.value;
+        if (next.value === null) await delay(POLL_MS);
+        else yield next.value;
         next = await this.#options.scheduler.complete(
           { next: () => ({ done: true, value: step() }) },
           { priority: this.#priorityOf(request) },

@@ -1,7 +1,8 @@
 /**
  * Restores a backup into a group. `dkv restore` sends the backup through the log as "restore
- * steps": `begin`, many `load` steps with blocks of versions (`restore_block.ts`), and `commit`.
- * Clients can't use a database from `begin` until `commit`, so they see all of it or nothing.
+ * steps": `begin`, many `load` steps with blocks of versions (`restore_block.ts`), with messages
+ * (`restore_messages.ts`) or with leases, and `commit`. Clients can't use a database from `begin`
+ * until `commit`, so they see all of it or nothing.
  *
  * ```text
  *   default        begin ─────────── load … load ─────────── commit
@@ -23,6 +24,8 @@ import { type Catalogue, DEFAULT } from "./catalogue.ts";
 import type { KeyRecord } from "./index/key_index.ts";
 import type { Renewals } from "./renewals.ts";
 import { malformedRestore, placeBlocks } from "./restore_block.ts";
+import { restoreMessage } from "./restore_messages.ts";
+import type { MessageIndex } from "./queues/message_index.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import {
@@ -46,11 +49,15 @@ export interface RestoreNeeds {
   readonly rows: Pick<Rows, "clearKeys" | "appendBlocks">;
   readonly digest: Digest;
   readonly state:
-    & Mutable<Pick<StoreState, "restore">>
+    & Mutable<Pick<StoreState, "restore" | "sequence">>
     & Pick<StoreState, "appliedIndex">;
   readonly mvcc: Pick<
     Mvcc,
     "revision" | "compactRevision" | "nextPosition" | "size" | "clear" | "load"
+  >;
+  readonly messageIndex: Pick<
+    MessageIndex,
+    "totals" | "queue" | "add" | "nextSequence" | "clear"
   >;
   readonly compactor: Pick<Compactor, "compact" | "clear">;
   readonly leases: Pick<
@@ -146,7 +153,7 @@ export class Restore {
   }
 
   #begin({ id, revision, databases }: StepOf<"begin">): Result {
-    const { catalogue, mvcc } = this.#store;
+    const { catalogue, mvcc, messageIndex: { totals } } = this.#store;
     const existing = databases.flatMap(({ name }) =>
       catalogue.database(name) ?? []
     );
@@ -160,6 +167,9 @@ export class Restore {
       }
       if (this.isLoading) earlier.add(this.state?.id);
       else if (mvcc.size > 0) used.unshift(`${DEFAULT} has keys`);
+      else if (totals.unfinished + totals.completed > 0) {
+        used.unshift(`${DEFAULT} has messages`);
+      }
     }
     if (used.length > 0) return wouldOverwrite(used);
     this.#discard(
@@ -197,15 +207,18 @@ export class Restore {
   }
 
   /**
-   * Removes all versions and leases of the group, and marks it as being loaded by the restore `id`.
-   * The group's revision jumps to at least `revisionMin`, above all revisions in the backup.
+   * Removes all versions, messages and leases of the group, and marks it as being loaded by the
+   * restore `id`. The group's revision jumps to at least `revisionMin`, above all revisions in the
+   * backup.
    */
   #clear(id: string, revisionMin: number): RestoreState {
     const { rows, mvcc, compactor, leases, renewals, digest } = this.#store;
     const revision = Math.max(revisionMin, mvcc.revision + 1);
     // Programs may connect to a new cluster before it is restored. They have seen no data that the
     // restore replaces, so they can go on.
-    const isReplacing = mvcc.revision > EMPTY_STATE.revision && !this.isLoading;
+    const wasUsed = mvcc.revision > EMPTY_STATE.revision ||
+      this.#store.state.sequence > EMPTY_STATE.sequence;
+    const isReplacing = wasUsed && !this.isLoading;
     const replacedIndex = isReplacing
       ? this.#store.state.appliedIndex + 1
       : this.state?.replacedIndex ?? 0;
@@ -214,6 +227,7 @@ export class Restore {
     compactor.clear();
     leases.clear();
     renewals.clear();
+    this.#store.messageIndex.clear();
     digest.number(DIGEST_KIND.clear);
     digest.number(revision);
     return this.#store.state.restore = {
@@ -246,6 +260,7 @@ export class Restore {
     digest.number(DIGEST_KIND.load);
     digest.bytes(step.value);
     let error = this.#install(step.value, state);
+    for (const row of step.messages) error ??= restoreMessage(row, this.#store);
     for (const lease of step.leases) error ??= leases.restore(lease, timeMs);
     if (error !== null) return error;
     this.#store.state.restore = { ...this.state!, blocks: state.blocks + 1 };

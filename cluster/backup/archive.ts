@@ -170,7 +170,7 @@ export class Archive {
 
 /**
  * Adds a section to the sections of its group. If it continues the last section, the two are merged
- * to save memory: a day has 300,000 incremental backups, and a merged section adds only four
+ * to save memory: a day has 300,000 incremental backups, and a merged section adds only six
  * offsets.
  */
 function append(sections: ArchivedSection[], next: ArchivedSection): void {
@@ -179,7 +179,7 @@ function append(sections: ArchivedSection[], next: ArchivedSection): void {
     next.sinceIndex === last.end.appliedIndex &&
     Math.abs(next.beganMs - last.beganMs) < MERGED_MS;
   if (!continues) return void sections.push(next);
-  for (const type of ["timeline", "versions"] as const) {
+  for (const type of ["timeline", "messageLog", "versions"] as const) {
     (last.extents[type] ??= []).push(...next.extents[type] ?? []);
   }
   const { end, keys, contents, confirmedMs } = next;

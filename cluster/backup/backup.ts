@@ -15,7 +15,7 @@ import type { Contents } from "../../store/index/key_census.ts";
 import type { SettingRow, VersionRow } from "../../store/rows.ts";
 import type { LeaseInfo } from "../../store.ts";
 import type { Block } from "../disk/version_block.ts";
-import type { UserRow } from "../../proto/generated/entry.ts";
+import type { MessageRow, UserRow } from "../../proto/generated/entry.ts";
 
 /**
  * A backup whose checksums have been verified. Its groups can be read in any order, concurrently
@@ -57,7 +57,7 @@ export interface BackupGroup {
   readonly keys: number;
   /**
    * The keys of programs and the messages, as users count them, whereas `keys` includes the keys in
-   * which the store keeps queues and locks. Undefined if the source doesn't tell them apart.
+   * which the store keeps listeners and locks. Undefined if the source doesn't tell them apart.
    */
   readonly contents?: Contents | undefined;
   /**
@@ -73,6 +73,8 @@ export interface BackupGroup {
    * has to convert them.
    */
   readonly blocks: (() => AsyncIterable<readonly Block[]>) | null;
+  /** The messages of all queues, in pages of any size and in any order. */
+  messages(): AsyncIterable<readonly MessageRow[]>;
   /** All leases, in pages. */
   leases(): AsyncIterable<readonly LeaseInfo[]>;
 }
@@ -100,16 +102,22 @@ export const PAGE_BYTES = 256 * 1024;
  * An upper bound for the encoding of a lease, or of a version or user besides its name and value.
  */
 const RECORD_OVERHEAD_BYTES = 48;
+/** An upper bound for the encoding of the numbers in the head of a message. */
+const HEAD_BYTES = 200;
 
 /**
  * Wraps the data of another store, such as etcd or Deno KV, as a backup whose only database is
- * `default`. `versions` and `leases` may be called repeatedly.
+ * `default`. `versions`, `messages` and `leases` may be called repeatedly.
  */
 export function importedBackup(
-  { versions, leases, revision, keys, ...backup }:
+  { versions, messages, leases, revision, keys, ...backup }:
     & Omit<Backup, "databases">
     & Pick<BackupGroup, "revision" | "keys">
-    & { versions(): Iterable<BackupVersion>; leases(): Iterable<LeaseInfo> },
+    & {
+      versions(): Iterable<BackupVersion>;
+      messages(): Iterable<MessageRow>;
+      leases(): Iterable<LeaseInfo>;
+    },
 ): Backup {
   const group: BackupGroup = {
     id: DEFAULT,
@@ -120,6 +128,9 @@ export function importedBackup(
     async *versions() {
       yield* divide(versions(), PAGE_BYTES, versionBytes);
     },
+    async *messages() {
+      yield* divide(messages(), PAGE_BYTES, messageBytes);
+    },
     async *leases() {
       yield* divide(leases(), PAGE_BYTES);
     },
@@ -129,6 +140,13 @@ export function importedBackup(
 
 function versionBytes({ key, value }: BackupVersion): number {
   return key.length + value.length;
+}
+
+/** About the size of an encoded message. */
+export function messageBytes({ head, body, note }: MessageRow): number {
+  const { queue = "", id = "", orderKey = "" } = head ?? {};
+  return queue.length + id.length + orderKey.length + HEAD_BYTES + body.length +
+    note.length;
 }
 
 export function settingBytes({ name, data }: SettingRow): number {

@@ -5,8 +5,17 @@
  * @module
  */
 
+import { joinBytes } from "../../base/bytes.ts";
 import { isLease } from "../../proto/formats/deadline.ts";
 import { Reader } from "../../base/protobuf.ts";
+import {
+  type MessageChange,
+  type MessageRow,
+  readMessageChanges,
+  readMessagePage,
+} from "../../proto/generated/entry.ts";
+import { LAST_FORMAT_WITH_MESSAGE_KEYS } from "./message_keys.ts";
+import { replayMessages } from "./message_replay.ts";
 import { findMoment, type Period } from "./moment.ts";
 import {
   decodeEvents,
@@ -157,14 +166,18 @@ export class Chain {
   async *blocks(stop: Stop): AsyncGenerator<Block[]> {
     let last = 0;
     let isOver = false;
+    const hasMessageKeys =
+      this.sectionOf(stop).format <= LAST_FORMAT_WITH_MESSAGE_KEYS;
     const isWanted = ({ position, revision, key }: VersionRow) => {
       // Skip versions that were yielded already. Sections overlap, because they consist of whole
       // blocks, and because a base is written while the incremental backups go on.
       if (position <= last || position > stop.position) return false;
       last = position;
-      // Stop at the first later revision, unless it changes a queue. The store hands out messages
-      // at the end of a log entry, and such changes may belong to the revision before them.
-      isOver ||= revision > stop.revision && !isQueueKey(key);
+      // Stop at the first later revision, unless it changes a queue in an older format. There, one
+      // change of a message could take several revisions, and a part of them would leave the
+      // message in no state.
+      isOver ||= revision > stop.revision &&
+        !(hasMessageKeys && isQueueKey(key));
       return !isOver;
     };
     for await (const body of bodies(this.#through(stop), "versions")) {
@@ -181,6 +194,44 @@ export class Chain {
         if (rows.length > 0) page.push(block.with(rows));
       }
       if (page.length > 0) yield page;
+    }
+  }
+
+  /** Yields the messages that exist at `stop`, in pages. */
+  messages(stop: Stop): AsyncGenerator<MessageRow[]> {
+    const first = this.#sections[0]!;
+    return replayMessages({
+      path: first.path,
+      lastNumber: first.messageScan?.lastNumber ?? 0,
+      async *scanned() {
+        for await (const body of bodies([first], "messages")) {
+          yield readMessagePage(readerOf(body)).rows;
+        }
+      },
+      changes: () => this.#messageChanges(stop),
+    });
+  }
+
+  /**
+   * Yields each change of a message once, from the beginning of the first section's scan up to
+   * `stop`. Blocks of the message log overlap if different replicas wrote them, but each block has
+   * whole log entries.
+   */
+  async *#messageChanges(stop: Stop): AsyncGenerator<MessageChange[]> {
+    let lastIndex = this.#sections[0]!.messageScan?.afterIndex ?? 0;
+    const isWanted = ({ index, revision }: MessageChange) =>
+      index > lastIndex && index <= stop.appliedIndex &&
+      (!stop.isInsideEntry || revision <= stop.revision);
+    const pieces: Uint8Array[] = [];
+    for await (const body of bodies(this.#through(stop), "messageLog")) {
+      pieces.push(body);
+      if (body.length > 0) continue;
+      const block = joinBytes(pieces.splice(0));
+      const changes = readMessageChanges(readerOf(block)).changes.filter(
+        isWanted,
+      );
+      lastIndex = changes.at(-1)?.index ?? lastIndex;
+      yield changes;
     }
   }
 
@@ -335,5 +386,9 @@ async function* bodies(
 }
 
 function eventsOf(body: Uint8Array): Generator<TimelineEvent> {
-  return decodeEvents(new Reader(body, "The backup", "BACKUP_INVALID"));
+  return decodeEvents(readerOf(body));
+}
+
+function readerOf(body: Uint8Array): Reader {
+  return new Reader(body, "The backup", "BACKUP_INVALID");
 }

@@ -33,6 +33,7 @@ import { DEFAULT } from "../../store/catalogue.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import { type Backup, type BackupVersion, importedBackup } from "./backup.ts";
 import { versionsOfMessage } from "./foreign_messages.ts";
+import { withMessagesFromKeys } from "./message_keys.ts";
 import { checkSqliteFile, rowsOf } from "./sqlite_file.ts";
 
 const SQLITE_MAGIC = "SQLite format 3\0";
@@ -121,17 +122,23 @@ export async function openDenoKvFile(
       `If there was a file ${path}-wal, it belongs beside it`;
     throw new DkvError("BACKUP_INVALID", text, { cause });
   }
-  return importedBackup({
+  const backup = importedBackup({
     revision,
     keys,
     wallTimeMs,
     versions: () => versionsOf(copy, { revision, wallTimeMs, skip: () => {} }),
+    messages: () => [],
     leases: () => [],
     clusterId: "denokv",
     isAuthEnabled: false,
     users: [],
     warnings,
   });
+  const databases = backup.databases.map((database) => ({
+    ...database,
+    groups: database.groups.map(withMessagesFromKeys),
+  }));
+  return { ...backup, databases };
 }
 
 /**

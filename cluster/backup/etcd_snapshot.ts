@@ -55,6 +55,7 @@ export async function openEtcdSnapshot(
   const auth = settingsOf(path, "auth");
   const leases = new Set(leasesOf(path).map(({ lease }) => lease)).add(0n);
   return importedBackup({
+    messages: () => [],
     ...survey(path),
     wallTimeMs,
     // In etcd, a key whose lease is missing never expires. So such a key is restored without a

@@ -18,7 +18,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { encode, NO_BYTES } from "../../base/protobuf.ts";
 import { deadlineOf, leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import { writeStoredMessage } from "../../proto/generated/entry.ts";
-import { baseOf, KIND, PLACE, sequenceOf } from "../../store/queues/keys.ts";
+import { baseOf } from "../../store/queues/keys.ts";
 import type { Key } from "../../store/range.ts";
 import type { BackupGroup, BackupVersion } from "./backup.ts";
 
@@ -62,11 +62,13 @@ export function versionsOfMessage(
   // A sequence normally comes from a revision. The time of the enqueue can take its place: a
   // restored cluster continues from a revision above any time in milliseconds, so new messages
   // still sort after the restored messages.
-  const sequence = sequenceOf(message.enqueuedAtMs, 0);
+  const digits = (number: number, width: number) =>
+    number.toString(36).padStart(width, "0");
+  const sequence = digits(message.enqueuedAtMs, 11) + digits(0, 5);
   const places = {
-    ready: PLACE.ready(0),
-    delayed: PLACE.delayed(dueAtMs),
-    dead: KIND.dead,
+    ready: `r${digits(LIMITS.messagePriorityMax + 1, 5)}`,
+    delayed: `d${digits(dueAtMs, 9)}`,
+    dead: "z",
   };
   const place = places[state] + sequence;
   const record = encode(writeStoredMessage, {
@@ -92,7 +94,7 @@ export function versionsOfMessage(
   } as const;
   const lease = state === "delayed" ? deadline : 0n;
   return [
-    { ...put, key: base + KIND.message + id, value: record, lease: 0n },
+    { ...put, key: `${base}m${id}`, value: record, lease: 0n },
     { ...put, key: base + place + id, value: NO_BYTES, lease },
   ];
 }

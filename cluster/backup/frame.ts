@@ -2,8 +2,10 @@
  * The format of a backup.
  *
  * ```text
- *   backup    "dkv backup\n" │ header │ (section │ missing │ warning)… │ trailer │ digest
- *   section   section │ (settings │ leases │ timeline │ versions)… │ sectionEnd
+ *   backup    "dkv backup\n" │ header │ (full │ changes │ missing │ warning)… │ trailer │ digest
+ *   full      messagesBegin │ messages… │
+ *             section │ messageLog… │ settings… │ versions… │ leases… │ sectionEnd
+ *   changes   section │ timeline… │ messageLog… │ versions… │ sectionEnd
  *   frame     prefix │ body
  *   prefix    type (1 byte) │ length (4) │ CRC-32 of the body (4) │ CRC-32 of these 9 bytes (4)
  * ```
@@ -17,7 +19,10 @@
  *
  * The frames `settings`, `leases`, `timeline` and `versions` keep the encoding of the nodes' files
  * (`cluster/disk/version_block.ts`, `cluster/disk/timeline_block.ts`), so a node does no work per
- * key. The bodies of all other frames are JSON. Integers in the prefix are big-endian.
+ * key. A frame `messages` is a `MessagePage` of `proto/entry.proto`. The frames `messageLog` carry
+ * blocks of `MessageChanges`. A block can be larger than any frame, so it is cut into pieces, and
+ * an empty frame ends it. The bodies of all other frames are JSON. Integers in the prefix are
+ * big-endian.
  *
  * @module
  */
@@ -90,6 +95,17 @@ export interface Section extends GroupName {
   readonly contents?: Contents | undefined;
 }
 
+/**
+ * Describes the scan of a group's messages, with which a full section begins. Messages change while
+ * they are scanned, so the section also has the message log from the beginning of the scan.
+ */
+export interface MessageScan {
+  /** The last log entry that the replica had applied when the scan began. */
+  readonly afterIndex: number;
+  /** The scan covers the messages up to this number. Later messages are only in the message log. */
+  readonly lastNumber: number;
+}
+
 /** A group that was deleted, or that an incremental or offline backup could not read. */
 export interface Missing extends GroupName {
   readonly isDeleted: boolean;
@@ -99,6 +115,7 @@ export interface Missing extends GroupName {
 /** The frames with a JSON body. */
 export interface Descriptions {
   readonly header: Header;
+  readonly messagesBegin: MessageScan;
   readonly section: Section;
   readonly sectionEnd: null;
   readonly missing: Missing;
@@ -122,6 +139,9 @@ const TYPES = [
   "leases",
   "timeline",
   "versions",
+  "messagesBegin",
+  "messages",
+  "messageLog",
 ] as const;
 
 export type FrameType = typeof TYPES[number];

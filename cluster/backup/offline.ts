@@ -129,7 +129,9 @@ class Salvage {
         : hostsOf(name.group, settings);
       this.#checkWitnesses(newest, { ...name, hosts });
       const source = { ...name, store, rows: storage.rows };
-      yield* fullSection(source, isMain ? settings.rows : []);
+      // The replay has applied whole entries, so the section never has to wait for a paused entry.
+      yield* fullSection(source, isMain ? settings.rows : [])
+        .filter((frame) => frame !== null);
     }
     for (const node of this.#nodes) node.checkUnchanged();
     for (const text of this.#warnings) yield describe("warning", text);

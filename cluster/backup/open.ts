@@ -27,6 +27,10 @@ import {
 } from "./backup.ts";
 import { isBolt } from "./bbolt.ts";
 import { withConvertedMessages } from "./foreign_messages.ts";
+import {
+  LAST_FORMAT_WITH_MESSAGE_KEYS,
+  withMessagesFromKeys,
+} from "./message_keys.ts";
 import { openEtcdSnapshot } from "./etcd_snapshot.ts";
 import {
   type Chain,
@@ -274,7 +278,7 @@ async function findRevision(
 }
 
 function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
-  const { group: id, keys, contents } = chain.sectionOf(stop);
+  const { group: id, keys, contents, format } = chain.sectionOf(stop);
   const group: BackupGroup = {
     id,
     keys,
@@ -284,6 +288,7 @@ function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
       .reduce((newest, { end }) => Math.max(newest, end.revision), 0),
     versions: () => versionsIn(renewedBlocks(chain, stop)),
     blocks: () => renewedBlocks(chain, stop),
+    messages: () => chain.messages(stop),
     async *leases() {
       for await (const page of chain.leases(stop)) {
         yield page.filter(({ lease }) => isLease(lease)).map(
@@ -296,7 +301,8 @@ function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
     },
   };
   const isOld = archive.header?.release.startsWith("0.2.");
-  return isOld ? withConvertedMessages(group) : group;
+  if (format > LAST_FORMAT_WITH_MESSAGE_KEYS) return group;
+  return withMessagesFromKeys(isOld ? withConvertedMessages(group) : group);
 }
 
 /**

@@ -8,6 +8,7 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
 import { randomHex } from "../../base/random.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { pathOf } from "../../proto/formats/bookkeeping.ts";
@@ -21,6 +22,7 @@ import {
   type BackupDatabase,
   type BackupGroup,
   divide,
+  messageBytes,
   PAGE_BYTES,
   settingBytes,
 } from "./backup.ts";
@@ -142,6 +144,14 @@ function withSwappedKeys(
         });
       }
     },
+    async *messages() {
+      for await (const page of group.messages()) {
+        yield page.map(({ head, ...parts }) => ({
+          ...parts,
+          head: head && { ...head, queue: swapDatabases(head.queue, names) },
+        }));
+      }
+    },
   };
 }
 
@@ -179,10 +189,10 @@ export async function restoreBackup(
   await forEachShard(shards, async (shard) => {
     await using to = await connect(shard.name);
     await to.send({ type: "begin", id, revision, databases: [] });
-    await load(shard, { to, id, onProgress, contents: versionBlocks });
+    await load(shard, { to, id, onProgress, contents: dataBlocks });
   });
   if (main) {
-    await load(main, { to: cluster, id, onProgress, contents: versionBlocks });
+    await load(main, { to: cluster, id, onProgress, contents: dataBlocks });
   }
   // Load the leases last. A lease begins to run out when it is loaded, and its client can't renew
   // it until the restore is complete.
@@ -233,7 +243,7 @@ async function forEachShard<Shard>(
  * progress report.
  */
 type Blocks = AsyncGenerator<
-  Pick<StepOf<"load">, "value" | "leases"> & { versions: number }
+  Pick<StepOf<"load">, "value" | "messages" | "leases"> & { versions: number }
 >;
 
 /**
@@ -263,7 +273,7 @@ async function load(
   };
   for await (const { versions, ...content } of contents(target.group)) {
     const block = target.blocks++;
-    const step = { type: "load", id, block, messages: [], ...content } as const;
+    const step = { type: "load", id, block, ...content } as const;
     const send = () => to.send(step).then(() => onProgress(versions));
     const loaded = send();
     loaded.catch(() => {}); // It is awaited in the order of the blocks.
@@ -273,34 +283,54 @@ async function load(
   while (inFlight.length > 0) await awaitOldest();
 }
 
-/**
- * Yields the versions of a group in steps of nearly equal size, however large the pages of the
- * backup are. Concurrent steps share a connection, so a small step would overtake a large step,
- * arrive out of order, and have to be repeated.
- */
+/** Everything of a group except its leases. */
+async function* dataBlocks(group: BackupGroup): Blocks {
+  yield* versionBlocks(group);
+  yield* messageBlocks(group);
+}
+
 async function* versionBlocks(group: BackupGroup): Blocks {
   const stepOf = (some: readonly PreparedBlock[]) => ({
     value: encodeBlocks(some),
-    leases: [],
     messages: [],
+    leases: [],
     versions: some.reduce((sum, { versions }) => sum + versions, 0),
   });
   const costOf = ({ meta, values, versions }: PreparedBlock) =>
     meta.length + values.length + INDEX_COST_BYTES * versions;
-  let rest: PreparedBlock[] = [];
-  for await (const page of preparedBlocks(group)) {
-    const parts = [...divide(rest.concat(page), PAGE_BYTES, costOf)];
-    rest = parts.pop() ?? [];
-    for (const some of parts) yield stepOf(some);
+  for await (const some of evenPages(preparedBlocks(group), costOf)) {
+    yield stepOf(some);
   }
-  if (rest.length > 0) yield stepOf(rest);
+}
+
+async function* messageBlocks(group: BackupGroup): Blocks {
+  for await (const messages of evenPages(group.messages(), messageBytes)) {
+    yield { value: NO_BYTES, messages, leases: [], versions: 0 };
+  }
+}
+
+/**
+ * Regroups pages of any size into pages of nearly equal size. Concurrent steps share a connection,
+ * so a small step would overtake a large step, arrive out of order, and have to be repeated.
+ */
+async function* evenPages<Item>(
+  pages: AsyncIterable<readonly Item[]>,
+  bytesOf: (item: Item) => number,
+): AsyncGenerator<Item[]> {
+  let rest: Item[] = [];
+  for await (const page of pages) {
+    const parts = [...divide(rest.concat(page), PAGE_BYTES, bytesOf)];
+    rest = parts.pop() ?? [];
+    yield* parts;
+  }
+  if (rest.length > 0) yield rest;
 }
 
 async function* leaseBlocks(group: BackupGroup): Blocks {
   for await (const page of group.leases()) {
     // A lease takes longer to apply than a version, because it has a row of its own.
     for (const leases of divide(page, PAGE_BYTES / 4)) {
-      yield { value: new Uint8Array(0), leases, versions: 0 };
+      yield { value: NO_BYTES, messages: [], leases, versions: 0 };
     }
   }
 }

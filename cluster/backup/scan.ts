@@ -17,6 +17,7 @@ import {
   type Header,
   invalidBackup,
   MAGIC,
+  type MessageScan,
   type Missing,
   paddingBytes,
   prefixCrc,
@@ -28,6 +29,10 @@ const SHA256_BYTES = 32;
 /** A complete section, and where its data is. */
 export interface StoredSection extends Section {
   readonly path: string;
+  /** The format of the backup that has this section. */
+  readonly format: number;
+  /** Absent in an incremental section, and in the formats that kept messages in keys. */
+  readonly messageScan?: MessageScan;
   /**
    * For each type of data frame, the ranges of the file that contain all the section's frames of
    * that type. The array has pairs of offsets: start, end, start, end, and so on.
@@ -36,6 +41,9 @@ export interface StoredSection extends Section {
 }
 
 export type DataType = Exclude<FrameType, keyof Descriptions>;
+
+/** What the frames before the frame `section` add to a full section. */
+type Preamble = Pick<StoredSection, "messageScan" | "extents">;
 
 export interface Contents {
   readonly header: Header;
@@ -75,6 +83,7 @@ export async function scanNext(
     : null;
   const found: Contents = { header, sections: [], missing: [], warnings: [] };
   let checksum = prefixCrc(prefix);
+  let preamble: Preamble | null = null;
   let open: StoredSection | null = null;
   let keys = 0;
   for (;;) {
@@ -88,20 +97,27 @@ export async function scanNext(
     checksum = prefixCrc(prefix, checksum);
     if (type === "missing") found.missing.push(parse(body, reader));
     else if (type === "warning") found.warnings.push(parse(body, reader));
-    else if (type === "section") {
+    else if (type === "messagesBegin") {
+      preamble = { messageScan: parse(body, reader), extents: {} };
+      open = null;
+    } else if (type === "messages" && preamble !== null) {
+      extend(preamble, { type, start: offset, end: reader.offset });
+    } else if (type === "section") {
       const section = parse<Section>(body, reader);
       // Backups of 0.2.0 lack the fields `era` and `shiftMs`, so `ORIGIN` supplies them.
       const end = { ...ORIGIN, ...section.end };
-      open = { ...section, end, path, extents: {} };
-    } else if (open === null || type === "header") {
+      open = { ...section, end, path, format: header.format, extents: {} };
+      // Before an incremental section, a preamble is the rest of a full section that has failed.
+      if (section.sinceIndex === null) Object.assign(open, preamble);
+      preamble = null;
+    } else if (open === null || type === "header" || type === "messages") {
       throw reader.damaged(`the frame at byte ${offset} is out of order`);
     } else if (type === "sectionEnd") {
       found.sections.push(open);
       keys += open.keys;
       open = null;
     } else {
-      const start = open.extents[type]?.[0] ?? offset;
-      open.extents[type] = [start, reader.offset];
+      extend(open, { type, start: offset, end: reader.offset });
       if (type !== "versions" || onProgress === undefined) continue;
       const [[position] = [0]] = packedBlocks(body);
       const share = position / open.end.position;
@@ -111,6 +127,14 @@ export async function scanNext(
   }
   if (digest !== null) await checkDigest(reader, digest);
   return found;
+}
+
+/** Extends the range of the file that has a section's frames of one type by another frame. */
+function extend(
+  { extents }: Pick<StoredSection, "extents">,
+  { type, start, end }: { type: DataType; start: number; end: number },
+): void {
+  extents[type] = [extents[type]?.[0] ?? start, end];
 }
 
 async function readHeader(reader: FrameReader) {

@@ -2,15 +2,18 @@
  * Turns a replica into a section of a backup while the replica keeps applying entries.
  *
  * A section is a generator, and the replica applies entries between its steps. Versions and the
- * timeline are only appended to, so their ends at the first step define a consistent state. Leases
- * are a copy-on-write view. So the section needs no copy of the file and no open transaction. Its
- * caller only has to keep compacted rows from being removed until it is done (`RowRemoval.pin`).
+ * timeline are only appended to, so their ends at one moment define a consistent state. Leases are
+ * a copy-on-write view. The messages of queues change in place, so a full section scans them before
+ * that moment, and adds the message log, which has their changes during the scan. So the section
+ * needs no copy of the file and no open transaction. Its caller only has to keep compacted rows and
+ * the message log from being removed until it is done (`RowRemoval.pin`).
  *
  * @see docs/decisions.md#a-backup-streams-stored-blocks
  * @module
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
 import type { SqliteRows } from "../disk/sqlite.ts";
 import {
   encodeEvents,
@@ -29,16 +32,26 @@ export interface SectionSource extends GroupName {
     readonly state: StoreState;
     readonly metrics: { readonly keys: number };
     readonly contents: Contents;
+    /** True between two steps of a long log entry. */
+    readonly isPaused: boolean;
     /** Returns the current leases. Later changes of leases don't affect the result. */
     leaseRows(): Iterable<LeaseRow>;
   };
   readonly rows: SectionRows;
+  /** Called at the moment at which the store has the state that the section copies. */
+  readonly onBegin?: (() => void) | undefined;
 }
 
 /** What a section reads from the SQLite file of a replica. */
 type SectionRows = Pick<
   SqliteRows,
-  "users" | "catalogueRows" | "endBlocks" | "timelineAfter" | "versionBlocks"
+  | "users"
+  | "catalogueRows"
+  | "endBlocks"
+  | "timelineAfter"
+  | "versionBlocks"
+  | "messagePage"
+  | "messageLogAfter"
 >;
 
 /** The end of an earlier section. It is valid on every replica of the group. */
@@ -51,9 +64,10 @@ export type Cursor = Pick<Point, "appliedIndex" | "position" | "revision">;
 const PAGE_BYTES = 240 * 1024;
 
 /**
- * Yields the frames of a full section: the state that the replica has when the generator starts.
- * Returns false if the replica removes compacted rows meanwhile. The section then has no end frame,
- * so readers ignore it.
+ * Yields the frames of a full section: the state that the replica has once its messages are
+ * scanned. That state must lie between two log entries, so the generator yields null while an entry
+ * is paused; the caller then waits, and continues. Returns false if the replica removes rows that
+ * the section needs. The section then has no end frame, so readers ignore it.
  *
  * @param otherSettings Rows to save instead of the replica's own users and catalogue.
  * @throws {DkvError} DATA_CORRUPT
@@ -61,11 +75,19 @@ const PAGE_BYTES = 240 * 1024;
 export function* fullSection(
   source: SectionSource,
   otherSettings?: readonly SettingRow[],
-): Generator<Frame, boolean> {
-  const { store, store: { state }, rows } = source;
+): Generator<Frame | null, boolean> {
+  const { store, rows } = source;
+  const before = store.state;
+  yield* messageFrames(rows, before);
+  while (store.isPaused) yield null;
+  const { state } = store;
+  if (state.restore !== before.restore) return false;
+  source.onBegin?.();
   const settings = otherSettings ?? [...rows.users(), ...rows.catalogueRows()];
   const leases = store.leaseRows();
   yield begin(source, null);
+  const duringScan = { after: before.appliedIndex, last: state.appliedIndex };
+  if (!(yield* messageLogFrames(rows, duringScan))) return false;
   yield* settingsFrames(settings, state);
   const isUnchanged = () =>
     store.state.restore === state.restore &&
@@ -93,6 +115,7 @@ export function* incrementalSection(
   since: Cursor,
 ): Generator<Frame, boolean> {
   const { store, store: { state }, rows } = source;
+  source.onBegin?.();
   if (state.appliedIndex === since.appliedIndex) return true;
   if (state.appliedIndex < since.appliedIndex) {
     throw new DkvError(
@@ -108,6 +131,8 @@ export function* incrementalSection(
     index = block.lastIndex;
     yield frameOf("timeline", block.data);
   }
+  const entries = { after: since.appliedIndex, last: state.appliedIndex };
+  if (!(yield* messageLogFrames(rows, entries))) return false;
   const isComplete = yield* versionFrames(rows, {
     after: since.position,
     last: state.position,
@@ -151,6 +176,44 @@ function begin(
   const { keys } = store.metrics;
   const { indexes: _, ...contents } = store.contents;
   return describe("section", { group, name, sinceIndex, end, keys, contents });
+}
+
+/**
+ * Yields the messages that existed in `state` and still exist when the scan reaches them, as they
+ * are by then.
+ */
+function* messageFrames(
+  rows: SectionRows,
+  { appliedIndex: afterIndex, sequence: last }: StoreState,
+): Generator<Frame> {
+  yield describe("messagesBegin", { afterIndex, lastNumber: last });
+  for (let after = 0; after < last;) {
+    const page = rows.messagePage({ after, last, bytesMax: PAGE_BYTES });
+    after = page.last;
+    if (page.packed.length > 0) yield frameOf("messages", page.packed);
+  }
+}
+
+/**
+ * Yields the blocks of the message log for the log entries above `after`, up to `last`. The blocks
+ * may also have changes of earlier and later entries. Returns false if the replica no longer has
+ * all changes of this range.
+ */
+function* messageLogFrames(
+  rows: SectionRows,
+  { after, last }: { after: number; last: number },
+): Generator<Frame, boolean> {
+  while (after < last) {
+    const block = rows.messageLogAfter(after);
+    if (block === "gap") return false;
+    if (block === "end") break;
+    after = block.lastIndex;
+    for (let at = 0; at < block.data.length; at += PAGE_BYTES) {
+      yield frameOf("messageLog", block.data.subarray(at, at + PAGE_BYTES));
+    }
+    yield frameOf("messageLog", NO_BYTES);
+  }
+  return true;
 }
 
 /**

@@ -3,6 +3,7 @@ import { encode } from "../../base/protobuf.ts";
 import {
   assert,
   assertEquals,
+  assertGreater,
   assertNotEquals,
   assertThrows,
 } from "@std/assert";
@@ -22,15 +23,22 @@ import {
 } from "../../store/command.ts";
 import type { BackupVersion } from "../../cluster/backup/backup.ts";
 import {
+  type MessageHead,
+  type MessageRow,
+  readMessageBody,
   type RestoreStep,
+  writeMessageBody,
   writeRole,
   writeUser,
 } from "../../proto/generated/entry.ts";
+import { decodeRow } from "../../store/decode_row.ts";
+import { EMPTY_HEAD } from "../../store/queues/head.ts";
 import { runs } from "./arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
 import {
   ALL,
   applyEntry,
+  applyOne,
   bytes,
   changeUsers,
   compact,
@@ -38,6 +46,7 @@ import {
   encodeVersions,
   grant,
   LIST,
+  outcome,
   put,
   transact,
 } from "./requests.ts";
@@ -360,6 +369,58 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
     },
   );
   fc.assert(property, runs(60));
+});
+
+Deno.test("restore: refuses a message that the queues couldn't handle, and loads the others", () => {
+  const body = encode(writeMessageBody, {
+    ...decodeRow(readMessageBody, bytes("")),
+    value: bytes("job"),
+  });
+  const rowOf = (head: Partial<MessageHead>, parts = {}): MessageRow => ({
+    head: {
+      ...EMPTY_HEAD,
+      queue: "queue:q/",
+      id: "b",
+      state: "ready",
+      turn: 70,
+      ...head,
+    },
+    body,
+    note: bytes(""),
+    ...parts,
+  });
+  const invalid = [
+    rowOf({ id: "a" }),
+    rowOf({ id: "" }),
+    rowOf({ queue: "q" }),
+    rowOf({ priority: 1e9 }),
+    rowOf({ dueAtMs: -1 }),
+    rowOf({ turn: 2 ** 52 }),
+    rowOf({ isSuccessor: true }),
+    rowOf({ state: "blocked" }),
+    rowOf({}, { head: null }),
+    rowOf({}, { body: bytes("") }),
+    rowOf({}, { body: body.subarray(0, -1) }),
+    rowOf({}, { note: Uint8Array.of(10, 9) }),
+  ];
+  const { store, rows } = emptyStore();
+  const apply = (step: RestoreStep) =>
+    outcome(applyOne(store, { type: "restore", step }));
+  apply(BEGIN);
+  assertEquals(apply({ ...LOAD, messages: [rowOf({ id: "a" })] }), "ok");
+  for (const [at, row] of invalid.entries()) {
+    assertEquals(
+      apply({ ...LOAD, block: 1, messages: [row] }),
+      "MALFORMED",
+      `${at}`,
+    );
+  }
+  // Both valid messages have the same number in the backup.
+  assertEquals(apply({ ...LOAD, block: 1, messages: [rowOf({})] }), "ok");
+  assertEquals(apply({ ...COMMIT, blocks: 2 }), "ok");
+  assertEquals(rows.messages.heads(0, 9).map(({ id }) => id), ["a", "b"]);
+  assertGreater(store.state.sequence, 70);
+  assertEquals(apply({ ...BEGIN, id: "again" }), "RESTORE_REFUSED");
 });
 
 Deno.test("restore: roles of an interrupted restore keep their permissions when it is repeated", () => {

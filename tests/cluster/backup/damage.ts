@@ -9,17 +9,10 @@ import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
 import { DkvError } from "../../../base/errors.ts";
 import { toLatin1 } from "../../../base/latin1.ts";
-import { LIMITS } from "../../../base/limits.ts";
 import { CommandError } from "../../../cli/exit.ts";
 import type { Backup } from "../../../cluster/backup/backup.ts";
-import {
-  restoreBackup,
-  revisionAfter,
-} from "../../../cluster/backup/restore.ts";
-import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
-import { EMPTY_STATE, Store } from "../../../store.ts";
 import { Random } from "../../sim/random.ts";
-import { applyOne } from "../../store/requests.ts";
+import { Replica, restoreInto } from "./replica.ts";
 
 const SECTOR_BYTES = 512;
 const BLOCK_BYTES = 4096;
@@ -158,7 +151,8 @@ export async function readingOf(
     `${kind} ${name} ${toLatin1(data)}`
   );
   try {
-    await restoreDefault(backup);
+    using replica = new Replica();
+    await restoreInto(replica.store, backup);
     for (const { name, groups } of backup.databases) {
       for (const group of groups) {
         const versions = (await Array.fromAsync(group.versions())).flat();
@@ -176,6 +170,12 @@ export async function readingOf(
           ];
           lines.push(describe(key, value) ?? `${name} ${key} ${fields}`);
         }
+        for await (const page of group.messages()) {
+          for (const { head, body } of page) {
+            const line = `${name} ${head?.queue} ${head?.id} ${crc32(body)}`;
+            lines.push(describe(head?.queue ?? "", body) ?? line);
+          }
+        }
         for (const one of (await Array.fromAsync(group.leases())).flat()) {
           lines.push(`${name} lease ${one.lease} ${one.ttlMs}`);
         }
@@ -186,27 +186,4 @@ export async function readingOf(
   }
   const data = [backup.isAuthEnabled, ...lines.sort()].join("\n");
   return { data, notes: backup.warnings };
-}
-
-/** Restores `default` and the users into an empty store. */
-async function restoreDefault(backup: Backup): Promise<void> {
-  const rows = new SqliteRows({ path: ":memory:" });
-  using _ = { [Symbol.dispose]: () => rows.close() };
-  const store = Store.load(rows, EMPTY_STATE, LIMITS);
-  const databases = backup.databases.filter(({ name }) => name === "default");
-  await restoreBackup({ ...backup, databases }, {
-    connect: () =>
-      Promise.resolve({
-        send(step) {
-          const result = applyOne(store, { type: "restore", step });
-          return result.type === "error"
-            ? Promise.reject(new Error(result.message))
-            : Promise.resolve();
-        },
-        [Symbol.asyncDispose]: () => Promise.resolve(),
-      }),
-    revision: revisionAfter(backup, Date.now()),
-    enablesAuthentication: false,
-    onProgress() {},
-  });
 }

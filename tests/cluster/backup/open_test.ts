@@ -19,11 +19,9 @@ import {
   archivePath,
 } from "../../../cluster/backup/archive.ts";
 import {
-  encodeBackup,
   FORMAT,
   type Frame,
   FrameReader,
-  type Header,
 } from "../../../cluster/backup/frame.ts";
 import { follow } from "../../../cluster/backup/follower.ts";
 import { openBackup } from "../../../cluster/backup/open.ts";
@@ -37,81 +35,14 @@ import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { ALL_ROWS, RowRemoval } from "../../../cluster/group/compaction.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
-import { EMPTY_STATE, Store } from "../../../store.ts";
+import { EMPTY_STATE } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import type { UserChange } from "../../../proto/generated/entry.ts";
 import { directoryTest, needs, tempDir } from "../../harness/needs.ts";
 import { atomic, del, delRange, put, transact } from "../../store/requests.ts";
-import { keysIn, keysOf, savedKeys } from "./contents.ts";
-
-const ENTRY_MS = 10;
-const KEYS = [..."abcde"];
-
-class Replica implements Disposable {
-  readonly group = "default";
-  readonly name = "default";
-  readonly rows = new SqliteRows({ path: ":memory:" });
-  readonly store = Store.load(this.rows, EMPTY_STATE, LIMITS);
-
-  apply(
-    requests: readonly Request[],
-    { hasTimeline = true, skewMs = 0, clockStepMs = 0, entryMs = ENTRY_MS } =
-      {},
-  ): void {
-    const index = this.store.appliedIndex + 1;
-    const timeMs = index * entryMs;
-    const commands = requests.map((request, id) => ({
-      origin: 1,
-      id,
-      caller: TRUSTED,
-      writeId: null,
-      request,
-    }));
-    const wallTimeMs = timeMs + skewMs;
-    const batch = {
-      timeMs,
-      wallTimeMs,
-      clockStepMs,
-      clusterVersion: 2,
-      commands,
-    };
-    this.store.apply({ index, term: 1, batch });
-    if (hasTimeline) this.rows.endEntry(this.store.state);
-  }
-
-  keysAt(revision: number) {
-    return keysIn(KEYS.flatMap((key) => this.store.get(key, revision) ?? []));
-  }
-
-  [Symbol.dispose](): void {
-    this.rows.close();
-  }
-}
-
-function encoded(frames: Iterable<Frame>, header: Partial<Header> = {}) {
-  return Array.fromAsync(encodeBackup({
-    format: FORMAT,
-    release: "9.0.0",
-    clusterId: "c",
-    wallTimeMs: 0,
-    groups: 1,
-    isIncremental: false,
-    round: 0,
-    hasDigest: false,
-    ...header,
-  }, frames));
-}
-
-/** Adds a backup to the first file of this kind in an archive. */
-function append(
-  directory: string,
-  kind: "base" | "changes",
-  bytes: Uint8Array[],
-): void {
-  const path = archivePath(directory, { number: 1, kind });
-  Deno.writeFileSync(path, joinBytes(bytes), { append: true });
-}
+import { keysOf, savedKeys } from "./contents.ts";
+import { append, encoded, ENTRY_MS, KEYS, Replica } from "./replica.ts";
 
 const expiring = (key: string, ttlMs: number) => ({ ...put(key), ttlMs });
 const key = fc.constantFrom(...KEYS);
@@ -317,13 +248,14 @@ directoryTest(
 );
 
 directoryTest(
-  "backup/section: has the state of its first step, whatever follows",
+  "backup/section: has the state of the moment at which it begins, whatever follows",
   async (directory) => {
     using replica = new Replica();
     const large = "x".repeat(300_000);
-    replica.apply(KEYS.map((key) => ({ ...put(key, large), ttlMs: 5 })));
-    const keys = replica.keysAt(0);
-    const frames = fullSection(replica).map((frame) => {
+    replica.apply(KEYS.map((key) => ({ ...put(key, large), ttlMs: 15 })));
+    let keys = {};
+    const onBegin = () => keys = replica.keysAt(0);
+    const frames = fullSection({ ...replica, onBegin }).map((frame) => {
       replica.apply([expiring("e", 1000)]);
       return frame;
     });
@@ -547,7 +479,8 @@ Deno.test("backup/section: has nothing of a delete that pauses meanwhile", async
   replica.apply(KEYS.map((key) => put(key)));
   const expected = await encoded(fullSection(replica));
   const frames = fullSection(replica);
-  const first = frames.next().value as Frame;
+  // The scan of the messages, and the frame that fixes the state.
+  const first = [frames.next().value, frames.next().value] as Frame[];
   const request = delRange({ start: "a", end: "z" });
   const commands = [{
     origin: 1,
@@ -562,5 +495,5 @@ Deno.test("backup/section: has nothing of a delete that pauses meanwhile", async
   assertEquals(store.isPaused, true);
   // A scan writes the hidden rows to the table from which the section reads.
   assertEquals(rows.scanVersions(1, 100).length, KEYS.length + 2);
-  assertEquals(await encoded([first, ...frames]), expected);
+  assertEquals(await encoded([...first, ...frames]), expected);
 });

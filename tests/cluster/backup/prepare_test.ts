@@ -32,6 +32,7 @@ async function prepared(page: readonly Block[], { isStored = true } = {}) {
     keys: ROWS.length,
     blocks: isStored ? blocks : null,
     versions: () => versionsIn(blocks()),
+    async *messages() {},
     async *leases() {},
   };
   return (await Array.fromAsync(preparedBlocks(group))).flat();

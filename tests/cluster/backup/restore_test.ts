@@ -22,6 +22,7 @@ const GROUP: BackupGroup = {
     const value = new Uint8Array(1);
     yield [{ type: "put", key: "a", value, lease: 1n, ...counters }];
   },
+  async *messages() {},
   async *leases() {
     yield [{ lease: 1n, ttlMs: 5000, remainingMs: 5000 }];
   },

@@ -1,0 +1,120 @@
+/**
+ * One real store with its SQLite rows, of which tests make backups without a cluster.
+ *
+ * @module
+ */
+
+import { joinBytes } from "../../../base/bytes.ts";
+import { LIMITS } from "../../../base/limits.ts";
+import { archivePath } from "../../../cluster/backup/archive.ts";
+import type { Backup } from "../../../cluster/backup/backup.ts";
+import {
+  encodeBackup,
+  FORMAT,
+  type Frame,
+  type Header,
+} from "../../../cluster/backup/frame.ts";
+import {
+  restoreBackup,
+  revisionAfter,
+} from "../../../cluster/backup/restore.ts";
+import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
+import { EMPTY_STATE, Store } from "../../../store.ts";
+import { TRUSTED } from "../../../store/caller.ts";
+import type { Request } from "../../../store/command.ts";
+import { applyOne } from "../../store/requests.ts";
+import { keysIn } from "./contents.ts";
+
+/** The time from one log entry to the next. */
+export const ENTRY_MS = 10;
+/** The keys that `Replica.keysAt` reads. */
+export const KEYS = [..."abcde"];
+
+export class Replica implements Disposable {
+  readonly group = "default";
+  readonly name = "default";
+  readonly rows = new SqliteRows({ path: ":memory:" });
+  readonly store = Store.load(this.rows, EMPTY_STATE, LIMITS);
+
+  apply(
+    requests: readonly Request[],
+    { hasTimeline = true, skewMs = 0, clockStepMs = 0, entryMs = ENTRY_MS } =
+      {},
+  ): void {
+    const index = this.store.appliedIndex + 1;
+    const timeMs = index * entryMs;
+    const commands = requests.map((request, id) => ({
+      origin: 1,
+      id,
+      caller: TRUSTED,
+      writeId: null,
+      request,
+    }));
+    const wallTimeMs = timeMs + skewMs;
+    const batch = {
+      timeMs,
+      wallTimeMs,
+      clockStepMs,
+      clusterVersion: 2,
+      commands,
+    };
+    this.store.apply({ index, term: 1, batch });
+    if (hasTimeline) this.rows.endEntry(this.store.state);
+  }
+
+  keysAt(revision: number) {
+    return keysIn(KEYS.flatMap((key) => this.store.get(key, revision) ?? []));
+  }
+
+  [Symbol.dispose](): void {
+    this.rows.close();
+  }
+}
+
+/** The bytes of a backup with these frames. */
+export function encoded(
+  frames: Iterable<Frame | null>,
+  header: Partial<Header> = {},
+) {
+  return Array.fromAsync(encodeBackup({
+    format: FORMAT,
+    release: "9.0.0",
+    clusterId: "c",
+    wallTimeMs: 0,
+    groups: 1,
+    isIncremental: false,
+    round: 0,
+    hasDigest: false,
+    ...header,
+  }, Iterator.from(frames).filter((frame) => frame !== null)));
+}
+
+/** Adds a backup to the first file of this kind in an archive. */
+export function append(
+  directory: string,
+  kind: "base" | "changes",
+  bytes: Uint8Array[],
+): void {
+  const path = archivePath(directory, { number: 1, kind });
+  Deno.writeFileSync(path, joinBytes(bytes), { append: true });
+}
+
+/** Restores the database `default` and the users of a backup into an empty store. */
+export async function restoreInto(store: Store, backup: Backup): Promise<void> {
+  const databases = backup.databases.filter(({ name }) => name === "default");
+  await restoreBackup({ ...backup, databases }, {
+    connect: () =>
+      Promise.resolve({
+        send(step) {
+          const result = applyOne(store, { type: "restore", step });
+          return result.type === "error"
+            ? Promise.reject(new Error(result.message))
+            : Promise.resolve();
+        },
+        [Symbol.asyncDispose]: () => Promise.resolve(),
+      }),
+    revision: revisionAfter(backup, Date.now()),
+    enablesAuthentication: false,
+    onProgress() {},
+  });
+}
