@@ -23,6 +23,7 @@ import {
   rangeWith,
 } from "../queues/keys.ts";
 import { heldKey } from "../queues/listeners.ts";
+import { setsDefaults, setsKeep, setsRateLimit } from "../queues/settings.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
@@ -283,21 +284,6 @@ export const REPORT: OperationDefinition<api.ReportRequest> = {
     return execution.changeQueues({ type: "report", count: 0 }, () => ({}));
   },
 };
-
-/** False if a request leaves the rate limit as it is, or removes it with an empty message. */
-function setsRateLimit(limit: api.RateLimit | null): limit is api.RateLimit {
-  return limit !== null && (limit.count !== 0 || limit.perMs !== 0);
-}
-
-function setsKeep(keep: api.Retention | null): keep is api.Retention {
-  return keep !== null && (keep.ageMs !== 0 || keep.bytes !== 0);
-}
-
-function setsDefaults(defaults: api.MessageDefaults | null): boolean {
-  return Object.values(defaults ?? {}).some((value) =>
-    value !== null && value !== undefined
-  );
-}
 
 export const CONFIGURE_QUEUE: OperationDefinition<api.ConfigureQueueRequest> = {
   check({ queue, rateLimit, defaults, keep }) {

@@ -1,0 +1,128 @@
+/**
+ * The settings of a queue: its pause, its rate limit, the defaults of its messages, and how long it
+ * keeps completed messages. They are the value of one key of the queue (`keys.ts`), which exists
+ * only while something is set.
+ *
+ * @module
+ */
+
+import { compareBytes } from "../../base/byte_order.ts";
+import { encode, NO_BYTES } from "../../base/protobuf.ts";
+import {
+  type ConfigureQueueRequest,
+  type MessageDefaults,
+  type QueueSettings,
+  type RateLimit,
+  readQueueSettings,
+  type Retention,
+  writeQueueSettings,
+} from "../../proto/generated/kvstore.ts";
+import { decodeRow } from "../decode_row.ts";
+import type { Mvcc } from "../mvcc.ts";
+import type { Key } from "../range.ts";
+import { baseOf, KIND, type QueueWriter, readStored } from "./keys.ts";
+import type { MessageIndex, QueueIndex } from "./message_index.ts";
+import { clearWindow } from "./rate_window.ts";
+
+/** The settings of a queue that nobody has configured. */
+export const NO_SETTINGS: QueueSettings = decodeRow(
+  readQueueSettings,
+  NO_BYTES,
+);
+
+/** What {@linkcode Settings} needs from the other parts of the queues. */
+export interface SettingsNeeds {
+  readonly index: Pick<MessageIndex, "open" | "queue" | "saveState">;
+  readonly writer: Pick<QueueWriter, "mvcc" | "put" | "delete">;
+}
+
+/** Reads the settings of a queue from its key. */
+export function readSettings(
+  mvcc: Pick<Mvcc, "find" | "read">,
+  queue: Key,
+): QueueSettings {
+  const key = baseOf(queue) + KIND.settings;
+  return readStored(mvcc, key, readQueueSettings) ?? NO_SETTINGS;
+}
+
+export class Settings {
+  readonly #index: SettingsNeeds["index"];
+  readonly #writer: SettingsNeeds["writer"];
+  /**
+   * The decoded keys, because every change of a message needs them. An entry ends with its queue's
+   * index, so a restore, which replaces all these indexes, leaves no outdated settings behind.
+   */
+  readonly #cache = new WeakMap<QueueIndex, QueueSettings>();
+
+  constructor({ index, writer }: SettingsNeeds) {
+    this.#index = index;
+    this.#writer = writer;
+  }
+
+  /** The current settings of a queue. */
+  of(name: Key): QueueSettings {
+    const queue = this.#index.queue(name);
+    if (queue === undefined) return readSettings(this.#writer.mvcc, name);
+    let settings = this.#cache.get(queue);
+    if (settings === undefined) {
+      settings = readSettings(this.#writer.mvcc, name);
+      this.#cache.set(queue, settings);
+    }
+    return settings;
+  }
+
+  /**
+   * Changes the settings of a queue. A field that the request lacks stays as it is, and an empty
+   * message removes the setting. Returns false, and writes nothing, if all stays as it is.
+   */
+  configure(request: ConfigureQueueRequest): boolean {
+    const old = this.of(request.queue);
+    const data = encode(writeQueueSettings, {
+      isPaused: request.isPaused ?? old.isPaused,
+      rateLimit: replace(old.rateLimit, request.rateLimit, setsRateLimit),
+      defaults: replace(old.defaults, request.defaults, setsDefaults),
+      keep: replace(old.keep, request.keep, setsKeep),
+    });
+    if (compareBytes(data, encode(writeQueueSettings, old)) === 0) return false;
+    const key = baseOf(request.queue) + KIND.settings;
+    if (data.length > 0) this.#writer.put(key, data);
+    else this.#writer.delete(key);
+    const queue = this.#index.open(request.queue);
+    const settings = decodeRow(readQueueSettings, data);
+    this.#cache.set(queue, settings);
+    if (old.rateLimit !== null && settings.rateLimit === null) {
+      clearWindow(queue.state);
+      this.#index.saveState(queue);
+    }
+    return true;
+  }
+}
+
+/** A setting after a request: kept if the request lacks it, and removed if it is empty there. */
+function replace<Setting>(
+  old: Setting | null,
+  requested: Setting | null,
+  isSet: (requested: Setting) => boolean,
+): Setting | null {
+  if (requested === null) return old;
+  return isSet(requested) ? requested : null;
+}
+
+/** False if a request with this field keeps or removes the rate limit. */
+export function setsRateLimit(limit: RateLimit | null): limit is RateLimit {
+  return limit !== null && (limit.count !== 0 || limit.perMs !== 0);
+}
+
+/** False if a request with this field keeps or removes the setting `keep`. */
+export function setsKeep(keep: Retention | null): keep is Retention {
+  return keep !== null && (keep.ageMs !== 0 || keep.bytes !== 0);
+}
+
+/** False if a request with this field keeps or removes the defaults. */
+export function setsDefaults(
+  defaults: MessageDefaults | null,
+): defaults is MessageDefaults {
+  if (defaults === null) return false;
+  const { backoff, priority, timeoutMs, keepIdMs } = defaults;
+  return (backoff ?? priority ?? timeoutMs ?? keepIdMs) !== undefined;
+}
