@@ -51,7 +51,7 @@ export class KeyLoader {
 
   *#load(): Generator<void> {
     yield* this.#loadLeases();
-    if (this.#rows.messages !== undefined) yield* this.#loadMessages();
+    yield* this.#loadMessages();
     for (; this.#loadVersions(); yield) {
       if (this.keys.mustSort) yield* this.keys.sort();
     }

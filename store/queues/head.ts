@@ -27,7 +27,7 @@ export const SUSPECT_LOSSES_MIN = 2;
 /** About how much memory a head and its entries in the index take, besides its texts. */
 const HEAD_OVERHEAD_BYTES = 300;
 
-/** True if the message has been on so many lost listeners that it may have crashed them. */
+/** True if so many listeners were lost with the message that it may be the cause. */
 export function isSuspect(head: MessageHead): boolean {
   return head.losses >= SUSPECT_LOSSES_MIN;
 }

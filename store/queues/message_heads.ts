@@ -19,13 +19,16 @@ import {
 } from "./head.ts";
 import { QueueIndex } from "./queue_index.ts";
 
+/** About how much memory the index of a queue takes, besides its messages and its name. */
+const QUEUE_OVERHEAD_BYTES = 2700;
+
 /** Counts the messages of all queues. */
 export interface MessageTotals {
   /** The messages that haven't completed, including dead letters. */
   unfinished: number;
   /** The completed messages, also if only their id is kept. */
   completed: number;
-  /** About how much memory all messages take. */
+  /** About how much memory all messages and the indexes of their queues take. */
   bytes: number;
 }
 
@@ -67,6 +70,7 @@ export class MessageHeads {
     const queue = new QueueIndex(name, state);
     this.#queues.set(name, queue);
     this.#names.set(name, undefined);
+    this.totals.bytes += QUEUE_OVERHEAD_BYTES + name.length;
     this.fileWake(queue);
     return queue;
   }
@@ -76,6 +80,7 @@ export class MessageHeads {
     this.#unfileWake(queue);
     this.#queues.delete(queue.queue);
     this.#names.delete(queue.queue);
+    this.totals.bytes -= QUEUE_OVERHEAD_BYTES + queue.queue.length;
   }
 
   /** Call after `state.wakeAtMs` of a queue may have changed. */

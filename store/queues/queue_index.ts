@@ -27,6 +27,7 @@ import {
   type SortedSet,
 } from "./head.ts";
 import { ListenerLoads } from "./listener_loads.ts";
+import { ReusableKeyMap } from "./reusable_key_map.ts";
 
 const NO_HEADS: ReadonlySet<Head> = new Set();
 
@@ -37,8 +38,8 @@ export class QueueIndex {
   readonly state: Mutable<QueueState>;
   /** The queue's listeners, sorted by how busy they are. */
   readonly listeners: ListenerLoads = new ListenerLoads(this);
-  readonly #byId = new Map<string, Head>();
-  readonly #successors = new Map<string, Head>();
+  readonly #byId = new ReusableKeyMap<Head>();
+  readonly #successors = new ReusableKeyMap<Head>();
   /** The messages in each state. `ready` lacks the suspects, and `completed` the bare ids. */
   readonly #byState: Record<MessageState, SortedSet<Head>> = {
     ready: newSortedSet<Head>(ORDER.ready),
@@ -55,7 +56,7 @@ export class QueueIndex {
   /** The running messages, by the name of their listener. */
   readonly #held = new Map<string, Set<Head>>();
   /** For each NAME, the number of unfinished messages with an id of the form NAME@…. */
-  readonly #occurrences = new Map<string, number>();
+  readonly #occurrences = new ReusableKeyMap<number>();
   #keptBytes = 0;
 
   /** `state` is the queue's encoded `QueueState`, if it has a row. */
@@ -173,9 +174,8 @@ export class QueueIndex {
   /** Makes a message findable by its id, which must be free. Only for `message_heads.ts`. */
   addId(head: Head): void {
     const heads = head.isSuccessor ? this.#successors : this.#byId;
-    const before = heads.size;
-    heads.set(head.id, head);
-    assert(heads.size > before, "Two messages of a queue have the same id");
+    const isNew = heads.set(head.id, head);
+    assert(isNew, "Two messages of a queue have the same id");
   }
 
   /** Reverses {@linkcode addId}. */
