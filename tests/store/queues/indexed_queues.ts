@@ -1,0 +1,52 @@
+/**
+ * A `MessageIndex` on rows in memory, without the rest of a store. For the tests of the index and
+ * of the hand-out.
+ *
+ * @module
+ */
+
+import { NO_BYTES } from "../../../base/protobuf.ts";
+import { Digest } from "../../../store/digest.ts";
+import { KeyLoader } from "../../../store/index/key_loader.ts";
+import { EMPTY_HEAD, type Head } from "../../../store/queues/head.ts";
+import { MessageIndex } from "../../../store/queues/message_index.ts";
+import { EMPTY_STATE } from "../../../store/rows.ts";
+import { FakeRows } from "../fake_rows.ts";
+
+export class IndexedQueues {
+  readonly rows = new FakeRows();
+  readonly digest = new Digest(0);
+  readonly #state = { ...EMPTY_STATE };
+  index: MessageIndex = this.#load();
+
+  /** Forgets all memory and loads it from the rows, like a replica that restarts. */
+  reload(): void {
+    this.index = this.#load();
+  }
+
+  #load(): MessageIndex {
+    const { rows, digest } = this;
+    const loader = new KeyLoader();
+    while (loader.step(rows));
+    return new MessageIndex(
+      { rows, digest, state: this.#state },
+      loader.messages,
+    );
+  }
+
+  /** Adds a message. By default it is ready, in the queue `q`, behind all others. */
+  add(fields: Partial<Head> = {}, body: Uint8Array = NO_BYTES): Head {
+    const number = this.index.nextSequence();
+    const head = {
+      ...EMPTY_HEAD,
+      number,
+      turn: number,
+      arrival: number,
+      queue: "q",
+      id: `m${number}`,
+      ...fields,
+    };
+    this.index.add(head, body);
+    return head;
+  }
+}
