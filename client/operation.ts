@@ -966,8 +966,9 @@ function withoutReplaced(
   if (operations.length < 2) return operations;
   const written = new Set<string>();
   return operations.toReversed().filter((operation) => {
+    if (operation.type === "enqueue") return true;
     if (!("key" in operation)) {
-      if (operation.type !== "enqueue") written.clear();
+      written.clear();
       return true;
     }
     const name = nameOf(operation.key);

@@ -187,7 +187,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   /** Records that the last attempt has failed, and returns what should follow. */
   failAttempt(
     error: DkvError,
-    { usesFetch, stream }: Required<Pick<FailedCall, "usesFetch" | "stream">>,
+    { usesFetch, stream }: Pick<FailedCall, "stream"> & { usesFetch: boolean },
   ): RetryDecision {
     const next = afterFailure(error, {
       isWrite: this.isWrite,

@@ -501,7 +501,7 @@ export class ServerConnection implements Sender {
     if (isSpare) this.#closer.finish();
     const request = requestOf(headers, this.#client.subject);
     let accepted = routes.accept(request, { isSpare });
-    if ("browser" in accepted && accepted.browser.isConsole) {
+    if ("browser" in accepted && accepted.browser?.isConsole) {
       this.#client.onConsoleRequest();
     }
     if ("method" in accepted) {
