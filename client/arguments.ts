@@ -64,6 +64,10 @@ const KINDS = {
     "a whole number from 1 on",
     (value) => Number.isSafeInteger(value) && Number(value) > 0,
   ],
+  size: [
+    "a whole number from 0 on",
+    (value) => Number.isSafeInteger(value) && Number(value) >= 0,
+  ],
   operand: [
     "a whole number",
     (value) => typeof value === "bigint" || Number.isSafeInteger(value),
@@ -92,12 +96,14 @@ const KINDS = {
   ],
   array: ["an array", Array.isArray],
   object: ["an object", isObject],
+  setting: ["an object or null", (value) => typeof value === "object"],
   /** For an option that its method checks by itself. */
   any: ["anything", () => true],
   access: oneOf("read", "write", "readWrite"),
   relation: oneOf("equal", "notEqual", "less", "greater"),
   function: oneOf("add", "min", "max", "append", "keep", "set"),
-  state: oneOf("ready", "blocked", "delayed", "running", "dead"),
+  state: oneOf("ready", "blocked", "delayed", "running", "dead", "completed"),
+  part: oneOf("value", "progress", "result"),
   encoding: oneOf("decimal", "uint64le"),
 } as const satisfies Readonly<Record<string, KindCheck>>;
 

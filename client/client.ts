@@ -111,6 +111,7 @@ export {
 export type { JsonChange, JsonRecord } from "./recipes/json_results.ts";
 export type { RewriteOptions } from "./recipes/json_rewrite.ts";
 export type {
+  ListenerStatus,
   MessageChoice,
   Queue,
   QueueStatus,
@@ -119,16 +120,30 @@ export type {
 } from "./recipes/queue.ts";
 export type {
   ListenOptions,
-  MessageContext,
   MessageHandler,
   QueueListener,
 } from "./recipes/queue_listener.ts";
 export type {
   MessageOptions,
+  MessagePart,
   MessageState,
   QueueMessage,
   QueueTarget,
 } from "./recipes/queue_message.ts";
+export type { ResultOptions } from "./recipes/queue_result.ts";
+export type {
+  MessageDefaults,
+  QueueConfiguration,
+  QueueSettings,
+  RateLimit,
+  Retention,
+} from "./recipes/queue_settings.ts";
+export { GiveUpError, RetryAfterError } from "./recipes/handler_errors.ts";
+export type {
+  HandlerAtomic,
+  HandlerTx,
+  MessageContext,
+} from "./recipes/handler_run.ts";
 export {
   DkvError,
   type DkvErrorOptions,

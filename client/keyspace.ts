@@ -14,7 +14,7 @@ import {
 } from "./arguments.ts";
 import { Indexes } from "./indexes.ts";
 import { KeyValue } from "./key_value.ts";
-import type { Key, Value } from "./keys.ts";
+import type { Key } from "./keys.ts";
 import { Cache, type CacheOptions } from "./recipes/cache.ts";
 import { contestOf, WAIT_OPTIONS, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
@@ -140,9 +140,8 @@ export class Keyspace extends KeyValue {
 
   /**
    * Returns the {@linkcode Queue} with this name, which has no `/`. It needn't be created. It has
-   * the permissions of the keys that start with `queue:NAME/`. With a schema, as for
-   * {@linkcode Client.json}, its values are JSON, which is checked when it is enqueued and when it
-   * is delivered.
+   * the permissions of the keys that start with `queue:NAME/`. Its values are text or bytes; for
+   * typed objects, pass a schema.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -151,7 +150,16 @@ export class Keyspace extends KeyValue {
    * await kv.queue("reminders").enqueue("ann", { delayMs: 60_000 });
    * ```
    */
-  queue<Input = Value, Output = Uint8Array>(
+  queue(name: string): Queue;
+  /**
+   * Returns a queue whose values are JSON, as in {@linkcode Client.json}. The schema checks each
+   * value when it is enqueued and when it is delivered.
+   */
+  queue<Input, Output = Input>(
+    name: string,
+    schema: StandardSchema<Input, Output>,
+  ): Queue<Input, Output>;
+  queue<Input, Output>(
     name: string,
     schema?: StandardSchema<Input, Output>,
   ): Queue<Input, Output> {

@@ -19,7 +19,7 @@ import { Contender } from "./contenders.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
 import type { QueryOperation, QueryResult } from "./index_query.ts";
-import { type FullTarget, type Key, keyOf } from "./keys.ts";
+import { type FullTarget, type Key, keyOf, nameOf } from "./keys.ts";
 import { list, listedKeys, merge, type ScanOptions } from "./list.ts";
 import {
   type CheckedTransaction,
@@ -315,8 +315,8 @@ export class Requests {
 
   /**
    * Sends a change of a queue, in one commit with the program's `transaction` if there is one. The
-   * change follows this client's earlier calls on the queue, unless it completes a message:
-   * handlers that finish at the same time needn't wait for each other.
+   * change follows this client's earlier calls on the queue. A handler's change follows only the
+   * earlier changes of its own message, so that handlers needn't wait for each other.
    */
   changeQueue(
     queue: Key,
@@ -328,7 +328,8 @@ export class Requests {
     const request = transactRequest(transaction, this.prefix);
     const { targets } = footprintOf(request);
     this.shards.checkShardKeys([queue, ...targets]);
-    if (change.type !== "finish") targets.push(queue);
+    const isHandler = change.type === "finish" || change.type === "report";
+    targets.push(isHandler ? nameOf(queue) + change.id : queue);
     const then = [change, ...request.then];
     return this.#submit(this.shardOf(queue), { ...request, then }, {
       write: true,
@@ -341,6 +342,15 @@ export class Requests {
       timeoutMs,
       signal,
     });
+  }
+
+  /** Ends deliveries of one queue, in one transaction that follows no other call. */
+  finishMessages(
+    then: readonly Extract<api.Operation, { type: "finish" }>[],
+  ): Promise<void> {
+    const request = { type: "transact", compares: [], then, else: [] } as const;
+    return this.shardOf(then[0]!.queue).pipeline
+      .submit(request, { write: true, targets: [], convert() {} });
   }
 
   /** The shard of a key. The key must already include the prefix of this client. */

@@ -239,7 +239,7 @@ export class Tx {
     const target = typeof queue === "object" ? queue : this.#queue(queue);
     run.use(target.path);
     run.atomic.enqueue(target, value, options);
-    run.hasMessages = true;
+    run.changesQueue = true;
   }
 
   /**
@@ -286,8 +286,8 @@ export class Tx {
 
 interface TransactionOptions extends CallOptions {
   /**
-   * Sends the commit in place of `transact`. A queue's handler uses it to complete its message in
-   * the same commit.
+   * Sends the commit in place of `transact`. A queue's handler uses it to tie the commit to its
+   * message.
    */
   readonly commit?: Commit;
   /** The time limit of all attempts together. Default: `timeoutMs`, or the client's timeout. */

@@ -98,7 +98,8 @@ export class TransactionRun {
    * transaction throws, because running it again wouldn't help.
    */
   readonly guards: Compare[] = [];
-  hasMessages = false;
+  /** True if the run enqueues or completes a message, and so must commit even without writes. */
+  changesQueue = false;
   /**
    * True once a read has found that this run can't commit: a key that it has read has changed,
    * its revision was compacted, or an index wasn't ready at its revision. The transaction then runs
@@ -401,7 +402,7 @@ export class TransactionRun {
     const { atomic } = this;
     const changes = this.#writes.size + this.#increments.size +
       this.#cleared.length;
-    if (changes === 0 && !this.hasMessages) return true;
+    if (changes === 0 && !this.changesQueue) return true;
     for (const compare of [...this.guards, ...this.#checks()]) {
       atomic.guard(compare);
     }

@@ -46,20 +46,52 @@ import {
   QueueMessage,
   type QueueTarget,
 } from "./queue_message.ts";
+import { awaitResult, type ResultOptions } from "./queue_result.ts";
+import {
+  changesOf,
+  type QueueConfiguration,
+  type QueueSettings,
+  settingsOf,
+} from "./queue_settings.ts";
 
 /** How many messages a queue has in each state, at one moment. */
-export interface QueueStatus
-  extends Readonly<Record<Exclude<MessageState, "completed">, number>> {
+export interface QueueStatus extends Readonly<Record<MessageState, number>> {
   /**
    * For how many milliseconds the oldest ready message has waited for a listener; 0 if none is
    * ready.
    */
   readonly ageMs: number;
+  /** True between {@linkcode Queue.pause} and {@linkcode Queue.resume}. */
+  readonly isPaused: boolean;
+  /** The number of listeners that {@linkcode Queue.listeners} would return. */
+  readonly listeners: number;
+  /**
+   * The messages that were ever enqueued. The totals are for computing rates: they begin at 0 again
+   * after a restore, and when the queue has had no messages, listeners, schedules or settings.
+   */
+  readonly enqueuedTotal: number;
+  /** The messages that were ever completed, kept or not. */
+  readonly completedTotal: number;
+  /** The deliveries that have ever failed. */
+  readonly failedTotal: number;
+}
+
+/** A listener of a queue, in any program. */
+export interface ListenerStatus {
+  /** The host and the process of the listener. */
+  readonly holder: string;
+  /** Its option `concurrency`; 0 while it stops, or has no connection. */
+  readonly concurrency: number;
+  /** Its option `prefetch`. */
+  readonly prefetch: number;
+  /** The number of messages that it holds. */
+  readonly running: number;
 }
 
 /** When a message recurs. It needs either `everyMs` or `cron`. */
 export interface ScheduleOptions
-  extends Pick<MessageOptions, "priority" | "key" | "backoffMs"> {
+  extends
+    Pick<MessageOptions, "priority" | "key" | "backoffMs" | "timeLimitMs"> {
   /** At the multiples of this many milliseconds in Unix time; at least 100. */
   readonly everyMs?: number;
   /** A cron expression of five fields, or of six with seconds first. Sunday is 0 or 7. */
@@ -90,6 +122,7 @@ const SCHEDULE_OPTIONS = {
   priority: "integer",
   key: "name",
   backoffMs: "durations",
+  timeLimitMs: "duration",
   everyMs: "count",
   cron: "name",
   timeZone: "name",
@@ -182,7 +215,7 @@ export class Queue<Input = Value, Output = Uint8Array>
 
   /**
    * Calls `handler` for messages until the listener is stopped, or the client closed. A message is
-   * completed when its handler returns, however long that takes. A message that doesn't match the
+   * completed when its handler returns, or calls `complete`. A message that doesn't match the
    * schema fails without a call. Resolves when the listener has started.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED if the cluster doesn't respond within `leaseTtlMs`.
@@ -196,14 +229,69 @@ export class Queue<Input = Value, Output = Uint8Array>
     return await QueueListener.start(this.#requests, {
       ...options,
       queue: this.path,
-      handler: async (message, context) => {
+      handler: (message, context) => {
         // Without a schema, the type `Output` is `Uint8Array`, so the cast is safe.
         const data = this.#schema
-          ? await this.#parse(message.value)
+          ? this.#parse(message.value)
           : message.value as Output;
-        await handler(Object.assign(message, { data }), context);
+        const run = (data: Output) =>
+          handler(Object.assign(message, { data }), context);
+        return data instanceof Promise ? data.then(run) : run(data);
       },
     });
+  }
+
+  /**
+   * Waits until the message with this id is completed, and returns the message with its `result`.
+   * It waits through retries and outages. The queue needs the setting `keep`.
+   *
+   * @throws {DkvError} MESSAGE_FAILED for a dead letter, with the handler's error as its `cause`;
+   *   MESSAGE_NOT_KEPT if the queue has no `keep`, or the message doesn't exist (any more);
+   *   DEADLINE_EXCEEDED after `timeoutMs`.
+   */
+  async result(id: string, options: ResultOptions = {}): Promise<QueueMessage> {
+    checkArgument("id", { kind: "name", value: id });
+    checkOptions(options, { ...CALL_OPTIONS, onProgress: "callback" });
+    const { endpoints } = this.#requests.shardOf(this.path);
+    const request = { queue: this.path, id };
+    return await awaitResult(endpoints, { ...options, request });
+  }
+
+  /**
+   * Makes the store hand out no more messages, to any listener, until {@linkcode Queue.resume}.
+   * Enqueues, delays and schedules go on, and listeners finish the messages that they hold.
+   */
+  async pause(options: CallOptions = {}): Promise<void> {
+    await this.#configure({ ...changesOf({}), isPaused: true }, options);
+  }
+
+  /** Ends a pause. Does nothing if the queue isn't paused. */
+  async resume(options: CallOptions = {}): Promise<void> {
+    await this.#configure({ ...changesOf({}), isPaused: false }, options);
+  }
+
+  /**
+   * Changes settings of the queue, for all programs. A setting stays until it is set to null.
+   *
+   * @throws {DkvError} MALFORMED if a number is out of its range. No setting is changed then.
+   */
+  async configure(
+    configuration: QueueConfiguration,
+    options: CallOptions = {},
+  ): Promise<void> {
+    await this.#configure(changesOf(configuration), options);
+  }
+
+  /** Returns what {@linkcode Queue.configure} and {@linkcode Queue.pause} have set. */
+  async settings(options: CallOptions = {}): Promise<QueueSettings> {
+    return settingsOf((await this.#describe(options)).settings);
+  }
+
+  /** Returns the first 1000 listeners. A listener that has been idle for a while isn't listed. */
+  async listeners(
+    options: CallOptions = {},
+  ): Promise<readonly ListenerStatus[]> {
+    return (await this.#describe(options)).listeners;
   }
 
   /**
@@ -233,6 +321,15 @@ export class Queue<Input = Value, Output = Uint8Array>
     return await this.#schedule(name, { ...options, value: "" }) > 0;
   }
 
+  /**
+   * Enqueues an occurrence of a schedule now. The next regular occurrence stays as it is. Returns
+   * false if there is no such schedule, and throws like `enqueue`.
+   */
+  async runSchedule(name: string, options: CallOptions = {}): Promise<boolean> {
+    checkArgument("name", { kind: "name", value: name });
+    return await this.#change("runSchedule", name, options) > 0;
+  }
+
   /** Returns the first 1000 schedules, sorted by name. */
   async schedules(options: CallOptions = {}): Promise<readonly Schedule[]> {
     return (await this.#describe(options)).schedules;
@@ -244,7 +341,7 @@ export class Queue<Input = Value, Output = Uint8Array>
     return status;
   }
 
-  /** Returns the message with this id; null if it is completed, or never existed. */
+  /** Returns the message with this id; null if it never existed, or is completed and not kept. */
   async get(
     id: string,
     options: CallOptions = {},
@@ -358,6 +455,16 @@ export class Queue<Input = Value, Output = Uint8Array>
     const change = { type: "schedule", ...request } as const;
     return (await this.#requests.changeQueue(this.path, { ...options, change }))
       .count;
+  }
+
+  async #configure(
+    changes: Omit<api.ConfigureQueueRequest, "queue">,
+    options: CallOptions,
+  ): Promise<void> {
+    checkOptions(options, CALL_OPTIONS);
+    const queue = this.path;
+    const change = { type: "configureQueue", queue, ...changes } as const;
+    await this.#requests.changeQueue(queue, { ...options, change });
   }
 
   #parse(value: Uint8Array): Output | Promise<Output> {

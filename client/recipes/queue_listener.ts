@@ -1,10 +1,11 @@
 /**
  * Runs a handler for the messages that the store hands to a listener: see the service `Queues` in
- * `proto/kvstore.proto`.
+ * `proto/kvstore.proto`. This module keeps the stream open, and decides when a handler starts.
+ * `listener_session.ts` follows each message from its arrival to its end.
  *
- * The messages that a listener is handling are tied to its lease, so other listeners get them if
- * its program dies. While no messages come, the listener gives up its lease and waits without a
- * lease, so that an idle queue causes no writes.
+ * The messages that a listener is handling are tied to its lease (`listener_lease.ts`), so other
+ * listeners get them if its program dies. While no messages come, the listener gives up its lease
+ * and waits without a lease, so that an idle queue causes no writes.
  *
  * @module
  */
@@ -12,17 +13,11 @@
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
 import { after, delay, TIMER_MS_MAX } from "../../base/timer.ts";
-import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
-  QUEUES_GET_MESSAGE,
   QUEUES_LISTEN,
   readListenResponse,
 } from "../../proto/generated/kvstore_client.ts";
-import {
-  type CallOptions,
-  checkOptions,
-  type OptionKinds,
-} from "../arguments.ts";
+import { checkOptions, type OptionKinds } from "../arguments.ts";
 import {
   type CallLimits,
   cannotReach,
@@ -33,45 +28,20 @@ import type { Endpoint } from "../transport/endpoints.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { emitWarning, holderName, inspect } from "../transport/runtime.ts";
 import { KeyValue } from "../key_value.ts";
-import type { Key } from "../keys.ts";
-import { Lease, randomLeaseId } from "../lease.ts";
-import { responseReader, toInt32 } from "../transport/messages.ts";
-import { Atomic } from "../operation.ts";
+import { responseReader, toInt32, toInteger } from "../transport/messages.ts";
 import type { Requests } from "../requests.ts";
-import { transaction, type TxFunction } from "../transaction.ts";
 import { Condition } from "../condition.ts";
-import { HandlerCommits } from "./handler_commits.ts";
-import { failuresOf, QueueMessage } from "./queue_message.ts";
-import {
-  type FailureKind,
-  failureKindOf,
-  RefusedMessages,
-} from "./refused_messages.ts";
-
-/** The second argument of a handler. */
-export interface MessageContext {
-  /** Aborted when the listener has lost the message, which another handler then gets. */
-  readonly signal: AbortSignal;
-  /**
-   * Begins a transaction like `Client.atomic`, whose commit also completes the message. So its
-   * writes happen exactly once. If a check fails, the handler keeps the message, and can begin
-   * another transaction. The commit throws MESSAGE_NOT_HELD if the message is lost, or completed
-   * already.
-   */
-  readonly atomic: () => Atomic<CallOptions>;
-  /**
-   * Like `Client.transaction`. If the function writes, the commit also completes the message, and
-   * throws like `atomic`.
-   */
-  readonly transaction: <Result>(
-    run: TxFunction<Result>,
-    options?: CallOptions,
-  ) => Promise<Result>;
-}
+import type { MessageContext } from "./handler_run.ts";
+import { grantedTtlMs, ListenerLease } from "./listener_lease.ts";
+import { ListenerSession, type SessionOptions } from "./listener_session.ts";
+import type { QueueMessage } from "./queue_message.ts";
+import { claimTurn } from "./turn_budget.ts";
 
 /**
- * Handles one message. If it throws or rejects, the message is retried. That uses up no retry if
- * the error, or its `cause`, is a refusal by the store, such as QUOTA_EXCEEDED, DISK_FULL or
+ * Handles one message, and completes it by returning. The returned value is ignored: pass a result
+ * to `complete`. If the handler throws or rejects, the message is retried, unless the error is a
+ * {@linkcode GiveUpError}. That uses up no retry if the error is a {@linkcode RetryAfterError}, or
+ * if the error, or its `cause`, is a refusal by the store, such as QUOTA_EXCEEDED, DISK_FULL or
  * NO_LEADER. `data` is the output that the queue's schema had at the enqueue; without a schema, it
  * is the bytes.
  */
@@ -85,8 +55,15 @@ export interface ListenOptions {
   /** How many handlers of this listener run at the same time. Default: 1; at most 10,000. */
   readonly concurrency?: number;
   /**
-   * Milliseconds after which other listeners get the messages of this listener, if its program
-   * crashes, is cut off or blocks its event loop. Default: 10,000; at least 1000.
+   * How many further messages the listener holds, so that a handler begins its next job without
+   * waiting for a commit. These messages count as running: they can't be cancelled, and a higher
+   * priority doesn't overtake them. Default: 0; with `concurrency`, at most 10,000.
+   */
+  readonly prefetch?: number;
+  /**
+   * For how many milliseconds the listener keeps its messages if it is cut off, or if a handler
+   * blocks the event loop. At most a third of this time later, other listeners get the messages, as
+   * they do after a crash. An outage of the store doesn't count. Default: 10,000; at least 1000.
    */
   readonly leaseTtlMs?: number;
   /**
@@ -105,58 +82,18 @@ export interface ListenOptions {
 /** @internal */
 export const LISTEN_OPTIONS = {
   concurrency: "count",
+  prefetch: "size",
   leaseTtlMs: "count",
   onError: "callback",
   signal: "signal",
 } as const satisfies OptionKinds<ListenOptions>;
 
-type Options = ListenOptions & {
-  /** The path of the queue. */
-  readonly queue: Key;
-  readonly handler: (message: QueueMessage, context: MessageContext) => unknown;
-};
+type Options = ListenOptions & Pick<SessionOptions, "queue" | "handler">;
 
 const LEASE_TTL_MS = 10_000;
+const LEASE_TTL_MS_MIN = 1000;
 /** After its timeout, `stop` waits this long for the cluster to take the messages back. */
 const STOP_GRACE_MS = 250;
-
-/**
- * The state of a listener for the lifetime of one lease. The listener begins a new session after it
- * has been idle, or has lost its lease.
- */
-class ListenerSession {
-  readonly leaseId = randomLeaseId();
-  /** Null until the node has created the lease. */
-  lease: Lease | null = null;
-  /** Aborted when the session takes no more messages. Its running handlers may still finish. */
-  readonly closed = new AbortController();
-  /**
-   * Aborted when the lease is lost or given up, so that other listeners may get the held messages.
-   */
-  readonly lost = new AbortController();
-  /** The messages that have arrived and aren't finished, by {@linkcode deliveryOf}. */
-  readonly held = new Map<string, api.QueueMessage>();
-  /**
-   * The held messages whose handler hasn't started. They wait while `concurrency` is used up by
-   * handlers that are still running although their messages are lost or completed.
-   */
-  readonly waiting: api.QueueMessage[] = [];
-  /**
-   * Set by a timer twice per TTL of the lease, and cleared when a message arrives. If the timer
-   * finds it still set, and no message is held, the session closes.
-   */
-  isIdle = false;
-  /** The held messages that wait because the store has refused a call of their handler. */
-  readonly refused: RefusedMessages<api.QueueMessage>;
-
-  /** `onWaiting` is called when a refused message has returned to `waiting`. */
-  constructor(onWaiting: () => void) {
-    this.refused = new RefusedMessages((message) => {
-      this.waiting.push(message);
-      onWaiting();
-    });
-  }
-}
 
 /** Receives messages until it is stopped. {@linkcode Queue.listen} starts one. */
 export class QueueListener implements AsyncDisposable {
@@ -169,8 +106,11 @@ export class QueueListener implements AsyncDisposable {
   #starting: PromiseWithResolvers<void> | null = Promise.withResolvers();
   readonly #stopping = new AbortController();
   readonly #finished: Promise<void>;
-  #session = new ListenerSession(() => this.#dispatch());
-  /** The number of running handlers, including the handlers of earlier sessions. */
+  #session: ListenerSession;
+  /**
+   * The number of running handlers, including the handlers of earlier sessions. A handler that has
+   * exceeded its time limit no longer counts: if it hangs, it would block the listener for ever.
+   */
   #handlers = 0;
   /** True once the timeout of `stop` has passed. */
   #isOverdue = false;
@@ -179,10 +119,11 @@ export class QueueListener implements AsyncDisposable {
   readonly #state = new Condition();
 
   private constructor(requests: Requests, options: Options) {
-    const { concurrency = 1, leaseTtlMs = LEASE_TTL_MS, onError = warn } =
-      options;
+    const { concurrency = 1, prefetch = 0, onError = warn } = options;
+    const { leaseTtlMs = LEASE_TTL_MS } = options;
     this.#requests = requests;
-    this.#options = { ...options, concurrency, leaseTtlMs, onError };
+    this.#options = { ...options, concurrency, prefetch, leaseTtlMs, onError };
+    this.#session = this.#newSession();
     this.#finished = this.#run();
   }
 
@@ -196,8 +137,13 @@ export class QueueListener implements AsyncDisposable {
     options: Options,
   ): Promise<QueueListener> {
     options.signal?.throwIfAborted();
-    const listener = new QueueListener(requests, options);
     const { signal, leaseTtlMs: timeoutMs = LEASE_TTL_MS } = options;
+    if (timeoutMs < LEASE_TTL_MS_MIN) {
+      const text =
+        `leaseTtlMs must be at least ${LEASE_TTL_MS_MIN}, not ${timeoutMs}`;
+      throw new DkvError("LEASE_INVALID", text);
+    }
+    const listener = new QueueListener(requests, options);
     await new Deadline({ timeoutMs, signal }).wait(
       listener.#starting!.promise,
       "The listener did not start",
@@ -211,14 +157,16 @@ export class QueueListener implements AsyncDisposable {
   /**
    * Takes no more messages, and waits for the running handlers. After `timeoutMs`, it aborts their
    * signals instead, and other listeners get their messages; it then returns within 250 ms, even
-   * without a cluster. By default, there is no timeout. A handler must not await it. Call it before
-   * you close the client, which doesn't wait for handlers.
+   * without a cluster. By default, there is no timeout, but it waits no longer for an outage than
+   * its lease lasts. Prefetched messages go back at once. A handler must not await it. Call it
+   * before you close the client, which doesn't wait for handlers.
    */
   async stop(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     checkOptions(options, { timeoutMs: "duration" });
     const { timeoutMs = Infinity } = options;
     this.#stopping.abort();
     this.#session.closed.abort();
+    this.#session.lease?.stopOutlastingOutages();
     this.#state.notify();
     const late = Promise.withResolvers<void>();
     const timers = [
@@ -237,19 +185,38 @@ export class QueueListener implements AsyncDisposable {
     await this.stop();
   }
 
+  #newSession(): ListenerSession {
+    const onChange = () => {
+      this.#dispatch();
+      this.#state.notify();
+    };
+    return new ListenerSession(this.#requests, {
+      queue: this.#options.queue,
+      handler: this.#options.handler,
+      stopping: this.#stopping.signal,
+      onChange,
+      onHandlerEnd: () => {
+        this.#handlers--;
+        onChange();
+      },
+      onHandlerError: (error, message) => this.#report(error, message),
+      onClusterError: (error) => this.#onClusterError(error),
+    });
+  }
+
   async #run(): Promise<void> {
     const { signal } = this.#stopping;
     const { concurrency, leaseTtlMs } = this.#options;
     while (!signal.aborted) {
       const session = this.#session;
       const idleTimer = setInterval(() => {
-        if (session.isIdle && session.held.size === 0) session.closed.abort();
+        if (session.isIdle && session.isEmpty) session.closed.abort();
         session.isIdle = true;
       }, Math.min(leaseTtlMs / 2, TIMER_MS_MAX));
       await this.#listen(session);
       clearInterval(idleTimer);
       await this.#leave(session);
-      this.#session = new ListenerSession(() => this.#dispatch());
+      this.#session = this.#newSession();
       await this.#state.until(() =>
         this.#handlers < concurrency || signal.aborted
       );
@@ -295,27 +262,17 @@ export class QueueListener implements AsyncDisposable {
       session: ListenerSession | null;
     },
   ): Promise<void> {
-    const { queue, concurrency, leaseTtlMs: ttlMs } = this.#options;
+    const { queue, concurrency, prefetch, leaseTtlMs: ttlMs } = this.#options;
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     const sentMs = performance.now();
-    // A new stream repeats the messages that the session already holds. They are noted now, because
-    // a handler may finish a message before its repetition arrives, and must not run again.
-    const known = new Set(session?.held.keys());
+    const receive = session?.receiver();
     const call = endpoint.open(QUEUES_LISTEN, {
       onMessage: (bytes) => {
         clearTimeout(timer);
         if (session === null) return;
         if (session.lease === null) this.#begin(session, sentMs);
         try {
-          for (
-            const message of readListenResponse(responseReader(bytes)).messages
-          ) {
-            if (known.has(deliveryOf(message))) continue;
-            session.held.set(deliveryOf(message), message);
-            session.waiting.push(message);
-            session.isIdle = false;
-          }
-          this.#dispatch();
+          receive?.(readListenResponse(responseReader(bytes)).messages);
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           call.fail(error);
@@ -334,8 +291,9 @@ export class QueueListener implements AsyncDisposable {
     call.send(encode(QUEUES_LISTEN.writeRequest, {
       queue,
       lease: session?.leaseId ?? 0n,
-      ttlMs: session?.lease === null ? ttlMs : 0,
+      ttlMs: session?.lease === null ? toInteger(grantedTtlMs(ttlMs)) : 0,
       concurrency: toInt32(concurrency),
+      prefetch: prefetch === 0 ? undefined : toInt32(prefetch),
       holder: holderName(),
     }));
     call.end();
@@ -344,28 +302,29 @@ export class QueueListener implements AsyncDisposable {
 
   /** Starts to renew the lease that the node has created for a session. */
   #begin(session: ListenerSession, sentMs: number): void {
-    const { queue, leaseTtlMs: ttlMs } = this.#options;
-    const requests = this.#requests.beside(queue);
-    const granted = { id: session.leaseId, ttlMs, sentMs };
-    session.lease = new Lease(
-      new KeyValue(requests),
-      granted,
-      requests.connections,
-    );
-    const { signal } = session.lease;
-    signal.addEventListener("abort", () => this.#lose(session, signal.reason));
+    const { queue, leaseTtlMs } = this.#options;
+    const { endpoints } = this.#requests.shardOf(queue);
+    session.lease = new ListenerLease(endpoints, {
+      id: session.leaseId,
+      leaseTtlMs,
+      sentMs,
+      onRenewed: this.#dispatch,
+      onDoubt: (reason) => {
+        this.#report(reason);
+        session.interrupt(reason);
+      },
+      onLost: (reason) => this.#lose(session, reason),
+    });
     this.#starting?.resolve();
     this.#starting = null;
   }
 
   #lose(session: ListenerSession, reason: unknown): void {
-    // A lease whose database was replaced ends with LEASE_NOT_FOUND, and names the cause.
-    const cause = reason instanceof DkvError ? reason.cause ?? reason : reason;
-    if (hasCode(cause, "DATABASE_REPLACED")) this.#endAsReplaced(cause);
-    const isNews = !session.lost.signal.aborted;
+    if (hasCode(reason, "DATABASE_REPLACED")) this.#endAsReplaced(reason);
+    // The program has already heard of a lease that was in doubt.
+    const isNews = session.doubt === null;
     if (isNews && hasCode(reason, "LEASE_NOT_FOUND")) this.#report(reason);
-    session.closed.abort();
-    session.lost.abort(reason);
+    session.lose(reason);
     this.#state.notify();
   }
 
@@ -374,165 +333,65 @@ export class QueueListener implements AsyncDisposable {
    * running handlers, and revokes the lease. If that fails, the lease expires by itself.
    */
   async #leave(session: ListenerSession): Promise<void> {
-    const { held, lost } = session;
     const { queue } = this.#options;
-    const unused = [...session.waiting.splice(0), ...session.refused.close()];
-    for (const message of unused) held.delete(deliveryOf(message));
+    session.dropUnstarted();
     const stop = (leave: boolean) =>
       this.#requests.changeQueue(queue, {
         change: {
           type: "stopListening",
           queue,
           lease: session.leaseId,
-          started: Array.from(held.values(), ({ id }) => id),
+          started: session.heldIds,
           leave,
         },
       });
-    if (held.size > 0) stop(false).catch(() => {});
-    await this.#state.until(() => held.size === 0 || lost.signal.aborted);
+    if (!session.isEmpty) stop(false).catch(() => {});
+    await this.#state.until(() => session.isEmpty || session.isLost);
     // The listener first tells the queue that it leaves. If it only revoked its lease, the store
     // would treat that as a crash of its handlers.
-    await this.#untilAccepted(() => stop(true))
-      .then(() => session.lease?.revoke())
-      .catch((error) => session.lease?.fail(error));
+    const hasLeft = await this.#untilAccepted(() => stop(true));
+    session.lease?.close();
+    if (!hasLeft || session.lease === null) return;
+    await new KeyValue(this.#requests.beside(queue)).revoke(session.leaseId)
+      .catch(() => {});
   }
 
   /**
    * Repeats a call while the database is at its limit of requests, or while the cluster is
-   * unavailable. A listener that is being stopped doesn't wait for the end of an outage.
+   * unavailable. A listener that is being stopped doesn't wait for the end of an outage. Returns
+   * false if the call has failed for good.
    */
-  async #untilAccepted(call: () => Promise<unknown>): Promise<void> {
+  async #untilAccepted(call: () => Promise<unknown>): Promise<boolean> {
     for (let attempts = 1;; attempts++) {
       try {
-        return void await call();
+        await call();
+        return true;
       } catch (error) {
         const mayPass = hasCode(error, "QUOTA_EXCEEDED")
           ? !this.#isOverdue
           : isOutage(error) && !this.#stopping.signal.aborted;
-        if (!mayPass) throw error;
+        if (!mayPass) return false;
       }
       await delay(backoffMs(attempts, { random: Math.random() }));
     }
   }
 
-  #dispatch(): void {
+  /** Starts handlers for the waiting messages, as far as `concurrency` and the lease allow. */
+  readonly #dispatch = (): void => {
     const session = this.#session;
-    while (this.#handlers < this.#options.concurrency) {
-      const next = session.closed.signal.aborted
-        ? null
-        : session.waiting.shift();
-      if (!next) return;
-      void this.#handle(next, session);
+    while (this.#handlers < this.#options.concurrency && session.hasWaiting) {
+      const nowMs = performance.now();
+      if (!session.lease?.allowsStart(nowMs)) return;
+      if (!claimTurn(nowMs, this.#dispatch)) return;
+      this.#handlers++;
+      session.startNext(nowMs);
     }
-  }
-
-  async #handle(
-    delivered: api.QueueMessage,
-    session: ListenerSession,
-  ): Promise<void> {
-    const { queue, handler } = this.#options;
-    const { signal } = session.lost;
-    const { id, delivery } = delivered;
-    const lease = session.leaseId;
-    const change = { type: "finish", queue, lease, id, delivery } as const;
-    const commits = new HandlerCommits({ ...change, errors: [] });
-    const requests = this.#requests;
-    const context: MessageContext = {
-      signal,
-      atomic: () => new Atomic(commits.through(requests)),
-      transaction: (run, options) =>
-        transaction(requests, run, {
-          ...options,
-          commit: commits.through(requests.root),
-        }),
-    };
-    // The handler gets a copy of the value: it may change these bytes, and then run again.
-    const message = new QueueMessage(
-      delivered,
-      new Uint8Array(delivered.value),
-    );
-    let errors: api.Failure[] = [];
-    let failure: FailureKind | null = null;
-    this.#handlers++;
-    try {
-      const run = () => handler(message, context);
-      const { tracing } = requests.connections;
-      await (tracing?.process({ ...delivered, queue }, run) ?? run());
-      await commits.pending;
-    } catch (error) {
-      errors = failuresOf(error);
-      failure = failureKindOf(error);
-      this.#report(error, message);
-    }
-    this.#handlers--;
-    this.#dispatch();
-    const { refused } = session;
-    if (
-      !commits.hasCompleted && failure && refused.mayWait(delivered, failure)
-    ) {
-      const isHeld = !commits.mayHaveCompleted ||
-        await this.#holds(delivered, signal);
-      if (isHeld && refused.add(delivered, failure)) return;
-    } else if (!commits.hasCompleted) {
-      await this.#finish({ ...change, errors }, { message, signal });
-    }
-    refused.end(delivered);
-    session.held.delete(deliveryOf(delivered));
-    this.#state.notify();
-  }
-
-  /**
-   * Tells the store that a handler has returned or failed. Once the signal is aborted, it tells
-   * nothing, because the handler may have returned without doing its work. A full disk can refuse
-   * a failure until an operator makes room, so a listener that is being stopped doesn't wait for
-   * that: it gives the message back when it leaves.
-   */
-  async #finish(
-    change: api.Operation,
-    { message, signal }: { message: QueueMessage; signal: AbortSignal },
-  ): Promise<void> {
-    for (let attempts = 1; !signal.aborted; attempts++) {
-      try {
-        await this.#requests.changeQueue(this.#options.queue, { change });
-        return;
-      } catch (error) {
-        if (hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) return;
-        this.#onClusterError(error, message);
-        const random = Math.random();
-        if (hasCode(error, "DISK_FULL")) {
-          const { signal: stopping } = this.#stopping;
-          const pauseMs = backoffMs(attempts, { cause: "refusal", random });
-          await delay(pauseMs, stopping);
-          if (stopping.aborted) return;
-        } else await delay(backoffMs(attempts, { random }), signal);
-      }
-    }
-  }
-
-  /** Asks the store whether a delivery is still running. False once the signal is aborted. */
-  async #holds(
-    { id, delivery }: api.QueueMessage,
-    signal: AbortSignal,
-  ): Promise<boolean> {
-    const { queue } = this.#options;
-    const { endpoints } = this.#requests.shardOf(queue);
-    for (let attempts = 1; !signal.aborted; attempts++) {
-      try {
-        const { message } = await endpoints
-          .call(QUEUES_GET_MESSAGE, { queue, id }, { signal });
-        return message?.delivery === delivery;
-      } catch (error) {
-        if (!signal.aborted) this.#onClusterError(error);
-        await delay(backoffMs(attempts, { random: Math.random() }), signal);
-      }
-    }
-    return false;
-  }
+  };
 
   /** Reports the failure of one of the listener's own calls. */
-  #onClusterError(error: unknown, message?: QueueMessage): void {
+  #onClusterError(error: unknown): void {
     if (hasCode(error, "DATABASE_REPLACED")) this.#endAsReplaced(error);
-    else this.#report(error, message);
+    else this.#report(error);
   }
 
   /**
@@ -552,10 +411,6 @@ export class QueueListener implements AsyncDisposable {
     new Promise((resolve) => resolve(this.#options.onError(error, message)))
       .catch(warn);
   }
-}
-
-function deliveryOf({ delivery, id }: api.QueueMessage): string {
-  return `${delivery} ${id}`;
 }
 
 function warn(error: unknown, message?: QueueMessage): void {

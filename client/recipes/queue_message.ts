@@ -10,7 +10,10 @@ import type { Key, Value } from "../keys.ts";
 import { toInt32, toTtlMs } from "../transport/messages.ts";
 import { inspect } from "../transport/runtime.ts";
 
-/** When a message is delivered, and how often it is retried. */
+/**
+ * When a message is delivered, and how often it is retried. {@linkcode Queue.configure} can change
+ * the defaults of `keepIdMs`, `priority`, `backoffMs` and `timeLimitMs` for a queue.
+ */
 export interface MessageOptions {
   /**
    * At most 255 bytes. While the queue has a message with this id, and for `keepIdMs` after its
@@ -37,6 +40,17 @@ export interface MessageOptions {
    * 100, 1000, 5000, 30,000 and 60,000, as in Deno KV.
    */
   readonly backoffMs?: readonly number[];
+  /**
+   * Milliseconds that each run of a handler may take. After that, the handler's signal is aborted,
+   * and the run has failed. Default: 0, for no limit.
+   */
+  readonly timeLimitMs?: number;
+  /**
+   * Only with `id`: this value runs even if the id is in use. It replaces the value of a waiting
+   * message, and a dead or completed message. If the message is running, it runs once more
+   * afterwards, with the value of the last such enqueue. Default: false.
+   */
+  readonly rerun?: boolean;
 }
 
 /** @internal */
@@ -47,6 +61,8 @@ export const MESSAGE_OPTIONS = {
   priority: "integer",
   key: "name",
   backoffMs: "durations",
+  timeLimitMs: "duration",
+  rerun: "boolean",
 } as const satisfies OptionKinds<MessageOptions>;
 
 /** What a transaction needs of a {@linkcode Queue}. */
@@ -65,8 +81,8 @@ export interface QueueTarget<Input> {
 
 /**
  * Where a message is. It waits for a listener (`ready`), for an earlier message with its key
- * (`blocked`) or for its time (`delayed`); a listener has it (`running`); or it has failed too
- * often (`dead`).
+ * (`blocked`) or for its time (`delayed`); a listener has it (`running`); it has failed too
+ * often (`dead`); or it is done, and its queue keeps it (`completed`).
  */
 export type MessageState =
   | "ready"
@@ -75,6 +91,9 @@ export type MessageState =
   | "running"
   | "dead"
   | "completed";
+
+/** The properties of a {@linkcode QueueMessage} that are bytes. */
+export type MessagePart = "value" | "progress" | "result";
 
 /**
  * How many errors of a chain of causes are kept, and how much text of each. With these limits, they
@@ -99,7 +118,7 @@ export class QueueMessage {
   readonly attempt: number;
   /** Unix time in milliseconds, by the cluster's clock. */
   readonly enqueuedAtMs: number;
-  /** When it is or was due, as Unix time in milliseconds; for a dead letter, when it died. */
+  /** When it is or was due, as Unix time in milliseconds; if dead or completed, when it ended. */
   readonly dueAtMs: number;
   /** See {@linkcode MessageOptions.priority}. */
   readonly priority: number;
@@ -114,6 +133,16 @@ export class QueueMessage {
   readonly error: Error | null;
   /** The name and the text of `error`. */
   readonly lastError: string | null;
+  /** What a handler has last passed to `progress`; null if nothing. */
+  readonly progress: Uint8Array | null;
+  /** What the handler has passed to `complete`; null if nothing, and in other states. */
+  readonly result: Uint8Array | null;
+  /** See {@linkcode MessageOptions.timeLimitMs}; 0 if it has none. */
+  readonly timeLimitMs: number;
+  /**
+   * When the last delivery began, as Unix time in milliseconds; null unless running or completed.
+   */
+  readonly deliveredAtMs: number | null;
 
   /** @internal */
   constructor(message: api.QueueMessage, value: Uint8Array = message.value) {
@@ -135,20 +164,27 @@ export class QueueMessage {
       null,
     );
     this.lastError = this.error && String(this.error);
+    this.progress = message.progress ?? null;
+    this.result = message.result ?? null;
+    this.timeLimitMs = message.timeoutMs ?? 0;
+    this.deliveredAtMs = message.deliveredAtMs ?? null;
   }
 
-  /** Decodes the value as UTF-8. */
-  text(): string {
-    return new TextDecoder("utf-8", { ignoreBOM: true }).decode(this.value);
+  /** Decodes the value, or another part, as UTF-8. A part that is null gives empty text. */
+  text(part: MessagePart = "value"): string {
+    checkArgument("part", { kind: "part", value: part });
+    const bytes = this[part] ?? undefined;
+    return new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes);
   }
 
   /**
-   * Parses the value as JSON. The type is what you expect it to be: nothing checks it.
+   * Parses the value, or another part, as JSON. The type is what you expect it to be: nothing
+   * checks it.
    *
    * @throws {SyntaxError} if it isn't valid JSON.
    */
-  json<Type = unknown>(): Type {
-    return JSON.parse(this.text());
+  json<Type = unknown>(part: MessagePart = "value"): Type {
+    return JSON.parse(this.text(part));
   }
 }
 
@@ -171,18 +207,24 @@ export function enqueueRequest(
   queue: Key,
   message: MessageOptions & { readonly value: Value },
 ): api.EnqueueRequest {
-  const pausesMs = message.backoffMs?.map((ms) => toTtlMs(ms)!);
   return {
     queue,
     value: message.value,
     id: message.id ?? "",
     keepIdMs: toTtlMs(message.keepIdMs),
     delayMs: toTtlMs(message.delayMs) ?? 0,
-    priority: toInt32(message.priority ?? 0),
+    priority: message.priority && toInt32(message.priority),
     orderKey: message.key ?? "",
-    backoff: pausesMs ? { pausesMs } : null,
+    backoff: backoffOf(message.backoffMs),
     keysIfUndelivered: [],
+    timeoutMs: toTtlMs(message.timeLimitMs),
+    rerun: message.rerun || undefined,
   };
+}
+
+/** @internal */
+export function backoffOf(backoffMs?: readonly number[]): api.Backoff | null {
+  return backoffMs ? { pausesMs: backoffMs.map((ms) => toTtlMs(ms)!) } : null;
 }
 
 /**

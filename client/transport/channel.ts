@@ -112,6 +112,22 @@ export function cannotReach(address: string, reason: string): DkvError {
   return new DkvError("UNREACHABLE", `Cannot reach ${address}: ${reason}`);
 }
 
+/** UNREACHABLE, if the node's machine has answered that no program listens on the port. */
+export class ConnectionRefusedError extends DkvError {}
+
+/** The error for a connection that has failed with `cause`, an error of a socket or of `fetch`. */
+export function cannotConnect(
+  address: string,
+  { reason, cause }: { reason: string; cause: Error },
+): DkvError {
+  const error = cannotReach(address, reason);
+  // Node's `fetch` wraps the socket's error, Deno's has only a text, and browsers tell nothing.
+  const { code, message } = Object(cause.cause ?? cause);
+  return /ECONNREFUSED|Connection ?refused/i.test(`${code} ${message}`)
+    ? new ConnectionRefusedError(error.code, error.message)
+    : error;
+}
+
 export function noResponse(address: string): DkvError {
   return new DkvError("UNREACHABLE", `${address} does not respond`);
 }

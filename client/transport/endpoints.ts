@@ -37,6 +37,7 @@ import {
   type CallLimits,
   cannotReach,
   type ClientCall,
+  ConnectionRefusedError,
   type Method,
 } from "./channel.ts";
 import {
@@ -254,6 +255,8 @@ export class Endpoints {
   readonly addresses: readonly string[];
   #current: Endpoint | null = null;
   #finding: Promise<Endpoint> | null = null;
+  /** Aborted to end the pause between two rounds of a search. */
+  #searchPause: AbortController | undefined;
   /** The last error of a status query; null once a node with a leader was found. */
   #reason: DkvError | null = null;
   /** Aborted when the client is closed. */
@@ -600,6 +603,29 @@ export class Endpoints {
     return connections.mustLogIn ? status : await endpoint.status(limits);
   }
 
+  /**
+   * Queries all nodes, and returns true if the database is down for everyone: each node refuses
+   * connections, or says that it has no leader. A silent node proves nothing, because this client
+   * may be cut off. If a node has a leader, a search for a node goes on at once.
+   */
+  async isDown(): Promise<boolean> {
+    const answers = await Promise.all(this.all.map(async (endpoint) => {
+      try {
+        if ((await this.#query(endpoint)).leader === "") return true;
+        this.#searchPause?.abort();
+        return false;
+      } catch (error) {
+        return error instanceof ConnectionRefusedError ||
+          hasCode(error, "NO_LEADER", "SHUTTING_DOWN");
+      }
+    }));
+    // The nodes whose addresses the client doesn't have might form a majority.
+    const knowsHalf = this.all.every(({ lastStatus }) =>
+      (lastStatus?.members.length ?? 0) <= 2 * this.all.length
+    );
+    return knowsHalf && answers.every(Boolean);
+  }
+
   /** Runs a call, in a span if the program traces. */
   traced<Result>(
     { path }: Method,
@@ -612,6 +638,7 @@ export class Endpoints {
   close(): void {
     this.connections.dependents.delete(this);
     this.#closing.abort();
+    this.#searchPause?.abort();
     this.#current = null;
     clearInterval(this.#recheck);
   }
@@ -646,7 +673,9 @@ export class Endpoints {
       const isLast = rounds >= OUTNUMBERED_ROUNDS_MAX;
       if (isLast && this.connections.cluster.isOutnumbered) throw this.reason;
       if (performance.now() > endMs) throw this.reason;
-      await delay(backoffMs(rounds, { random: Math.random() }), signal);
+      if (signal.aborted) throw closedError();
+      const pause = this.#searchPause = new AbortController();
+      await delay(backoffMs(rounds, { random: Math.random() }), pause.signal);
     }
   }
 

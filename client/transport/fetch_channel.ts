@@ -17,6 +17,7 @@ import { encode, type Writer } from "../../base/protobuf.ts";
 import {
   type CallHandlers,
   type CallSettings,
+  cannotConnect,
   cannotReach,
   Channel,
   ClientCall,
@@ -275,5 +276,5 @@ function fetchError(address: string, cause: Error): DkvError {
   const isForeign = "document" in globalThis &&
     !address.startsWith(location.origin);
   const hint = isForeign ? `. Is ${location.origin} in httpOrigins?` : "";
-  return cannotReach(address, cause.message + hint);
+  return cannotConnect(address, { reason: cause.message + hint, cause });
 }

@@ -10,7 +10,7 @@ import process from "node:process";
 import { createSecureContext } from "node:tls";
 
 export { readFileSync } from "node:fs";
-export { setImmediate } from "node:timers";
+export { setImmediate, setImmediate as nextTurn } from "node:timers";
 export { inspect } from "node:util";
 export { SocketChannel as DefaultChannel } from "./socket_channel.ts";
 

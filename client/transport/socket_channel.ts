@@ -32,6 +32,7 @@ import { SILENT_TICKS_MAX } from "../../proto/formats/heartbeat.ts";
 import {
   type CallHandlers,
   type CallSettings,
+  cannotConnect,
   cannotReach,
   Channel,
   type ChannelOptions,
@@ -388,5 +389,5 @@ function connectionError(
   const reason = isPlaintext
     ? "the node doesn't use TLS"
     : TLS_REASONS[code ?? ""] ?? message;
-  return cannotReach(address, reason);
+  return cannotConnect(address, { reason, cause });
 }

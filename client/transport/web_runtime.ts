@@ -16,6 +16,11 @@ export function setImmediate(run: () => void): void {
   queueMicrotask(run);
 }
 
+/** Runs a function after the present turn of the event loop, which a microtask would prolong. */
+export function nextTurn(run: () => void): void {
+  setTimeout(run);
+}
+
 export function inspect(value: unknown): string {
   return value instanceof Error ? value.stack ?? value.message : String(value);
 }

@@ -2,9 +2,10 @@
 
 import { client, orders } from "./data.js";
 
-// The commit also completes the job. So there is exactly one receipt, even after a crash.
+// One commit writes the receipt and completes the job, so a crash can't cause a second receipt.
 await client.queue("receipts").listen((job, { transaction }) =>
   transaction(async (tx) => {
     const { user, item } = await orders.in(tx).get(job.text());
     tx.put(`receipts/${job.text()}`, `1 ${item} for ${user}`);
+    tx.complete();
   }), { concurrency: 8 });

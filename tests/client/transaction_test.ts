@@ -441,7 +441,7 @@ clientSteps("transactions", {
     await loop;
   },
 
-  "the transaction of a handler completes its message": async (all) => {
+  "the transaction of a handler can complete its message": async (all) => {
     const kv = all.prefix("app/");
     const [users, queue] = [
       usersOf(kv),
@@ -450,7 +450,10 @@ clientSteps("transactions", {
     await kv.transaction((tx) => tx.enqueue(queue, { id: "ann" }));
     const handled = Promise.withResolvers<number>();
     await using _ = await queue.listen(({ data }, { transaction }) =>
-      transaction((tx) => users.in(tx).put(data.id, { email: "a" }))
+      transaction((tx) => {
+        tx.complete();
+        return users.in(tx).put(data.id, { email: "a" });
+      })
         .then(
           async () => handled.resolve((await queue.status()).running),
           handled.reject,

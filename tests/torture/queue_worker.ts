@@ -15,5 +15,5 @@ await kv.queue("jobs").listen(async (message, { atomic }) => {
   await atomic().increment("handled")
     .increment("repeated", { by: message.attempt > 1 ? 1 : 0 })
     .append(`order/${message.key}`, `${message.text()} `)
-    .commit();
+    .complete().commit();
 }, { concurrency: 32, leaseTtlMs: 3000, onError: () => {} });

@@ -35,7 +35,8 @@ clientSteps("queue_refusal", {
     const errors: unknown[] = [];
     await using _ = await queue.listen(
       ({ id }, { atomic }) =>
-        atomic().put(`invoice/${id}`, "3 euros").increment("invoiced").commit(),
+        atomic().put(`invoice/${id}`, "3 euros").increment("invoiced")
+          .complete().commit(),
       { concurrency: 8, onError: (error) => errors.push(error) },
     );
     assertEquals([await drained(queue), errors], [0, []]);
@@ -54,9 +55,11 @@ clientSteps("queue_refusal", {
       await using _ = await queue.listen(async (job, { atomic }) => {
         const line = job.text().padEnd(1000);
         job.value.fill(0);
-        await atomic().append("report", line).commit().catch((cause) => {
-          throw new Error("The report was not saved", { cause });
-        });
+        await atomic().append("report", line).complete().commit().catch(
+          (cause) => {
+            throw new Error("The report was not saved", { cause });
+          },
+        );
       }, { concurrency: 8, onError: () => refusals++ });
       const revisionAfter = async (count: number) => {
         await eventually(`${count} refusals`, () => refusals >= count);
@@ -114,7 +117,7 @@ clientSteps("queue_refusal", {
         if (runs.length > 2) return;
         proxy.pause("back");
         const abort = new AbortController();
-        const commit = atomic().put("result", "").commit({
+        const commit = atomic().put("result", "").complete().commit({
           signal: abort.signal,
         });
         await eventually("the commit", async () => !!await kv.get("result"));
@@ -139,7 +142,7 @@ clientSteps("queue_refusal", {
     await admin.databases.setQuota("slowed", { requestsPerSecond: 100 });
     let completed = 0;
     await using _ = await queue.listen(async (_, { atomic }) => {
-      await atomic().increment("count").commit();
+      await atomic().increment("count").complete().commit();
       completed++;
     }, { concurrency: 150, onError() {} });
     await eventually("all jobs", () => completed === 150);

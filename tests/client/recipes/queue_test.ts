@@ -204,9 +204,9 @@ clientSteps("queue", {
       const handled = Promise.withResolvers<void>();
       const handle = async ({ atomic }: MessageContext) => {
         const refused = await atomic().check("n", { version: 9 }).put("n", "9")
-          .commit();
+          .complete().commit();
         assertEquals([refused.ok, await counts(queue)], [false, [0, 0, 1, 0]]);
-        const write = atomic().increment("n").enqueue("paid", "");
+        const write = atomic().increment("n").enqueue("paid", "").complete();
         const { results } = await write.commit();
         assertEquals(results.map(({ type }) => type), ["modify", "enqueue"]);
         await rejectsWith("MESSAGE_NOT_HELD", write.commit());

@@ -1,0 +1,46 @@
+/**
+ * The errors with which the handler of a queue decides what becomes of its message.
+ *
+ * @module
+ */
+
+import { checkArgument } from "../arguments.ts";
+
+/** The store refuses longer times: `LIMITS.leaseTtlMsMax`, which is about 285 years. */
+const DELAY_MS_MAX = 9e12;
+
+/**
+ * A handler throws this error to make its message a dead letter at once, whatever retries are left.
+ * The dead letter keeps the error with its `cause`.
+ */
+export class GiveUpError extends Error {
+  /** The name of the class. */
+  override name = "GiveUpError";
+}
+
+/**
+ * A handler throws this error to get its message again after a time of its choice, for example the
+ * time in a header Retry-After. That uses up no retry, and `onError` isn't called.
+ */
+export class RetryAfterError extends Error {
+  /** The name of the class. */
+  override name = "RetryAfterError";
+  /** Milliseconds until the message is due again, by the cluster's clock. */
+  readonly delayMs: number;
+
+  /**
+   * Creates the error.
+   *
+   * @throws {TypeError} if `delayMs` isn't a number from 0 on.
+   * @throws {RangeError} if `delayMs` is more than the store accepts.
+   */
+  constructor(delayMs: number, options?: ErrorOptions) {
+    super(`Retry after ${delayMs} ms`, options);
+    checkArgument("delayMs", { kind: "duration", value: delayMs });
+    if (delayMs > DELAY_MS_MAX) {
+      const text = `delayMs must be at most ${DELAY_MS_MAX}, not ${delayMs}`;
+      throw new RangeError(text);
+    }
+    this.delayMs = Math.ceil(delayMs);
+  }
+}

@@ -1,0 +1,316 @@
+/**
+ * One run of a queue's handler: the context that the handler gets, its signal, its time limit and
+ * its commits.
+ *
+ * Each commit carries an operation on the message, and so takes effect only while the listener
+ * holds the message: `finish` if the handler has asked to complete the message, and else `report`.
+ *
+ * @module
+ */
+
+import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
+import { after, delay } from "../../base/timer.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkArgument,
+  checkBytes,
+  checkOptions,
+} from "../arguments.ts";
+import type { Key, Value } from "../keys.ts";
+import {
+  Atomic,
+  type CheckedTransaction,
+  type TransactResult,
+} from "../operation.ts";
+import type { Requests } from "../requests.ts";
+import { transaction, type Tx } from "../transaction.ts";
+import { backoffMs, isOutage } from "../transport/retry.ts";
+import { failureKindOf } from "./refused_messages.ts";
+
+/** The builder that a handler's `atomic()` returns. */
+export interface HandlerAtomic extends Atomic<CallOptions> {
+  /**
+   * Makes the commit complete the message, so that its writes happen exactly once. `result` is as
+   * in {@linkcode MessageContext.complete}.
+   */
+  complete(result?: Value): this;
+}
+
+/** What the function of a handler's `transaction` gets. */
+export interface HandlerTx extends Tx {
+  /** Like {@linkcode HandlerAtomic.complete}. */
+  complete(result?: Value): void;
+}
+
+/**
+ * The second argument of a handler. Its functions throw MESSAGE_NOT_HELD, and change nothing, if
+ * the message is lost, has exceeded its time limit, or is completed already. Without a `timeoutMs`
+ * of its own, a commit waits for the end of an outage of the store.
+ */
+export interface MessageContext {
+  /**
+   * Aborted when the handler should stop: its message has exceeded `timeLimitMs`, or another
+   * listener may have got the message. A handler that has read this signal, and ends after the
+   * abort, doesn't complete its message by returning, because it may have left its work undone.
+   */
+  readonly signal: AbortSignal;
+  /**
+   * Begins a transaction like `Client.atomic`, which commits only while this handler holds the
+   * message. If a check fails, the handler keeps the message, and can begin another transaction.
+   */
+  readonly atomic: () => HandlerAtomic;
+  /** Like `Client.transaction`, but it commits only while this handler holds the message. */
+  readonly transaction: <Result>(
+    run: (tx: HandlerTx) => Result | Promise<Result>,
+    options?: CallOptions,
+  ) => Promise<Result>;
+  /** Stores how far the job is, in at most 4 KiB. A full disk or quota drops the progress. */
+  readonly progress: (progress: Value, options?: CallOptions) => Promise<void>;
+  /**
+   * Completes the message now, with a result of at most 1 MiB. The store drops the result unless
+   * the queue has the setting `keep`.
+   */
+  readonly complete: (result?: Value, options?: CallOptions) => Promise<void>;
+}
+
+/** The fields by which the store recognizes one delivery of a message to one listener. */
+export interface DeliveryName {
+  readonly queue: Key;
+  readonly lease: bigint;
+  readonly id: string;
+  readonly delivery: number;
+}
+
+type Change = Extract<api.Operation, { type: "finish" | "report" }>;
+
+interface Commit {
+  /** Gives the keys of the transaction their prefix. Default: the prefix of the queue's client. */
+  readonly requests?: Requests;
+  readonly transaction?: CheckedTransaction;
+  readonly options?: CallOptions | undefined;
+}
+
+export class HandlerRun {
+  /** True once a commit has completed the message. */
+  hasCompleted = false;
+  /** True if a commit has thrown, but may have completed the message. */
+  mayHaveCompleted = false;
+  /** True if the handler has read its signal, and the listener has aborted it before the end. */
+  isInterrupted = false;
+  /** True if the time limit has passed before the handler ended. The handler may still run. */
+  isTimedOut = false;
+  readonly #requests: Requests;
+  readonly #name: DeliveryName;
+  readonly #holder: { readonly doubt: unknown };
+  /** Created when the handler first reads its signal, or at the time limit. */
+  #abort: AbortController | undefined;
+  /** The commits in flight. Finishing the message before they have ended would make them fail. */
+  #commits: Set<Promise<unknown>> | undefined;
+  /** True once the handler has returned. Its commits may still be in flight. */
+  #hasReturned = false;
+  /** True once the listener no longer waits for the handler or its commits. */
+  #isOver = false;
+
+  /** `holder.doubt` says why the listener may have lost its messages; null if it has them. */
+  constructor(
+    requests: Requests,
+    { name, holder }: { name: DeliveryName; holder: { doubt: unknown } },
+  ) {
+    this.#requests = requests;
+    this.#name = name;
+    this.#holder = holder;
+  }
+
+  /**
+   * Calls the handler, and waits for the handler and for the commits that it has left in flight.
+   *
+   * @throws what the handler or one of these commits throws; a TimeoutError after `timeLimitMs`.
+   */
+  async execute(
+    handler: (context: MessageContext) => unknown,
+    timeLimitMs = 0,
+  ): Promise<void> {
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    try {
+      if (timeLimitMs === 0) await handler(this.#context());
+      else {
+        await new Promise((resolve, reject) => {
+          timer = after(timeLimitMs, () => reject(this.#timeOut(timeLimitMs)));
+          Promise.resolve(handler(this.#context())).then(resolve, reject);
+        });
+      }
+      this.#hasReturned = true;
+      if (this.#commits?.size) await Promise.all(this.#commits);
+    } finally {
+      clearTimeout(timer);
+      this.#isOver = true;
+    }
+  }
+
+  /** Aborts the signal, if the handler has read it. A handler without a signal just goes on. */
+  interrupt(reason: unknown): void {
+    if (this.#abort === undefined) return;
+    this.isInterrupted ||= !this.#hasReturned;
+    this.#abort.abort(reason);
+  }
+
+  #timeOut(timeLimitMs: number): Error {
+    const text = `The job has exceeded its time limit of ${timeLimitMs} ms`;
+    const error = new DOMException(text, "TimeoutError");
+    this.isTimedOut = this.#isOver = true;
+    (this.#abort ??= new AbortController()).abort(error);
+    return error;
+  }
+
+  #context(): MessageContext {
+    const readSignal = () => this.#readSignal();
+    return {
+      get signal() {
+        return readSignal();
+      },
+      atomic: () => this.#atomic(),
+      transaction: (run, options) => this.#transaction(run, options),
+      progress: async (progress, options) => {
+        checkBytes("progress", progress);
+        await this.#commit({ ...this.#report(), progress }, { options });
+      },
+      complete: async (result, options) => {
+        await this.#commit(this.#completion(result), { options });
+      },
+    };
+  }
+
+  #readSignal(): AbortSignal {
+    if (this.#abort === undefined) {
+      this.#abort = new AbortController();
+      if (this.#holder.doubt !== null) this.interrupt(this.#holder.doubt);
+    }
+    return this.#abort.signal;
+  }
+
+  #atomic(): HandlerAtomic {
+    let change: Change = this.#report();
+    const atomic: HandlerAtomic = Object.assign(
+      new Atomic<CallOptions>((transaction, options) =>
+        this.#commit(change, { transaction, options })
+      ),
+      {
+        complete: (result?: Value) => {
+          change = this.#completion(result);
+          return atomic;
+        },
+      },
+    );
+    return atomic;
+  }
+
+  async #transaction<Result>(
+    body: (tx: HandlerTx) => Result | Promise<Result>,
+    options?: CallOptions,
+  ): Promise<Result> {
+    checkArgument("function", { kind: "callback", value: body });
+    const requests = this.#requests.root;
+    let change: Change;
+    // After a conflict, the function runs again, and decides anew whether to complete the message.
+    const run = (tx: Tx) => {
+      change = this.#report();
+      const complete = (result?: Value) => {
+        tx.run.use(this.#name.queue);
+        change = this.#completion(result);
+        tx.run.changesQueue = true;
+      };
+      return body(Object.assign(tx, { complete }));
+    };
+    return await transaction(this.#requests, run, {
+      ...options,
+      // Only a timeout that the program has chosen keeps the commit from outlasting an outage.
+      commit: (transaction, left) =>
+        this.#commit(change, {
+          requests,
+          transaction,
+          options: { ...left, timeoutMs: options?.timeoutMs && left.timeoutMs },
+        }),
+    });
+  }
+
+  #report(): Extract<Change, { type: "report" }> {
+    return { type: "report", ...this.#name };
+  }
+
+  #completion(result: Value | undefined): Change {
+    if (result !== undefined) checkBytes("result", result);
+    return { type: "finish", ...this.#name, errors: [], result };
+  }
+
+  /** Commits a transaction together with `change`, and notes what has become of the message. */
+  async #commit(change: Change, commit: Commit): Promise<TransactResult> {
+    checkOptions(commit.options ?? {}, CALL_OPTIONS);
+    // The store may not know yet that this run is over, or the handler may be running again.
+    if (this.#isOver) {
+      const text =
+        `The handler of the message ${change.id} has ended. ${NOTHING_CHANGED}`;
+      throw new DkvError("MESSAGE_NOT_HELD", text);
+    }
+    const completes = change.type === "finish";
+    const sent = this.#send(change, commit);
+    // A job that is done must not fail, and run again, because its last progress was lost.
+    const awaited = "progress" in change ? sent.catch(() => {}) : sent;
+    (this.#commits ??= new Set()).add(awaited);
+    try {
+      const result = await sent;
+      this.hasCompleted ||= completes && result.succeeded;
+      return result;
+    } catch (error) {
+      this.mayHaveCompleted ||= completes && !hasNoEffect(error);
+      throw error;
+    } finally {
+      this.#commits.delete(awaited);
+    }
+  }
+
+  /**
+   * Sends a commit, and repeats it during an outage unless it has a timeout of its own. If the
+   * commit threw instead, the handler would run again from its start, although its work is done.
+   */
+  async #send(
+    change: Change,
+    { requests = this.#requests, transaction = {}, options = {} }: Commit,
+  ): Promise<TransactResult> {
+    const { timeoutMs, signal } = options;
+    // A message is completed only once, so such a commit can't take effect twice.
+    const isRepeatable = change.type === "finish" || "progress" in change;
+    /** The error of an attempt that may have taken effect. A later refusal would then mislead. */
+    let unknown: unknown;
+    for (let attempts = 1;; attempts++) {
+      try {
+        const result = await requests
+          .changeQueue(change.queue, {
+            timeoutMs,
+            signal,
+            change,
+            transaction,
+          });
+        if (result.succeeded || unknown === undefined) return result;
+        break;
+      } catch (error) {
+        if (!hasNoEffect(error)) unknown ??= error;
+        const mayRepeat = timeoutMs === undefined && !signal?.aborted &&
+          (isRepeatable || unknown === undefined) && isOutage(error) &&
+          failureKindOf(error) === "refusal";
+        if (mayRepeat) {
+          await delay(backoffMs(attempts, { random: Math.random() }), signal);
+        }
+        if (!mayRepeat || this.#isOver || this.#holder.doubt !== null) {
+          throw unknown ?? error;
+        }
+      }
+    }
+    throw unknown;
+  }
+}
+
+function hasNoEffect(error: unknown): boolean {
+  return !(error instanceof DkvError) || error.noEffect;
+}

@@ -1,0 +1,79 @@
+/**
+ * Tells the store how the jobs of a listener have ended, and repeats that until the store has heard
+ * it, however long an outage lasts. Jobs that succeed in the same turn of the event loop share one
+ * transaction, which costs each node much less than a transaction for each job.
+ *
+ * @module
+ */
+
+import { hasCode } from "../../base/errors.ts";
+import { delay } from "../../base/timer.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import type { Requests } from "../requests.ts";
+import { backoffMs } from "../transport/retry.ts";
+
+/** The operations that every node accepts in one transaction: `LIMITS.transactionOperationsMax`. */
+const BATCH_MAX = 128;
+
+export type Finish = Extract<api.Operation, { type: "finish" }>;
+
+export interface FinishesOptions {
+  /** Aborted when the listener has lost its messages, so that no finish can succeed any more. */
+  readonly lost: AbortSignal;
+  /** Aborted when the program stops the listener. */
+  readonly stopping: AbortSignal;
+  /** Called for each attempt that has failed. */
+  readonly onError: (error: unknown) => void;
+  /** Called once for each finish, when the store has it or the listener has given up on it. */
+  readonly onDone: (finish: Finish) => void;
+}
+
+export class Finishes {
+  readonly #requests: Requests;
+  readonly #options: FinishesOptions;
+  /** The completions that wait for the end of this turn of the event loop. */
+  readonly #batch: Finish[] = [];
+
+  constructor(requests: Requests, options: FinishesOptions) {
+    this.#requests = requests;
+    this.#options = options;
+  }
+
+  /** Sends a finish. A failure goes alone, because a full disk may refuse its whole transaction. */
+  add(finish: Finish): void {
+    if (finish.errors.length > 0) return void this.#send([finish]);
+    if (this.#batch.push(finish) > 1) return;
+    this.#requests.connections.atEndOfIteration(() => {
+      while (this.#batch.length > 0) {
+        void this.#send(this.#batch.splice(0, BATCH_MAX));
+      }
+    });
+  }
+
+  async #send(finishes: readonly Finish[]): Promise<void> {
+    const { lost, stopping, onError, onDone } = this.#options;
+    for (let attempts = 1; !lost.aborted; attempts++) {
+      try {
+        await this.#requests.finishMessages(finishes);
+        break;
+      } catch (error) {
+        // A single message that is no longer held fails the whole transaction.
+        if (hasCode(error, "MESSAGE_NOT_HELD") && finishes.length > 1) {
+          for (const finish of finishes) void this.#send([finish]);
+          return;
+        }
+        if (hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) break;
+        onError(error);
+        const random = Math.random();
+        if (hasCode(error, "DISK_FULL")) {
+          // A full disk can refuse a failure until an operator makes room. A listener that is being
+          // stopped doesn't wait for that: it gives the message back when it leaves.
+          const pauseMs = backoffMs(attempts, { cause: "refusal", random });
+          await delay(pauseMs, stopping);
+          if (stopping.aborted) break;
+        } else await delay(backoffMs(attempts, { random }), lost);
+      }
+    }
+    for (const finish of finishes) onDone(finish);
+  }
+}

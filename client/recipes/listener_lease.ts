@@ -1,0 +1,187 @@
+/**
+ * Renews the lease to which the messages of a queue's listener are tied.
+ *
+ * Unlike a `Lease`, it never gives up by itself. The store's clock stands still while the store is
+ * down, so the lease may well exist after a long silence, and the listener can then still complete
+ * its jobs. Only the store's answer LEASE_NOT_FOUND ends the lease.
+ *
+ * ```text
+ *             no renewal for its TTL, outages not counted
+ *   renewed ────────────────────────────────────────────▶ in doubt
+ *      │    ◀──────────────── a renewal ────────────────     │
+ *      └───────────────▶ lost ◀── LEASE_NOT_FOUND ───────────┘
+ * ```
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { after } from "../../base/timer.ts";
+import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
+import { closedError } from "../transport/connections.ts";
+import { callOf, type Endpoints } from "../transport/endpoints.ts";
+import { errorOf } from "../transport/messages.ts";
+import { TURN_MS_MAX } from "./turn_budget.ts";
+
+/** How often the lease is renewed within the listener's `leaseTtlMs`. */
+const RENEWALS_PER_TTL = 4;
+
+/**
+ * The TTL that the store is asked for. A listener may be blocked or cut off just before a renewal
+ * is due, and must keep its messages for the whole `leaseTtlMs` from then on.
+ */
+export function grantedTtlMs(leaseTtlMs: number): number {
+  return Math.ceil(leaseTtlMs * 4 / 3);
+}
+
+export interface ListenerLeaseOptions {
+  readonly id: bigint;
+  /** As in `ListenOptions`. */
+  readonly leaseTtlMs: number;
+  /** When the request that has created the lease was sent, by `performance.now()`. */
+  readonly sentMs: number;
+  /** Called after each successful renewal. */
+  readonly onRenewed: () => void;
+  /** Called when the store may have ended the lease, and given its messages to others. */
+  readonly onDoubt: (reason: DkvError) => void;
+  /** Called when the lease has ended, or no call of the client can succeed any more. */
+  readonly onLost: (reason: DkvError) => void;
+}
+
+/** All times are by `performance.now()`. */
+export class ListenerLease {
+  /** Why the lease may have ended; null while it certainly exists. */
+  doubt: DkvError | null = null;
+  readonly #endpoints: Endpoints;
+  readonly #options: ListenerLeaseOptions;
+  readonly #intervalMs: number;
+  readonly #closed = new AbortController();
+  readonly #dependent = { close: () => this.#lose(closedError()) };
+  /** When the latest successful renewal was sent. */
+  #confirmedMs: number;
+  /** When the latest renewal began, which may still wait for a node or for its answer. */
+  #sentMs: number;
+  /** When the event loop was last found to have been blocked. */
+  #blockedMs = -Infinity;
+  /** When the lease comes into doubt. Renewals and outages move this time forward. */
+  #doubtAtMs = 0;
+  /** True if the latest query of the nodes has found that the store is down. */
+  #isStoreDown = false;
+  #isQuerying = false;
+  /** False once the listener stops, which must not take as long as an outage does. */
+  #outlastsOutages = true;
+  #renewalTimer: ReturnType<typeof setTimeout> | undefined;
+  #doubtTimer: ReturnType<typeof setTimeout> | undefined;
+
+  constructor(endpoints: Endpoints, options: ListenerLeaseOptions) {
+    this.#endpoints = endpoints;
+    this.#options = options;
+    this.#intervalMs = options.leaseTtlMs / RENEWALS_PER_TTL;
+    this.#confirmedMs = this.#sentMs = options.sentMs;
+    endpoints.connections.dependents.add(this.#dependent);
+    this.#doubtAt(options.sentMs + grantedTtlMs(options.leaseTtlMs));
+    this.#scheduleRenewal();
+  }
+
+  /**
+   * True if a handler may start at `nowMs`. After the event loop was blocked, a renewal must
+   * succeed first. Otherwise, handlers that each block for less than the TTL could together lose
+   * the lease. `onRenewed` tells when to ask again.
+   */
+  allowsStart(nowMs: number): boolean {
+    return this.doubt === null && !this.#isRenewalLate(nowMs) &&
+      this.#confirmedMs >= this.#blockedMs;
+  }
+
+  /** From now on, outages count like any other silence, and a lease in doubt is lost. */
+  stopOutlastingOutages(): void {
+    this.#outlastsOutages = false;
+    if (this.doubt !== null) this.#lose(this.doubt);
+  }
+
+  /** Stops renewing the lease, which then expires unless it is revoked. */
+  close(): void {
+    this.#closed.abort();
+    clearTimeout(this.#renewalTimer);
+    clearTimeout(this.#doubtTimer);
+    this.#endpoints.connections.dependents.delete(this.#dependent);
+  }
+
+  #isRenewalLate(nowMs: number): boolean {
+    return nowMs > this.#sentMs + this.#intervalMs + TURN_MS_MAX;
+  }
+
+  /** Renewals don't wait for each other, so a renewal that is stuck in a node delays no other. */
+  #scheduleRenewal(): void {
+    const delayMs = this.#sentMs + this.#intervalMs - performance.now();
+    this.#renewalTimer = after(delayMs, () => {
+      const nowMs = performance.now();
+      if (this.#isRenewalLate(nowMs)) this.#blockedMs = nowMs;
+      if (this.#isStoreDown && this.#outlastsOutages && this.doubt === null) {
+        this.#doubtAt(this.#doubtAtMs + this.#intervalMs);
+      }
+      if (this.#confirmedMs < this.#sentMs) void this.#queryNodes();
+      this.#sentMs = nowMs;
+      this.#scheduleRenewal();
+      void this.#renew();
+    });
+  }
+
+  async #renew(): Promise<void> {
+    const { id: lease, leaseTtlMs, onRenewed } = this.#options;
+    const { signal } = this.#closed;
+    const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
+    let sentMs = 0;
+    try {
+      await this.#endpoints.retry(async (endpoint, limits) => {
+        sentMs = performance.now();
+        const { error } = await endpoint.call(call, limits);
+        if (error !== null) throw errorOf(error);
+      }, { timeoutMs: leaseTtlMs, signal });
+    } catch (error) {
+      // After any other error, the next renewal tries again.
+      if (hasCode(error, "LEASE_NOT_FOUND", "DATABASE_REPLACED")) {
+        this.#lose(error);
+      }
+      return;
+    }
+    if (signal.aborted || sentMs < this.#confirmedMs) return;
+    this.#confirmedMs = sentMs;
+    this.#isStoreDown = false;
+    this.doubt = null;
+    this.#doubtAt(sentMs + grantedTtlMs(leaseTtlMs));
+    onRenewed();
+  }
+
+  /** Finds out why a renewal has no answer: the store is down, or this program is cut off. */
+  async #queryNodes(): Promise<void> {
+    if (this.#isQuerying) {
+      // A node is silent, so the earlier finding no longer holds.
+      this.#isStoreDown = false;
+      return;
+    }
+    const startMs = performance.now();
+    this.#isQuerying = true;
+    const isDown = await this.#endpoints.isDown();
+    this.#isQuerying = false;
+    this.#isStoreDown = isDown && this.#confirmedMs < startMs;
+  }
+
+  #doubtAt(atMs: number): void {
+    this.#doubtAtMs = atMs;
+    clearTimeout(this.#doubtTimer);
+    this.#doubtTimer = after(atMs - performance.now(), () => {
+      const { id, leaseTtlMs, onDoubt } = this.#options;
+      const text = `Lease ${id} could not be renewed for ${leaseTtlMs} ms`;
+      this.doubt = new DkvError("LEASE_NOT_FOUND", text);
+      if (this.#outlastsOutages) onDoubt(this.doubt);
+      else this.#lose(this.doubt);
+    });
+  }
+
+  #lose(reason: DkvError): void {
+    if (this.#closed.signal.aborted) return;
+    this.close();
+    this.#options.onLost(reason);
+  }
+}

@@ -1,0 +1,269 @@
+/**
+ * The messages that a queue's listener holds under one lease, from their arrival until the store
+ * knows how they have ended. A listener begins a new session after it has been idle, or has lost
+ * its lease.
+ *
+ * ```text
+ *   receive ─▶ waiting ─▶ running ─▶ finishing ─▶ gone
+ *                 ▲          │
+ *                 └ refused ◀┘
+ * ```
+ *
+ * @module
+ */
+
+import { delay } from "../../base/timer.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import { QUEUES_GET_MESSAGE } from "../../proto/generated/kvstore_client.ts";
+import type { Key } from "../keys.ts";
+import { randomLeaseId } from "../lease.ts";
+import type { Requests } from "../requests.ts";
+import { backoffMs } from "../transport/retry.ts";
+import { GiveUpError, RetryAfterError } from "./handler_errors.ts";
+import { HandlerRun, type MessageContext } from "./handler_run.ts";
+import { type Finish, Finishes } from "./listener_finishes.ts";
+import type { ListenerLease } from "./listener_lease.ts";
+import { failuresOf, QueueMessage } from "./queue_message.ts";
+import {
+  type FailureKind,
+  failureKindOf,
+  RefusedMessages,
+} from "./refused_messages.ts";
+
+/**
+ * The store counts a time limit from the delivery, and allows one second more. So a message with a
+ * time limit that has waited longer than this for a handler goes back to the store.
+ */
+const LIMITED_WAIT_MS_MAX = 500;
+/** The pause before a message with a time limit runs again after a refusal by the store. */
+const LIMITED_REFUSAL_MS = 2000;
+
+export interface SessionOptions {
+  /** The path of the queue. */
+  readonly queue: Key;
+  readonly handler: (message: QueueMessage, context: MessageContext) => unknown;
+  /** Aborted when the program stops the listener. */
+  readonly stopping: AbortSignal;
+  /** Called when a message has begun to wait for a handler, or is no longer held. */
+  readonly onChange: () => void;
+  /** Called when a run that `startNext` has begun no longer takes a place of `concurrency`. */
+  readonly onHandlerEnd: () => void;
+  readonly onHandlerError: (error: unknown, message: QueueMessage) => void;
+  /** Called when a call of the session itself has failed. */
+  readonly onClusterError: (error: unknown) => void;
+}
+
+/** A message that the store has handed to this session. */
+interface Held {
+  readonly message: api.QueueMessage;
+  /** By `performance.now()`. */
+  readonly arrivedMs: number;
+  /** The latest run of the handler for the message; null before the first run. */
+  run: HandlerRun | null;
+}
+
+export class ListenerSession {
+  readonly leaseId = randomLeaseId();
+  /** Null until the node has created the lease. */
+  lease: ListenerLease | null = null;
+  /** Aborted when the session takes no more messages. Its running handlers may still finish. */
+  readonly closed = new AbortController();
+  /**
+   * Set by a timer twice per TTL of the lease, and cleared when a message arrives. If the timer
+   * finds it still set, and no message is held, the session closes.
+   */
+  isIdle = false;
+  readonly #requests: Requests;
+  readonly #options: SessionOptions;
+  /** Aborted when the lease is lost or given up, so that other listeners get the held messages. */
+  readonly #lost = new AbortController();
+  /** The messages that have arrived and aren't finished, by {@linkcode deliveryOf}. */
+  readonly #held = new Map<string, Held>();
+  /** The held messages whose handler hasn't started, such as the prefetched messages. */
+  readonly #waiting: Held[] = [];
+  /** The held messages that wait because the store has refused a call of their handler. */
+  readonly #refused: RefusedMessages<Held>;
+  readonly #finishes: Finishes;
+
+  constructor(requests: Requests, options: SessionOptions) {
+    this.#requests = requests;
+    this.#options = options;
+    this.#refused = new RefusedMessages((held) => {
+      this.#waiting.push(held);
+      options.onChange();
+    });
+    this.#finishes = new Finishes(requests, {
+      lost: this.#lost.signal,
+      stopping: options.stopping,
+      onError: options.onClusterError,
+      onDone: (finish) => this.#forget(finish),
+    });
+  }
+
+  get isLost(): boolean {
+    return this.#lost.signal.aborted;
+  }
+
+  /** Why other listeners may have the messages of this session; null if they can't. */
+  get doubt(): unknown {
+    return this.isLost ? this.#lost.signal.reason : this.lease?.doubt ?? null;
+  }
+
+  get isEmpty(): boolean {
+    return this.#held.size === 0;
+  }
+
+  /** True if {@linkcode startNext} has a message to start. */
+  get hasWaiting(): boolean {
+    return this.#waiting.length > 0 && !this.closed.signal.aborted;
+  }
+
+  get heldIds(): string[] {
+    return Array.from(this.#held.values(), ({ message }) => message.id);
+  }
+
+  /**
+   * Call before a stream opens. Returns the function that takes the messages of that stream.
+   *
+   * A new stream repeats the messages that the session already holds. They are noted now, because a
+   * handler may finish a message before its repetition arrives, and must not run again.
+   */
+  receiver(): (messages: readonly api.QueueMessage[]) => void {
+    const known = new Set(this.#held.keys());
+    return (messages) => {
+      const arrivedMs = performance.now();
+      for (const message of messages) {
+        const name = deliveryOf(message);
+        if (known.has(name)) continue;
+        const held = { message, arrivedMs, run: null };
+        this.#held.set(name, held);
+        this.#waiting.push(held);
+        this.isIdle = false;
+      }
+      this.#options.onChange();
+    };
+  }
+
+  /** Runs the handler for the first waiting message. `onHandlerEnd` follows exactly once. */
+  startNext(nowMs: number): void {
+    void this.#handle(this.#waiting.shift()!, nowMs);
+  }
+
+  /** Aborts the signals of the running handlers. The session keeps their messages. */
+  interrupt(reason: unknown): void {
+    for (const { run } of this.#held.values()) run?.interrupt(reason);
+  }
+
+  /** Gives up all messages, and stops renewing the lease. */
+  lose(reason: unknown): void {
+    this.closed.abort();
+    this.#lost.abort(reason);
+    this.lease?.close();
+    this.interrupt(reason);
+  }
+
+  /** Forgets the messages for which no handler is running. Call it once the session is closed. */
+  dropUnstarted(): void {
+    const unstarted = [...this.#waiting.splice(0), ...this.#refused.close()];
+    for (const { message } of unstarted) this.#held.delete(deliveryOf(message));
+  }
+
+  async #handle(held: Held, nowMs: number): Promise<void> {
+    const { queue, handler, onHandlerEnd, onHandlerError } = this.#options;
+    const delivered = held.message;
+    const { id, delivery, timeoutMs } = delivered;
+    const name = { queue, lease: this.leaseId, id, delivery };
+    const run = new HandlerRun(this.#requests, { name, holder: this });
+    // The handler gets a copy of the value: it may change these bytes, and then run again.
+    const value = new Uint8Array(delivered.value);
+    const message = new QueueMessage(delivered, value);
+    const { tracing } = this.#requests.connections;
+    const execute = async () => {
+      if (timeoutMs && nowMs - held.arrivedMs > LIMITED_WAIT_MS_MAX) {
+        throw new RetryAfterError(0, { cause: "No handler was free" });
+      }
+      await run.execute((context) => handler(message, context), timeoutMs);
+    };
+    let thrown: { error: unknown } | null = null;
+    held.run = run;
+    try {
+      await (tracing?.process({ ...delivered, queue }, execute) ?? execute());
+    } catch (error) {
+      thrown = { error };
+      if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
+    }
+    const finish: Finish = { type: "finish", ...name, errors: [] };
+    if (run.hasCompleted || this.isLost) this.#end(held, null);
+    else if (thrown === null && !run.isInterrupted) this.#end(held, finish);
+    else {
+      const error = thrown ? thrown.error : "The handler's signal was aborted";
+      void this.#fail(held, { run, finish, error });
+    }
+    onHandlerEnd();
+  }
+
+  /** Decides what follows a run that has thrown `error`, or has been interrupted. */
+  async #fail(
+    held: Held,
+    { run, finish, error }: { run: HandlerRun; finish: Finish; error: unknown },
+  ): Promise<void> {
+    const kind = kindOfEnd(run, error);
+    const failure = { ...finish, errors: failuresOf(error) };
+    if (held.message.timeoutMs && kind === "refusal") {
+      // If the message waited here, its time limit would pass, and that would use up a retry.
+      this.#end(held, { ...failure, retryAfterMs: LIMITED_REFUSAL_MS });
+    } else if (!held.message.timeoutMs && this.#refused.mayWait(held, kind)) {
+      const isHeld = !run.mayHaveCompleted || await this.#holds(held.message);
+      if (!isHeld || !this.#refused.add(held, kind)) this.#end(held, null);
+    } else if (error instanceof RetryAfterError) {
+      this.#end(held, { ...failure, retryAfterMs: error.delayMs });
+    } else if (error instanceof GiveUpError) {
+      this.#end(held, { ...failure, giveUp: true });
+    } else this.#end(held, failure);
+  }
+
+  /** Ends the work on a message. `finish` is null if the store needn't be told anything. */
+  #end(held: Held, finish: Finish | null): void {
+    this.#refused.end(held);
+    if (finish === null) this.#forget(held.message);
+    else this.#finishes.add(finish);
+  }
+
+  #forget(message: Pick<api.QueueMessage, "id" | "delivery">): void {
+    this.#held.delete(deliveryOf(message));
+    this.#options.onChange();
+  }
+
+  /** Asks the store whether a delivery is still running. False once the session is lost. */
+  async #holds({ id, delivery }: api.QueueMessage): Promise<boolean> {
+    const { queue, onClusterError } = this.#options;
+    const { signal } = this.#lost;
+    const { endpoints } = this.#requests.shardOf(queue);
+    for (let attempts = 1; !signal.aborted; attempts++) {
+      try {
+        const { message } = await endpoints
+          .call(QUEUES_GET_MESSAGE, { queue, id }, { signal });
+        return message?.state === "running" && message.delivery === delivery;
+      } catch (error) {
+        if (!signal.aborted) onClusterError(error);
+        await delay(backoffMs(attempts, { random: Math.random() }), signal);
+      }
+    }
+    return false;
+  }
+}
+
+/** Whose fault it is that a run hasn't succeeded. Only a fault always uses up a retry. */
+function kindOfEnd(run: HandlerRun, error: unknown): FailureKind {
+  // What a handler does after the listener has aborted its signal says nothing about the job.
+  if (run.isInterrupted) return "refusal";
+  const isVerdict = run.isTimedOut || error instanceof GiveUpError ||
+    error instanceof RetryAfterError;
+  return isVerdict ? "fault" : failureKindOf(error);
+}
+
+function deliveryOf(
+  { delivery, id }: Pick<api.QueueMessage, "id" | "delivery">,
+): string {
+  return `${delivery} ${id}`;
+}

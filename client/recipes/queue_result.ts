@@ -1,0 +1,100 @@
+/**
+ * Waits for the end of a queue's message, with the method `WatchMessage` of `proto/kvstore.proto`.
+ *
+ * @module
+ */
+
+import { compareBytes } from "../../base/byte_order.ts";
+import { DkvError } from "../../base/errors.ts";
+import { encode } from "../../base/protobuf.ts";
+import { after } from "../../base/timer.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import { QUEUES_WATCH_MESSAGE } from "../../proto/generated/kvstore_client.ts";
+import type { CallOptions } from "../arguments.ts";
+import { cannotReach } from "../transport/channel.ts";
+import type { Endpoint, Endpoints } from "../transport/endpoints.ts";
+import { responseReader } from "../transport/messages.ts";
+import { QueueMessage } from "./queue_message.ts";
+
+/** Options of {@linkcode Queue.result}. */
+export interface ResultOptions extends CallOptions {
+  /** Milliseconds after which the wait fails; the job goes on. Default: no limit. */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * Called with the message when it has a new `progress`. Quick changes may become one call. If the
+   * function throws, the wait ends with that error.
+   */
+  readonly onProgress?: (message: QueueMessage) => void;
+}
+
+/** See `Queue.result`. @internal */
+export async function awaitResult(
+  endpoints: Endpoints,
+  options: ResultOptions & { readonly request: api.GetMessageRequest },
+): Promise<QueueMessage> {
+  const { request, timeoutMs = Infinity, onProgress } = options;
+  const name = `The message ${JSON.stringify(request.id)}`;
+  const ended = new AbortController();
+  const signal = options.signal
+    ? AbortSignal.any([options.signal, ended.signal])
+    : ended.signal;
+  const timer = after(timeoutMs, () => {
+    const text = `${name} was not completed within ${timeoutMs} ms`;
+    ended.abort(new DkvError("DEADLINE_EXCEEDED", text));
+  });
+  let reported: Uint8Array | undefined;
+  const onChange = (message: api.QueueMessage) => {
+    const { progress } = message;
+    if (!progress || reported && compareBytes(progress, reported) === 0) return;
+    reported = progress;
+    try {
+      onProgress?.(new QueueMessage(message));
+    } catch (error) {
+      ended.abort(error);
+    }
+  };
+  const last = await endpoints.retry(
+    (endpoint) => watchUntilEnd(endpoint, { request, signal, onChange }),
+    { timeoutMs: Infinity, signal },
+  ).finally(() => clearTimeout(timer));
+  if (last === null) {
+    const text = `${name} doesn't exist, was cancelled, or is no longer kept`;
+    throw new DkvError("MESSAGE_NOT_KEPT", text);
+  }
+  const message = new QueueMessage(last);
+  if (message.state === "completed") return message;
+  const text = `${name} is a dead letter: ${message.lastError}`;
+  throw new DkvError("MESSAGE_FAILED", text, { cause: message.error });
+}
+
+/** One call of `WatchMessage`. Returns the message once it is completed or dead; null if absent. */
+function watchUntilEnd(
+  endpoint: Endpoint,
+  { request, signal, onChange }: {
+    request: api.GetMessageRequest;
+    signal: AbortSignal;
+    onChange: (message: api.QueueMessage) => void;
+  },
+): Promise<api.QueueMessage | null> {
+  const { writeRequest, readResponse } = QUEUES_WATCH_MESSAGE;
+  return new Promise((resolve, reject) => {
+    const call = endpoint.open(QUEUES_WATCH_MESSAGE, {
+      onMessage(bytes) {
+        try {
+          const { message } = readResponse(responseReader(bytes));
+          if (message !== null) onChange(message);
+          const state = message?.state;
+          if (state && state !== "completed" && state !== "dead") return;
+          resolve(message);
+        } catch (error) {
+          reject(error);
+        }
+        call.cancel();
+      },
+      onEnd: (error) =>
+        reject(error ?? cannotReach(endpoint.address, "the stream ended")),
+    }, { signal });
+    call.send(encode(writeRequest, request));
+    call.end();
+  });
+}

@@ -1,0 +1,129 @@
+/**
+ * The settings of a queue, as programs write and read them. The store applies the settings, so they
+ * hold for all senders and listeners, in any language.
+ *
+ * @module
+ */
+
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import {
+  checkArgument,
+  checkOptions,
+  type Kinds,
+  type OptionKinds,
+} from "../arguments.ts";
+import { toInt32, toTtlMs } from "../transport/messages.ts";
+import { backoffOf, type MessageOptions } from "./queue_message.ts";
+
+/** At most `count` deliveries of a queue, retries included, begin in any period of `perMs`. */
+export interface RateLimit {
+  /** From 1 to 1,000,000. */
+  readonly count: number;
+  /** Milliseconds by the cluster's clock, from 10 to a day. */
+  readonly perMs: number;
+}
+
+/** How long a queue keeps completed messages. The oldest go when either bound is exceeded. */
+export interface Retention {
+  /** Milliseconds since the completion. */
+  readonly ageMs: number;
+  /**
+   * The size of all kept messages, at most 256 MiB. Besides its value and its result, a message
+   * counts with a few hundred bytes.
+   */
+  readonly bytes: number;
+}
+
+/** The options that a message gets if its enqueue or its schedule doesn't have them. */
+export type MessageDefaults = Pick<
+  MessageOptions,
+  "backoffMs" | "priority" | "timeLimitMs" | "keepIdMs"
+>;
+
+/** What {@linkcode Queue.configure} changes. An absent setting stays, and null removes one. */
+export interface QueueConfiguration {
+  /** Limits how fast the listeners of the queue, all together, get messages. */
+  readonly rateLimit?: RateLimit | null;
+  /** Replaces all defaults. The messages that exist already keep their options. */
+  readonly defaults?: MessageDefaults | null;
+  /** Keeps completed messages with their results, which {@linkcode Queue.result} needs. */
+  readonly keep?: Retention | null;
+}
+
+/** The settings of a queue; null for each setting that the queue doesn't have. */
+export interface QueueSettings extends Required<QueueConfiguration> {
+  /** True between {@linkcode Queue.pause} and {@linkcode Queue.resume}. */
+  readonly isPaused: boolean;
+}
+
+const DEFAULTS = {
+  backoffMs: "durations",
+  priority: "integer",
+  timeLimitMs: "duration",
+  keepIdMs: "duration",
+} as const satisfies OptionKinds<MessageDefaults>;
+
+type Changes = Pick<
+  api.ConfigureQueueRequest,
+  "rateLimit" | "defaults" | "keep"
+>;
+
+/**
+ * Checks a configuration, and converts it for a `ConfigureQueueRequest`. In that request, null
+ * leaves a setting as it is, and an empty message removes it.
+ *
+ * @throws {TypeError} for an unknown, missing or invalid option.
+ * @internal
+ */
+export function changesOf(configuration: QueueConfiguration): Changes {
+  checkOptions(configuration, {
+    rateLimit: "setting",
+    defaults: "setting",
+    keep: "setting",
+  });
+  const { rateLimit, defaults, keep } = configuration;
+  if (rateLimit) checkComplete(rateLimit, { count: "count", perMs: "count" });
+  if (keep) checkComplete(keep, { ageMs: "count", bytes: "count" });
+  if (defaults) checkOptions(defaults, DEFAULTS);
+  const { backoffMs, priority, timeLimitMs, keepIdMs } = defaults ?? {};
+  return {
+    rateLimit: rateLimit === null ? { count: 0, perMs: 0 } : rateLimit ?? null,
+    keep: keep === null ? { ageMs: 0, bytes: 0 } : keep ?? null,
+    defaults: defaults === undefined ? null : {
+      backoff: backoffOf(backoffMs),
+      priority: priority && toInt32(priority),
+      timeoutMs: toTtlMs(timeLimitMs),
+      keepIdMs: toTtlMs(keepIdMs),
+    },
+  };
+}
+
+/** Like `checkOptions`, for a setting that needs all its fields. */
+function checkComplete(setting: object, kinds: Kinds): void {
+  checkOptions(setting, kinds);
+  for (const [name, kind] of Object.entries(kinds)) {
+    checkArgument(name, { kind, value: Reflect.get(setting, name) });
+  }
+}
+
+/** @internal */
+export function settingsOf(settings: api.QueueSettings | null): QueueSettings {
+  const { isPaused = false, rateLimit = null, defaults = null, keep = null } =
+    settings ?? {};
+  return {
+    isPaused,
+    rateLimit,
+    keep,
+    defaults: defaults && defaultsOf(defaults),
+  };
+}
+
+function defaultsOf(defaults: api.MessageDefaults): MessageDefaults {
+  const { backoff, priority, timeoutMs, keepIdMs } = defaults;
+  return {
+    ...backoff && { backoffMs: backoff.pausesMs },
+    ...priority !== undefined && { priority },
+    ...timeoutMs !== undefined && { timeLimitMs: timeoutMs },
+    ...keepIdMs !== undefined && { keepIdMs },
+  };
+}

@@ -1,0 +1,46 @@
+/**
+ * Limits how long the handlers of queues keep the event loop to themselves. A listener starts one
+ * handler right after another, so a thousand handlers that compute for 20 ms each would block the
+ * program for 20 seconds. No lease would be renewed in that time, and no finished job reported.
+ *
+ * All listeners of a program share one budget, because they share the event loop.
+ *
+ * @module
+ */
+
+import { nextTurn } from "../transport/runtime.ts";
+
+/** After handlers have had the event loop for this time, no further handler starts in that turn. */
+export const TURN_MS_MAX = 50;
+
+/** When the first handler of this turn started, by `performance.now()`; null before that. */
+let firstStartMs: number | null = null;
+/** The functions to call when handlers may start again. */
+const waiters = new Set<() => void>();
+
+/**
+ * Returns true if a handler may start at `nowMs`. Otherwise, `retry` is called once the event loop
+ * has run its timers, and has sent what the client had to send.
+ */
+export function claimTurn(nowMs: number, retry: () => void): boolean {
+  if (firstStartMs === null) {
+    firstStartMs = nowMs;
+    nextTurn(endTurn);
+  }
+  if (nowMs - firstStartMs < TURN_MS_MAX) return true;
+  waiters.add(retry);
+  return false;
+}
+
+function endTurn(): void {
+  if (waiters.size === 0) firstStartMs = null;
+  // Overdue timers run before this timer, and the requests that they make leave before `resume`.
+  else setTimeout(() => nextTurn(resume));
+}
+
+function resume(): void {
+  firstStartMs = null;
+  const retries = [...waiters];
+  waiters.clear();
+  for (const retry of retries) retry();
+}
