@@ -7,9 +7,9 @@
  * A "suspect" is a message whose listeners were lost more than once, so it may be what crashes
  * them. When its turn comes, it runs alone on an empty listener: if that listener is lost too, the
  * store knows which message to blame. At most half of the listeners do so at once, while the others
- * skip the suspects. If no listener is empty, the least busy listener gets nothing for two seconds,
- * so that it can become empty. After that, suspects run like other messages until a listener is
- * empty.
+ * skip the suspects. If no listener is empty, the least busy listener gets nothing, usually for two
+ * seconds, so that it can become empty. After that, suspects run like other messages until a
+ * listener is empty.
  *
  * The work grows with the messages that are handed out, not with the backlog or the listeners.
  *
@@ -24,7 +24,14 @@ import { firstReady, type QueueIndex } from "./queue_index.ts";
 import { advanceWindow, countDeliveries, reopensAtMs } from "./rate_window.ts";
 
 /** How long a listener gets no messages, so that it becomes empty and can run a suspect alone. */
-export const DRAIN_MS = 2000;
+const DRAIN_MS = 2000;
+/**
+ * For each further loss that a suspect has shared with other messages, its wait is twice as long.
+ * In a busy queue whose jobs take longer than `DRAIN_MS`, a message that crashes its listeners
+ * would otherwise never run alone, and so would go on crashing them.
+ */
+const SHARED_LOSSES_WITH_SHORT_DRAIN = 3;
+const DRAIN_MS_MAX = 64_000;
 /** A job is quick if it completes within this time after its hand-out. */
 const QUICK_JOB_MS = 50;
 /**
@@ -106,6 +113,16 @@ export function planHandOut(
     }
   }
   return assignments;
+}
+
+/** How long a suspect waits for a listener to become empty. */
+function drainMsOf({ losses, crashes }: Head): number {
+  const excess = losses - crashes - SHARED_LOSSES_WITH_SHORT_DRAIN;
+  let drainMs = DRAIN_MS;
+  for (let left = excess; left > 0 && drainMs < DRAIN_MS_MAX; left--) {
+    drainMs *= 2;
+  }
+  return drainMs;
 }
 
 /** One hand-out in one queue, while it is being planned. */
@@ -210,11 +227,12 @@ class Plan {
     if (state.drainingSinceMs === 0 || state.drainingSinceMs > this.#nowMs) {
       state.drainingSinceMs = this.#nowMs;
     }
-    if (this.#nowMs >= state.drainingSinceMs + DRAIN_MS) {
+    const endMs = state.drainingSinceMs + drainMsOf(this.#nextSuspect!);
+    if (this.#nowMs >= endMs) {
       this.#assignSuspect(listener, { isAlone: false });
       return listeners.plan(listener, 1);
     }
-    state.wakeAtMs = state.drainingSinceMs + DRAIN_MS;
+    state.wakeAtMs = endMs;
     this.#nextSuspect = undefined;
     // Ignores the rotation, or equally busy listeners would take turns and none would become empty.
     listeners.setAside(

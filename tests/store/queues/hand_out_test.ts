@@ -279,6 +279,20 @@ Deno.test("hand_out: a long job lets a suspect hold the queue up for two seconds
   assertEquals(dispatcher.handOut(), suspects.slice(0, 1));
 });
 
+Deno.test("hand_out: a suspect waits longer only if it was often lost among other messages", () => {
+  const waitMsOf = (losses: number, crashes: number) => {
+    const dispatcher = new Dispatcher(1, 10);
+    dispatcher.enqueue(1);
+    dispatcher.enqueue(1, { losses, crashes });
+    dispatcher.handOut();
+    return dispatcher.index.nextDueMs - START_MS;
+  };
+  assertEquals(waitMsOf(3, 0), 2000);
+  assertEquals(waitMsOf(9, 7), 2000);
+  assertEquals(waitMsOf(4, 0), 4000);
+  assertEquals(waitMsOf(5000, 0), 64_000);
+});
+
 Deno.test("hand_out: a replica that restarts before each entry makes the same choices", () => {
   const step = fc.record({
     elapsedMs: fc.constantFrom(0, 20, 70, 1500),
