@@ -27,7 +27,7 @@ export const SUSPECT_LOSSES_MIN = 2;
 /** About how much memory a head and its entries in the index take, besides its texts. */
 const HEAD_OVERHEAD_BYTES = 300;
 
-/** True if so many listeners were lost with the message that it may be the cause. */
+/** True if a message may be what crashes its listeners. */
 export function isSuspect(head: MessageHead): boolean {
   return head.losses >= SUSPECT_LOSSES_MIN;
 }

@@ -163,10 +163,13 @@ export class MessageIndex {
     head.bodyBytes = body.length;
     head.noteBytes = note.length;
     this.#heads.add(head);
-    // These fields are left out of the digest of later changes, because they are long.
+    // These fields never change, so the digest of later changes leaves them out.
     this.#digest.text(head.queue);
     this.#digest.text(head.id);
     this.#digest.text(head.orderKey);
+    this.#digest.number(head.priority);
+    this.#digest.number(head.timeoutMs);
+    this.#digest.number(head.keepIdMs);
     this.#write(head, {
       body: body.length > 0 ? body : undefined,
       note: note.length > 0 ? note : undefined,
@@ -206,13 +209,15 @@ export class MessageIndex {
     digest.number(DIGEST_KIND.head);
     digest.number(head.number);
     digest.number(
-      STATE_CODE[head.state] << 2 | Number(head.isAlone) << 1 |
+      STATE_CODE[head.state] << 3 | Number(head.hasUsedAllowance) << 2 |
+        Number(head.isAlone) << 1 |
         Number(head.isSuccessor),
     );
     digest.number(head.turn);
-    digest.number(head.priority);
+    digest.number(head.arrival);
     digest.number(head.dueAtMs);
     digest.number(head.delivery);
+    digest.number(head.deliveredAtMs);
     digest.text(head.holder);
     digest.number(head.attempts);
     digest.number(head.failures);
