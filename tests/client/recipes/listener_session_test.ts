@@ -1,0 +1,130 @@
+/** What a listener sends to a fake node, and when it runs its handlers. */
+
+import { assertEquals } from "@std/assert";
+import { connect } from "../../../client/client.ts";
+import { eventually } from "../../harness/cluster.ts";
+import { needs, NODE_NEEDS } from "../../harness/needs.ts";
+import { type FakeCall, serveFake, stopClock } from "../fake_node.ts";
+import { aborted } from "../helpers.ts";
+
+interface Request {
+  readonly operations?: readonly {
+    readonly id: number;
+    readonly transact: {
+      readonly then: readonly { finish?: { id: string; errors: object[] } }[];
+    };
+  }[];
+}
+
+const OPTIONS = { sanitizeOps: false, sanitizeResources: false };
+
+/** A node that hands some messages to every listener, and records what it is told. */
+class FakeQueue {
+  /** The ids in each transaction that completes messages, whether it is accepted or not. */
+  readonly requests: string[][] = [];
+  readonly completed: string[] = [];
+  /** The ids whose finish gets MESSAGE_NOT_HELD. */
+  readonly lost = new Set<string>();
+  renewals = 0;
+  answersRenewals = true;
+  readonly #ids: readonly string[];
+
+  constructor(ids: readonly string[]) {
+    this.#ids = ids;
+  }
+
+  readonly serve = ({ operations }: Request, call: FakeCall<Request>) => {
+    if (operations !== undefined) {
+      const results = operations.map(({ id, transact }) => {
+        const ids = transact.then.flatMap(({ finish }) =>
+          finish?.errors.length === 0 ? [finish.id] : []
+        );
+        if (ids.length > 0) this.requests.push(ids);
+        if (ids.some((id) => this.lost.has(id))) {
+          return { id, error: { code: "MESSAGE_NOT_HELD" } };
+        }
+        this.completed.push(...ids);
+        return { id, transact: { succeeded: true } };
+      });
+      return void call.write({ results });
+    }
+    if (call.getPath().endsWith("/Listen")) {
+      const messages = this.#ids.map((id, at) => ({ id, delivery: at + 1 }));
+      return void call.write({ messages });
+    }
+    if (call.getPath().endsWith("/KeepAlive")) {
+      this.renewals++;
+      if (!this.answersRenewals) return;
+    }
+    const status = { role: "leader", leader: "x", clusterId: "c" };
+    call.write({ ...status, ttlMs: 1 }, () => call.end());
+  };
+}
+
+needs(
+  NODE_NEEDS,
+  "listener: one handler runs prefetched jobs without a commit, and their finishes share requests",
+  async () => {
+    const ids = Array.from({ length: 130 }, (_, at) => `${at}`);
+    const queue = new FakeQueue(ids);
+    queue.lost.add("128");
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address);
+    // A slow machine would otherwise use up the time of a turn, and so divide the requests.
+    using _clock = stopClock();
+    const handled: string[] = [];
+    await using _ = await kv.queue("mail")
+      .listen(({ id }) => handled.push(id), { prefetch: 129 });
+    await eventually("the finishes", () => queue.completed.length === 129);
+    assertEquals(handled, ids);
+    // The message that is no longer held must not keep its neighbour from being completed.
+    assertEquals(
+      queue.requests,
+      [ids.slice(0, 128), ["128", "129"], ["128"], ["129"]],
+    );
+  },
+  OPTIONS,
+);
+
+needs(
+  NODE_NEEDS,
+  "listener: between handlers that block, finishes are sent and the lease is renewed",
+  async () => {
+    const queue = new FakeQueue(["first", "second"]);
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address);
+    const renewals: number[] = [];
+    await using _ = await kv.queue("mail").listen(() => {
+      if (renewals.push(queue.renewals) > 1) return;
+      // Blocks the event loop until a renewal is overdue.
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 350);
+    }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
+    await eventually("the finishes", () => queue.completed.length === 2);
+    assertEquals(queue.requests, [["first"], ["second"]]);
+    assertEquals(renewals[1]! > renewals[0]!, true);
+  },
+  OPTIONS,
+);
+
+needs(
+  NODE_NEEDS,
+  "listener: after a silence, only the handler that has seen its signal aborted runs again",
+  async () => {
+    const queue = new FakeQueue(["deaf", "attentive"]);
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address);
+    const silence = Promise.withResolvers<void>();
+    const runs: string[] = [];
+    await using _ = await kv.queue("mail").listen(async ({ id }, context) => {
+      if (runs.push(id) > 2) return;
+      if (id === "deaf") return await silence.promise;
+      queue.answersRenewals = false;
+      await aborted(context.signal);
+      queue.answersRenewals = true;
+      silence.resolve();
+    }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
+    await eventually("the finishes", () => queue.completed.length === 2);
+    assertEquals(runs, ["deaf", "attentive", "attentive"]);
+  },
+  OPTIONS,
+);
