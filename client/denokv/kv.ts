@@ -247,7 +247,8 @@ export class Kv implements Disposable, AsyncDisposable {
    * Calls `handler` for messages, at least once for each, and resolves when this is closed. The
    * listeners of all programs share the messages. A handler keeps its message however long it
    * takes. If it throws, the message is retried, and a refusal by the store, such as DISK_FULL,
-   * uses up no retry. If its program dies, another listener gets the message after ten seconds.
+   * uses up no retry. If its program dies, another listener gets the message within 14 seconds. An
+   * outage of the store, however long, doesn't make a handler that has returned run again.
    */
   async listenQueue<T = unknown>(
     handler: (value: T) => Promise<void> | void,
