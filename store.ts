@@ -35,6 +35,7 @@ import {
   unplannedTimers,
 } from "./store/queues/schedules.ts";
 import { QueueReader } from "./store/queues/reader.ts";
+import { KEYS_PER_MESSAGE } from "./store/queues/keys.ts";
 import { MessageIndex } from "./store/queues/message_index.ts";
 import { Queues } from "./store/queues/queues.ts";
 import {
@@ -167,7 +168,8 @@ export class Store {
     const keyHistory = this.keyHistory = new KeyHistory(forReaders);
     this.eventHistory = new EventHistory({ ...forReaders, keyHistory });
     this.indexes = new IndexReader(mvcc);
-    this.queues = new QueueReader({ keys: visible });
+    const messageIndex = new MessageIndex(base, loader.messages);
+    this.queues = new QueueReader({ keys: visible, index: messageIndex });
     const users = new Users(base);
     const catalogue = new Catalogue(base);
     const pace = new Pace();
@@ -175,13 +177,13 @@ export class Store {
       ...base,
       ...loadIndexes({ ...base, mvcc, pace }),
       pace,
-      messageIndex: new MessageIndex(base, loader.messages),
       leases,
       renewals,
       mvcc,
       compactor,
       users,
       catalogue,
+      messageIndex,
     };
     const keys = new Keys(parts);
     this.#parts = {
@@ -189,7 +191,7 @@ export class Store {
       keys,
       indexReader: this.indexes,
       sessions: new Sessions(parts),
-      queues: new Queues({ mvcc, keys }),
+      queues: new Queues({ ...parts, keys }),
       restore: new Restore(parts),
     };
     assert(
@@ -306,12 +308,20 @@ export class Store {
   /** The counts that users see. They include the finished steps of a paused command. */
   get contents(): Contents {
     const indexes = this.#parts.indexLifecycle.counts;
-    return { ...this.#index.contents, ...indexes && { indexes } };
+    const { unfinished: messages } = this.#parts.messageIndex.totals;
+    return { keys: this.#index.dataKeys, messages, ...indexes && { indexes } };
   }
 
-  /** About how much memory the keys and their history take. It differs between replicas. */
+  /** What a quota of keys counts: all keys, and the messages of queues as the keys they equal. */
+  get quotaKeys(): number {
+    const { unfinished, completed } = this.#parts.messageIndex.totals;
+    return this.#visible.size + KEYS_PER_MESSAGE * unfinished + completed;
+  }
+
+  /** About how much memory keys, their history and messages take. It differs between replicas. */
   get indexBytes(): number {
-    return this.#index.bytes + this.#parts.compactor.bytes;
+    const { compactor, messageIndex } = this.#parts;
+    return this.#index.bytes + compactor.bytes + messageIndex.totals.bytes;
   }
 
   /** About how many bytes a delete of all keys would write: each key once more, without a value. */
@@ -348,11 +358,11 @@ export class Store {
   }
 
   /**
-   * Applies the next log entry: advances the clocks, ends expired leases, keys and sessions, then
-   * runs the commands in order, and returns one result for each. The results must depend only on
-   * the state and the entry, or the replicas would diverge. An exception is fatal to the node,
-   * because part of the entry may have been applied. For the same reason, the rows must not be
-   * committed between two steps.
+   * Applies the next log entry: advances the clocks, ends expired leases, keys and sessions, runs
+   * the timers of queues, then runs the commands in order, and returns one result for each. The
+   * results must depend only on the state and the entry, or the replicas would diverge. An
+   * exception is fatal to the node, because part of the entry may have been applied. For the same
+   * reason, the rows must not be committed between two steps.
    */
   *applyInSteps(entry: AppliedEntry): Steps<AppliedResult[]> {
     const steps = this.#entrySteps(entry);
@@ -400,6 +410,10 @@ export class Store {
       yield* this.#expire(keys.endLease(lease, { isExpired: true }));
     }
     sessions.expire(this.#state.timeMs);
+    if (batch !== null && !this.isRestoring && queues.isTimerDue) {
+      this.#visible.markComplete();
+      yield* queues.runTimers();
+    }
     if (batch?.commands.length === 0 && this.#isExpiryDue) {
       yield* this.#expire(keys.expire());
     }
@@ -421,7 +435,10 @@ export class Store {
       if (keys.hasEndedBookkeeping) yield* queues.followExpiries();
       results.push({ origin, id, result });
     }
-    queues.listeners.handOut(this);
+    if (queues.hasChanged) {
+      this.#visible.markComplete();
+      yield* queues.endEntry({ index, term, isRestoring: this.isRestoring });
+    }
     sessions.flush();
     this.#state.appliedIndex = index;
     this.#state.appliedTerm = term;
@@ -443,7 +460,10 @@ export class Store {
         lastMs: this.#state.wallTimeMs,
         elapsedMs,
       });
-      if (stepMs !== 0) this.#state.era++;
+      if (stepMs !== 0) {
+        this.#state.era++;
+        this.#parts.queues.clocksJumped();
+      }
       this.#state.shiftMs += stepMs;
       this.#state.wallTimeMs = wallTimeMs;
     }
@@ -458,7 +478,7 @@ export class Store {
 
   /**
    * Runs the steps that end a lease or delete expired keys, and then lets the queues react to the
-   * deleted keys. Reads see both at once. Otherwise they could find a message that is in no state.
+   * deleted keys. Reads see both at once. Otherwise they could find a schedule without its timer.
    */
   *#expire(steps: Steps<unknown>): Steps<void> {
     this.#visible.markComplete();
@@ -598,9 +618,18 @@ export class Store {
     return allTimers(() => this.#visible);
   }
 
-  /** The Unix time at which the next key expires; Infinity if none does. */
+  /** The Unix time at which the next key expires or a queue's timer is due; Infinity if never. */
   get nextKeyDeadlineMs(): number {
-    return this.isRestoring ? Infinity : this.#visible.firstDeadlineMs;
+    if (this.isRestoring) return Infinity;
+    const { nextDueMs } = this.#parts.messageIndex;
+    return Math.min(this.#visible.firstDeadlineMs, nextDueMs);
+  }
+
+  /** The log time at which the next delivery of a message times out; null if none does. */
+  get nextTimeoutMs(): number | null {
+    if (this.isRestoring) return null;
+    return this.#parts.messageIndex.firstTimedOut(Infinity)?.timeoutAtMs ??
+      null;
   }
 
   /** At most `countMax` of the keys that have expired at a Unix time and aren't deleted yet. */

@@ -206,7 +206,7 @@ export class HostedReplica {
     if (!this.isLeader || store.isRestoring) return null;
     return {
       database: this.database,
-      ranges: store.ranges,
+      queues: store.queues,
       contents: store.contents,
       wallMs: this.group.wallMs,
     };

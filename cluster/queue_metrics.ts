@@ -8,18 +8,16 @@ import { Buffer } from "node:buffer";
 import type { Labels, MetricsText, Series } from "../base/metrics.ts";
 import { MESSAGE_STATES, queuePartsOf } from "../proto/formats/queue_path.ts";
 import type { QueueStatus } from "../proto/generated/kvstore.ts";
-import type { KeyReader } from "../store/reads/visible_keys.ts";
 import type { Contents } from "../store/index/key_census.ts";
-import { basesIn } from "../store/queues/keys.ts";
-import { queueStatus } from "../store/queues/reads.ts";
+import type { QueueReader } from "../store/queues/reader.ts";
 
 /** Clients choose the names of queues, so the number of series needs a limit. */
 const QUEUES_MAX = 200;
 
-/** The keys of a group that this node leads. Queues are stored among them. */
+/** What a group holds that this node leads. */
 export interface LedKeys {
   readonly database: string;
-  readonly ranges: KeyReader;
+  readonly queues: Pick<QueueReader, "names" | "status">;
   /** The numbers of keys and indexes, as users count them. */
   readonly contents: Contents;
   /** The Unix time by which the group decides which messages are due. */
@@ -31,10 +29,9 @@ export function writeQueueMetrics(
   groups: Iterable<LedKeys>,
 ): void {
   const queues: { labels: Labels; status: QueueStatus }[] = [];
-  for (const { database, ranges, wallMs } of groups) {
-    const bases = basesIn(() => ranges).take(QUEUES_MAX - queues.length);
-    for (const base of bases) {
-      const status = queueStatus(ranges, base, wallMs);
+  for (const { database, queues: reader, wallMs } of groups) {
+    for (const queue of reader.names().take(QUEUES_MAX - queues.length)) {
+      const status = reader.status(queue, wallMs);
       const labels = { database, queue: labelOf(status.queue) };
       queues.push({ labels, status });
     }

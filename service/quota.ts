@@ -44,7 +44,7 @@ export interface QuotaCheckOptions {
     "epoch" | "alarms" | "database"
   >;
   readonly store: () =>
-    & Pick<Store, "has" | "valueBytesOf" | "metrics">
+    & Pick<Store, "has" | "valueBytesOf" | "quotaKeys">
     & BalanceNeeds;
   /** The size of the data on disk. */
   readonly bytes: () => number;
@@ -97,7 +97,7 @@ export class QuotaCheck {
     if (this.#hasAlarm || this.#options.memoryRefusal?.()) return true;
     const { bytes, keys } = this.#limits;
     return bytes > 0 && this.#measuredBytes() >= bytes ||
-      keys > 0 && this.#options.store().metrics.keys + KEYS_PER_MESSAGE > keys;
+      keys > 0 && this.#options.store().quotaKeys + KEYS_PER_MESSAGE > keys;
   }
 
   /**
@@ -203,7 +203,7 @@ export class QuotaCheck {
     const indexKeys = largestSum(footprint, indexKeysOf);
     const added = messageKeys + indexKeys +
       new Set(entries.filter(isNew).map(({ key }) => key)).size;
-    const keys = store.metrics.keys + this.#pendingKeys;
+    const keys = store.quotaKeys + this.#pendingKeys;
     if (added === 0 || keys + added <= limit) return added;
     // The puts alone exceed the limit, but deletes in the same branch of the transaction may make
     // room for them. Count each deleted key once, and not if the transaction also puts it.

@@ -105,6 +105,8 @@ export class Execution {
   readonly limits: StoreLimits;
   /** The revision that the changes will get: one above the store's revision before the command. */
   readonly revision: number;
+  /** The footprint of the whole command. */
+  readonly footprint: Footprint;
   readonly #indexReader: IndexReader;
   readonly #deferReads: boolean;
   readonly #selections: Selection[] = [];
@@ -123,7 +125,11 @@ export class Execution {
   #indexCheck: WriteCheck | undefined;
   #queueChanges: (() => void)[] | undefined;
 
-  constructor(store: ExecutionNeeds, deferReads: boolean) {
+  constructor(
+    store: ExecutionNeeds,
+    { footprint, deferReads }: { footprint: Footprint; deferReads: boolean },
+  ) {
+    this.footprint = footprint;
     this.mvcc = store.mvcc;
     this.keys = store.keys;
     this.queues = store.queues;
@@ -294,8 +300,8 @@ export class Execution {
 
   /**
    * Postpones a change of queues until {@linkcode Execution.finishQueues}, which copies what
-   * `change` returns into `result`. Such a change may write a key that the transaction has written
-   * before, and must then begin another revision. So it has to come after all other changes.
+   * `change` returns into `result`. Messages have no history in which readers could skip the
+   * changes of a paused transaction, so they must change after its last pause.
    */
   changeQueues<Result extends OperationResult>(
     result: Result,

@@ -11,6 +11,7 @@ import type { Digest } from "./digest.ts";
 import type { Keys } from "./keys.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc } from "./mvcc.ts";
+import type { MessageIndex } from "./queues/message_index.ts";
 import type { Queues } from "./queues/queues.ts";
 import type { Restore } from "./restore.ts";
 import type { Rows, StoreState } from "./rows.ts";
@@ -42,6 +43,7 @@ export interface StoreParts extends StoreBase {
   readonly compactor: Compactor;
   readonly leases: Leases;
   readonly queues: Queues;
+  readonly messageIndex: MessageIndex;
   readonly indexDefinitions: Definitions;
   readonly indexReader: IndexReader;
   readonly indexUpkeep: IndexUpkeep;

@@ -204,13 +204,13 @@ export class AtomicOperation {
     const mutations = this.#mutations.map((make) => make());
     const enqueues = this.#enqueues.map((make) => make());
     try {
-      const { succeeded, revision } = await this.#target.write({
+      const { succeeded, revision, stampCount } = await this.#target.write({
         checks,
         mutations,
         enqueues,
       });
       return succeeded
-        ? { ok: true, versionstamp: versionstampOf(revision) }
+        ? { ok: true, versionstamp: versionstampOf(revision, stampCount) }
         : { ok: false };
     } catch (cause) {
       throw hasCode(cause, "VALUE_INVALID")

@@ -147,8 +147,8 @@ export function fromEntry<T>(
   };
 }
 
-export function versionstampOf(revision: number): string {
-  return Buffer.from(toVersionstamp(revision), "latin1").toString("hex");
+export function versionstampOf(revision: number, count = 0): string {
+  return Buffer.from(toVersionstamp(revision, count), "latin1").toString("hex");
 }
 
 /**

@@ -419,9 +419,7 @@ export class Queue<Input = Value, Output = Uint8Array>
     if (id === "" && Object(which).all !== true) {
       throw new TypeError("Expected the id of a message, or { all: true }");
     }
-    const allThrough = id === ""
-      ? (await this.#describe(options)).header?.revision ?? 0
-      : 0;
+    const allThrough = id === "" ? (await this.#describe(options)).sequence : 0;
     const queue = this.path;
     const request = { queue, action, id, allThrough };
     for (let total = 0, start: Key = "";;) {

@@ -42,7 +42,7 @@ import type { Contents } from "../../store/index/key_census.ts";
  * magic text, the header frame and its field `format`, so that older releases can say why they
  * can't read a backup.
  */
-export const FORMAT = 2;
+export const FORMAT = 3;
 export const MAGIC: Uint8Array = new TextEncoder().encode("dkv backup\n");
 const PREFIX_BYTES = 13;
 const CHUNK_BYTES = 1024 * 1024;

@@ -37,7 +37,6 @@ import {
 import { EMPTY_HEAD } from "../../store/queues/head.ts";
 import type { Key } from "../../store/range.ts";
 import type { BackupGroup, BackupVersion } from "./backup.ts";
-import { FORMAT } from "./frame.ts";
 
 export const LAST_FORMAT_WITH_MESSAGE_KEYS = 2;
 
@@ -72,9 +71,6 @@ interface LastVersion {
  * that were running become ready.
  */
 export function withMessagesFromKeys(group: BackupGroup): BackupGroup {
-  // The store keeps messages in keys as long as it writes that format. Raising FORMAT to 3 turns
-  // the conversion on for all older backups and for files of Deno KV; nothing else needs wiring.
-  if (FORMAT <= LAST_FORMAT_WITH_MESSAGE_KEYS) return group;
   return {
     ...group,
     blocks: null,

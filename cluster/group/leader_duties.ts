@@ -41,6 +41,7 @@ export interface LeaderDutiesOptions {
     | "compactRevision"
     | "isRestoring"
     | "nextLeaseDeadlineMs"
+    | "nextTimeoutMs"
   >;
   readonly timeline: Timeline;
   readonly clock: Pick<
@@ -124,6 +125,7 @@ export class LeaderDuties {
     const { logClock, settings: { historyMs } } = this.#options;
     const store = this.#options.store();
     return logClock.isEntryDue(store.nextLeaseDeadlineMs) ||
+      logClock.isEntryDue(store.nextTimeoutMs) ||
       logClock.isEntryDueForHistory(historyMs) && hasHistory(store);
   }
 

@@ -198,11 +198,12 @@ export const VERSIONSTAMP_BYTES = 10;
 
 /**
  * Converts a revision to a versionstamp: a latin1 string of 10 bytes, the revision in 8 bytes,
- * big-endian, and two zeros. Versionstamps sort like revisions.
+ * big-endian, and `count` in 2 bytes. Versionstamps sort like revisions. The count is 0 for every
+ * entry, and only tells apart the commits that took no revision because they only enqueued.
  */
-export function toVersionstamp(revision: number): string {
+export function toVersionstamp(revision: number, count = 0): string {
   assert(Number.isSafeInteger(revision), `Revision is unsafe: ${revision}`);
-  let text = "\0\0";
+  let text = String.fromCharCode(count >> 8, count & 0xff);
   for (let i = 0, rest = revision; i < VERSIONSTAMP_BYTES - 2; i++) {
     text = String.fromCharCode(rest % 256) + text;
     rest = Math.floor(rest / 256);

@@ -5984,6 +5984,7 @@ function readResult_error(reader: pb.Reader) {
 function readResult_atomicWrite(reader: pb.Reader) {
   let $revision: AtomicWriteResult["revision"] = 0;
   const $failedChecks: AtomicWriteResult["failedChecks"][number][] = [];
+  let $stampCount: AtomicWriteResult["stampCount"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -6004,10 +6005,14 @@ function readResult_atomicWrite(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $stampCount = reader.int64("stampCount");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "atomicWrite" as const, revision: $revision, failedChecks: $failedChecks };
+  return { type: "atomicWrite" as const, revision: $revision, failedChecks: $failedChecks, stampCount: $stampCount };
 }
 
 function readResult_createIndexes(reader: pb.Reader) {
@@ -6076,11 +6081,14 @@ export interface AtomicWriteResult {
   readonly revision: number;
   /** The indexes of the failed checks. If there are any, nothing was changed. */
   readonly failedChecks: readonly (number)[];
+  /** As in AtomicWriteResponse. */
+  readonly stampCount?: number | undefined;
 }
 
 export function readAtomicWriteResult(reader: pb.Reader): AtomicWriteResult {
   let $revision: AtomicWriteResult["revision"] = 0;
   const $failedChecks: AtomicWriteResult["failedChecks"][number][] = [];
+  let $stampCount: AtomicWriteResult["stampCount"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -6101,10 +6109,14 @@ export function readAtomicWriteResult(reader: pb.Reader): AtomicWriteResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $stampCount = reader.int64("stampCount");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { revision: $revision, failedChecks: $failedChecks };
+  return { revision: $revision, failedChecks: $failedChecks, stampCount: $stampCount };
 }
 
 export function writeAtomicWriteResult(writer: pb.Writer, message: AtomicWriteResult): void {
@@ -6117,5 +6129,8 @@ export function writeAtomicWriteResult(writer: pb.Writer, message: AtomicWriteRe
       writer.packedInt64(element);
     }
     writer.close(opened);
+  }
+  if (message.stampCount !== undefined) {
+    writer.int64(3, message.stampCount);
   }
 }

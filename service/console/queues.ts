@@ -182,8 +182,8 @@ function changeButton(verb: Verb, { queue, database }: Place, id = ""): VNode {
       }),
     async run(_, { signal }) {
       const options = { database, signal };
-      const { header } = await call(GetQueue, { queue }, options);
-      const which = id ? { id } : { allThrough: header?.revision ?? 0 };
+      const { sequence } = await call(GetQueue, { queue }, options);
+      const which = id ? { id } : { allThrough: sequence };
       const change = { type: "changeMessages", queue, action: verb } as const;
       for (let start: Bytes | undefined = ""; start !== undefined;) {
         const { results: [result] }: TransactResponse = await call(

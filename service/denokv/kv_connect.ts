@@ -224,14 +224,14 @@ async function read(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
 }
 
 async function write(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
-  const { revision, failedChecks } = await call.service.write(
+  const { revision, stampCount, failedChecks } = await call.service.write(
     toAtomicWrite(body, { ...call, nowMs: call.service.wallMs }),
     { caller: call.caller, timeoutMs: WRITE_WAIT_MS },
   );
   const isApplied = failedChecks.length === 0;
   return protobuf(encode(writeAtomicWriteOutput, {
     status: isApplied ? "writeSuccess" : "writeCheckFailed",
-    versionstamp: isApplied ? toVersionstamp(revision) : "",
+    versionstamp: isApplied ? toVersionstamp(revision, stampCount) : "",
     failedChecks,
   }));
 }

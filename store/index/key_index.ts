@@ -22,7 +22,7 @@ import { DeadlineHeap } from "./deadline_heap.ts";
 import { inSteps, sortByKey } from "./key_sort.ts";
 import { HashIndex, hashOf } from "./hash_index.ts";
 import { KeyArena, KeyView } from "./key_arena.ts";
-import { type Contents, KeyCensus } from "./key_census.ts";
+import { KeyCensus } from "./key_census.ts";
 import { KeyOrder } from "./key_order.ts";
 import { NumberTable } from "./number_table.ts";
 import { type Link, OlderVersions } from "./older_versions.ts";
@@ -461,10 +461,9 @@ export class KeyIndex {
     this.#isSorted = true;
   }
 
-  /** The keys of programs and the messages that exist now. */
-  get contents(): Contents {
-    const { keys, messages } = this.#census;
-    return { keys, messages };
+  /** How many keys of programs exist now, without bookkeeping keys. */
+  get dataKeys(): number {
+    return this.#census.keys;
   }
 
   /** The number of keys that exist now. */

@@ -55,6 +55,8 @@ type Overlay = Map<Key, PendingValue | null>;
  * encode a longer bigint.
  */
 const SUM_BYTES_MAX = 1024;
+/** The highest number that fits into the two bytes of a versionstamp that follow the revision. */
+const STAMP_COUNT_MAX = 0xffff;
 /**
  * Stands in the footprint for the versionstamp that `setSuffixed` appends to its key, and has the
  * same length. The real versionstamp isn't known until the write is applied.
@@ -109,14 +111,19 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
       const current = record ? toVersionstamp(record.modRevision) : "";
       return current === check.versionstamp ? [] : [at];
     });
-    if (failedChecks.length === 0) {
-      for (const mutation of mutations) {
-        const error = mutate(mutation, { database, overlay, store });
-        if (error !== null) return error;
-      }
-      commit(request, { overlay, store });
+    const type = "atomicWrite";
+    const { mvcc } = store;
+    if (failedChecks.length > 0) {
+      return { type, revision: mvcc.revision, failedChecks };
     }
-    return { type: "atomicWrite", revision: store.mvcc.revision, failedChecks };
+    for (const mutation of mutations) {
+      const error = mutate(mutation, { database, overlay, store });
+      if (error !== null) return error;
+    }
+    const stampCount = commit(request, { overlay, store });
+    return stampCount === 0
+      ? { type, revision: mvcc.revision, failedChecks }
+      : { type, revision: mvcc.revision, failedChecks, stampCount };
   },
 };
 
@@ -176,18 +183,22 @@ function mutate(
 }
 
 /**
- * Writes the overlay and the enqueued messages to the store, in one revision. If that changes no
- * key, it puts a placeholder key instead, because each commit of Deno KV must get a new
- * versionstamp.
+ * Writes the overlay to the store, in one revision, and enqueues the messages. Returns the last two
+ * bytes of the write's versionstamp, as a number.
+ *
+ * Each commit of Deno KV must get a higher versionstamp than all earlier commits, even if it
+ * changes no key. A write that only enqueues takes the next value of a counter for that, so that
+ * jobs don't use up the history of the data. Other such writes, and the write that finds the
+ * counter at its end, put a placeholder key.
  */
 function commit(
   { database, enqueues = [] }: AtomicWrite,
   { overlay, store }: {
     overlay: Overlay;
-    store: Pick<StoreParts, "mvcc" | "keys" | "queues">;
+    store: Pick<StoreParts, "mvcc" | "keys" | "queues" | "state">;
   },
-): void {
-  const { keys, mvcc, queues } = store;
+): number {
+  const { keys, mvcc, queues, state } = store;
   const revision = mvcc.revision + 1;
   for (const [key, pending] of overlay) {
     if (pending === null) continue;
@@ -196,14 +207,17 @@ function commit(
     if (value === null) keys.delete(key, revision);
     else keys.put({ key, value: encodeStoredValue(value), lease }, revision);
   }
-  // The messages get the same revision as the mutations. That is possible because enqueueing only
-  // creates keys, and so changes no key twice.
-  queues.writer.begin(revision);
   for (const message of enqueues) queues.messages.enqueue(message);
-  // A full disk or quota accepts any number of writes that change nothing, so they must then store
-  // nothing. Such a write gets the versionstamp of the last change.
-  if (mvcc.revision === revision || queues.writer.isFull) return;
+  if (mvcc.revision === revision) return 0;
+  if (enqueues.length > 0) {
+    if (state.stampCount < STAMP_COUNT_MAX) return ++state.stampCount;
+  } else if (queues.writer.isFull) {
+    // A full disk or quota accepts any number of writes that change nothing, so they must then
+    // store nothing. The versionstamp of such a write is only as high as all earlier ones.
+    return state.stampCount;
+  }
   keys.put({ key: commitKey(database), value: NO_BYTES, lease: 0n }, revision);
+  return state.stampCount = 0;
 }
 
 /** The versionstamp in hexadecimal, encoded as a string part of a Deno KV key. */

@@ -16,13 +16,12 @@ import {
 } from "../../proto/formats/queue_path.ts";
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
-import { type Access, all, type Footprint } from "../footprint.ts";
+import { type Access, all, type Footprint, growsStore } from "../footprint.ts";
 import {
   KEYS_PER_MESSAGE,
   MESSAGE_OVERHEAD_BYTES,
   rangeWith,
 } from "../queues/keys.ts";
-import { heldKey } from "../queues/listeners.ts";
 import { setsDefaults, setsKeep, setsRateLimit } from "../queues/settings.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
@@ -140,8 +139,9 @@ function useAgain(queue: Key, optionalBytes = 0): QueueAccess {
 }
 
 /**
- * The most that a message writes, apart from later changes of its state. It has up to four keys and
- * two records (`store/queues/keys.ts`), and its value may end up in each of `keysIfUndelivered`.
+ * The most that a message writes, apart from later changes of its state. Its head and its body go
+ * into their tables and into the log for backups, and its value may end up in each of
+ * `keysIfUndelivered`.
  */
 function bytesOfMessage(request: api.EnqueueRequest): number {
   const { queue, value, id, orderKey, backoff, traceParent = "" } = request;
@@ -257,7 +257,7 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
   },
 
   apply(request, execution) {
-    if (heldKey(execution.mvcc, request) === undefined) return notHeld(request);
+    if (!execution.queues.listeners.held(request)) return notHeld(request);
     return execution.changeQueues(
       { type: "finish", count: 0 },
       ({ listeners }) => ({ count: Number(listeners.finish(request)) }),
@@ -280,8 +280,13 @@ export const REPORT: OperationDefinition<api.ReportRequest> = {
   }),
 
   apply(request, execution) {
-    if (heldKey(execution.mvcc, request) === undefined) return notHeld(request);
-    return execution.changeQueues({ type: "report", count: 0 }, () => ({}));
+    const { listeners, writer } = execution.queues;
+    if (!listeners.held(request)) return notHeld(request);
+    const usesAllowance = writer.isFull && growsStore(execution.footprint);
+    return execution.changeQueues(
+      { type: "report", count: 0 },
+      () => ({ count: Number(listeners.report(request, { usesAllowance })) }),
+    );
   },
 };
 
@@ -319,7 +324,11 @@ export const CONFIGURE_QUEUE: OperationDefinition<api.ConfigureQueueRequest> = {
     return use(queue);
   },
 
-  apply: () => errorResult("MALFORMED", "Queues have no settings yet"),
+  apply: (request, execution) =>
+    execution.changeQueues(
+      { type: "configureQueue", count: 0 },
+      (queues) => ({ count: Number(queues.configure(request)) }),
+    ),
 };
 
 export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
@@ -344,11 +353,18 @@ export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
     };
   },
 
-  apply: (request, execution) =>
-    execution.changeQueues(
+  apply(request, execution) {
+    if (request.action === "runSchedule" && execution.queues.writer.isFull) {
+      const text = `The disk or the quota is full, so the schedule ${
+        printable(request.id)
+      } can't run now`;
+      return errorResult("QUOTA_EXCEEDED", text);
+    }
+    return execution.changeQueues(
       { type: "changeMessages", count: 0 },
-      ({ messages }) => messages.change(request),
-    ),
+      (queues) => queues.change(request),
+    );
+  },
 };
 
 export const STOP_LISTENING: OperationDefinition<api.StopListeningRequest> = {

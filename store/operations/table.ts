@@ -197,8 +197,9 @@ function asCommand<Type extends Operation["type"] & Result["type"]>(
     result: type,
     check: definition.check,
     footprint: definition.footprint,
-    apply(request, { store, footprint, deferReads }) {
-      const execution = new Execution(store, deferReads);
+    apply(request, context) {
+      const { store, footprint } = context;
+      const execution = new Execution(store, context);
       const change = type === "transact"
         ? prepareTransaction(request, execution, footprint)
         : definition.apply(request, execution);

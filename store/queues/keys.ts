@@ -1,59 +1,34 @@
 /**
- * The keys in which the store keeps a queue. They are bookkeeping keys, in the reserved part of the
- * key space (`proto/formats/bookkeeping.ts`). All keys of a queue begin with its "base", which ends
+ * The keys in which the store keeps the listeners, schedules and settings of a queue. Messages
+ * aren't keys: see `message_index.ts`. These are bookkeeping keys, in the reserved part of the key
+ * space (`proto/formats/bookkeeping.ts`). All keys of a queue begin with its "base", which ends
  * with the queue's name and a zero byte. One of these follows:
  *
  * ```text
- *   m ID                      the message: a StoredMessage with the value. Written once
- *   s ID                      its progress: a StoredMessage without its large parts. If this
- *                             key exists, it has the current state
- *   e ID                      StoredErrors: its last errors, if they are too long for its progress
- *
- *   r RANK SEQUENCE ID        ready        ┐
- *   b ORDER_KEY SEQUENCE ID   blocked      │
- *   d DUE SEQUENCE ID         delayed      ├ the state keys
- *   x LEASE ID                running      │
- *   z SEQUENCE ID             dead         ┘
- *
- *   k ORDER_KEY               a message with this order key is ready, delayed or running
- *   i ID                      the id of a completed message, until its deadline
- *   l LEASE                   StoredListener, attached to its lease
- *   c NAME                    ScheduleRequest
- *   t NAME                    ScheduleTimer, whose deadline is the next occurrence
+ *   l LEASE   StoredListener, attached to its lease
+ *   c NAME    ScheduleRequest
+ *   t NAME    ScheduleTimer, whose deadline is the next occurrence
+ *   o         QueueSettings
  * ```
  *
- * Each message has exactly one of the five state keys, which have no value. So the key index sorts
- * and counts the messages of each state, and handing out a message reads nothing from the disk.
- *
- * The key of a delayed message has a deadline, like a key with a TTL. When the store deletes such a
- * key, or the key of a listener, `queues.ts` reacts. So queues have no timers of their own. Numbers
- * have a fixed width, in base 36, so that they sort correctly.
+ * When the store deletes the key of a listener or a timer, because its lease or its deadline has
+ * ended, `queues.ts` reacts.
  *
  * @module
  */
 
 import { type Key, prefixEnd } from "../../base/latin1.ts";
-import { LIMITS } from "../../base/limits.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import { bookkeepingKey, pathOf } from "../../proto/formats/bookkeeping.ts";
 import type { KeyRecord } from "../index/key_index.ts";
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { KeyRange } from "../range.ts";
+import type { StoreState } from "../rows.ts";
 import { decodeRow } from "../decode_row.ts";
 
 /** The letter that follows the queue's base in each kind of key. */
 export const KIND = {
-  message: "m",
-  progress: "s",
-  errors: "e",
-  ready: "r",
-  blocked: "b",
-  delayed: "d",
-  running: "x",
-  dead: "z",
-  orderKey: "k",
-  keptId: "i",
   listener: "l",
   schedule: "c",
   timer: "t",
@@ -61,24 +36,12 @@ export const KIND = {
 } as const;
 
 const QUEUE_KEYS = bookkeepingKey("queue", "");
-/**
- * About how many bytes the keys and the record of a message take, besides the name of its queue and
- * its value.
- */
+/** About how many bytes the rows of a message take, besides the name of its queue and its value. */
 export const MESSAGE_OVERHEAD_BYTES = 200;
-/** A message takes at least two keys: one for its content, and one for its state. */
+/** In a quota of keys, an unfinished message counts as this many keys, and a completed one as 1. */
 export const KEYS_PER_MESSAGE = 2;
-const DIGITS = { rank: 5, time: 9, revision: 11, count: 5, lease: 13 } as const;
-export const SEQUENCE_DIGITS: number = DIGITS.revision + DIGITS.count;
-/**
- * Follows the queue's base in the keys of suspects: ready messages whose last listener crashed or
- * was cut off. Their rank is 0, so they sort before the ready messages of all priorities.
- */
-export const SUSPECTS: string = KIND.ready + digits(0, DIGITS.rank);
-
-function digits(number: number | bigint, width: number): string {
-  return number.toString(36).padStart(width, "0");
-}
+/** Any lease id has at most this many digits in base 36. */
+const LEASE_DIGITS = 13;
 
 /** The base of a queue: the prefix that all its keys in the store begin with. */
 export function baseOf(queue: Key): Key {
@@ -104,45 +67,9 @@ export function rangeWith(prefix: Key): { start: Key; end: Key } {
   return { start: prefix, end: prefixEnd(prefix) };
 }
 
-/**
- * Encodes a revision and a counter within that revision as text that sorts in the same order. In a
- * message's key, this sequence keeps the messages in the order of their arrival.
- */
-export function sequenceOf(revision: number, count: number): string {
-  return digits(revision, DIGITS.revision) + digits(count, DIGITS.count);
-}
-
 /** The name of a listener in the keys of its queue: the id of its lease, in base 36. */
 export function listenerOf(lease: bigint): string {
-  return digits(BigInt.asUintN(64, lease), DIGITS.lease);
-}
-
-/**
- * A message's place is the part of its state key between the queue's base and the message's id. It
- * says which state the message is in, and sorts it there. These functions return the start of a
- * place; the caller appends a sequence.
- */
-export const PLACE = {
-  ready: (priority: number): string =>
-    KIND.ready + digits(LIMITS.messagePriorityMax + 1 - priority, DIGITS.rank),
-  blocked: (orderKey: string): string =>
-    KIND.blocked + String.fromCharCode(orderKey.length) + orderKey,
-  delayed: (dueMs: number): string => KIND.delayed + digits(dueMs, DIGITS.time),
-} as const;
-
-/** Extracts the id of a message from its state key (ready, blocked, delayed, running or dead). */
-export function idOf(base: Key, key: Key): string {
-  const kind = key[base.length];
-  const start = base.length + 1;
-  if (kind === KIND.running) return key.slice(start + DIGITS.lease);
-  const skipped = kind === KIND.ready
-    ? DIGITS.rank
-    : kind === KIND.delayed
-    ? DIGITS.time
-    : kind === KIND.blocked
-    ? 1 + key.charCodeAt(start)
-    : 0;
-  return key.slice(start + skipped + SEQUENCE_DIGITS);
+  return BigInt.asUintN(64, lease).toString(36).padStart(LEASE_DIGITS, "0");
 }
 
 /** The records of the first `limit` keys of a range that exist now. */
@@ -191,6 +118,8 @@ export function* basesIn(
  */
 export const NO_QUEUE: Key = baseOf("/");
 
+type Clocks = Pick<StoreState, "timeMs" | "wallTimeMs">;
+
 /**
  * Puts and deletes the keys of queues, and chooses the revision of each change. A key may change
  * only once per revision, so the second change of a key begins the next revision.
@@ -204,18 +133,25 @@ export class QueueWriter {
    */
   isFull = false;
   readonly #keys: Keys;
+  readonly #clocks: Clocks;
   #revision = 0;
-  /** How many sequences {@linkcode nextSequence} has returned in the current revision. */
-  #count = 0;
 
-  constructor({ mvcc, keys }: { mvcc: Mvcc; keys: Keys }) {
+  constructor(
+    { mvcc, keys, state }: { mvcc: Mvcc; keys: Keys; state: Clocks },
+  ) {
     this.mvcc = mvcc;
     this.#keys = keys;
+    this.#clocks = state;
   }
 
   /** The Unix time of the log entry that is being applied. */
   get nowMs(): number {
-    return this.#keys.wallTimeMs;
+    return this.#clocks.wallTimeMs;
+  }
+
+  /** The log time of the log entry that is being applied. It stands still during an outage. */
+  get timeMs(): number {
+    return this.#clocks.timeMs;
   }
 
   /**
@@ -223,17 +159,7 @@ export class QueueWriter {
    * that belong to a transaction pass its revision; other changes get a new revision.
    */
   begin(revision: number = this.mvcc.revision + 1): void {
-    if (revision !== this.#revision) this.#count = 0;
     this.#revision = revision;
-  }
-
-  /**
-   * Returns a sequence that sorts after all earlier sequences, even after a restore. The caller
-   * must then change a key. Otherwise the revision would stay unused, and its sequences could be
-   * repeated.
-   */
-  nextSequence(): string {
-    return sequenceOf(this.#revision, this.#count++);
   }
 
   put(key: Key, value: Uint8Array = NO_BYTES, lease = 0n): void {
@@ -244,12 +170,9 @@ export class QueueWriter {
   /** Deletes a key. Returns false if the key doesn't exist. */
   delete(key: Key): boolean {
     const record = this.mvcc.find(key);
-    if (record !== undefined) this.deleteRecord(record);
-    return record !== undefined;
-  }
-
-  deleteRecord(record: KeyRecord): void {
+    if (record === undefined) return false;
     if (record.modRevision === this.#revision) this.begin();
     this.#keys.deleteRecord(record, this.#revision);
+    return true;
   }
 }

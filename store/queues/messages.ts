@@ -1,55 +1,44 @@
 /**
- * Moves the messages of queues from state to state. `keys.ts` shows the keys of a message, and
- * `listeners.ts` hands ready messages to listeners.
+ * Moves the messages of queues from state to state. `message_index.ts` stores and sorts them,
+ * `listeners.ts` chooses who gets a ready message, and `kept_messages.ts` decides what remains of a
+ * completed message.
  *
  * ```text
- *   enqueue ──▶ blocked ──▶ delayed ──▶ ready ──▶ running ──▶ completed: removed
+ *   enqueue ──▶ blocked ──▶ delayed ──▶ ready ──▶ running ──▶ completed
  *      ▲                       ▲          ▲          │
  *      │                       │          └──────────┤ its listener stops, or is lost
- *      │                       └─────────────────────┤ it fails
+ *      │                       └─────────────────────┤ it fails, or times out
  *      └──────────retry────────── dead ◀─────────────┘ it fails or crashes once too often
  * ```
  *
  * Messages with the same order key run one after the other: all but the first are blocked.
  *
+ * An enqueue with `rerun` may name the id of a running message. The new message is then blocked as
+ * that message's "successor", and replaces it when the delivery ends, however it ends.
+ *
  * @module
  */
 
-import { encode, NO_BYTES } from "../../base/protobuf.ts";
-import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
+import { encode } from "../../base/protobuf.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import { encodeStoredValue } from "../../proto/formats/denokv_value.ts";
 import { denoKvDatabaseOf } from "../../proto/formats/queue_path.ts";
 import {
-  readStoredErrors,
-  readStoredMessage,
-  type StoredMessage,
-  writeStoredErrors,
-  writeStoredMessage,
+  writeMessageBody,
+  writeMessageNote,
 } from "../../proto/generated/entry.ts";
 import type {
-  ChangeMessagesRequest,
   EnqueueRequest,
   EnqueueResponse,
   Failure,
-  QueueChangeResponse,
+  FinishRequest,
 } from "../../proto/generated/kvstore.ts";
-import type { KeyRecord } from "../index/key_index.ts";
-import type { Mvcc } from "../mvcc.ts";
-import {
-  baseOf,
-  firstKeys,
-  idOf,
-  KIND,
-  PLACE,
-  queueOf,
-  type QueueWriter,
-  rangeWith,
-  readStored,
-  SEQUENCE_DIGITS,
-  SUSPECTS,
-} from "./keys.ts";
-import type { Key } from "../range.ts";
+import type { QueueChanges } from "./changes.ts";
+import { type Assignment, noteCompletion } from "./hand_out.ts";
+import { isIdTaken, type KeptMessages, NOT_RUNNING } from "./kept_messages.ts";
+import type { QueueWriter } from "./keys.ts";
+import type { Head, MessageIndex, QueueIndex } from "./message_index.ts";
+import type { Settings } from "./settings.ts";
 
 /** The default pauses before the retries of a failed message, as in Deno KV. */
 const BACKOFF_MS: readonly number[] = [100, 1000, 5000, 30_000, 60_000];
@@ -64,383 +53,387 @@ const KEEP_ID_MS = 3_600_000;
  */
 const CRASHES_MAX = 10;
 /**
- * A message with a larger value gets a progress record (a copy without the value) from the start.
- * Changes of its state read that record, and so don't read the large value.
+ * The store fails a delivery this long after its timeout. Until then the listener can report the
+ * timeout itself, after it has stopped the job, so that the retry doesn't overlap with the job.
  */
-const SMALL_VALUE_BYTES_MAX = 2048;
-/** One operation cancels, drops or retries at most this many messages, so that it ends soon. */
-const PAGE_MESSAGES = 256;
+const TIMEOUT_GRACE_MS = 1000;
 /**
- * How many characters of an error a progress record holds. Every change of a message's state writes
- * that record again, also on a full disk, so the record must stay small.
+ * How many characters of an error are stored while the disk or the quota is full. Failures are
+ * accepted even then, and whole errors would use up the space that deletes need.
  */
 const BRIEF_ERROR = { name: 40, message: 160 } as const;
-const NO_KEYS: readonly Key[] = [];
+/** The width of a message's number in a generated id, in base 36, so that such ids sort. */
+const ID_DIGITS = 8;
 const LOST: Failure = {
   name: "Error",
   message: "Its listener crashed or was cut off",
   stack: "",
 };
-
-/**
- * A stored message with its id, and the base (the key prefix) of its queue. A message that was read
- * from its progress record lacks its large parts: {@linkcode readValue}, {@linkcode readErrors} and
- * {@linkcode readUndeliveredKeys} get them.
- */
-export interface Message extends StoredMessage {
-  readonly base: Key;
-  readonly id: string;
-}
+/** Leaves a change out of the log that backups read: a restore would undo the change anyway. */
+const TRANSIENT = { isTransient: true } as const;
 
 /**
  * Why a running message becomes ready again: the listener never started it (`unstarted`), the
- * listener stopped in good order (`stopped`), or the listener was lost. If a lost listener held
- * several messages, each is a `suspect`. If it held only one, that message is `guilty` of the
- * crash.
+ * listener stopped in good order (`stopped`), or the listener's lease ended (`lost`). If such a
+ * listener held no other message, the message has presumably `crashed` it.
  */
-export type Release = "unstarted" | "stopped" | "suspect" | "guilty";
+export type Release = "unstarted" | "stopped" | "lost" | "crashed";
 
-/**
- * Reads the current state of a message: its progress record, or else the record from its enqueue.
- * Null if the message doesn't exist.
- */
-export function readMessage(
-  mvcc: Pick<Mvcc, "find" | "read">,
-  base: Key,
-  id: string,
-): Message | null {
-  const stored =
-    readStored(mvcc, base + KIND.progress + id, readStoredMessage) ??
-      readStored(mvcc, base + KIND.message + id, readStoredMessage);
-  return stored && Object.assign(stored, { base, id });
-}
-
-/** The value of a message that exists. Progress records lack it, so it may take another read. */
-export function readValue(
-  mvcc: Pick<Mvcc, "find" | "read">,
-  { base, id, value }: Message,
-): Uint8Array {
-  if (value.length > 0) return value;
-  return readStored(mvcc, base + KIND.message + id, readStoredMessage)!.value;
-}
-
-/** The `keysIfUndelivered` of a message that exists. Progress records lack them. */
-export function readUndeliveredKeys(
-  mvcc: Pick<Mvcc, "find" | "read">,
-  { base, id }: Message,
-): readonly Key[] {
-  return readStored(mvcc, base + KIND.message + id, readStoredMessage)!
-    .keysIfUndelivered;
-}
-
-/** The errors of a message's last failure, as completely as the store has them. */
-export function readErrors(
-  mvcc: Pick<Mvcc, "find" | "read">,
-  { base, id, errors }: Message,
-): readonly Failure[] {
-  if (errors.length === 0) return errors;
-  return readStored(mvcc, base + KIND.errors + id, readStoredErrors)?.errors ??
-    errors;
+/** What {@linkcode Messages} needs from the other parts of the queues. */
+export interface MessagesNeeds {
+  readonly index: MessageIndex;
+  readonly writer: QueueWriter;
+  readonly changes: QueueChanges;
+  readonly kept: KeptMessages;
+  readonly settings: Pick<Settings, "of">;
 }
 
 export class Messages {
+  readonly #index: MessageIndex;
   readonly #writer: QueueWriter;
-  readonly #onReady: (base: Key, key: Key) => void;
+  readonly #changes: QueueChanges;
+  readonly #kept: KeptMessages;
+  readonly #settings: MessagesNeeds["settings"];
 
-  /** `onReady` gets the key of each message that becomes ready. */
-  constructor(writer: QueueWriter, onReady: (base: Key, key: Key) => void) {
-    this.#writer = writer;
-    this.#onReady = onReady;
+  constructor(parts: MessagesNeeds) {
+    this.#index = parts.index;
+    this.#writer = parts.writer;
+    this.#changes = parts.changes;
+    this.#kept = parts.kept;
+    this.#settings = parts.settings;
   }
 
+  // ---------------------------------------------------------------- waiting messages
+
+  /** Adds a message, unless its id is taken and the request lacks `rerun`. */
   enqueue(request: EnqueueRequest): EnqueueResponse {
-    const writer = this.#writer;
-    const { mvcc, nowMs } = writer;
-    const { value, orderKey } = request;
-    const base = baseOf(request.queue);
-    const isChosen = request.id !== "";
-    let { id } = request;
-    if (isChosen && this.#isTaken(base, id)) return { id, isNew: false };
-    const sequence = writer.nextSequence();
-    // The sequence alone is only unique within this group. With the time, generated ids also differ
-    // between shards and clusters.
-    if (!isChosen) id = nowMs.toString(36) + sequence;
-    while (mvcc.find(base + KIND.message + id) !== undefined) id += "0";
-    const message = {
-      base,
-      id,
-      value,
-      priority: request.priority ?? 0,
-      orderKey,
-      backoff: request.backoff,
-      traceParent: request.traceParent,
-      keepIdMs: isChosen ? request.keepIdMs ?? KEEP_ID_MS : 0,
+    const { id, rerun = false } = request;
+    const queue = this.#index.open(request.queue);
+    const old = id === "" ? undefined : queue.successorOf(id) ?? queue.find(id);
+    if (old !== undefined && !rerun && isIdTaken(old, this.#writer.nowMs)) {
+      return { id, isNew: false };
+    }
+    queue.state.enqueued++;
+    const body = this.#bodyOf(queue, request);
+    if (old !== undefined && isWaiting(old)) {
+      this.#index.update(old, {}, { body });
+      this.#changes.messageChanged(queue, old);
+      return { id, isNew: true };
+    }
+    const head = this.#newHead(queue, request);
+    head.isSuccessor = old?.state === "running";
+    if (old !== undefined && !head.isSuccessor) this.#index.remove(old);
+    const isBlocked = head.isSuccessor || isKeyTaken(queue, head.orderKey);
+    head.state = isBlocked ? "blocked" : this.#stateUntil(head.dueAtMs);
+    this.#index.add(head, body);
+    this.#changes.messageChanged(queue, head);
+    return { id: head.id, isNew: true };
+  }
+
+  #bodyOf(queue: QueueIndex, request: EnqueueRequest): Uint8Array {
+    const { defaults } = this.#settings.of(queue.queue);
+    return encode(writeMessageBody, {
+      value: request.value,
+      backoff: request.backoff ?? defaults?.backoff ?? null,
       keysIfUndelivered: request.keysIfUndelivered,
-      enqueuedAtMs: nowMs,
-      dueAtMs: nowMs + request.delayMs,
-      sequence,
-      place: "",
+      enqueuedAtMs: this.#writer.nowMs,
+      traceParent: request.traceParent,
+    });
+  }
+
+  /** The head of a new message, with the queue's defaults for the options that a request lacks. */
+  #newHead(queue: QueueIndex, request: EnqueueRequest): Head {
+    const { defaults } = this.#settings.of(queue.queue);
+    const number = this.#index.nextSequence();
+    const isChosen = request.id !== "";
+    return {
+      number,
+      queue: queue.queue,
+      id: isChosen ? request.id : this.#generateId(queue, number),
+      state: "ready",
+      turn: number,
+      arrival: number,
+      priority: request.priority ?? defaults?.priority ?? 0,
+      orderKey: request.orderKey,
+      dueAtMs: this.#writer.nowMs + request.delayMs,
+      bodyBytes: 0,
+      noteBytes: 0,
       attempts: 0,
       failures: 0,
+      losses: 0,
       crashes: 0,
-      errors: [],
+      holder: "",
+      delivery: 0,
+      deliveredAtMs: 0,
+      isAlone: false,
+      timeoutMs: request.timeoutMs ?? defaults?.timeoutMs ?? 0,
+      timeoutAtMs: 0,
+      keepIdMs: isChosen
+        ? request.keepIdMs ?? defaults?.keepIdMs ?? KEEP_ID_MS
+        : 0,
+      keptUntilMs: 0,
+      isSuccessor: false,
+      hasUsedAllowance: false,
     };
-    message.place = this.#enter(message);
-    writer.put(base + KIND.message + id, encode(writeStoredMessage, message));
-    // `complete` reads only the progress record, and simply deletes a message that has none. So a
-    // message needs that record now if `complete` must pass on its order key or keep its id.
-    const needsSecond = orderKey !== "" || message.keepIdMs > 0 ||
-      value.length > SMALL_VALUE_BYTES_MAX;
-    if (needsSecond) this.#save(message);
-    else this.#putPlace(message);
-    return { id, isNew: true };
-  }
-
-  #isTaken(base: Key, id: string): boolean {
-    const { mvcc } = this.#writer;
-    return mvcc.find(base + KIND.message + id) !== undefined ||
-      mvcc.find(base + KIND.keptId + id) !== undefined;
   }
 
   /**
-   * Chooses the place (the state and the order) of a new or retried message. The message is blocked
-   * if another message holds its order key. Otherwise it takes the order key, and is delayed or
-   * ready.
+   * An id for a message whose sender has chosen none. The number alone is only unique within this
+   * group. With the time, the ids also differ between shards and clusters.
    */
-  #enter(message: Message): string {
-    const { base, orderKey, sequence } = message;
-    if (orderKey !== "") {
-      const key = base + KIND.orderKey + orderKey;
-      if (this.#writer.mvcc.find(key)) {
-        return PLACE.blocked(orderKey) + sequence;
-      }
-      this.#writer.put(key);
-    }
-    return this.#waitingPlace(message, sequence);
+  #generateId(queue: QueueIndex, number: number): string {
+    let id = this.#writer.nowMs.toString(36) +
+      number.toString(36).padStart(ID_DIGITS, "0");
+    while (queue.find(id) !== undefined) id += "0";
+    return id;
   }
 
-  #waitingPlace({ dueAtMs, priority }: Message, sequence: string): string {
-    return dueAtMs > this.#writer.nowMs
-      ? PLACE.delayed(dueAtMs) + sequence
-      : PLACE.ready(priority) + sequence;
+  /** The state of a message that waits for nothing but the time `dueAtMs`. */
+  #stateUntil(dueAtMs: number): "delayed" | "ready" {
+    return dueAtMs > this.#writer.nowMs ? "delayed" : "ready";
+  }
+
+  /** Makes a delayed message ready, behind the messages of its priority that are ready already. */
+  becomeDue(queue: QueueIndex, head: Head): void {
+    const turn = this.#index.nextSequence();
+    this.#index.update(head, { state: "ready", turn });
+    this.#changes.messageChanged(queue, head);
+  }
+
+  /** Removes a waiting or a dead message. */
+  remove(queue: QueueIndex, head: Head): void {
+    this.#index.remove(head);
+    this.#changes.messageChanged(queue, head);
+    this.#unblock(queue, head.orderKey);
+  }
+
+  /** Enqueues a dead message again, with all its retries. */
+  retry(queue: QueueIndex, head: Head): void {
+    const turn = this.#index.nextSequence();
+    this.#index.update(head, {
+      state: isKeyTaken(queue, head.orderKey) ? "blocked" : "ready",
+      turn,
+      arrival: turn,
+      dueAtMs: this.#writer.nowMs,
+      attempts: 0,
+      failures: 0,
+      losses: 0,
+      crashes: 0,
+    });
+    this.#changes.messageChanged(queue, head);
+  }
+
+  /** Unblocks the first message that waits for an order key, unless the key is still taken. */
+  #unblock(queue: QueueIndex, orderKey: string): void {
+    if (orderKey === "" || queue.isOrderKeyTaken(orderKey)) return;
+    const next = queue.firstBlocked(orderKey);
+    if (next === undefined) return;
+    this.#index.update(next, { state: this.#stateUntil(next.dueAtMs) });
+    this.#changes.messageChanged(queue, next);
+  }
+
+  // ---------------------------------------------------------------- running messages
+
+  /** Hands a ready message to the listener `holder`. */
+  deliver(queue: QueueIndex, { head, holder, isAlone }: Assignment): void {
+    const { timeoutMs } = head;
+    const { nowMs, timeMs } = this.#writer;
+    this.#index.update(head, {
+      state: "running",
+      holder,
+      isAlone,
+      delivery: this.#index.nextSequence(),
+      deliveredAtMs: nowMs,
+      timeoutAtMs: timeoutMs === 0 ? 0 : timeMs + timeoutMs + TIMEOUT_GRACE_MS,
+    }, TRANSIENT);
+    this.#changes.messageChanged(queue, head);
+  }
+
+  /** Stores the progress of a running message, unless the disk or the quota is full. */
+  report(queue: QueueIndex, head: Head, progress: Uint8Array): void {
+    if (this.#writer.isFull) return;
+    const errors = this.#index.note(head)?.errors ?? [];
+    const note = encode(writeMessageNote, { errors, progress });
+    this.#index.update(head, {}, { note, isTransient: true });
+    this.#changes.messageChanged(queue, head);
+  }
+
+  /** Ends a running message that its listener has completed. */
+  complete(
+    queue: QueueIndex,
+    head: Head,
+    result: Uint8Array | undefined,
+  ): void {
+    queue.state.completed++;
+    noteCompletion(queue, head, this.#writer.nowMs);
+    if (this.#giveWayToSuccessor(queue, head)) return;
+    this.#kept.complete(queue, head, result);
+    this.#changes.messageChanged(queue, head);
+    this.#unblock(queue, head.orderKey);
   }
 
   /**
-   * Writes the progress record of a message, and the state key for its `place`. The message's
-   * previous state key must have been deleted.
+   * Schedules the retry of a running message that has failed. If it has no retry left, or its
+   * listener gives up, it is dead.
    */
-  #save(message: Message): void {
-    this.#writer.put(
-      message.base + KIND.progress + message.id,
-      encode(writeStoredMessage, {
-        ...message,
-        value: NO_BYTES,
-        keysIfUndelivered: NO_KEYS,
-      }),
-    );
-    this.#putPlace(message);
-  }
-
-  /**
-   * Replaces the errors of a message, and returns their beginning for its progress record. The
-   * whole errors get a key of their own, unless the disk or the quota is full: failures are
-   * accepted even then, and their errors would use up the space that deletes need.
-   */
-  #saveErrors({ base, id }: Message, errors: readonly Failure[]): Failure[] {
-    const writer = this.#writer;
-    const { name, message, stack } = errors[0]!;
-    const brief = {
-      name: name.slice(0, BRIEF_ERROR.name).toWellFormed(),
-      message: message.slice(0, BRIEF_ERROR.message).toWellFormed(),
-      stack: "",
+  fail(
+    queue: QueueIndex,
+    head: Head,
+    failure: Pick<FinishRequest, "errors" | "giveUp" | "retryAfterMs">,
+  ): void {
+    const { errors, giveUp = false, retryAfterMs } = failure;
+    queue.state.failed++;
+    if (this.#giveWayToSuccessor(queue, head)) return;
+    const note = this.#noteWith(head, errors);
+    const ended = {
+      ...NOT_RUNNING,
+      attempts: head.attempts + 1,
+      failures: head.failures + (retryAfterMs === undefined ? 1 : 0),
+      // The listener has survived this delivery, so the message needn't run alone anymore.
+      losses: 0,
     };
-    const isWhole = errors.length === 1 && stack === "" &&
-      brief.name === name && brief.message === message;
-    const key = base + KIND.errors + id;
-    if (isWhole || writer.isFull) writer.delete(key);
-    else writer.put(key, encode(writeStoredErrors, { errors }));
-    return [brief];
+    const pauseMs = giveUp ? undefined : retryAfterMs ?? this.#backoffMs(head);
+    if (pauseMs === undefined) return this.#die(queue, head, { ended, note });
+    const dueAtMs = this.#writer.nowMs + pauseMs;
+    const state = this.#stateUntil(dueAtMs);
+    const turn = this.#index.nextSequence();
+    this.#index.update(head, { ...ended, state, turn, dueAtMs }, { note });
+    this.#changes.messageChanged(queue, head);
   }
 
-  #putPlace({ base, place, id, dueAtMs }: Message): void {
-    const key = base + place + id;
-    const deadline = place[0] === KIND.delayed ? leaseOfDeadline(dueAtMs) : 0n;
-    this.#writer.put(key, NO_BYTES, deadline);
-    if (place[0] === KIND.ready) this.#onReady(base, key);
+  /** The pause before the next retry of a message; undefined if it has no retry left. */
+  #backoffMs(head: Head): number | undefined {
+    const backoff = this.#index.body(head)?.backoff;
+    return (backoff?.pausesMs ?? BACKOFF_MS)[head.failures];
   }
 
-  /** Reads the message to which a state key (ready, blocked, delayed, running or dead) belongs. */
-  #at(base: Key, key: Key): Message {
-    return readMessage(this.#writer.mvcc, base, idOf(base, key))!;
+  /** Fails a running message whose listener hasn't reported its timeout. */
+  timeOut(queue: QueueIndex, head: Head): void {
+    const message = `The job took longer than ${head.timeoutMs} ms`;
+    const errors = [{ name: "TimeoutError", message, stack: "" }];
+    this.fail(queue, head, { errors });
   }
 
-  /**
-   * Makes a delayed message ready, after its key has expired. It gets a new sequence, so it runs
-   * after the messages of its priority that are ready already.
-   */
-  becomeDue(base: Key, key: Key): void {
-    const message = this.#at(base, key);
-    const place = PLACE.ready(message.priority) + this.#writer.nextSequence();
-    this.#save({ ...message, place });
-  }
-
-  /**
-   * Removes a running message that its listener has completed. `running` is the message's state
-   * key.
-   */
-  complete(base: Key, running: KeyRecord): void {
-    const writer = this.#writer;
-    const id = idOf(base, running.key);
-    writer.deleteRecord(running);
-    if (writer.mvcc.find(base + KIND.progress + id) === undefined) {
-      return void writer.delete(base + KIND.message + id);
-    }
-    const message = this.#at(base, running.key);
-    this.#remove(message);
-    this.#passOrderKey(message);
-    if (message.keepIdMs === 0) return;
-    const deadline = leaseOfDeadline(writer.nowMs + message.keepIdMs);
-    writer.put(base + KIND.keptId + id, NO_BYTES, deadline);
-  }
-
-  /**
-   * Schedules the retry of a running message that has failed. If it has no retry left, it is dead.
-   */
-  fail(base: Key, running: KeyRecord, errors: readonly Failure[]): void {
-    const old = this.#at(base, running.key);
-    this.#writer.deleteRecord(running);
-    const pauseMs = (old.backoff?.pausesMs ?? BACKOFF_MS)[old.failures];
-    const message = {
-      ...old,
-      errors: this.#saveErrors(old, errors),
-      attempts: old.attempts + 1,
-      failures: old.failures + 1,
-      dueAtMs: this.#writer.nowMs + (pauseMs ?? 0),
-    };
-    if (pauseMs === undefined) return this.#die(message);
-    const place = this.#waitingPlace(message, this.#writer.nextSequence());
-    this.#save({ ...message, place });
-  }
-
-  /** Makes a running message ready again, ahead of the messages that became due after it. */
-  release(base: Key, running: KeyRecord, reason: Release): void {
-    const old = this.#at(base, running.key);
-    this.#writer.deleteRecord(running);
-    if (reason === "unstarted") return this.#putPlace(old);
-    const attempts = old.attempts + 1;
-    if (reason === "stopped") return this.#save({ ...old, attempts });
-    const crashes = old.crashes + (reason === "guilty" ? 1 : 0);
-    const place = SUSPECTS + old.place.slice(-SEQUENCE_DIGITS);
-    const errors = this.#saveErrors(old, [LOST]);
-    const message = { ...old, attempts, crashes, place, errors };
-    if (crashes < CRASHES_MAX) this.#save(message);
-    else this.#die(message);
-  }
-
-  /**
-   * Gives up on a message. It stays in the queue as dead, unless it is a message of Deno KV with
-   * `keysIfUndelivered`: then its value is written to these keys, and the message is removed.
-   * Several keys would multiply the value, so without room for that, the message stays as dead.
-   */
-  #die(message: Message): void {
-    const writer = this.#writer;
-    const database = denoKvDatabaseOf(queueOf(message.base));
-    const keys = new Set(
-      database === null ? [] : readUndeliveredKeys(writer.mvcc, message),
-    );
-    const lacksRoom = writer.isFull && keys.size > 1;
-    if (database === null || keys.size === 0 || lacksRoom) {
-      const place = KIND.dead + writer.nextSequence();
-      this.#save({ ...message, place, dueAtMs: writer.nowMs });
+  /** Makes a running message ready again, at the place that it had before its delivery. */
+  release(queue: QueueIndex, head: Head, reason: Release): void {
+    if (this.#giveWayToSuccessor(queue, head)) return;
+    const ready = { ...NOT_RUNNING, state: "ready" } as const;
+    const attempts = head.attempts + 1;
+    if (reason === "unstarted") {
+      this.#index.update(head, ready, TRANSIENT);
+    } else if (reason === "stopped") {
+      this.#index.update(head, { ...ready, attempts });
     } else {
-      const data = readValue(writer.mvcc, message);
-      const value = encodeStoredValue({ encoding: "v8", data });
-      this.#remove(message);
-      // Begins a new revision, so that all these keys get the same, new versionstamp, as in Deno
-      // KV.
-      writer.begin();
-      for (const key of keys) {
-        writer.put(entryKey(database, key), value);
+      const note = this.#noteWith(head, [LOST]);
+      const crashes = head.crashes + (reason === "crashed" ? 1 : 0);
+      const ended = { ...ready, attempts, crashes, losses: head.losses + 1 };
+      if (crashes >= CRASHES_MAX) {
+        return this.#die(queue, head, { ended, note });
       }
+      this.#index.update(head, ended, { note });
     }
-    this.#passOrderKey(message);
+    this.#changes.messageChanged(queue, head);
   }
 
-  #remove({ base, id, errors }: Message): void {
-    if (errors.length > 0) this.#writer.delete(base + KIND.errors + id);
-    this.#writer.delete(base + KIND.message + id);
-    this.#writer.delete(base + KIND.progress + id);
-  }
-
-  /** Unblocks the next message with the order key of this message, or frees the order key. */
-  #passOrderKey({ base, orderKey, sequence }: Message): void {
-    if (orderKey === "") return;
-    const writer = this.#writer;
-    const { start, end } = rangeWith(base + PLACE.blocked(orderKey));
-    // Starts the search at this message's sequence. The deleted keys of earlier messages stay in
-    // the index until a compaction, and a search from the start would have to skip them all.
-    const [first] = firstKeys(writer.mvcc, { start: start + sequence, end }, 1);
-    if (first === undefined) {
-      return void writer.delete(base + KIND.orderKey + orderKey);
-    }
-    const next = this.#at(base, first.key);
-    writer.deleteRecord(first);
-    this.#save({ ...next, place: this.#waitingPlace(next, next.sequence) });
-  }
-
-  /** Cancels, drops or retries one message, or one page of messages. */
-  change(request: ChangeMessagesRequest): QueueChangeResponse {
-    const { queue, action, id, allThrough, start = "" } = request;
-    const base = baseOf(queue);
-    if (id !== "") return { count: Number(this.#changeOne(base, id, action)) };
-    const { mvcc } = this.#writer;
-    let [count, left] = [0, PAGE_MESSAGES];
-    // The states are listed in the order of their keys. A waiting message only moves to a later
-    // state in this list, so a message that moves between two pages isn't missed.
-    const waiting = [KIND.blocked, KIND.delayed, KIND.ready];
-    for (const kind of action === "cancel" ? waiting : [KIND.dead]) {
-      const range = rangeWith(base + kind);
-      if (start > kind) range.start = base + start;
-      for (const record of firstKeys(mvcc, range, left + 1)) {
-        if (left-- === 0) return { count, next: record.key.slice(base.length) };
-        const id = idOf(base, record.key);
-        const since = kind === KIND.dead
-          ? record
-          : mvcc.find(base + KIND.message + id)!;
-        if (since.modRevision > allThrough) continue;
-        count += Number(this.#changeOne(base, id, action));
-      }
-    }
-    return { count };
+  /** The encoded note of a message, with other errors than it has now. */
+  #noteWith(head: Head, errors: readonly Failure[]): Uint8Array {
+    return encode(writeMessageNote, {
+      errors: this.#writer.isFull ? [briefly(errors[0]!)] : errors,
+      progress: this.#index.note(head)?.progress,
+    });
   }
 
   /**
-   * Cancels a waiting message, or drops or retries a dead message. False if it is in another state.
+   * Call when the delivery of a message ends. If the message has a successor, that successor
+   * replaces the message, and the result is true.
    */
-  #changeOne(
-    base: Key,
-    id: string,
-    action: ChangeMessagesRequest["action"],
-  ): boolean {
-    const writer = this.#writer;
-    const old = readMessage(writer.mvcc, base, id);
-    if (old === null) return false;
-    const [kind] = old.place;
-    if ((kind === KIND.dead) === (action === "cancel")) return false;
-    // A running message has no key at its recorded place, and can't be changed.
-    if (!writer.delete(base + old.place + id)) return false;
-    if (action === "retry") {
-      const counts = { attempts: 0, failures: 0, crashes: 0 };
-      const sequence = writer.nextSequence();
-      const message = { ...old, ...counts, sequence, dueAtMs: writer.nowMs };
-      this.#save({ ...message, place: this.#enter(message) });
-      return true;
-    }
-    this.#remove(old);
-    if (kind === KIND.ready || kind === KIND.delayed) this.#passOrderKey(old);
-    // A listener may be getting no messages so that it can run this suspect alone. `onReady` makes
-    // the store hand out messages again, or that listener would stay idle.
-    if (old.place.startsWith(SUSPECTS)) this.#onReady(base, base + old.place);
+  #giveWayToSuccessor(queue: QueueIndex, head: Head): boolean {
+    const successor = queue.successorOf(head.id);
+    if (successor === undefined) return false;
+    this.#takeOver(queue, successor);
     return true;
   }
+
+  /** Replaces a message with its successor, which then waits like a new message. */
+  #takeOver(queue: QueueIndex, successor: Head): void {
+    const { orderKey, dueAtMs } = successor;
+    const replaced = queue.find(successor.id);
+    if (replaced !== undefined) this.#index.remove(replaced);
+    // With an order key, the successor stays blocked: earlier messages may be waiting for that key.
+    const state = orderKey === "" ? this.#stateUntil(dueAtMs) : "blocked";
+    this.#index.update(successor, { isSuccessor: false, state });
+    this.#changes.messageChanged(queue, successor);
+    this.#unblock(queue, replaced?.orderKey ?? "");
+    this.#unblock(queue, orderKey);
+  }
+
+  /**
+   * Ends all deliveries of a restored queue, whose listeners belong to the old cluster. A backup
+   * doesn't record deliveries, so a message with a successor was running even if it looks ready.
+   */
+  endRestoredDeliveries(queue: QueueIndex): void {
+    for (const head of queue.inOrder("running")) {
+      this.release(queue, head, "unstarted");
+    }
+    for (const head of queue.inOrder("blocked")) {
+      if (head.isSuccessor) this.#takeOver(queue, head);
+    }
+  }
+
+  /**
+   * Gives up on a running message. It stays in the queue as dead, with the changes `ended` and the
+   * encoded `note`, unless its value goes to keys of Deno KV instead.
+   */
+  #die(
+    queue: QueueIndex,
+    head: Head,
+    { ended, note }: { ended: Partial<Head>; note: Uint8Array },
+  ): void {
+    // The keys come first, so that the removal is logged with their revision. A restore to the
+    // revision before would otherwise have neither the message nor the keys.
+    if (this.#putUndelivered(head)) return this.remove(queue, head);
+    const turn = this.#index.nextSequence();
+    const dueAtMs = this.#writer.nowMs;
+    const dead = { ...ended, state: "dead", turn, dueAtMs } as const;
+    this.#index.update(head, dead, { note });
+    this.#changes.messageChanged(queue, head);
+    this.#unblock(queue, head.orderKey);
+  }
+
+  /**
+   * Writes the value of a message of Deno KV to its `keysIfUndelivered`. Returns false if it has no
+   * such keys, or if it has several and there is no room to multiply the value.
+   */
+  #putUndelivered(head: Head): boolean {
+    const writer = this.#writer;
+    const database = denoKvDatabaseOf(head.queue);
+    const body = database === null ? null : this.#index.body(head);
+    if (database === null || body === null) return false;
+    const keys = new Set(body.keysIfUndelivered);
+    if (keys.size === 0 || writer.isFull && keys.size > 1) return false;
+    const value = encodeStoredValue({ encoding: "v8", data: body.value });
+    // Begins a new revision, so that all these keys get the same, new versionstamp, as in Deno KV.
+    writer.begin();
+    for (const key of keys) writer.put(entryKey(database, key), value);
+    return true;
+  }
+}
+
+/** True if a message hasn't ended, and no listener holds it. */
+export function isWaiting({ state }: Head): boolean {
+  return state === "ready" || state === "blocked" || state === "delayed";
+}
+
+/** True if a new message with this order key must wait for another message. */
+function isKeyTaken(queue: QueueIndex, orderKey: string): boolean {
+  return orderKey !== "" && queue.isOrderKeyTaken(orderKey);
+}
+
+/** The beginning of an error's name and message, without its stack. */
+function briefly({ name, message }: Failure): Failure {
+  return {
+    name: name.slice(0, BRIEF_ERROR.name).toWellFormed(),
+    message: message.slice(0, BRIEF_ERROR.message).toWellFormed(),
+    stack: "",
+  };
 }

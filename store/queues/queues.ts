@@ -1,20 +1,52 @@
 /**
- * The queues of a store. All their state is in keys (`keys.ts`), so snapshots, backups, the digest
- * and quotas cover them. This module connects messages, listeners and schedules, and tells them
- * when their keys have expired or lost their lease.
+ * The queues of a store. This module connects their parts, runs their timers, and hands out
+ * messages at the end of each log entry.
+ *
+ * Messages have tables and an index of their own (`message_index.ts`), so a job takes no revision
+ * and leaves no history. Listeners, schedules and settings change rarely, and are keys (`keys.ts`).
+ * A queue is in the index for as long as it has a message or a key.
  *
  * @module
  */
 
 import type { Steps } from "../../base/scheduler.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
+import type {
+  ChangeMessagesRequest,
+  ConfigureQueueRequest,
+  QueueChangeResponse,
+} from "../../proto/generated/kvstore.ts";
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
-import { baseOfKey, basesIn, isQueueKey, KIND, QueueWriter } from "./keys.ts";
+import type { StoreState } from "../rows.ts";
+import { changeMessages } from "./change_messages.ts";
+import { QueueChanges } from "./changes.ts";
+import { planHandOut } from "./hand_out.ts";
+import { KeptMessages } from "./kept_messages.ts";
+import {
+  baseOf,
+  baseOfKey,
+  basesIn,
+  isQueueKey,
+  KIND,
+  queueOf,
+  QueueWriter,
+  rangeWith,
+} from "./keys.ts";
 import { Listeners } from "./listeners.ts";
+import { type MessageIndex, QueueIndex } from "./message_index.ts";
 import { Messages } from "./messages.ts";
 import { Schedules } from "./schedules.ts";
-import { Topics } from "./topics.ts";
+import { Settings } from "./settings.ts";
+import { TOPIC, Topics } from "./topics.ts";
+
+/** What {@linkcode Queues} needs from the store. */
+export interface QueuesNeeds {
+  readonly mvcc: Mvcc;
+  readonly keys: Keys;
+  readonly messageIndex: MessageIndex;
+  readonly state: Pick<StoreState, "timeMs" | "wallTimeMs">;
+}
 
 export class Queues {
   readonly writer: QueueWriter;
@@ -23,22 +55,51 @@ export class Queues {
   readonly schedules: Schedules;
   readonly topics = new Topics();
   readonly #keys: Keys;
+  readonly #index: MessageIndex;
+  readonly #settings: Settings;
+  readonly #changes: QueueChanges;
+  readonly #kept: KeptMessages;
+  /** The queues in which the current log entry has changed how long completed messages stay. */
+  readonly #withNewAge = new Set<QueueIndex>();
 
-  constructor(parts: { mvcc: Mvcc; keys: Keys }) {
-    const writer = this.writer = new QueueWriter(parts);
-    this.#keys = parts.keys;
-    this.messages = new Messages(
-      writer,
-      (base, key) => this.listeners.onReady(base, key),
-    );
-    this.listeners = new Listeners(writer, this.messages, this.topics);
-    this.schedules = new Schedules(writer, this.messages);
+  constructor(store: QueuesNeeds) {
+    const { pace } = this.#keys = store.keys;
+    const index = this.#index = store.messageIndex;
+    const writer = this.writer = new QueueWriter(store);
+    const settings = this.#settings = new Settings({ index, writer });
+    const parts = { index, writer, settings, pace, topics: this.topics };
+    const changes = this.#changes = new QueueChanges(parts);
+    const kept = this.#kept = new KeptMessages(parts);
+    const messages = this.messages = new Messages({ ...parts, changes, kept });
+    this.listeners = new Listeners({ ...parts, changes, messages });
+    this.schedules = new Schedules({ ...parts, changes, messages });
+  }
+
+  /** Cancels, drops or retries messages, or lets a schedule occur now. */
+  change(request: ChangeMessagesRequest): QueueChangeResponse {
+    const queue = this.#index.queue(request.queue);
+    if (queue === undefined) return { count: 0 };
+    if (request.action !== "runSchedule") {
+      return changeMessages(request, queue, this.messages);
+    }
+    return { count: Number(this.schedules.runNow(queue.queue, request.id)) };
+  }
+
+  /** Changes the settings of a queue. Returns false if they stay as they are. */
+  configure(request: ConfigureQueueRequest): boolean {
+    const queue = this.#changes.open(request.queue);
+    const ageMs = this.#settings.of(queue.queue).keep?.ageMs;
+    const hasChanged = this.#settings.configure(request);
+    if (this.#settings.of(queue.queue).keep?.ageMs !== ageMs) {
+      this.#withNewAge.add(queue);
+    }
+    return hasChanged;
   }
 
   /**
-   * Reacts to the keys of queues that have expired or lost their lease: a delayed message becomes
-   * ready, a lost listener gives back its messages, and a schedule enqueues its message. Call it
-   * before the next command, which would otherwise find messages that are in no state.
+   * Reacts to the keys of queues that have expired or lost their lease: a lost listener gives back
+   * its messages, and a schedule enqueues its message. Call it before the next command, which would
+   * otherwise find messages that are held by no listener.
    */
   *followExpiries(): Steps<void> {
     if (!this.#keys.hasEndedBookkeeping) return;
@@ -48,14 +109,101 @@ export class Queues {
       while (!this.#keys.pace.take()) yield;
       const base = baseOfKey(key);
       const kind = key[base.length];
-      if (kind === KIND.delayed) this.messages.becomeDue(base, key);
       if (kind === KIND.listener) {
-        this.listeners.lose(base, key.slice(base.length + 1));
+        this.listeners.lose(queueOf(base), key.slice(base.length + 1));
       }
       if (kind === KIND.timer) {
         this.schedules.occur(key, { position, atMs: deadlineOf(lease) });
       }
     }
+  }
+
+  /** True if {@linkcode runTimers} has work to do in the current log entry. */
+  get isTimerDue(): boolean {
+    const { nowMs, timeMs } = this.writer;
+    return this.#index.nextDueMs <= nowMs ||
+      this.#index.firstTimedOut(timeMs) !== undefined;
+  }
+
+  /**
+   * Fails the deliveries that have timed out, makes delayed messages ready, discards completed
+   * messages whose time is over, and wakes the queues that were held back until now.
+   */
+  *runTimers(): Steps<void> {
+    const index = this.#index;
+    const { pace } = this.#keys;
+    const { nowMs, timeMs } = this.writer;
+    for (let head; (head = index.firstTimedOut(timeMs)) !== undefined;) {
+      while (!pace.take()) yield;
+      this.messages.timeOut(this.#changes.open(head.queue), head);
+    }
+    for (let due; (due = index.firstDue(nowMs)) !== undefined;) {
+      while (!pace.take()) yield;
+      const queue = this.#changes.open(due.queue);
+      if (due instanceof QueueIndex) {
+        queue.state.wakeAtMs = 0;
+        index.saveState(queue);
+      } else if (due.state === "delayed") this.messages.becomeDue(queue, due);
+      else this.#kept.discard(due);
+    }
+  }
+
+  /**
+   * Call when the clocks have jumped. A queue that is held back until a time of day then computes
+   * that time again, or it would stand still for as long as the clocks were set back.
+   */
+  clocksJumped(): void {
+    for (const { queue } of this.#index.waitingQueues()) {
+      this.#changes.open(queue);
+    }
+  }
+
+  /** True if {@linkcode endEntry} has work to do. */
+  get hasChanged(): boolean {
+    return !this.#changes.isEmpty;
+  }
+
+  /**
+   * Call after the last command of a log entry. In each queue that has changed, it discards the
+   * completed messages beyond the queue's bounds, and hands ready messages to listeners. During a
+   * restore it does neither, because a part of the queue may not be loaded yet.
+   */
+  *endEntry(
+    entry: { index: number; term: number; isRestoring: boolean },
+  ): Steps<void> {
+    for (const queue of entry.isRestoring ? [] : this.#changes.queues()) {
+      if (this.#withNewAge.has(queue)) yield* this.#kept.reschedule(queue);
+      if (this.#kept.isOverLimit(queue)) yield* this.#kept.trim(queue);
+      this.#handOut(queue, entry);
+      if (this.#isUnused(queue)) this.#index.close(queue);
+      else this.#index.saveState(queue);
+    }
+    this.#withNewAge.clear();
+    this.#changes.clear();
+  }
+
+  #handOut(queue: QueueIndex, entry: { index: number; term: number }): void {
+    const assignments = planHandOut(queue, {
+      listeners: this.listeners.limits(queue),
+      settings: this.#settings.of(queue.queue),
+      nowMs: this.writer.nowMs,
+      term: entry.term,
+      rotation: entry.index,
+    });
+    let signalled = "";
+    for (const assignment of assignments) {
+      this.messages.deliver(queue, assignment);
+      if (assignment.holder === signalled) continue;
+      signalled = assignment.holder;
+      this.topics.add(TOPIC.delivered(queue.queue, signalled));
+    }
+    if (queue.count("ready") > 0) this.topics.add(TOPIC.ready(queue.queue));
+  }
+
+  /** True if a queue has neither messages nor keys. */
+  #isUnused(queue: QueueIndex): boolean {
+    return queue.isEmpty && this.listeners.limits(queue).length === 0 &&
+      this.writer.mvcc.count(rangeWith(baseOf(queue.queue)), 0) === 0;
   }
 
   /**
@@ -64,9 +212,14 @@ export class Queues {
    * messages.
    */
   restored(): void {
-    this.writer.begin();
     for (const base of basesIn(() => this.writer.mvcc)) {
-      this.listeners.removeAll(base);
+      this.#index.open(queueOf(base));
+    }
+    this.writer.begin();
+    for (const name of this.#index.names("")) {
+      const queue = this.#changes.open(name);
+      this.messages.endRestoredDeliveries(queue);
+      this.listeners.removeAll(queue);
     }
   }
 }

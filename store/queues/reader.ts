@@ -2,112 +2,286 @@
  * Reads the queues of a store, for everything outside the store. Each method reads in one step, so
  * its result is consistent. Don't keep a reader between two steps: a snapshot replaces the store.
  *
+ * While a long log entry is paused, `keys` hides its unfinished command, and the index of messages
+ * doesn't. The index is consistent anyway, because no step ends in the middle of a message's
+ * change. But a running message may then name a listener whose key is gone.
+ *
  * @module
  */
 
+import { LIMITS } from "../../base/limits.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
+import { deadlineOf } from "../../proto/formats/deadline.ts";
+import {
+  readScheduleTimer,
+  readStoredListener,
+  type StoredListener,
+} from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import type { Delivery } from "../footprint.ts";
+import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
+import type { Head } from "./head.ts";
 import {
   baseOf,
   basesIn,
   firstKeys,
   KIND,
   listenerOf,
+  MESSAGE_OVERHEAD_BYTES,
   queueOf,
   rangeWith,
+  readStored,
 } from "./keys.ts";
-import { heldKey, readListener, runningRange } from "./listeners.ts";
-import * as reads from "./reads.ts";
+import { heldMessage } from "./listeners.ts";
+import type { MessageIndex } from "./message_index.ts";
+import type { QueueIndex } from "./queue_index.ts";
+import { readSchedule } from "./schedules.ts";
+import { readSettings } from "./settings.ts";
+
+/** The most messages in a page, and the most listeners and schedules in a list. */
+const ITEMS_MAX = 1000;
+/**
+ * A queue's age is the longest wait among the first ready messages of its priorities. Only this
+ * many of the highest priorities are searched, so that the status of any queue is cheap.
+ */
+const AGED_PRIORITIES_MAX = 16;
+/** The most bytes that the numbers and the tags of a QueueMessage take in a response. */
+const FIELD_BYTES_MAX = 160;
+/** The most bytes that the `holder` of a listener takes in UTF-8. */
+const HOLDER_BYTES_MAX = 3 * LIMITS.messageIdBytesMax;
+const NO_FAILURES: readonly api.Failure[] = [];
+
+export interface QueueReaderParts {
+  /** The keys after the last complete command. Listeners, schedules and settings are keys. */
+  readonly keys: Pick<Mvcc, "count" | "find" | "read" | "visit">;
+  readonly index: Pick<
+    MessageIndex,
+    "body" | "names" | "note" | "queue" | "sequence"
+  >;
+}
+
+/** A running message, as `balance.ts` weighs it. */
+export interface HeldMessage {
+  /** About how many bytes the message takes in the store. */
+  readonly bytes: number;
+  /** As in MessageHead of `proto/entry.proto`. */
+  readonly hasUsedAllowance: boolean;
+}
 
 export class QueueReader {
-  readonly #keys: reads.QueueSource;
+  readonly #keys: QueueReaderParts["keys"];
+  readonly #index: QueueReaderParts["index"];
 
-  constructor(parts: { keys: reads.QueueSource }) {
-    this.#keys = parts.keys;
+  constructor({ keys, index }: QueueReaderParts) {
+    this.#keys = keys;
+    this.#index = index;
   }
 
   /** Marks the present moment, for the `all_through` of a later request. */
   get sequence(): number {
-    return this.#keys.revision;
+    return this.#index.sequence;
   }
 
-  /** The names of the queues that begin with `prefix`, from the queue `start` on. */
-  names(range: { prefix?: Key; start?: Key } = {}): IteratorObject<Key> {
-    return basesIn(() => this.#keys, range).map(queueOf);
+  /**
+   * The names of the queues that begin with `prefix`, from the queue `start` on. A queue may have
+   * only messages, or only keys such as a schedule, so the names come from both places.
+   */
+  *names(
+    { prefix = "", start = "" }: { prefix?: Key; start?: Key } = {},
+  ): Generator<Key> {
+    for (let from = start > prefix ? start : prefix;;) {
+      const [withMessages] = this.#index.names(from);
+      const [base] = basesIn(() => this.#keys, { prefix, start: from });
+      const [name] = [withMessages, base && queueOf(base)].sort();
+      if (name === undefined || !name.startsWith(prefix)) return;
+      yield name;
+      // The next possible name: no name has a zero byte after a slash.
+      from = `${name}\x01`;
+    }
   }
 
   /** Counts the messages in each state. `nowMs` is the Unix time, for the age of the backlog. */
   status(queue: Key, nowMs: number): api.QueueStatus {
-    return reads.queueStatus(this.#keys, baseOf(queue), nowMs);
+    const index = this.#index.queue(queue);
+    const listeners = rangeWith(baseOf(queue) + KIND.listener);
+    return {
+      queue,
+      ready: index?.count("ready") ?? 0,
+      blocked: index?.count("blocked") ?? 0,
+      delayed: index?.count("delayed") ?? 0,
+      running: index?.count("running") ?? 0,
+      dead: index?.count("dead") ?? 0,
+      completed: index?.count("completed") ?? 0,
+      ageMs: index === undefined ? 0 : ageMsOf(index, nowMs),
+      isPaused: this.settings(queue).isPaused,
+      listeners: this.#keys.count(listeners, 0),
+      enqueuedTotal: index?.state.enqueued ?? 0,
+      completedTotal: index?.state.completed ?? 0,
+      failedTotal: index?.state.failed ?? 0,
+    };
   }
 
-  settings(_queue: Key): api.QueueSettings {
-    return { isPaused: false, rateLimit: null, defaults: null, keep: null };
+  settings(queue: Key): api.QueueSettings {
+    return readSettings(this.#keys, queue);
   }
 
   listeners(queue: Key): api.QueueListener[] {
-    return reads.queueListeners(this.#keys, baseOf(queue));
+    const index = this.#index.queue(queue);
+    const range = rangeWith(baseOf(queue) + KIND.listener);
+    return firstKeys(this.#keys, range, ITEMS_MAX).map(({ key }) => {
+      const name = key.slice(range.start.length);
+      const { holder, concurrency, prefetch } = this.#listener(queue, name)!;
+      const running = index?.heldBy(name).size ?? 0;
+      return { holder, concurrency, prefetch, running };
+    });
   }
 
   schedules(queue: Key): api.QueueSchedule[] {
-    return reads.queueSchedules(this.#keys, baseOf(queue));
+    const keys = this.#keys;
+    const base = baseOf(queue);
+    const timers = rangeWith(base + KIND.timer);
+    return firstKeys(keys, timers, ITEMS_MAX).map(({ key, lease }) => {
+      const name = key.slice(timers.start.length);
+      const { everyMs, cron, timeZone } = readSchedule(keys, base, name)!;
+      const nextAtMs = lease === 0n
+        ? readStored(keys, key, readScheduleTimer)!.overdueMs
+        : deadlineOf(lease);
+      return { name, everyMs, cron, timeZone, nextAtMs };
+    });
   }
 
+  /**
+   * One page of the messages in a state. Whole values count towards the size of the page even if
+   * the request cuts them, because the store reads them whole.
+   */
   messages(
-    request: api.ListMessagesRequest,
+    { queue, state, start, limit, valueBytesMax }: api.ListMessagesRequest,
   ): Pick<api.ListMessagesResponse, "messages" | "next"> {
-    return reads.listMessages(this.#keys, baseOf(request.queue), request);
+    const messages: api.QueueMessage[] = [];
+    const index = this.#index.queue(queue);
+    if (index === undefined) return { messages, next: "" };
+    const count = Math.min(limit || Infinity, ITEMS_MAX);
+    let bytes = 0;
+    for (const head of index.inOrder(state, start)) {
+      bytes += responseBytesOf(head) + HOLDER_BYTES_MAX;
+      if (messages.length === count || bytes > LIMITS.queuePageBytesMax) {
+        return { messages, next: index.cursorOf(head) };
+      }
+      const message = this.#read(head, this.#holderOf(head));
+      messages.push({
+        ...message,
+        value: message.value.subarray(0, valueBytesMax),
+        result: message.result?.subarray(0, valueBytesMax),
+      });
+    }
+    return { messages, next: "" };
   }
 
-  /** Null if the queue has no message with this id. */
+  /** Null if the queue has no message with this id, or keeps only the id. */
   message(queue: Key, id: string): api.QueueMessage | null {
-    return reads.findMessage(this.#keys, baseOf(queue), id);
+    const head = this.#index.queue(queue)?.find(id);
+    if (head === undefined) return null;
+    if (head.state === "completed" && head.keptUntilMs === 0) return null;
+    return this.#read(head, this.#holderOf(head));
   }
 
-  /** What a running message takes in the store. Null if its listener no longer holds it. */
-  held(
-    delivery: Delivery,
-  ): { bytes: number; hasUsedAllowance: boolean } | null {
-    if (heldKey(this.#keys, delivery) === undefined) return null;
-    const key = baseOf(delivery.queue) + KIND.message + delivery.id;
-    const bytes = this.#keys.find(key)!.valueBytes + 2 * (key.length + 32);
-    return { bytes, hasUsedAllowance: false };
+  /** Null if the listener no longer holds the message. */
+  held(delivery: Delivery): HeldMessage | null {
+    const head = heldMessage(this.#index.queue(delivery.queue), delivery);
+    if (head === undefined) return null;
+    const { queue, id, bodyBytes, orderKey, hasUsedAllowance } = head;
+    const textBytes = queue.length + id.length + orderKey.length;
+    const bytes = MESSAGE_OVERHEAD_BYTES + textBytes + bodyBytes;
+    return { bytes, hasUsedAllowance };
   }
 
   /** True if a message waits for a listener. */
   hasReady(queue: Key): boolean {
-    const ready = rangeWith(baseOf(queue) + KIND.ready);
-    return firstKeys(this.#keys, ready, 1).length > 0;
+    return (this.#index.queue(queue)?.count("ready") ?? 0) > 0;
   }
 
   /** The id of the stream that serves the listener with this lease; null without that listener. */
   streamOf(queue: Key, lease: bigint): number | null {
-    const name = listenerOf(lease);
-    return readListener(this.#keys, baseOf(queue), name)?.stream ?? null;
+    return this.#listener(queue, listenerOf(lease))?.stream ?? null;
   }
 
   /**
    * The messages that the listener with this lease holds, and whose `delivery` is above `after`,
-   * the oldest delivery first. The list ends at about `bytesMax`.
+   * the oldest delivery first. Together they take at most `bytesMax` in a response, unless the
+   * first message alone is larger.
    */
   deliveries(
     queue: Key,
     lease: bigint,
     { after, bytesMax }: { after: number; bytesMax: number },
   ): { messages: api.QueueMessage[]; hasMore: boolean } {
-    const base = baseOf(queue);
-    const held = firstKeys(this.#keys, runningRange(base, listenerOf(lease)))
-      .filter(({ modRevision }) => modRevision > after)
-      .sort((a, b) => a.modRevision - b.modRevision);
+    const held = this.#index.queue(queue)?.heldBy(listenerOf(lease)) ?? [];
+    const heads: Head[] = [];
+    for (const head of held) if (head.delivery > after) heads.push(head);
+    heads.sort((a, b) => a.delivery - b.delivery);
     const messages: api.QueueMessage[] = [];
     let bytes = 0;
-    for (const record of held) {
-      const isNext = record.modRevision !== messages.at(-1)?.delivery;
-      if (isNext && bytes >= bytesMax) return { messages, hasMore: true };
-      messages.push(reads.messageAt(this.#keys, base, record));
-      bytes += reads.messageBytes(messages.at(-1)!);
+    for (const head of heads) {
+      bytes += responseBytesOf(head);
+      if (bytes > bytesMax && messages.length > 0) break;
+      messages.push(this.#read(head, ""));
     }
-    return { messages, hasMore: false };
+    return { messages, hasMore: messages.length < heads.length };
   }
+
+  #listener(queue: Key, name: string): StoredListener | null {
+    const key = baseOf(queue) + KIND.listener + name;
+    return readStored(this.#keys, key, readStoredListener);
+  }
+
+  /** How the listener of a running message has described itself; empty for other messages. */
+  #holderOf({ queue, state, holder }: Head): string {
+    if (state !== "running") return "";
+    return this.#listener(queue, holder)?.holder ?? "";
+  }
+
+  /** Reads the body and the note of a message, and returns the message in the form of the API. */
+  #read(head: Head, holder: string): api.QueueMessage {
+    const { state } = head;
+    const body = this.#index.body(head);
+    const note = this.#index.note(head);
+    const value = body?.value ?? NO_BYTES;
+    const wasDelivered = state === "running" || state === "completed";
+    return {
+      id: head.id,
+      value,
+      valueBytes: value.length,
+      state,
+      attempt: head.attempts + 1,
+      enqueuedAtMs: body?.enqueuedAtMs ?? 0,
+      dueAtMs: head.dueAtMs,
+      priority: head.priority,
+      orderKey: head.orderKey,
+      errors: note?.errors ?? NO_FAILURES,
+      delivery: state === "running" ? head.delivery : 0,
+      holder,
+      progress: note?.progress,
+      result: note?.result,
+      traceParent: body?.traceParent,
+      timeoutMs: head.timeoutMs || undefined,
+      deliveredAtMs: wasDelivered ? head.deliveredAtMs : undefined,
+    };
+  }
+}
+
+/** The most bytes that a message takes in a response, without its `holder`. */
+function responseBytesOf({ id, orderKey, bodyBytes, noteBytes }: Head): number {
+  return FIELD_BYTES_MAX + id.length + orderKey.length + bodyBytes + noteBytes;
+}
+
+/** How long the oldest ready message has been due at the Unix time `nowMs`. */
+function ageMsOf(queue: QueueIndex, nowMs: number): number {
+  let oldestMs = nowMs;
+  let head = queue.first("ready");
+  for (let left = AGED_PRIORITIES_MAX; head !== undefined && left > 0; left--) {
+    oldestMs = Math.min(oldestMs, head.dueAtMs);
+    head = queue.firstReadyBelow(head.priority);
+  }
+  return Math.round(nowMs - oldestMs);
 }

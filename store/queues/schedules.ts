@@ -27,6 +27,7 @@ import {
   writeScheduleTimer,
 } from "../../proto/generated/entry.ts";
 import {
+  type EnqueueRequest,
   readScheduleRequest,
   type ScheduleRequest,
   writeScheduleRequest,
@@ -45,7 +46,8 @@ import {
   rangeWith,
   readStored,
 } from "./keys.ts";
-import { type Messages, readMessage } from "./messages.ts";
+import type { QueueChanges } from "./changes.ts";
+import { isWaiting, type Messages } from "./messages.ts";
 import type { Key } from "../range.ts";
 import { decodeRow } from "../decode_row.ts";
 
@@ -128,13 +130,22 @@ function readTimer(mvcc: VisibleKeys, timer: Key): CronTimer {
   };
 }
 
+/** What {@linkcode Schedules} needs from the other parts of the queues. */
+export interface SchedulesNeeds {
+  readonly writer: QueueWriter;
+  readonly changes: Pick<QueueChanges, "open">;
+  readonly messages: Pick<Messages, "enqueue">;
+}
+
 export class Schedules {
   readonly #writer: QueueWriter;
-  readonly #messages: Messages;
+  readonly #changes: SchedulesNeeds["changes"];
+  readonly #messages: SchedulesNeeds["messages"];
   #overdueRevision = 0;
 
-  constructor(writer: QueueWriter, messages: Messages) {
+  constructor({ writer, changes, messages }: SchedulesNeeds) {
     this.#writer = writer;
+    this.#changes = changes;
     this.#messages = messages;
   }
 
@@ -157,6 +168,7 @@ export class Schedules {
     const base = baseOf(request.message.queue);
     const key = base + KIND.schedule + name;
     const timer = base + KIND.timer + name;
+    this.#changes.open(request.message.queue);
     if (everyMs === 0 && cron === "") {
       writer.delete(timer);
       writer.delete(NO_QUEUE + timer);
@@ -201,21 +213,37 @@ export class Schedules {
     const name = timer.slice(base.length + 1);
     const { message, everyMs, pileUp } = readSchedule(mvcc, base, name)!;
     let { lastMs, localMs } = stored;
-    const last = readMessage(mvcc, base, `${name}@${lastMs}`);
-    const isWaiting = last?.attempts === 0 &&
-      mvcc.find(base + last.place + last.id) !== undefined;
+    const queue = this.#changes.open(queueOf(base));
+    const last = queue.find(`${name}@${lastMs}`);
+    const isUnstarted = last?.attempts === 0 && isWaiting(last);
     // Limits the size of the schedule's unfinished messages. Without listeners and without a quota,
     // a schedule with `pileUp` would otherwise fill the disk.
     const pileBytes = (message.value.length + MESSAGE_OVERHEAD_BYTES) *
-      mvcc.count(rangeWith(`${base}${KIND.message}${name}@`), 0);
-    if (!isWaiting || pileUp && pileBytes < LIMITS.pileBytesMax) {
+      queue.occurrences(name);
+    if (!isUnstarted || pileUp && pileBytes < LIMITS.pileBytesMax) {
       lastMs = atMs;
-      // Takes the queue's name from the timer's key and not from the stored request, because a
-      // restore may have moved the queue to another prefix.
-      const [queue, id] = [queueOf(base), `${name}@${lastMs}`];
-      this.#messages.enqueue({ ...message, queue, id, keepIdMs: 0 });
+      this.#enqueueOccurrence(message, queue.queue, `${name}@${lastMs}`);
     }
     this.#wind(timer, { everyMs, lastMs, localMs });
+  }
+
+  /**
+   * Enqueues an occurrence of a schedule at once, and leaves its timer alone. Returns false if the
+   * schedule doesn't exist, or if it has already occurred in this millisecond.
+   */
+  runNow(queue: Key, name: string): boolean {
+    const { mvcc, nowMs } = this.#writer;
+    const schedule = readSchedule(mvcc, baseOf(queue), name);
+    return schedule !== null &&
+      this.#enqueueOccurrence(schedule.message, queue, `${name}@${nowMs}`);
+  }
+
+  /**
+   * Enqueues the stored message of a schedule, and returns false if the id is taken. It ignores the
+   * queue's name in that message, because a restore may have moved the queue to another prefix.
+   */
+  #enqueueOccurrence(message: EnqueueRequest, queue: Key, id: string): boolean {
+    return this.#messages.enqueue({ ...message, queue, id, keepIdMs: 0 }).isNew;
   }
 
   /**

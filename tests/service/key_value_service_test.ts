@@ -24,8 +24,6 @@ import { allSteps } from "../../base/scheduler.ts";
 import { STEP_LIMITS } from "../../store/pace.ts";
 import { KEYS_PER_STEP } from "../../store/reads/range_read.ts";
 import { runCycle } from "../cluster/group/cycle.ts";
-import { baseOf } from "../../store/queues/keys.ts";
-import { queueStatus } from "../../store/queues/reads.ts";
 import { QUEUE } from "../store/queues/queue_model.ts";
 
 const NOW = {
@@ -518,7 +516,7 @@ Deno.test("service: the occurrence of a schedule waits for room in the quota", a
     wallMs += passedMs;
     group.tick();
     runCycle(group);
-    return queueStatus(group.store.ranges, baseOf(QUEUE), wallMs).ready;
+    return group.store.queues.status(QUEUE, wallMs).ready;
   };
   assertEquals(await messagesAfter(timing.everyMs, 1), 0);
   assertEquals(await messagesAfter(60_000, 100), 1);

@@ -49,7 +49,7 @@ class Fixture {
     }),
     store: () =>
       this.store ?? ({
-        metrics: { keys: this.keys, sessions: 0, leases: 0 },
+        quotaKeys: this.keys,
         has: (key) => key === "old",
         valueBytesOf: () => 0,
         queues: emptyStore().store.queues,
@@ -221,7 +221,7 @@ Deno.test("quota: the entries of indexes count as keys, but an update that repla
   assertEquals(write(CREATE), "QUOTA_EXCEEDED");
   fixture.limit({ keys: 7 });
   assertEquals(write(CREATE), "ok");
-  assertEquals(store.metrics.keys, 7);
+  assertEquals(store.quotaKeys, 7);
 
   const append = atomic("r/half", "]}", { function: "append" });
   const rename = (from: string, to: string) =>
@@ -240,7 +240,7 @@ Deno.test("quota: the entries of indexes count as keys, but an update that repla
   ];
   for (const [at, [request, expected]] of cases.entries()) {
     assertEquals(write(request), expected, `Request ${at}`);
-    assertLessOrEqual(store.metrics.keys, 7);
+    assertLessOrEqual(store.quotaKeys, 7);
   }
 });
 

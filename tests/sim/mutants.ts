@@ -65,8 +65,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/footprint_test.ts",
     what: "a failed job stores its whole error although the disk is full",
     file: "store/queues/messages.ts",
-    find: "if (isWhole || writer.isFull)",
-    replace: "if (isWhole)",
+    find: "this.#writer.isFull ? [briefly(errors[0]!)] : errors",
+    replace: "errors",
   },
   {
     name: "touch-outside-footprint",
@@ -677,8 +677,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 15,
     what: "an earlier delivery of a message can complete a later one",
     file: "store/queues/listeners.ts",
-    find: "record?.modRevision === delivery ? record : undefined",
-    replace: "delivery ? record : undefined",
+    find: "if (head?.delivery !== delivery) return undefined;",
+    replace: "if (head === undefined || !delivery) return undefined;",
   },
   {
     name: "refusal-uses-retry",
@@ -697,14 +697,13 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
-    name: "suspect-forgotten",
-    options: "--groups 1 --queues --only crash",
-    seed: 5,
+    name: "release-in-memory-order",
+    test: "tests/store/queues/queue_model_test.ts",
     what:
-      "after a restart, a replica gives more messages to the listener of a suspect",
+      "a replica that has restarted takes back a listener's messages in another order",
     file: "store/queues/listeners.ts",
-    find: "const hasSuspect = held.length === 1 &&",
-    replace: "const hasSuspect = this.#cache.has(base) && held.length === 1 &&",
+    find: ".sort((a, b) => a.delivery - b.delivery);",
+    replace: ";",
   },
   {
     name: "expiry-leaves-entries",

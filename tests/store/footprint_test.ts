@@ -26,16 +26,9 @@ import {
   spaceNeedOf,
 } from "../../store/footprint.ts";
 import { checkRequest } from "../../store/operations/table.ts";
-import {
-  baseOf,
-  baseOfKey,
-  idOf,
-  isQueueKey,
-  KIND,
-  listenerOf,
-} from "../../store/queues/keys.ts";
+import { baseOfKey, isQueueKey, KIND } from "../../store/queues/keys.ts";
 import { isWithin } from "../../store/range.ts";
-import type { SettingRow, VersionRow } from "../../store/rows.ts";
+import type { MessagePart, SettingRow, VersionRow } from "../../store/rows.ts";
 import { STEP } from "../../store/secondary/build.ts";
 import type { Growth, GrowthOf } from "../../store/secondary/growth.ts";
 import { INDEX_KEYS, prefixRange } from "../../store/secondary/layout.ts";
@@ -48,6 +41,7 @@ import {
   transactions,
   userChanges,
 } from "./arbitrary.ts";
+import { FakeMessageRows } from "./fake_message_rows.ts";
 import { FakeRows } from "./fake_rows.ts";
 import { messagesIn } from "./queues/queue_model.ts";
 import {
@@ -341,30 +335,37 @@ const request = fc.oneof(
   },
 );
 
-/** Makes each `finish` name a running message, if there is one. */
+/** Makes each `finish` and `report` name a running message, if there is one. */
 function withHeldMessages(request: Request, store: Store): Request {
   if (request.type !== "transact") return request;
   const [held] = QUEUES.flatMap((queue) =>
     messagesIn(store, "running", queue).flatMap(({ id, delivery }) =>
       [1n, 2n].map((lease) => ({ queue, id, delivery, lease }))
     )
-  ).filter(({ queue, id, lease }) =>
-    store.ranges.find(runningKey(queue, lease, id))
-  );
+  ).filter((delivery) => store.queues.held(delivery) !== null);
   const then = request.then.map((operation) =>
-    operation.type === "finish" ? { ...operation, ...held } : operation
+    operation.type === "finish" || operation.type === "report"
+      ? { ...operation, ...held }
+      : operation
   );
   return { ...request, then };
 }
 
-function runningKey(queue: string, lease: bigint, id: string): string {
-  return baseOf(queue) + KIND.running + listenerOf(lease) + id;
-}
-
 // ---------------------------------------------------------------- weighing
+
+/** Lists the bodies and the notes of messages that are written. */
+class MeteredMessageRows extends FakeMessageRows {
+  written: { part: MessagePart; bytes: number }[] = [];
+
+  override putPart(number: number, part: MessagePart, data: Uint8Array): void {
+    super.putPart(number, part, data);
+    if (data.length > 0) this.written.push({ part, bytes: data.length });
+  }
+}
 
 /** Rows that list what is written to them. */
 class MeteredRows extends FakeRows {
+  override readonly messages = new MeteredMessageRows();
   versions: VersionRow[] = [];
   settings: SettingRow[] = [];
 
@@ -386,17 +387,6 @@ function bytesOf(rows: readonly VersionRow[]): number {
 /** The letter that says what a key of a queue holds; undefined for other keys. */
 function kindOf(key: string): string | undefined {
   return isQueueKey(key) ? key[baseOfKey(key).length] : undefined;
-}
-
-/** The key of the message to which a progress record or a state key belongs; otherwise null. */
-function messageKeyOf(key: string): string | null {
-  const [base, kind] = [baseOfKey(key), kindOf(key)];
-  const { progress, ready, blocked, delayed, running, dead } = KIND;
-  if (kind === progress) {
-    return base + KIND.message + key.slice(base.length + 1);
-  }
-  const states: unknown[] = [ready, blocked, delayed, running, dead];
-  return states.includes(kind) ? base + KIND.message + idOf(base, key) : null;
 }
 
 /** A store that checks the rows of each request against its footprint. */
@@ -424,7 +414,7 @@ class WeighedStore {
     writeIds: readonly WriteId[] = [],
   ) {
     const rows = this.#rows;
-    [rows.versions, rows.settings] = [[], []];
+    [rows.versions, rows.settings, rows.messages.written] = [[], [], []];
     const commands = requests.map((request, id) => (
       {
         origin: 1,
@@ -449,10 +439,18 @@ class WeighedStore {
   wait(ms: number, isFull: boolean): void {
     this.#timeMs += ms;
     const { versions } = this.apply([], isFull);
-    for (const row of isFull ? versions : []) {
-      assert(kindOf(row.key) !== KIND.message, "A schedule adds a message");
+    if (!isFull) return;
+    for (const row of versions) {
       assertLessOrEqual(bytesOf([row]), RECORD_BYTES_MAX);
     }
+    assertEquals(this.#messageBytes, 0, "A timer adds to the messages");
+  }
+
+  /** What the last log entry has written to messages, apart from heads and small notes. */
+  get #messageBytes(): number {
+    return this.#rows.messages.written
+      .filter(({ part, bytes }) => part === "body" || bytes > RECORD_BYTES_MAX)
+      .reduce((sum, { bytes }) => sum + bytes, 0);
   }
 
   check(request: Request, footprint: Footprint, isFull: boolean): void {
@@ -468,15 +466,12 @@ class WeighedStore {
     else checkIndexGrowth(ofIndexes, footprint, growthOf);
     const versions = all.filter(({ key }) => !isIndexKey(key));
     const accesses = accessesOf(footprint);
-    const added = new Set(
-      versions.filter(({ version }) => version > 0).map(({ key }) => key),
-    );
     const weighed = versions.filter((row) => {
       assert(accesses.some((access) => covers(access, row)), row.key);
       // The reserve of the disk has room for a delete of each key.
       if (row.version === 0) return false;
       if (row.key === commitKey("d") && !isFull) return false;
-      if (!isBookkeeping(row.key, added)) return true;
+      if (!isUnannounced(row.key, footprint)) return true;
       assertLessOrEqual(bytesOf([row]), RECORD_BYTES_MAX, "A record is large");
       return false;
     });
@@ -484,7 +479,8 @@ class WeighedStore {
       /^denokv\/d\/[xyz]/.test(key)
     );
     assert(!isFull || undelivered.length === 0, "A value is multiplied");
-    const writtenBytes = bytesOf(weighed) - bytesOf(undelivered);
+    const writtenBytes = bytesOf(weighed) - bytesOf(undelivered) +
+      this.#messageBytes;
     assertLessOrEqual(writtenBytes, allowedBytes, "It exceeds its footprint");
     if (accesses.some(({ type }) => type === "useDenoKv")) {
       this.#undeliveredBytes += allowedBytes - writtenBytes;
@@ -512,16 +508,13 @@ class WeighedStore {
 }
 
 /**
- * True for a key that a request may write without announcing its size: a listener, a kept id, an
- * order key, or the state of a message. `written` has all keys that the request has put; the
- * first state of a new message must be announced.
+ * True for a key that a request may write without announcing its size: a listener, or the settings
+ * of a queue that is only paused or resumed.
  */
-function isBookkeeping(key: string, written: ReadonlySet<string>): boolean {
-  const { listener, keptId, orderKey, running } = KIND;
-  const kinds: unknown[] = [listener, keptId, orderKey, running];
-  if (kinds.includes(kindOf(key))) return true;
-  const messageKey = messageKeyOf(key);
-  return messageKey !== null && !written.has(messageKey);
+function isUnannounced(key: string, footprint: Footprint): boolean {
+  const kind = kindOf(key);
+  return kind === KIND.listener ||
+    kind === KIND.settings && !growsStore(footprint);
 }
 
 const ENTRIES = prefixRange(bookkeepingKey("indexEntry", ""));

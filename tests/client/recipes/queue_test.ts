@@ -403,7 +403,7 @@ clientSteps("queue", {
       await rejectsWith("MESSAGE_NOT_HELD", atomic().put("late", "").commit());
     },
 
-  "after the loss of a lease, its messages run one at a time": async (
+  "after the loss of two leases, their messages run one at a time": async (
     kv,
     cluster,
   ) => {
@@ -412,20 +412,22 @@ clientSteps("queue", {
     const signals: AbortSignal[] = [];
     const running: number[] = [];
     await using _ = await queue.listen(async ({ attempt }, { signal }) => {
-      if (attempt > 1) return running.push((await queue.status()).running);
+      if (attempt > 2) return running.push((await queue.status()).running);
       signals.push(signal);
       await aborted(signal);
     }, { ...quiet, concurrency: 3, leaseTtlMs: 600_000 });
-    await eventually("all handlers run", () => signals.length === 3);
     await using etcd = await GrpcClient.open(
       cluster.address("node1"),
       ETCD_API,
     );
-    const { leases } = await etcd.unary<{ leases: { ID: unknown }[] }>(
-      "Lease.LeaseLeases",
-      {},
-    );
-    for (const { ID } of leases) await kv.revoke(BigInt(`${ID}`));
+    for (const started of [3, 6]) {
+      await eventually("all handlers run", () => signals.length === started);
+      const { leases } = await etcd.unary<{ leases: { ID: unknown }[] }>(
+        "Lease.LeaseLeases",
+        {},
+      );
+      for (const { ID } of leases) await kv.revoke(BigInt(`${ID}`));
+    }
     await untilCounts(queue, [0, 0, 0, 0]);
     assertEquals(running, [1, 1, 1]);
   },

@@ -3,8 +3,6 @@ import { fixedZone, type TimeZones } from "../../../base/time_zone.ts";
 import { SchedulePlanner } from "../../../cluster/group/schedule_planner.ts";
 import { Store } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
-import { baseOf } from "../../../store/queues/keys.ts";
-import { queueSchedules } from "../../../store/queues/reads.ts";
 import { emptyStore, TEST_LIMITS } from "../../store/fake_rows.ts";
 import { messagesIn, QUEUE } from "../../store/queues/queue_model.ts";
 import { ANONYMOUS } from "../../../store/caller.ts";
@@ -79,7 +77,7 @@ class Leader {
 
   /** The next time of each schedule of a queue; null if it has none. */
   nextHours(queue = QUEUE): (number | null)[] {
-    return queueSchedules(this.store.ranges, baseOf(queue))
+    return this.store.queues.schedules(queue)
       .map(({ nextAtMs }) => nextAtMs ? (nextAtMs - START_MS) / HOUR_MS : null);
   }
 

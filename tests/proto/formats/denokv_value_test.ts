@@ -92,7 +92,7 @@ Deno.test("denokv value: versionstamps sort like revisions", () => {
   assertEquals(toVersionstamp(1), "\0\0\0\0\0\0\0\x01\0\0");
   assertEquals(toVersionstamp(0x1234), "\0\0\0\0\0\0\x12\x34\0\0");
   const revisions = [1, 255, 256, 65_535, 2 ** 32, Number.MAX_SAFE_INTEGER];
-  const stamps = revisions.map(toVersionstamp);
+  const stamps = revisions.map((revision) => toVersionstamp(revision));
   assertEquals([...stamps].sort(), stamps);
 });
 

@@ -19,8 +19,6 @@ import {
 } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import type { Operation } from "../../../proto/generated/kvstore.ts";
-import { baseOf } from "../../../store/queues/keys.ts";
-import { listMessages } from "../../../store/queues/reads.ts";
 import { FakeRows } from "../fake_rows.ts";
 
 /** The model ignores other queues. */
@@ -38,7 +36,7 @@ interface Message extends api.EnqueueRequest {
   attempts: number;
   failures: number;
   crashes: number;
-  isSuspect: boolean;
+  losses: number;
   lease: bigint;
   delivery: number;
 }
@@ -68,7 +66,7 @@ export function messagesIn(
   let start = "";
   do {
     const request = { queue, state, start, limit: 7 };
-    const page = listMessages(store.ranges, baseOf(queue), request);
+    const page = store.queues.messages(request);
     messages.push(...page.messages);
     start = page.next;
   } while (start !== "");
@@ -125,8 +123,6 @@ export class QueueModel {
         ? one.dueMs
         : state !== "ready"
         ? 0
-        : one.isSuspect
-        ? -1e9
         : -(one.priority ?? 0);
     return this.#messages.filter((one) => one.state === state)
       .sort((a, b) => rank(a) - rank(b) || a.turn - b.turn);
@@ -138,8 +134,7 @@ export class QueueModel {
 
   #passTime(): void {
     const due = this.#inState("delayed")
-      .filter(({ dueMs }) => dueMs <= this.#nowMs)
-      .sort((a, b) => a.dueMs - b.dueMs || a.delivery - b.delivery);
+      .filter(({ dueMs }) => dueMs <= this.#nowMs);
     for (const one of due) this.#wait(one, ++this.#turns);
     for (const [id, endMs] of this.#keptIds) {
       if (endMs <= this.#nowMs) this.#keptIds.delete(id);
@@ -149,8 +144,6 @@ export class QueueModel {
   #wait(message: Message, turn: number): void {
     message.state = message.dueMs > this.#nowMs ? "delayed" : "ready";
     message.turn = turn;
-    // Messages with the same delay become due in the order in which they became delayed.
-    message.delivery = ++this.#turns;
   }
 
   #enter(message: Message): void {
@@ -181,7 +174,8 @@ export class QueueModel {
   #endLease(lease: bigint): void {
     const held = this.#heldBy(lease);
     for (const one of held) {
-      Object.assign(one, { state: "ready", isSuspect: true });
+      one.state = "ready";
+      one.losses++;
       one.attempts++;
       this.#count(held.length === 1 ? "guilty" : "suspect");
       if (held.length === 1 && ++one.crashes === 10) this.#end(one, "dead");
@@ -262,7 +256,7 @@ export class QueueModel {
       state: "ready",
       dueMs: this.#nowMs + request.delayMs,
       ...{ arrival: 0, turn: 0, lease: 0n, delivery: 0 },
-      ...{ attempts: 0, failures: 0, crashes: 0, isSuspect: false },
+      ...{ attempts: 0, failures: 0, crashes: 0, losses: 0 },
     };
     this.#messages.push(message);
     this.#enter(message);
@@ -281,7 +275,7 @@ export class QueueModel {
     }
     const pauseMs = message.backoff!.pausesMs[message.failures++];
     message.attempts++;
-    message.isSuspect = false;
+    message.losses = 0;
     message.dueMs = this.#nowMs + (pauseMs ?? 0);
     if (pauseMs === undefined) this.#end(message, "dead");
     else this.#wait(message, ++this.#turns);
@@ -303,7 +297,7 @@ export class QueueModel {
         continue;
       }
       Object.assign(one, { attempts: 0, failures: 0, crashes: 0 });
-      Object.assign(one, { isSuspect: false, dueMs: this.#nowMs });
+      Object.assign(one, { losses: 0, dueMs: this.#nowMs });
       this.#enter(one);
     }
     return chosen.length;
@@ -338,25 +332,22 @@ export class QueueModel {
       assert(this.#heldBy(lease).length < concurrency, `${lease} has no room`);
       Object.assign(message, { state: "running", lease, delivery });
     }
-    const [suspects, others] = [true, false].map((isSuspect) => {
-      const some = ready.filter((one) => one.isSuspect === isSuspect);
-      const left = some.filter(({ state }) => state === "ready");
-      assertEquals(left, some.slice(some.length - left.length), "overtaken");
-      return left.length;
-    });
-    let withRoom = 0;
-    for (const [lease, { concurrency }] of this.#listeners) {
+    // Suspects may wait for an empty listener, so other messages may overtake them.
+    const unsuspected = ready.filter(({ losses }) => losses < 2);
+    const left = unsuspected.filter(({ state }) => state === "ready");
+    const last = unsuspected.slice(unsuspected.length - left.length);
+    assertEquals(left, last, "overtaken");
+    const withRoom = [...this.#listeners].filter(([lease, { concurrency }]) => {
       const held = this.#heldBy(lease);
-      if (held.some(({ isSuspect }) => isSuspect)) {
-        assertEquals(held.length, 1, "A suspect runs alone");
-      } else if (held.length < concurrency) {
-        assert(held.length > 0 || suspects === 0, "A suspect waits in vain");
-        withRoom++;
-      }
-    }
+      return held.length < concurrency &&
+        held.every(({ losses }) => losses < 2);
+    });
     // One listener may be emptying itself for a suspect.
-    const allowed = suspects! > 0 ? 1 : 0;
-    assert(others === 0 || withRoom <= allowed, "A message waits in vain");
+    const allowed = unsuspected.length < ready.length ? 1 : 0;
+    assert(
+      left.length === 0 || withRoom.length <= allowed,
+      "A message waits in vain",
+    );
   }
 
   #compare(): void {

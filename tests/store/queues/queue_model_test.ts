@@ -12,8 +12,6 @@ import { ANONYMOUS } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { growsStore } from "../../../store/footprint.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
-import { baseOf } from "../../../store/queues/keys.ts";
-import { queueListeners } from "../../../store/queues/reads.ts";
 import { SEED } from "../../harness/seed.ts";
 import { Random } from "../../sim/random.ts";
 import { emptyStore, FakeRows } from "../fake_rows.ts";
@@ -92,16 +90,20 @@ Deno.test("queues: only the message that crashes its listeners dies", () => {
   }
   assertEquals(completed, ["a", "b", "c"]);
   const [dead] = messagesIn(store, "dead");
-  assertEquals([dead?.id, dead?.attempt], ["poison", 1 + 1 + 10]);
+  assertEquals([dead?.id, dead?.attempt], ["poison", 1 + 2 + 10]);
 });
 
 Deno.test("queues: a busy listener empties itself for a suspect, while the others go on", () => {
   const { store } = emptyStore();
   const add = (...ids: string[]) =>
     applyOne(store, transact(...ids.map((id) => enqueue(QUEUE, { id }))));
-  for (const [at, ids] of [["suspect"], ["a"], ["b", "c"]].entries()) {
+  add("suspect");
+  applyOne(store, listen(9n));
+  applyOne(store, { type: "revoke", lease: 9n });
+  applyOne(store, listen(1n));
+  for (const [at, ids] of [["a"], ["b", "c"]].entries()) {
     add(...ids);
-    applyOne(store, listen(BigInt(at + 1), ids.length));
+    applyOne(store, listen(BigInt(at + 2), ids.length));
   }
   applyEntry(store, [listen(2n, 9), listen(3n, 3), {
     type: "revoke",
@@ -112,20 +114,25 @@ Deno.test("queues: a busy listener empties itself for a suspect, while the other
   const held = messagesIn(store, "running").find(({ id }) => id === "a")!;
   const finish = { ...held, queue: QUEUE, lease: 2n, errors: [] };
   applyOne(store, transact({ type: "finish", ...finish }));
-  assertEquals(idsIn(store, "running"), ["suspect", "b", "c", "d"]);
+  assertEquals(idsIn(store, "running"), ["b", "c", "d", "suspect"]);
 });
 
-Deno.test("queues: a step reads no large value, and writes none again", () => {
+Deno.test("queues: only a failure reads the value, and no step writes it again", () => {
   const { store, rows } = emptyStore();
   const value = new Uint8Array(100_000);
   const backoff = { pausesMs: [1] };
   applyOne(store, transact(enqueue(QUEUE, { id: "a", value, backoff })));
   let bytes = 0;
-  const { readVersion } = rows;
-  rows.readVersion = (position) => {
-    const row = readVersion.call(rows, position);
-    bytes += row.value.length;
-    return row;
+  const { messages } = rows;
+  const { putPart, readPart } = messages;
+  messages.putPart = (number, part, data) => {
+    bytes += data.length;
+    putPart.call(messages, number, part, data);
+  };
+  let bodiesRead = 0;
+  messages.readPart = (number, part) => {
+    if (part === "body") bodiesRead++;
+    return readPart.call(messages, number, part);
   };
   const step = (request: Request, timeMs: number) => {
     const { events, results } = applyEntry(store, [request], timeMs);
@@ -133,7 +140,8 @@ Deno.test("queues: a step reads no large value, and writes none again", () => {
     for (const event of events) bytes += event.value.length;
   };
   const finish = (errors: { name: ""; message: ""; stack: "" }[]) => {
-    const held = { queue: QUEUE, lease: 1n, id: "a", delivery: store.revision };
+    const { delivery } = messages.heads(0, 1)[0]!;
+    const held = { queue: QUEUE, lease: 1n, id: "a", delivery };
     return transact({ type: "finish", ...held, errors });
   };
   step(listen(1n), 1);
@@ -141,6 +149,7 @@ Deno.test("queues: a step reads no large value, and writes none again", () => {
   step(listen(1n), 2);
   step(finish([]), 2);
   assertLess(bytes, 1000);
+  assertEquals(bodiesRead, 1);
 });
 
 Deno.test("queues: Deno KV's undelivered message goes to its keys, in one revision", () => {
@@ -153,7 +162,8 @@ Deno.test("queues: Deno KV's undelivered message goes to its keys, in one revisi
   const write = { database: "db", checks: [], mutations: [], enqueues };
   applyEntry(store, [{ type: "atomicWrite", ...write }, listen(1n, 1, queue)]);
   const errors = [{ name: "", message: "", stack: "" }];
-  const held = { queue, lease: 1n, id: "a", delivery: store.revision, errors };
+  const { delivery } = store.queues.message(queue, "a")!;
+  const held = { queue, lease: 1n, id: "a", delivery, errors };
   applyOne(store, transact({ type: "finish", ...held }));
   const [x, y] = ["x", "y"].map((key) => store.get(`denokv/db/${key}`, 0)!);
   assertEquals([x!.value.at(-1), x!.modRevision], [118, y!.modRevision]);
@@ -185,10 +195,17 @@ Deno.test("queues: need the permissions of their keys, and no room but for new m
 
 Deno.test("queues: after a restore, running messages are ready again and keep their order", () => {
   const { store, rows } = emptyStore();
-  const messages = ["a", "b", "c"].map((id) => enqueue(QUEUE, { id }));
+  const messages = ["a", "b", "c"].map((id) =>
+    enqueue(QUEUE, { id, value: bytes(id) })
+  );
   applyEntry(store, [transact(...messages), listen(1n, 2)]);
   const versions = rows.scanVersions(1, Infinity)
     .map(({ position }) => rows.readVersion(position));
+  const held = rows.messages.heads(0, Infinity).map((head) => ({
+    head,
+    body: rows.messages.readPart(head.number, "body"),
+    note: new Uint8Array(),
+  }));
   const leases = [{ lease: 1n, ttlMs: 1000, remainingMs: 1000 }];
   const nothing = {
     id: "r",
@@ -207,7 +224,7 @@ Deno.test("queues: after a restore, running messages are ready again and keep th
         block: 0,
         value: encodeVersions(versions),
         leases,
-        messages: [],
+        messages: held,
       },
       { type: "commit", blocks: 1 },
     ] as const).map((step) => ({
@@ -288,13 +305,13 @@ Deno.test("queues: a transaction has one cron expression at most", () => {
   }
 });
 
-Deno.test("queues: the messages of an entry go to few listeners", () => {
+Deno.test("queues: a burst is spread over all listeners", () => {
   const { store } = emptyStore();
   applyEntry(store, [1n, 2n, 3n, 4n, 5n, 6n].map((lease) => listen(lease, 4)));
   applyOne(store, transact(...Array(10).fill(enqueue(QUEUE))));
-  const loads = queueListeners(store.ranges, baseOf(QUEUE))
+  const loads = store.queues.listeners(QUEUE)
     .map(({ running }) => running);
-  assertEquals(loads.sort(), [0, 0, 0, 2, 4, 4]);
+  assertEquals(loads.sort(), [1, 1, 2, 2, 2, 2]);
 });
 
 Deno.test("queues: daylight saving time neither skips nor repeats a daily occurrence, and keeps hourly ones", () => {
