@@ -1,0 +1,136 @@
+/** A message that crashes every worker that starts it, among messages that are harmless. */
+
+import { assertEquals } from "@std/assert";
+import type { QueueMessage } from "../../../proto/generated/kvstore.ts";
+import type { Request } from "../../../store/command.ts";
+import { emptyStore } from "../fake_rows.ts";
+import { applyEntry, enqueue, transact } from "../requests.ts";
+
+const queue = "queue:jobs/";
+const TICK_MS = 500;
+const LEASE_TTL_MS = 3000;
+
+interface Fleet {
+  readonly workers: number;
+  readonly concurrency: number;
+  readonly prefetch: number;
+  /** How long a harmless job takes, give or take a half. */
+  readonly jobMs: number;
+}
+
+/** One worker process. After a crash it starts again at once, with a new lease. */
+interface Worker {
+  lease: bigint;
+  /** When the jobs that it has started will end, by their deliveries. */
+  readonly endsMs: Map<number, number>;
+}
+
+/**
+ * A store, and workers that take its messages while a sender keeps the queue from running empty.
+ */
+class Run {
+  readonly store = emptyStore().store;
+  crashes = 0;
+  readonly #fleet: Fleet;
+  readonly #workers: Worker[];
+  #nowMs = 1_000_000;
+  #lastLease = 0n;
+
+  constructor(fleet: Fleet) {
+    this.#fleet = fleet;
+    this.#workers = Array.from({ length: fleet.workers }, () => ({
+      lease: 0n,
+      endsMs: new Map(),
+    }));
+    this.#apply([
+      ...this.#workers.map((worker) => this.#start(worker)),
+      transact(enqueue(queue), enqueue(queue, { id: "poison" })),
+    ]);
+  }
+
+  get status() {
+    return this.store.queues.status(queue, this.#nowMs);
+  }
+
+  /** Lets some time pass, in which the workers do one log entry's worth of work. */
+  tick({ isSending }: { isSending: boolean }): void {
+    this.#nowMs += TICK_MS;
+    const requests = this.#workers.flatMap((worker) => this.#work(worker));
+    const { workers, concurrency } = this.#fleet;
+    const missing = isSending ? workers * concurrency - this.status.ready : 0;
+    for (let count = 0; count < missing; count++) {
+      requests.push(transact(enqueue(queue)));
+    }
+    this.#apply(requests);
+  }
+
+  #work(worker: Worker): Request[] {
+    const { lease, endsMs } = worker;
+    const { concurrency, jobMs } = this.#fleet;
+    const requests: Request[] = [{ type: "keepAlive", lease }];
+    const range = { after: 0, bytesMax: Infinity };
+    const { messages } = this.store.queues.deliveries(queue, lease, range);
+    for (const message of messages) {
+      const { id, delivery } = message;
+      const endMs = endsMs.get(delivery);
+      if (endMs === undefined && endsMs.size < concurrency) {
+        if (id === "poison") {
+          this.crashes++;
+          return [...requests, this.#start(worker)];
+        }
+        endsMs.set(delivery, this.#nowMs + jobMs * (0.5 + delivery % 7 / 6));
+      } else if (endMs !== undefined && endMs <= this.#nowMs) {
+        endsMs.delete(delivery);
+        requests.push(completion(lease, message));
+      }
+    }
+    return requests;
+  }
+
+  #start(worker: Worker): Request {
+    const lease = worker.lease = ++this.#lastLease;
+    worker.endsMs.clear();
+    const { concurrency, prefetch } = this.#fleet;
+    const limits = { ttlMs: LEASE_TTL_MS, concurrency, prefetch };
+    const request = { queue, lease, holder: "", ...limits };
+    return { type: "listen", request, stream: 1 };
+  }
+
+  #apply(requests: readonly Request[]): void {
+    applyEntry(this.store, requests, this.#nowMs);
+  }
+}
+
+function completion(lease: bigint, { id, delivery }: QueueMessage): Request {
+  return transact({ type: "finish", queue, lease, id, delivery, errors: [] });
+}
+
+const FLEETS: readonly Fleet[] = [
+  { workers: 1, concurrency: 5, prefetch: 0, jobMs: 500 },
+  { workers: 1, concurrency: 1, prefetch: 5, jobMs: 500 },
+  { workers: 4, concurrency: 3, prefetch: 0, jobMs: 1000 },
+  // No listener becomes empty within the usual wait.
+  { workers: 1, concurrency: 8, prefetch: 0, jobMs: 6000 },
+  { workers: 3, concurrency: 8, prefetch: 0, jobMs: 10_000 },
+];
+
+Deno.test("poison: a message that crashes its workers becomes the only dead letter", () => {
+  for (const fleet of FLEETS) {
+    const run = new Run(fleet);
+    for (let tick = 0; tick < 2000 && run.status.dead === 0; tick++) {
+      run.tick({ isSending: true });
+    }
+    const what = `${JSON.stringify(fleet)} after ${run.crashes} crashes`;
+    assertEquals(
+      run.store.queues.message(queue, "poison")?.state,
+      "dead",
+      what,
+    );
+    for (let tick = 0; tick < 2000; tick++) {
+      if (run.status.ready + run.status.running === 0) break;
+      run.tick({ isSending: false });
+    }
+    const { dead, enqueuedTotal, completedTotal } = run.status;
+    assertEquals([dead, completedTotal], [1, enqueuedTotal - 1], what);
+  }
+});

@@ -1,0 +1,99 @@
+/** The settings of a queue, through the commands of a store. */
+
+import { assertEquals } from "@std/assert";
+import type {
+  ConfigureQueueRequest,
+  EnqueueRequest,
+} from "../../../proto/generated/kvstore.ts";
+import { Store } from "../../../store.ts";
+import type { Request } from "../../../store/command.ts";
+import { NO_SETTINGS } from "../../../store/queues/settings.ts";
+import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
+import { applyEntry, enqueue, transact } from "../requests.ts";
+
+const queue = "queue:jobs/";
+const NOW_MS = 1_000_000;
+const LISTEN: Request = {
+  type: "listen",
+  request: { queue, lease: 1n, ttlMs: 60_000, concurrency: 10, holder: "" },
+  stream: 1,
+};
+
+function configure(change: Partial<ConfigureQueueRequest>): Request {
+  const unchanged = { rateLimit: null, defaults: null, keep: null };
+  return transact({ type: "configureQueue", queue, ...unchanged, ...change });
+}
+
+function send(...messages: Partial<EnqueueRequest>[]): Request {
+  return transact(...messages.map((options) => enqueue(queue, options)));
+}
+
+function running(store: Store): number {
+  return store.queues.status(queue, store.wallTimeMs).running;
+}
+
+Deno.test("settings: a request changes only the fields that it has, and leaves nothing behind", () => {
+  const { store, rows } = emptyStore();
+  const rateLimit = { count: 1, perMs: 10 };
+  const keep = { ageMs: 5, bytes: 1000 };
+  applyEntry(store, [configure({ rateLimit }), configure({ keep })], NOW_MS);
+  const expected = { ...NO_SETTINGS, rateLimit, keep };
+  assertEquals(store.queues.settings(queue), expected);
+
+  const { revision } = store;
+  applyEntry(store, [configure({ keep, isPaused: false })], NOW_MS);
+  assertEquals(store.revision, revision);
+
+  const removal = {
+    rateLimit: { count: 0, perMs: 0 },
+    keep: { ageMs: 0, bytes: 0 },
+    defaults: { backoff: null },
+  };
+  applyEntry(store, [configure(removal)], NOW_MS);
+  assertEquals(store.queues.settings(queue), NO_SETTINGS);
+  assertEquals([store.metrics.keys, rows.messages.queues()], [0, []]);
+});
+
+Deno.test("settings: defaults fill in what an enqueue lacks, and don't change older messages", () => {
+  const { store } = emptyStore();
+  const defaults = { backoff: null, priority: 7, timeoutMs: 500 };
+  applyEntry(store, [
+    send({ id: "before", priority: undefined }),
+    configure({ defaults }),
+    send({ id: "after", priority: undefined }),
+    send({ id: "own", priority: 0, timeoutMs: 0 }),
+  ], NOW_MS);
+  const optionsOf = (id: string) => {
+    const { priority, timeoutMs = 0 } = store.queues.message(queue, id)!;
+    return [priority, timeoutMs];
+  };
+  assertEquals(["before", "after", "own"].map(optionsOf), [[0, 0], [7, 500], [
+    0,
+    0,
+  ]]);
+});
+
+Deno.test("settings: a pause outlasts a restart, and resuming hands out at once", () => {
+  const { store: first, rows } = emptyStore();
+  applyEntry(first, [configure({ isPaused: true }), LISTEN], NOW_MS);
+  const store = Store.load(rows, first.state, TEST_LIMITS);
+  applyEntry(store, [send({}, {})], NOW_MS);
+  assertEquals(running(store), 0);
+  applyEntry(store, [configure({ isPaused: false })], NOW_MS);
+  assertEquals(running(store), 2);
+});
+
+Deno.test("settings: a rate limit outlasts a restart, and asks for a log entry when it allows more", () => {
+  const { store: first, rows } = emptyStore();
+  const rateLimit = { count: 2, perMs: 1000 };
+  const requests = [configure({ rateLimit }), LISTEN, send({}, {}, {}, {}, {})];
+  applyEntry(first, requests, NOW_MS);
+  const store = Store.load(rows, first.state, TEST_LIMITS);
+  applyEntry(store, [send({})], NOW_MS + 999);
+  assertEquals([running(store), store.nextKeyDeadlineMs], [2, NOW_MS + 1000]);
+  applyEntry(store, [], NOW_MS + 1000);
+  assertEquals(running(store), 4);
+  const removal = configure({ rateLimit: { count: 0, perMs: 0 } });
+  applyEntry(store, [removal], NOW_MS + 1000);
+  assertEquals([running(store), store.nextKeyDeadlineMs], [6, Infinity]);
+});
