@@ -44,8 +44,9 @@ export function entryPrefixLength(database: string): number {
 }
 
 /**
- * The key that an atomic write puts if it changes no entry. Deno KV gives every successful write a
- * new versionstamp, and the store only makes a new revision if some key changes.
+ * The key that an atomic write puts if it neither changes an entry nor enqueues. Deno KV gives
+ * every successful write a new versionstamp, and the store only makes a new revision if some key
+ * changes.
  */
 export function commitKey(database: string): Key {
   return COMMITS + database;

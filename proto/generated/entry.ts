@@ -4259,9 +4259,7 @@ export function writeStoredMessage(writer: pb.Writer, message: StoredMessage): v
   }
 }
 
-/**
- * The whole errors of a message's last failure, if its progress record has only their beginning.
- */
+/** In older backups: the errors of a message, if its StoredMessage has only their beginning. */
 export interface StoredErrors {
   /** The error, followed by its causes. */
   readonly errors: readonly (imported.Failure)[];

@@ -8,6 +8,7 @@
  * these two are only on disk. Messages aren't keys, so their changes take no revision and leave no
  * history.
  *
+ * @see docs/decisions.md#the-messages-of-queues-arent-keys
  * @module
  */
 

@@ -1,13 +1,20 @@
-/** The messages and limits of sums. `model_test.ts` covers the rest of Deno KV's atomic writes. */
+/**
+ * The messages and limits of sums, and the versionstamps of enqueues. `model_test.ts` covers the
+ * rest of Deno KV's atomic writes.
+ */
 
 import {
   type DenoKvValue,
   fromDenoKvNumber,
+  toVersionstamp,
 } from "../../../proto/formats/denokv_value.ts";
+import { LIMITS } from "../../../base/limits.ts";
+import { denoKvQueuePath } from "../../../proto/formats/queue_path.ts";
+import { EMPTY_STATE, Store } from "../../../store.ts";
 import type { Mutation } from "../../../proto/generated/entry.ts";
-import { assertEquals, assertStringIncludes } from "@std/assert";
-import { emptyStore } from "../fake_rows.ts";
-import { applyOne } from "../requests.ts";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { emptyStore, FakeRows } from "../fake_rows.ts";
+import { applyOne, enqueue } from "../requests.ts";
 
 const EMPTY = new Uint8Array(0);
 const TEXT: DenoKvValue = { encoding: "bytes", data: new Uint8Array([1]) };
@@ -65,6 +72,26 @@ Deno.test("denokv atomic write: reads no value that it only checks, replaces or 
   write({ type: "set", key: "other", value: TEXT, expireAtMs: 0 });
   write(set(TEXT));
   assertEquals([store.metrics.keys, rows.valuesRead], [1, 0]);
+});
+
+Deno.test("denokv atomic write: enqueues get rising versionstamps, and hardly ever a revision", () => {
+  const rows = new FakeRows();
+  let store = Store.load(rows, { ...EMPTY_STATE, stampCount: 0xfffc }, LIMITS);
+  const enqueues = [enqueue(denoKvQueuePath("db"))];
+  const stamps: string[] = [];
+  const revisions = [[], [], [set(TEXT)], [], [], []].map((mutations) => {
+    const write = { database: "db", checks: [], mutations, enqueues };
+    const result = applyOne(store, { type: "atomicWrite", ...write });
+    assert(result.type === "atomicWrite");
+    stamps.push(toVersionstamp(result.revision, result.stampCount));
+    store = Store.load(rows, store.state, LIMITS);
+    return result.revision;
+  });
+  // The fifth write finds the two bytes of the count used up.
+  assertEquals(revisions, [1, 1, 2, 2, 3, 3]);
+  assertEquals(stamps, [...new Set(stamps)].sort());
+  const entry = store.get("denokv/db/n", 0)!;
+  assertEquals(stamps[2], toVersionstamp(entry.modRevision));
 });
 
 Deno.test("denokv atomic write: says why it refuses a sum", () => {

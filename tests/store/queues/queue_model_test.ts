@@ -152,6 +152,18 @@ Deno.test("queues: only a failure reads the value, and no step writes it again",
   assertEquals(bodiesRead, 1);
 });
 
+Deno.test("queues: a job takes no revision, and leaves no memory", () => {
+  const { store } = emptyStore();
+  applyOne(store, listen(1n));
+  const before = [store.revision, store.indexBytes, store.quotaKeys] as const;
+  applyOne(store, transact(enqueue(QUEUE)));
+  assertLess(before[1], store.indexBytes);
+  const [held] = messagesIn(store, "running");
+  const finish = { ...held!, queue: QUEUE, lease: 1n, errors: [] };
+  applyOne(store, transact({ type: "finish", ...finish }));
+  assertEquals([store.revision, store.indexBytes, store.quotaKeys], before);
+});
+
 Deno.test("queues: Deno KV's undelivered message goes to its keys, in one revision", () => {
   const { store } = emptyStore();
   const queue = denoKvQueuePath("db");
