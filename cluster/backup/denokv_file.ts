@@ -29,11 +29,11 @@ import { toLatin1 } from "../../base/latin1.ts";
 import { DkvError } from "../../base/errors.ts";
 import { headOf } from "../../base/files.ts";
 import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
+import type { MessageRow } from "../../proto/generated/entry.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import { type Backup, type BackupVersion, importedBackup } from "./backup.ts";
-import { versionsOfMessage } from "./foreign_messages.ts";
-import { withMessagesFromKeys } from "./message_keys.ts";
+import { rowOfMessage } from "./foreign_messages.ts";
 import { checkSqliteFile, rowsOf } from "./sqlite_file.ts";
 
 const SQLITE_MAGIC = "SQLite format 3\0";
@@ -70,7 +70,7 @@ interface EntryRow {
   expiration_ms: number;
 }
 
-interface MessageRow {
+interface QueueRow {
   dueMs: number;
   data: Uint8Array;
   backoff_schedule: string;
@@ -115,6 +115,8 @@ export async function openDenoKvFile(
     const skip = (warning: string) => warnings.push(warning);
     const first = { revision, wallTimeMs, skip, decodes: !isUnverified };
     for (const _ of versionsOf(copy, first)) keys++;
+    // Finds invalid messages before the restore begins.
+    messagesOf(copy, first).forEach(() => {});
   } catch (cause) {
     if (cause instanceof DkvError) throw cause;
     const text =
@@ -122,23 +124,19 @@ export async function openDenoKvFile(
       `If there was a file ${path}-wal, it belongs beside it`;
     throw new DkvError("BACKUP_INVALID", text, { cause });
   }
-  const backup = importedBackup({
+  const again = { revision, wallTimeMs, skip: () => {} };
+  return importedBackup({
     revision,
     keys,
     wallTimeMs,
-    versions: () => versionsOf(copy, { revision, wallTimeMs, skip: () => {} }),
-    messages: () => [],
+    versions: () => versionsOf(copy, again),
+    messages: () => messagesOf(copy, again),
     leases: () => [],
     clusterId: "denokv",
     isAuthEnabled: false,
     users: [],
     warnings,
   });
-  const databases = backup.databases.map((database) => ({
-    ...database,
-    groups: database.groups.map(withMessagesFromKeys),
-  }));
-  return { ...backup, databases };
 }
 
 /**
@@ -172,15 +170,20 @@ function isDecodable(value: DenoKvValue): boolean {
   }
 }
 
-/** @throws {Error} at an entry or a message that Deno KV can't have written */
+/** One reading of the file. */
+interface Pass {
+  readonly revision: number;
+  readonly wallTimeMs: number;
+  /** Gets a sentence for each entry or message that is left out. */
+  skip(warning: string): void;
+  /** True if each value must be decoded, to find damage. */
+  readonly decodes?: boolean;
+}
+
+/** @throws {Error} at an entry that Deno KV can't have written */
 function* versionsOf(
   path: string,
-  { revision, wallTimeMs, skip, decodes = false }: {
-    revision: number;
-    wallTimeMs: number;
-    skip(warning: string): void;
-    decodes?: boolean;
-  },
+  { revision, wallTimeMs, skip, decodes = false }: Pass,
 ): Generator<BackupVersion> {
   using db = new DatabaseSync(path);
   const entries =
@@ -210,10 +213,18 @@ function* versionsOf(
       lease: row.expiration_ms < 0 ? 0n : leaseOfDeadline(row.expiration_ms),
     };
   }
+}
+
+/** @throws {Error} at a message that Deno KV can't have written */
+function* messagesOf(
+  path: string,
+  { wallTimeMs, skip, decodes = false }: Pass,
+): Generator<MessageRow> {
+  using db = new DatabaseSync(path);
   let count = 0;
   const messages =
     `SELECT ts AS dueMs, ${MESSAGE_COLUMNS} FROM queue UNION ALL SELECT 0, ${MESSAGE_COLUMNS} FROM queue_running ORDER BY 1`;
-  for (const row of rowsOf<MessageRow>(db, messages)) {
+  for (const row of rowsOf<QueueRow>(db, messages)) {
     if (decodes && !isDecodable({ encoding: "v8", data: row.data })) {
       throw new Error(`a message ${UNDECODABLE}`);
     }
@@ -223,7 +234,7 @@ function* versionsOf(
     }
     const keys: number[][] = JSON.parse(row.keys_if_undelivered) ?? [];
     const backoffMs: number[] = JSON.parse(row.backoff_schedule) ?? [];
-    yield* versionsOfMessage({
+    yield rowOfMessage({
       queue: denoKvQueuePath(DEFAULT),
       id: `${wallTimeMs}-${String(count++).padStart(10, "0")}`,
       value: row.data,
@@ -232,7 +243,7 @@ function* versionsOf(
       dueAtMs: row.dueMs || wallTimeMs,
       backoffMs,
       keysIfUndelivered: keys.map((key) => toLatin1(Uint8Array.from(key))),
-    }, revision);
+    }, count);
   }
 }
 

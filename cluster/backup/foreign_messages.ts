@@ -1,7 +1,7 @@
 /**
- * Converts the messages in a backup of dkv 0.2.0, or in a file of Deno KV, to the keys of
- * `store/queues/keys.ts`. dkv 0.2.0 had one ordinary key for each message, whose value was the byte
- * 3, a line of JSON, and the message:
+ * Converts the messages in a backup of dkv 0.2.0, or in a file of Deno KV, to the rows that a
+ * restore loads. dkv 0.2.0 had one ordinary key for each message, whose value was the byte 3, a
+ * line of JSON, and the message:
  *
  * ```text
  *   PREFIX queue:NAME/ready/ID              PREFIX queue:NAME/running/LEASE/ID
@@ -15,12 +15,15 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
-import { encode, NO_BYTES } from "../../base/protobuf.ts";
-import { deadlineOf, leaseOfDeadline } from "../../proto/formats/deadline.ts";
-import { writeStoredMessage } from "../../proto/generated/entry.ts";
-import { baseOf } from "../../store/queues/keys.ts";
+import { encode } from "../../base/protobuf.ts";
+import {
+  type MessageRow,
+  writeMessageBody,
+  writeMessageNote,
+} from "../../proto/generated/entry.ts";
+import { EMPTY_HEAD } from "../../store/queues/head.ts";
 import type { Key } from "../../store/range.ts";
-import type { BackupGroup, BackupVersion } from "./backup.ts";
+import type { BackupGroup } from "./backup.ts";
 
 const OLD_KEY_REGEXP =
   /^(.*queue:[^/]+\/)(?:(ready|dead|running\/[\da-f-]+|delayed)\/([\da-f]{12})?([\da-f]{30})|listeners\/[\da-f-]+)$/s;
@@ -36,10 +39,7 @@ interface OldHeader {
   readonly keysIfUndelivered?: readonly Key[];
 }
 
-/**
- * A message of another store. Times are Unix times. Messages become ready in the order of
- * `enqueuedAtMs` and `id`.
- */
+/** A message of another store. Times are Unix times. */
 export interface ForeignMessage extends OldHeader {
   readonly queue: Key;
   readonly id: string;
@@ -49,92 +49,97 @@ export interface ForeignMessage extends OldHeader {
   readonly dueAtMs: number;
 }
 
-/** The puts that create a message. */
-export function versionsOfMessage(
+/** Converts a message. `number` is its position among the messages of the backup, from 1. */
+export function rowOfMessage(
   message: ForeignMessage,
-  revision: number,
-): BackupVersion[] {
-  const { id, state, backoffMs, error, failures = 0, interruptions = 0 } =
-    message;
-  const base = baseOf(message.queue);
-  const deadline = leaseOfDeadline(message.dueAtMs);
-  const dueAtMs = deadlineOf(deadline);
-  // A sequence normally comes from a revision. The time of the enqueue can take its place: a
-  // restored cluster continues from a revision above any time in milliseconds, so new messages
-  // still sort after the restored messages.
-  const digits = (number: number, width: number) =>
-    number.toString(36).padStart(width, "0");
-  const sequence = digits(message.enqueuedAtMs, 11) + digits(0, 5);
-  const places = {
-    ready: `r${digits(LIMITS.messagePriorityMax + 1, 5)}`,
-    delayed: `d${digits(dueAtMs, 9)}`,
-    dead: "z",
+  number: number,
+): MessageRow {
+  const {
+    queue,
+    id,
+    state,
+    backoffMs,
+    error,
+    failures = 0,
+    interruptions = 0,
+  } = message;
+  return {
+    head: {
+      ...EMPTY_HEAD,
+      number,
+      queue,
+      id,
+      state,
+      turn: number,
+      arrival: number,
+      dueAtMs: Math.ceil(message.dueAtMs),
+      attempts: failures + interruptions,
+      failures,
+    },
+    body: encode(writeMessageBody, {
+      value: message.value,
+      backoff: backoffMs ? { pausesMs: backoffMs.map(Math.ceil) } : null,
+      keysIfUndelivered: message.keysIfUndelivered?.filter(Boolean) ?? [],
+      enqueuedAtMs: Math.ceil(message.enqueuedAtMs),
+    }),
+    note: encode(writeMessageNote, {
+      errors: error ? [{ name: "Error", message: error, stack: "" }] : [],
+    }),
   };
-  const place = places[state] + sequence;
-  const record = encode(writeStoredMessage, {
-    ...message,
-    priority: 0,
-    orderKey: "",
-    backoff: backoffMs ? { pausesMs: backoffMs.map(Math.ceil) } : null,
-    keepIdMs: 0,
-    keysIfUndelivered: message.keysIfUndelivered?.filter(Boolean) ?? [],
-    dueAtMs,
-    sequence,
-    place,
-    attempts: failures + interruptions,
-    failures,
-    crashes: 0,
-    errors: error ? [{ name: "Error", message: error, stack: "" }] : [],
-  });
-  const put = {
-    type: "put",
-    revision,
-    createRevision: revision,
-    version: 1,
-  } as const;
-  const lease = state === "delayed" ? deadline : 0n;
-  return [
-    { ...put, key: `${base}m${id}`, value: record, lease: 0n },
-    { ...put, key: base + place + id, value: NO_BYTES, lease },
-  ];
 }
 
 /**
- * Wraps a group from a backup of dkv 0.2.0, so that its messages appear in the current format.
- * Messages that were running become ready.
+ * Wraps a group from a backup of dkv 0.2.0, so that its messages are rows instead of keys. Messages
+ * that were running become ready.
  */
 export function withConvertedMessages(group: BackupGroup): BackupGroup {
   return {
     ...group,
     blocks: null,
     async *versions() {
-      // In 0.2.0, a message moved to another key whenever its state changed, so the history has it
-      // several times. A first pass finds the keys that still exist, and only their last versions
-      // are converted.
-      const last = new Map<Key, number>();
       for await (const page of group.versions()) {
-        for (const { key, type, revision } of page) {
-          if (type === "delete") last.delete(key);
-          else if (mayBeOld(key)) last.set(key, revision);
-        }
+        yield page.filter(({ key }) => !isOldQueueKey(key));
       }
+    },
+    async *messages() {
+      const existing = await existingMessages(group);
       for await (const page of group.versions()) {
-        yield page.flatMap((version) => {
-          const parts = mayBeOld(version.key) &&
-            OLD_KEY_REGEXP.exec(version.key);
-          if (!parts) return version;
-          const isMessage = parts[2] &&
-            last.get(version.key) === version.revision;
-          return isMessage
-            ? versionsOfMessage(
-              decodeOld(parts, version.value),
-              version.revision,
-            )
-            : [];
+        yield page.flatMap(({ key, revision, value }) => {
+          const found = existing.get(key);
+          if (found?.revision !== revision) return [];
+          const message = decodeOld(OLD_KEY_REGEXP.exec(key)!, value);
+          return rowOfMessage(message, found.number);
         });
       }
     },
   };
+}
+
+/**
+ * In 0.2.0, a message moved to another key whenever its state changed, so the history has it
+ * several times. This finds the keys that still exist, with the revisions of their last versions,
+ * and numbers them in the order of their ids, which is the order of the enqueues.
+ */
+async function existingMessages(
+  group: BackupGroup,
+): Promise<Map<Key, { revision: number; number: number }>> {
+  // By queue and id: if two keys claim to be the same message, the later one wins.
+  const last = new Map<string, { key: Key; revision: number }>();
+  for await (const page of group.versions()) {
+    for (const { key, type, revision } of page) {
+      const [, queue, , , id] = mayBeOld(key) && OLD_KEY_REGEXP.exec(key) || [];
+      if (id === undefined) continue;
+      const name = id + queue;
+      if (type === "put") last.set(name, { key, revision });
+      else if (last.get(name)?.key === key) last.delete(name);
+    }
+  }
+  return new Map(
+    [...last.keys()].sort().map((name, at) => {
+      const { key, revision } = last.get(name)!;
+      return [key, { revision, number: at + 1 }];
+    }),
+  );
 }
 
 /** True for the key of a message or a listener of 0.2.0. */

@@ -302,7 +302,7 @@ function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
   };
   const isOld = archive.header?.release.startsWith("0.2.");
   if (format > LAST_FORMAT_WITH_MESSAGE_KEYS) return group;
-  return withMessagesFromKeys(isOld ? withConvertedMessages(group) : group);
+  return isOld ? withConvertedMessages(group) : withMessagesFromKeys(group);
 }
 
 /**
