@@ -78,9 +78,8 @@ export class MessageLog {
     const opened = writer.open(CHANGES_FIELD);
     writeMessageChange(writer, change);
     writer.close(opened);
-    // A block must fit into a frame of a backup. After so large a change, copying the whole group
-    // again is hardly more expensive.
-    if (writer.length > LIMITS.backupFrameBytesMax) this.leaveGap();
+    // A block that exceeds the limit of the whole log would be pruned anyway.
+    if (writer.length > LIMITS.messageLogBytesMax) this.leaveGap();
   }
 
   /** Leaves out all changes of the entry that is being applied, and marks them as missing. */

@@ -165,9 +165,9 @@ Deno.test("a block of the message log has only complete entries", () => {
   rows.close();
 });
 
-Deno.test("an entry that is too large for a backup's frame leaves a gap", () => {
+Deno.test("an entry that is too large for the message log leaves a gap", () => {
   const rows = new SqliteRows({ path: ":memory:" });
-  logChange(rows, 1, LIMITS.backupFrameBytesMax);
+  logChange(rows, 1, LIMITS.messageLogBytesMax);
   logChange(rows, 1);
   endEntry(rows, 1);
   logChange(rows, 2);
