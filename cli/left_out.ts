@@ -37,10 +37,14 @@ const NAMED_INDEXES_MAX = 5;
 /** The connection to a shard, or to a database without shards. */
 type Shard = Pick<Client, "request">;
 
-/** Adds up the queues of several shards, with their messages and schedules. */
+/** Adds up the queues of several shards, with their messages, schedules and settings. */
 export class QueueCounter {
   #queues = 0;
   #schedules = 0;
+  /** The completed messages that the queues keep. */
+  #completed = 0;
+  /** The queues that are paused, or have another setting. */
+  #configured = 0;
   readonly #messages = {
     ready: 0,
     delayed: 0,
@@ -72,7 +76,13 @@ export class QueueCounter {
     const total = Object.values(this.#messages).reduce((a, b) => a + b);
     const contents = listed([
       counted(total, "message") + (total > 0 ? ` (${states.join(", ")})` : ""),
+      ...this.#completed > 0
+        ? [counted(this.#completed, "completed message")]
+        : [],
       counted(this.#schedules, "schedule"),
+      ...this.#configured > 0
+        ? [`the settings of ${counted(this.#configured, "queue")}`]
+        : [],
       "any kept ids",
     ]);
     return `${counted(this.#queues, "queue")} with ${contents}`;
@@ -88,6 +98,8 @@ export class QueueCounter {
       BRIEFLY,
     );
     this.#schedules += details.schedules.length;
+    this.#completed += status.completed;
+    if (Object.values(details.settings ?? {}).some(Boolean)) this.#configured++;
   }
 }
 

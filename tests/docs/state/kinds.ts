@@ -265,6 +265,36 @@ export const KINDS: Readonly<Record<string, Kind>> = {
     notice: /1 queue with .* kept ids/,
   },
 
+  "Completed messages": {
+    async create({ kv, name }) {
+      const queue = kv.queue(name);
+      await queue.configure({ keep: { ageMs: HOUR_MS, bytes: 1_000_000 } });
+      await queue.enqueue("work", { id: "job" });
+      await using _ = await queue.listen((_job, { complete }) =>
+        complete("done")
+      );
+      await queue.result("job");
+    },
+    async observe({ kv, name }) {
+      const message = await kv.queue(name).get("job");
+      return [describeMessage(message), message?.result];
+    },
+    keyOf: ({ name }) => `queue:${name}/`,
+    notice: /1 queue with .* 1 completed message/,
+  },
+
+  "Settings of queues": {
+    async create({ kv, name }) {
+      const queue = kv.queue(name);
+      const rateLimit = { count: 5, perMs: 1000 };
+      await queue.configure({ rateLimit, defaults: { priority: 2 } });
+      await queue.pause();
+    },
+    observe: ({ kv, name }) => kv.queue(name).settings(),
+    keyOf: ({ name }) => `queue:${name}/`,
+    notice: /1 queue with .* the settings of 1 queue/,
+  },
+
   "Schedules": {
     create: ({ kv, name }) =>
       kv.queue(name).schedule("daily", "work", { everyMs: 24 * 365 * HOUR_MS }),
