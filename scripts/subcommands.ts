@@ -52,7 +52,7 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "run tests/torture/rollout.ts",
     ],
     queue: [
-      "passes messages through listeners while they and leaders are killed: --messages 100000 --listeners 8 --kills 20",
+      "passes messages through listeners while they and leaders are killed: --messages 100000 --listeners 8 --kills 20 --rate 1500",
       "run tests/torture/queue.ts",
     ],
     transactions: [

@@ -11,17 +11,28 @@ import { ROOT } from "../harness/needs.ts";
 export class Programs implements AsyncDisposable {
   readonly #args: readonly string[];
   readonly #running: Subprocess[] = [];
+  readonly #onLine: ((line: string) => void) | undefined;
   #started = 0;
 
-  /** `file` is in this folder. Each copy gets `args`, followed by its number. */
-  constructor(file: string, args: readonly string[]) {
+  /**
+   * `file` is in this folder. Each copy gets `args`, followed by its number. `onLine` gets each
+   * line that a copy prints.
+   */
+  constructor(
+    file: string,
+    args: readonly string[],
+    { onLine }: { onLine?: (line: string) => void } = {},
+  ) {
+    this.#onLine = onLine;
     const deno = ["run", "-q", "--allow-net=127.0.0.1"];
     this.#args = [...deno, `tests/torture/${file}`, ...args];
   }
 
   start(): void {
     const args = [...this.#args, `${this.#started++}`];
-    this.#running.push(new Subprocess("deno", { args, cwd: ROOT }));
+    const program = new Subprocess("deno", { args, cwd: ROOT });
+    program.follow((line) => line !== null && this.#onLine?.(line));
+    this.#running.push(program);
   }
 
   assertRunning(): void {

@@ -1,14 +1,18 @@
 /**
  * `deno task torture queue`: sends messages through listeners in processes of their own, and kills
  * leaders and listeners. Fails unless the transaction of each message is applied exactly once, in
- * the order of its key.
+ * the order of its key, and the deliveries never exceed the queue's limit of `--rate` per second.
  *
- *     deno task torture queue --messages 100000 --listeners 8 --kills 20
+ *     deno task torture queue --messages 100000 --listeners 8 --kills 20 --rate 1500
  *
  * @module
  */
 
-import { assertEquals } from "@std/assert";
+import {
+  assertEquals,
+  assertGreaterOrEqual,
+  assertLessOrEqual,
+} from "@std/assert";
 import { type Client, connect } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { optionsOf } from "../harness/options.ts";
@@ -22,6 +26,8 @@ const KEYS = 500;
  */
 const RUN_MESSAGES = 4;
 const TIMEOUT_MS = 120_000;
+/** The period of the rate limit. */
+const PERIOD_MS = 1000;
 
 function keyOf(message: number): string {
   return `${Math.floor(message / RUN_MESSAGES) % KEYS}`;
@@ -49,18 +55,60 @@ async function send(
   }));
 }
 
+/** The largest number of these times that lie within one period of the rate limit. */
+function peakOf(timesMs: readonly number[]): number {
+  const sorted = Float64Array.from(timesMs).sort();
+  let [first, peak] = [0, 0];
+  for (const [last, timeMs] of sorted.entries()) {
+    while (timeMs - sorted[first]! >= PERIOD_MS) first++;
+    peak = Math.max(peak, last - first + 1);
+  }
+  return peak;
+}
+
+/** The times of all deliveries that reached a handler, from the lines that the listeners print. */
+class Deliveries {
+  /** By the clock of the cluster, which the rate limit follows. */
+  readonly #deliveredMs: number[] = [];
+  /** By the clocks of the listeners. A handler may begin late, so these may bunch up. */
+  readonly #beganMs: number[] = [];
+
+  add(line: string): void {
+    const [, deliveredMs, beganMs] = line.match(/^began (\d+) (\d+)$/) ?? [];
+    if (deliveredMs === undefined) return;
+    this.#deliveredMs.push(Number(deliveredMs));
+    this.#beganMs.push(Number(beganMs));
+  }
+
+  /** Fails if the limit was exceeded. Returns a sentence with the highest rates. */
+  check({ messages, rate }: { messages: number; rate: number }): string {
+    assertGreaterOrEqual(this.#deliveredMs.length, messages);
+    const peak = peakOf(this.#deliveredMs);
+    assertLessOrEqual(peak, rate, `${peak} deliveries in a second`);
+    // A store could keep the limit on paper by dating its deliveries into the future.
+    const isEarly = (beganMs: number, at: number) =>
+      beganMs < this.#deliveredMs[at]! - PERIOD_MS;
+    assertEquals(this.#beganMs.filter(isEarly), []);
+    return `With a limit of ${rate}, the busiest second had ${peak} deliveries, ` +
+      `and ${peakOf(this.#beganMs)} starts of handlers`;
+  }
+}
+
 /**
  * Returns a line with the figures. Each of the `kills` hits a listener, and every other one the
  * leader, too.
  */
 export async function tortureQueue(
   cluster: TestCluster,
-  size: { messages: number; listeners: number; kills: number },
+  size: { messages: number; listeners: number; kills: number; rate: number },
 ): Promise<string> {
   await using kv = await connect(cluster.addresses, { timeoutMs: TIMEOUT_MS });
+  const rateLimit = { count: size.rate, perMs: PERIOD_MS };
+  await kv.queue("jobs").configure({ rateLimit });
+  const deliveries = new Deliveries();
   await using listeners = new Programs("queue_worker.ts", [
     cluster.addresses.join(),
-  ]);
+  ], { onLine: (line) => deliveries.add(line) });
   for (let at = 0; at < size.listeners; at++) listeners.start();
   const startMs = performance.now();
   const sentAfter = (round: number) =>
@@ -86,6 +134,8 @@ export async function tortureQueue(
     const { ready, delayed, running } = await kv.queue("jobs").status();
     return ready + delayed + running === 0;
   }, TIMEOUT_MS);
+  // Waits for the last lines of the listeners.
+  await listeners[Symbol.asyncDispose]();
   assertEquals(await counter(kv, "handled"), size.messages);
   const expected = Map.groupBy(Array(size.messages).keys(), keyOf);
   for (const [key, messages] of expected) {
@@ -95,11 +145,17 @@ export async function tortureQueue(
   const seconds = ((performance.now() - startMs) / 1000).toFixed(0);
   const repeated = await counter(kv, "repeated");
   return `${size.messages} messages in ${seconds} s, each committed once and in the order of its key; ` +
-    `${repeated} were delivered again, after ${size.kills} kills of listeners`;
+    `${repeated} were delivered again, after ${size.kills} kills of listeners. ` +
+    deliveries.check(size);
 }
 
 if (import.meta.main) {
-  const size = optionsOf({ messages: 100_000, listeners: 8, kills: 20 });
+  const size = optionsOf({
+    messages: 100_000,
+    listeners: 8,
+    kills: 20,
+    rate: 1500,
+  });
   await using cluster = await TestCluster.start();
   console.log(await tortureQueue(cluster, size));
 }

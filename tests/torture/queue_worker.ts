@@ -1,6 +1,8 @@
 /**
  * A listener of `queue.ts`. Each message is a number. Its handler counts it, and appends it to the
- * list of its key, in the commit that completes the message.
+ * list of its key, in the commit that completes the message. It also prints when the store
+ * delivered the message and when the handler began, so that deliveries count even if this process
+ * is killed before their commit.
  *
  * @module
  */
@@ -11,6 +13,7 @@ import { connect } from "../../client/client.ts";
 const kv = await connect(Deno.args[0], { timeoutMs: 60_000 });
 
 await kv.queue("jobs").listen(async (message, { atomic }) => {
+  console.log(`began ${message.deliveredAtMs} ${Date.now()}`);
   await delay(Number(message.text()) % 10);
   await atomic().increment("handled")
     .increment("repeated", { by: message.attempt > 1 ? 1 : 0 })

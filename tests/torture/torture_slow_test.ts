@@ -51,7 +51,12 @@ clusterTest(
   "torture: queues, transactions and indexes stay right when leaders and clients are killed",
   {},
   async (cluster) => {
-    await tortureQueue(cluster, { messages: 2000, listeners: 2, kills: 2 });
+    await tortureQueue(cluster, {
+      messages: 2000,
+      listeners: 2,
+      kills: 2,
+      rate: 1000,
+    });
     await tortureTransactions(cluster, {
       changes: 600,
       clients: 2,
