@@ -1,7 +1,8 @@
 /**
  * Compares dkv's queues with BullMQ on Valkey: jobs per second, from the first enqueue to the last
  * completion, and traffic. Also compares dkv with itself under a large backlog, and with many
- * listeners. BullMQ is listed only in `scripts/bench/deno.lock`, like ioredis.
+ * listeners, and measures whether finished jobs leave memory behind. BullMQ is listed only in
+ * `scripts/bench/deno.lock`, like ioredis.
  *
  * @module
  */
@@ -9,8 +10,10 @@
 import { once } from "node:events";
 import { type AddressInfo, createConnection, createServer } from "node:net";
 import { splitHostPort } from "../../base/host_port.ts";
+import { MIB } from "../../base/limits.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
+import { usageOf } from "../../tests/harness/memory.ts";
 import { rotated } from "./compare.ts";
 import { connectTo, timeoutMs } from "./dkv.ts";
 import { BadOption, type Benchmark } from "./options.ts";
@@ -21,6 +24,8 @@ import { deployValkey, IOREDIS } from "./valkey.ts";
 const BULLMQ = "npm:bullmq@6.9.0";
 const JOB = { to: "ann@example.com", text: "x".repeat(100) };
 const BACKLOG_JOBS = 1_000_000;
+/** The memory of the nodes is compared after these numbers of finished jobs. */
+const MEMORY_JOBS = [100_000, 1_000_000];
 /** `--quick` divides all numbers of jobs by this. */
 const QUICK_DIVISOR = 50;
 
@@ -30,6 +35,8 @@ interface Load {
   readonly listeners: number;
   /** Of each listener. */
   readonly concurrency: number;
+  /** Of each listener of dkv. BullMQ has no such option. */
+  readonly prefetch?: number;
 }
 
 /** A queue with running listeners. Disposing of it waits until their jobs are deleted. */
@@ -42,20 +49,26 @@ type Open = (load: Load, onJob: () => Promise<void> | void) => Promise<Jobs>;
 /** Returns the figure of one round. */
 type Measure = () => Promise<number>;
 
-const ALONE = { jobs: 500, senders: 1, listeners: 1, concurrency: 1 };
-const MANY = { jobs: 8000, senders: 64, listeners: 8, concurrency: 16 };
+const ALONE = { jobs: 200, senders: 1, listeners: 1, concurrency: 1 };
+const MANY = { jobs: 6000, senders: 64, listeners: 8, concurrency: 16 };
 
 /** Each load has the least ratio to BullMQ's rate that is expected. */
 const LOADS: Readonly<Record<string, Load & report.Bounds>> = {
   "1 sender, 1 handler": { ...ALONE, atLeast: 0.8 },
-  "64 senders, 1 handler": { ...ALONE, jobs: 1000, senders: 64, atLeast: 0.8 },
+  "64 senders, 1 handler with prefetch": {
+    ...ALONE,
+    jobs: 1500,
+    senders: 64,
+    prefetch: 128,
+    atLeast: 2,
+  },
   "64 senders, 64 handlers": {
     ...MANY,
     listeners: 1,
     concurrency: 64,
-    atLeast: 2,
+    atLeast: 2.5,
   },
-  "64 senders, 8 listeners of 16": { ...MANY, atLeast: 2 },
+  "64 senders, 8 listeners of 16": { ...MANY, atLeast: 2.5 },
 };
 
 const openDkv =
@@ -64,11 +77,16 @@ const openDkv =
       const open = async () =>
         stack.use(await connect(addresses, { database, timeoutMs }))
           .queue("jobs");
-      const { concurrency } = load;
+      const { concurrency, prefetch = 0 } = load;
       const listeners = await Promise.all(
         (await Promise.all(Array.from({ length: load.listeners }, open))).map((
           queue,
-        ) => queue.listen((one) => (one.json(), onJob()), { concurrency })),
+        ) =>
+          queue.listen((job) => (job.json(), onJob()), {
+            concurrency,
+            prefetch,
+          })
+        ),
       );
       // All at once, or the last listeners would work off a backlog meanwhile.
       stack.defer(async () =>
@@ -194,13 +212,13 @@ export async function compared(
 
 interface Setting {
   readonly cluster: TestCluster;
-  readonly valkeyAddress: string;
   readonly rounds: number;
   readonly divisor: number;
 }
 
 async function againstBullMq(
-  { cluster, valkeyAddress, rounds, divisor }: Setting,
+  { cluster, rounds, divisor }: Setting,
+  valkeyAddress: string,
 ): Promise<report.Tables> {
   const rates = [];
   for (const [name, { atLeast, ...full }] of Object.entries(LOADS)) {
@@ -254,31 +272,85 @@ async function underStrain(
   };
 }
 
+/**
+ * Each sender waits for a handler after each job. Otherwise a backlog could grow, and its memory
+ * would be measured.
+ */
+async function afterManyJobs(
+  { cluster, divisor }: Setting,
+): Promise<report.Tables> {
+  const load = { jobs: 0, senders: 1024, listeners: 4, concurrency: 256 };
+  const waiting: (() => void)[] = [];
+  await using jobs = await openDkv(cluster.addresses)(
+    load,
+    () => waiting.pop()?.(),
+  );
+  const pids = cluster.ids.map((id) => cluster.node(id).pid);
+  const totals = MEMORY_JOBS.map((total) => total / divisor);
+  const samples: number[][] = [];
+  let sent = 0;
+  for (const total of totals) {
+    await Promise.all(Array.from({ length: load.senders }, async () => {
+      while (sent < total) {
+        sent++;
+        const handled = new Promise<void>((resolve) => waiting.push(resolve));
+        await Promise.all([jobs.enqueue(), handled]);
+      }
+    }));
+    samples.push((await usageOf(pids)).map(({ rssBytes }) => rssBytes / MIB));
+  }
+  const rows = cluster.ids.map((id, node) => {
+    const sizes = samples.map((sample) => sample[node]!);
+    const ratio = sizes.at(-1)! / sizes[0]!;
+    return {
+      Node: id,
+      ...Object.fromEntries(
+        totals.map((
+          total,
+          at,
+        ) => [`after ${report.numberText(total)} jobs`, sizes[at]!]),
+      ),
+      ratio,
+      ...report.targetCells([ratio], { atMost: 1.1 }),
+    };
+  });
+  return { "Resident memory in MiB": rows };
+}
+
 export const queue: Benchmark = {
   usage:
-    `jobs per second and traffic, against BullMQ on Valkey (about 4 minutes)
-  --rounds N       number of rounds, after one to warm up (3)
+    `jobs per second and traffic, against BullMQ on Valkey (about 5 minutes)
+  --rounds N       number of rounds, after one to warm up (9)
+  --memory         instead, the memory of the nodes after 100,000 and a million jobs
   --quick          with few jobs, only to see that it works
   --out DIR        directory whose README.md gets the tables (.tmp/bench)`,
   async run(options, cleanup) {
+    const out = options.text("out") ?? ".tmp/bench";
+    const setting = {
+      cluster: await cleanup.own(() => TestCluster.start()),
+      rounds: options.number("rounds", 9),
+      divisor: options.flag("quick") ? QUICK_DIVISOR : 1,
+    };
+    if (options.flag("memory")) {
+      const tables = await afterManyJobs(setting);
+      return await report.publish(out, {
+        name: "queue memory",
+        notes: [],
+        tables,
+      });
+    }
     const valkey = await cleanup.own(async () => {
       const deployed = await deployValkey();
       if (deployed !== null) return deployed;
       throw new BadOption("This benchmark needs valkey-server");
     });
-    const setting = {
-      cluster: await cleanup.own(() => TestCluster.start()),
-      valkeyAddress: `127.0.0.1:${valkey.port}`,
-      rounds: options.number("rounds", 3),
-      divisor: options.flag("quick") ? QUICK_DIVISOR : 1,
-    };
-    await report.publish(options.text("out") ?? ".tmp/bench", {
+    await report.publish(out, {
       name: "queue",
       notes: [
         `${BULLMQ.slice(4)} on ${valkey.version}, ${setting.rounds} rounds.`,
       ],
       tables: {
-        ...await againstBullMq(setting),
+        ...await againstBullMq(setting, `127.0.0.1:${valkey.port}`),
         ...await underStrain(setting),
       },
     });
