@@ -4,10 +4,8 @@
  * @module
  */
 
+import { LIMITS } from "../../base/limits.ts";
 import { checkArgument } from "../arguments.ts";
-
-/** The store refuses longer times: `LIMITS.leaseTtlMsMax`, which is about 285 years. */
-const DELAY_MS_MAX = 9e12;
 
 /**
  * A handler throws this error to make its message a dead letter at once, whatever retries are left.
@@ -37,9 +35,9 @@ export class RetryAfterError extends Error {
   constructor(delayMs: number, options?: ErrorOptions) {
     super(`Retry after ${delayMs} ms`, options);
     checkArgument("delayMs", { kind: "duration", value: delayMs });
-    if (delayMs > DELAY_MS_MAX) {
-      const text = `delayMs must be at most ${DELAY_MS_MAX}, not ${delayMs}`;
-      throw new RangeError(text);
+    const max = LIMITS.leaseTtlMsMax;
+    if (delayMs > max) {
+      throw new RangeError(`delayMs must be at most ${max}, not ${delayMs}`);
     }
     this.delayMs = Math.ceil(delayMs);
   }

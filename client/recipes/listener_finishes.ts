@@ -7,13 +7,11 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { Requests } from "../requests.ts";
 import { backoffMs } from "../transport/retry.ts";
-
-/** The operations that every node accepts in one transaction: `LIMITS.transactionOperationsMax`. */
-const BATCH_MAX = 128;
 
 export type Finish = Extract<api.Operation, { type: "finish" }>;
 
@@ -45,7 +43,7 @@ export class Finishes {
     if (this.#batch.push(finish) > 1) return;
     this.#requests.connections.atEndOfIteration(() => {
       while (this.#batch.length > 0) {
-        void this.#send(this.#batch.splice(0, BATCH_MAX));
+        void this.#send(this.#batch.splice(0, LIMITS.transactionOperationsMax));
       }
     });
   }

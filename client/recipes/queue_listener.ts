@@ -11,6 +11,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { encode } from "../../base/protobuf.ts";
 import { after, delay, TIMER_MS_MAX } from "../../base/timer.ts";
 import {
@@ -91,7 +92,6 @@ export const LISTEN_OPTIONS = {
 type Options = ListenOptions & Pick<SessionOptions, "queue" | "handler">;
 
 const LEASE_TTL_MS = 10_000;
-const LEASE_TTL_MS_MIN = 1000;
 /** After its timeout, `stop` waits this long for the cluster to take the messages back. */
 const STOP_GRACE_MS = 250;
 
@@ -138,9 +138,9 @@ export class QueueListener implements AsyncDisposable {
   ): Promise<QueueListener> {
     options.signal?.throwIfAborted();
     const { signal, leaseTtlMs: timeoutMs = LEASE_TTL_MS } = options;
-    if (timeoutMs < LEASE_TTL_MS_MIN) {
+    if (timeoutMs < LIMITS.leaseTtlMsMin) {
       const text =
-        `leaseTtlMs must be at least ${LEASE_TTL_MS_MIN}, not ${timeoutMs}`;
+        `leaseTtlMs must be at least ${LIMITS.leaseTtlMsMin}, not ${timeoutMs}`;
       throw new DkvError("LEASE_INVALID", text);
     }
     const listener = new QueueListener(requests, options);
