@@ -1,0 +1,197 @@
+/** The controls of queues, through the client. `tests/store/queues/` checks their rules in depth. */
+
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { DkvError } from "../../../base/errors.ts";
+import {
+  type Client,
+  GiveUpError,
+  type MessageContext,
+  type Queue,
+  RetryAfterError,
+} from "../../../client/client.ts";
+import { eventually } from "../../harness/cluster.ts";
+import { clientSteps, rejectsWith } from "../helpers.ts";
+
+const quiet = { onError: () => {} };
+const keep = { ageMs: 3_600_000, bytes: 1_000_000 };
+
+/** A queue that keeps its completed messages. */
+async function keeping(kv: Client, name: string): Promise<Queue> {
+  await kv.queue(name).configure({ keep });
+  return kv.queue(name);
+}
+
+clientSteps("queue controls", {
+  "settings change one by one, and an invalid call changes none": async (
+    kv,
+  ) => {
+    const queue = kv.queue("settings");
+    const rateLimit = { count: 5, perMs: 1000 };
+    const defaults = { backoffMs: [], priority: 0, timeLimitMs: 9 };
+    await queue.configure({ rateLimit, defaults });
+    await queue.configure({ keep });
+    await queue.pause();
+    const tooFast = { count: 1, perMs: 1 };
+    await rejectsWith(
+      "MALFORMED",
+      queue.configure({ keep: null, rateLimit: tooFast }),
+    );
+    for (
+      const invalid of [
+        '{ "keep": {} }',
+        '{ "keep": true }',
+        '{ "rateLimit": { "count": 0, "perMs": 0 } }',
+        '{ "defaults": { "delayMs": 1 } }',
+      ]
+    ) {
+      await assertRejects(
+        () => queue.configure(JSON.parse(invalid)),
+        TypeError,
+      );
+    }
+    assertEquals(
+      await queue.settings(),
+      { isPaused: true, rateLimit, defaults, keep },
+    );
+    const none = { rateLimit: null, defaults: null, keep: null };
+    await queue.configure(none);
+    await queue.resume();
+    assertEquals(await queue.settings(), { isPaused: false, ...none });
+  },
+
+  "invalid options of listeners and handlers are refused": async (kv) => {
+    const listen = (options: object) => kv.queue("q").listen(() => {}, options);
+    await assertRejects(() => listen({ prefetch: -1 }), TypeError);
+    await rejectsWith("MALFORMED", listen({ prefetch: 10_000 }));
+    await rejectsWith("LEASE_INVALID", listen({ leaseTtlMs: 999 }));
+    assertThrows(() => new RetryAfterError(NaN), TypeError);
+    assertThrows(() => new RetryAfterError(Infinity), RangeError);
+    // @ts-expect-error: without a schema, nothing would turn an object into bytes.
+    kv.queue<{ to: string }>("q");
+  },
+
+  "a handler commits several times, and a program follows it to its result":
+    async (kv) => {
+      const queue = await keeping(kv, "results");
+      const seen = Promise.withResolvers<void>();
+      await using _ = await queue.listen(
+        async (_, { progress, transaction }) => {
+          await transaction((tx) => tx.put("state", "running"));
+          await progress("half");
+          await seen.promise;
+          await transaction((tx) => tx.put("state", "done"));
+          await transaction((tx) => tx.complete("[7]"));
+        },
+      );
+      const progress: string[] = [];
+      const done = await queue.result(await queue.enqueue(""), {
+        onProgress(job) {
+          progress.push(job.text("progress"));
+          seen.resolve();
+        },
+      });
+      assertEquals([progress, done.json("result")], [["half"], [7]]);
+      assertEquals((await kv.get("state"))?.text(), "done");
+    },
+
+  "the wait for a result ends if there will be none, or at its timeout": async (
+    kv,
+  ) => {
+    const plain = kv.queue("plain");
+    await rejectsWith(
+      "MESSAGE_NOT_KEPT",
+      plain.result(await plain.enqueue("")),
+    );
+    const queue = await keeping(kv, "waiting");
+    const id = await queue.enqueue("");
+    await rejectsWith("DEADLINE_EXCEEDED", queue.result(id, { timeoutMs: 1 }));
+    const cancelled = rejectsWith("MESSAGE_NOT_KEPT", queue.result(id));
+    await queue.cancel(id);
+    await cancelled;
+  },
+
+  "a later retry uses up no retry, and giving up leaves out the others": async (
+    kv,
+  ) => {
+    const queue = await keeping(kv, "verdicts");
+    const attempts: number[] = [];
+    // Without the handler's verdict, this cause would make the job wait in its listener.
+    const cause = new DkvError("DISK_FULL", "Another store is full");
+    await using _ = await queue.listen(({ attempt }) => {
+      if (attempts.push(attempt) < 3) throw new RetryAfterError(0.5, { cause });
+      throw new GiveUpError("Hopeless", { cause });
+    }, quiet);
+    const id = await queue.enqueue("", { backoffMs: [3_600_000] });
+    const failed = await rejectsWith("MESSAGE_FAILED", queue.result(id));
+    assertEquals(attempts, [1, 2, 3]);
+    assertEquals(`${failed.cause}`, "GiveUpError: Hopeless");
+  },
+
+  "a handler that hangs beyond its time limit is fenced, and frees its place":
+    async (kv) => {
+      const queue = await keeping(kv, "limits");
+      const contexts: MessageContext[] = [];
+      await using _ = await queue.listen((job, context) => {
+        if (job.text() === "next") return;
+        contexts.push(context);
+        return new Promise(() => {});
+      }, quiet);
+      const id = await queue.enqueue("", { timeLimitMs: 1, backoffMs: [] });
+      await rejectsWith("MESSAGE_FAILED", queue.result(id));
+      await queue.result(await queue.enqueue("next"));
+      // On a very slow machine, the store fails the message before its handler has started.
+      for (const { signal, complete } of contexts) {
+        assertEquals(signal.reason.name, "TimeoutError");
+        await rejectsWith("MESSAGE_NOT_HELD", complete());
+      }
+    },
+
+  "a running job runs once more, with the last value": async (kv) => {
+    const queue = kv.queue("rerun");
+    const options = { id: "page", rerun: true };
+    await queue.enqueue("1", options);
+    const values: string[] = [];
+    await using _ = await queue.listen(async (job) => {
+      if (values.push(job.text()) > 1) return;
+      for (const value of "23") await queue.enqueue(value, options);
+    }, { concurrency: 2 });
+    await eventually("the second run", () => values.length === 2);
+    assertEquals(values, ["1", "3"]);
+  },
+
+  "prefetched messages can't be cancelled, and go back at a stop": async (
+    kv,
+  ) => {
+    const queue = kv.queue("prefetch");
+    for (const id of "abcd") await queue.enqueue("", { id });
+    const [started, release] = [
+      Promise.withResolvers<void>(),
+      Promise.withResolvers<void>(),
+    ];
+    const listener = await queue.listen(
+      () => (started.resolve(), release.promise),
+      { prefetch: 2 },
+    );
+    await started.promise;
+    const [{ prefetch, running } = {}] = await queue.listeners();
+    const cancelled = [await queue.cancel("c"), await queue.cancel("d")];
+    const stopped = listener.stop();
+    release.resolve();
+    await stopped;
+    assertEquals([prefetch, running, cancelled], [2, 3, [0, 1]]);
+    const ready = Array.fromAsync(
+      queue.messages("ready"),
+      ({ id, attempt }) => `${id}${attempt}`,
+    );
+    assertEquals(await ready, ["b1", "c1"]);
+  },
+
+  "a schedule runs now": async (kv) => {
+    const queue = kv.queue("now");
+    await queue.schedule("rare", "", { everyMs: 4e12, timeLimitMs: 5 });
+    assert(await queue.runSchedule("rare"));
+    assert(!await queue.runSchedule("unknown"));
+    const [job] = await Array.fromAsync(queue.messages("ready"));
+    assertEquals(job?.timeLimitMs, 5);
+  },
+});
