@@ -85,6 +85,13 @@ export interface DeliveryName {
 
 type Change = Extract<api.Operation, { type: "finish" | "report" }>;
 
+/** The listener that holds the message. */
+interface Holder {
+  /** Why the listener may have lost its messages; null if it certainly has them. */
+  readonly doubt: unknown;
+  readonly lease: { renewIfLate(): void } | null;
+}
+
 interface Commit {
   /** Gives the keys of the transaction their prefix. Default: the prefix of the queue's client. */
   readonly requests?: Requests;
@@ -103,7 +110,7 @@ export class HandlerRun {
   isTimedOut = false;
   readonly #requests: Requests;
   readonly #name: DeliveryName;
-  readonly #holder: { readonly doubt: unknown };
+  readonly #holder: Holder;
   /** Created when the handler first reads its signal, or at the time limit. */
   #abort: AbortController | undefined;
   /** The commits in flight. Finishing the message before they have ended would make them fail. */
@@ -113,10 +120,9 @@ export class HandlerRun {
   /** True once the listener no longer waits for the handler or its commits. */
   #isOver = false;
 
-  /** `holder.doubt` says why the listener may have lost its messages; null if it has them. */
   constructor(
     requests: Requests,
-    { name, holder }: { name: DeliveryName; holder: { doubt: unknown } },
+    { name, holder }: { name: DeliveryName; holder: Holder },
   ) {
     this.#requests = requests;
     this.#name = name;
@@ -253,6 +259,7 @@ export class HandlerRun {
         `The handler of the message ${change.id} has ended. ${NOTHING_CHANGED}`;
       throw new DkvError("MESSAGE_NOT_HELD", text);
     }
+    this.#holder.lease?.renewIfLate();
     const completes = change.type === "finish";
     const sent = this.#send(change, commit);
     // A job that is done must not fail, and run again, because its last progress was lost.

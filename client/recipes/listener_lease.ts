@@ -61,6 +61,8 @@ export class ListenerLease {
   #confirmedMs: number;
   /** When the latest renewal began, which may still wait for a node or for its answer. */
   #sentMs: number;
+  /** When `renewIfLate` has last sent a renewal. */
+  #rushedMs = -Infinity;
   /** When the event loop was last found to have been blocked. */
   #blockedMs = -Infinity;
   /** When the lease comes into doubt. Renewals and outages move this time forward. */
@@ -91,6 +93,27 @@ export class ListenerLease {
   allowsStart(nowMs: number): boolean {
     return this.doubt === null && !this.#isRenewalLate(nowMs) &&
       this.#confirmedMs >= this.#blockedMs;
+  }
+
+  /**
+   * Call whenever a handler hands control back. If a renewal is overdue, this writes one to the
+   * socket at once. Handlers that are running already may go on blocking the event loop, one after
+   * the other, and the timer of the renewals would fire only after the last of them.
+   */
+  renewIfLate(): void {
+    const nowMs = performance.now();
+    const { current } = this.#endpoints;
+    const isDue = this.#isRenewalLate(nowMs) && !this.#closed.signal.aborted &&
+      nowMs > this.#rushedMs + TURN_MS_MAX;
+    if (!isDue || current === null) return;
+    this.#rushedMs = nowMs;
+    const { id: lease, leaseTtlMs: timeoutMs } = this.#options;
+    // The answer can't be read while the event loop is blocked, so this renewal is taken on trust.
+    // If the lease has ended, the next renewal of the timer finds that out.
+    if (nowMs < this.#doubtAtMs) this.#doubtAt(nowMs + grantedTtlMs(timeoutMs));
+    current.call(callOf(KEY_VALUE_KEEP_ALIVE, { lease }), { timeoutMs })
+      .catch(() => {});
+    current.connection.flush();
   }
 
   /** From now on, outages count like any other silence, and a lease in doubt is lost. */

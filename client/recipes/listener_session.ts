@@ -192,6 +192,7 @@ export class ListenerSession {
       thrown = { error };
       if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
     }
+    this.lease?.renewIfLate();
     const finish: Finish = { type: "finish", ...name, errors: [] };
     if (run.hasCompleted || this.isLost) this.#end(held, null);
     else if (thrown === null && !run.isInterrupted) this.#end(held, finish);

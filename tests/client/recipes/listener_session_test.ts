@@ -1,6 +1,6 @@
 /** What a listener sends to a fake node, and when it runs its handlers. */
 
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
@@ -17,6 +17,11 @@ interface Request {
 }
 
 const OPTIONS = { sanitizeOps: false, sanitizeResources: false };
+
+/** Blocks the event loop until a renewal is overdue, for a `leaseTtlMs` of 1000. */
+function block(): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 310);
+}
 
 /** A node that hands some messages to every listener, and records what it is told. */
 class FakeQueue {
@@ -95,13 +100,35 @@ needs(
     await using kv = await connect(node.address);
     const renewals: number[] = [];
     await using _ = await kv.queue("mail").listen(() => {
-      if (renewals.push(queue.renewals) > 1) return;
-      // Blocks the event loop until a renewal is overdue.
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 350);
+      if (renewals.push(queue.renewals) === 1) block();
     }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
     await eventually("the finishes", () => queue.completed.length === 2);
     assertEquals(queue.requests, [["first"], ["second"]]);
-    assertEquals(renewals[1]! > renewals[0]!, true);
+    assert(renewals[1]! > renewals[0]!);
+  },
+  OPTIONS,
+);
+
+needs(
+  NODE_NEEDS,
+  "listener: handlers that resume together and block renew the lease as each of them commits",
+  async () => {
+    const queue = new FakeQueue(["first", "second"]);
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address, { timeoutMs: 60_000 });
+    const together = Promise.withResolvers<void>();
+    let before = 0;
+    const listener = await kv.queue("mail").listen(async ({ id }, context) => {
+      before = queue.renewals;
+      if (id === "second") together.resolve();
+      await together.promise;
+      block();
+      await context.complete();
+    }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
+    await eventually("the finishes", () => queue.completed.length >= 2);
+    await listener.stop();
+    // The timer alone would send a single renewal, after both handlers.
+    assert(queue.renewals - before >= 2);
   },
   OPTIONS,
 );
