@@ -1,4 +1,6 @@
-/** The controls of queues, through the client. `tests/store/queues/` checks their rules in depth. */
+/**
+ * The controls of queues, through the client. `tests/store/queues/` checks their rules in depth.
+ */
 
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
