@@ -624,7 +624,8 @@ Deno.test("group: full disks accept the small result of a job, while their reser
 
 Deno.test("group: with low reserves, listeners start and drain a backlog, but don't restart for ever", () => {
   const { world, leader, follower } = elected();
-  const queue = "queue:a/";
+  // A start is charged by the size of its key, so a long name uses up the allowance sooner.
+  const queue = "queue:a/".padStart(LIMITS.queueBytesMax, "p");
   world.propose(leader, transact(...Array(100).fill(enqueue(queue))));
   world.run();
   const setFull = (isFull: boolean) => {
@@ -656,7 +657,7 @@ Deno.test("group: with low reserves, listeners start and drain a backlog, but do
   const leave = { queue, lease, started: [], leave: true };
   let restarts = 0;
   do outcomeOf(leader, transact({ type: "stopListening", ...leave })); while (
-    listen(leader, queue) === "done" && ++restarts < 50
+    listen(leader, queue) === "done" && ++restarts < 500
   );
   assertGreater(restarts, 10);
   assertEquals(listen(follower, queue), "DISK_FULL");
