@@ -17,6 +17,7 @@ clusterTest(
       for (const database of databases) {
         await using kv = await database.connect();
         await kv.put(signal, signal);
+        await kv.queue("jobs").enqueue("work", { id: signal });
       }
       await cluster.kill("node1", signal);
       if (signal === "SIGTERM") await cluster.restart("node1");
@@ -26,8 +27,15 @@ clusterTest(
       Deno.utimeSync(`${data}/${name}`, 1e9, 1e9);
     }
     await saveBackup(offlineBackup([data], cluster.path(".")), { path });
-    const { warnings, wallTimeMs } = await openBackup(path);
+    const { warnings, wallTimeMs, databases: saved } = await openBackup(path);
     assertEquals([warnings, wallTimeMs], [[], 1e12]);
+    for (const { name, groups } of saved) {
+      const pages = await Promise.all(
+        groups.map((group) => Array.fromAsync(group.messages())),
+      );
+      const ids = pages.flat(2).map(({ head }) => head?.id);
+      assertEquals(ids, ["SIGTERM", "SIGKILL"], name);
+    }
     const keys = await savedKeys(path);
     for (const { name } of databases) {
       for (const key of ["SIGTERM", "SIGKILL"]) {
