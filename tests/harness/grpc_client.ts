@@ -28,6 +28,8 @@ export interface GrpcOptions extends Pick<Options, "keepCase" | "longs"> {
   /** Files in `proto/`. Default: dkv's own API. */
   readonly protos?: readonly string[];
   readonly tls?: PemTls;
+  /** True to refuse responses above 4 MiB, as gRPC's clients do by default. */
+  readonly hasDefaultLimit?: boolean;
 }
 
 export interface CallOptions {
@@ -66,7 +68,8 @@ export class GrpcClient implements Disposable {
 
   static async open(
     address: string,
-    { protos = ["kvstore.proto"], tls, ...format }: GrpcOptions = {},
+    { protos = ["kvstore.proto"], tls, hasDefaultLimit, ...format }:
+      GrpcOptions = {},
   ): Promise<GrpcClient> {
     const grpc = await import("@grpc/grpc-js");
     const [ca, key, cert] = [tls?.ca, tls?.key, tls?.cert]
@@ -76,7 +79,7 @@ export class GrpcClient implements Disposable {
       : grpc.credentials.createSsl(ca, key, cert);
     const client = new grpc.Client(address, credentials, {
       "grpc.use_local_subchannel_pool": 1,
-      "grpc.max_receive_message_length": -1,
+      ...!hasDefaultLimit && { "grpc.max_receive_message_length": -1 },
       // Reconnect quickly after a restart.
       "grpc.initial_reconnect_backoff_ms": 50,
       "grpc.max_reconnect_backoff_ms": 200,

@@ -149,6 +149,11 @@ export class Rpc implements Disposable {
     return new Rpc(await GrpcClient.open(address, { protos }));
   }
 
+  /** Opens a connection that refuses responses above 4 MiB, as gRPC's clients do by default. */
+  static async openWithDefaultLimit(address: string): Promise<Rpc> {
+    return new Rpc(await GrpcClient.open(address, { hasDefaultLimit: true }));
+  }
+
   /** Makes a unary call. A `Buffer` is sent as an encoded request. */
   call<Response>(
     method: string,

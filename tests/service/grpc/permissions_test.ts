@@ -74,6 +74,7 @@ const REQUESTS: Readonly<Record<string, object>> = {
   "kvstore.v1.Queues.GetQueue": { queue: QUEUE },
   "kvstore.v1.Queues.ListMessages": { queue: QUEUE },
   "kvstore.v1.Queues.GetMessage": { queue: QUEUE },
+  "kvstore.v1.Queues.WatchMessage": { queue: QUEUE },
   "kvstore.v1.Indexes.CreateIndexes": { indexes: [INDEX] },
   "kvstore.v1.Indexes.DropIndex": { index: INDEX },
   "kvstore.v1.Indexes.Query": { range: { index: INDEX } },

@@ -7,9 +7,10 @@
 
 import { assertEquals, assertGreater } from "@std/assert";
 import type { Buffer } from "node:buffer";
+import { LIMITS } from "../../../base/limits.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { bytes } from "../../harness/load.ts";
-import { assertRefused, type Rpc } from "../../harness/rpc.ts";
+import { assertRefused, Rpc } from "../../harness/rpc.ts";
 import type { Steps } from "../../harness/steps.ts";
 
 interface Message {
@@ -20,11 +21,14 @@ interface Message {
   readonly delivery: string;
   readonly holder: string;
   readonly errors: readonly object[];
+  readonly progress?: Buffer;
+  readonly result?: Buffer;
 }
 
 interface QueueDetails {
   readonly status: Record<string, string>;
   readonly listeners: readonly { concurrency: number; running: string }[];
+  readonly settings: { isPaused: boolean };
 }
 
 function transact(rpc: Rpc, ...then: object[]) {
@@ -37,7 +41,12 @@ function transact(rpc: Rpc, ...then: object[]) {
 /** Resolves when the listener has started. */
 async function listen(
   rpc: Rpc,
-  request: { queue: Uint8Array; lease: number; ttlMs?: number },
+  request: {
+    queue: Uint8Array;
+    lease: number;
+    ttlMs?: number;
+    prefetch?: number;
+  },
 ) {
   const stream = rpc.list<{ messages: Message[] }>("Queues.Listen", {
     ttlMs: 60_000,
@@ -52,8 +61,39 @@ async function listen(
     finish: ({ id, delivery }: Message, errors: object[] = []) => ({
       finish: { ...request, id, delivery, errors },
     }),
+    /** The fields that name a delivery in `finish` and `report`. */
+    held: ({ id, delivery }: Message) => ({ ...request, id, delivery }),
   };
 }
+
+function watchMessage(rpc: Rpc, queue: Uint8Array, id: string) {
+  const stream = rpc.list<{ message: Message | null }>("Queues.WatchMessage", {
+    queue,
+    id,
+  });
+  return { stream, next: async () => (await stream.expect()).message };
+}
+
+/** Follows `next` from page to page, and returns the items in `field` of all pages. */
+async function allPages<Item>(
+  rpc: Rpc,
+  { method, field, ...request }: Record<"method" | "field", string> & {
+    [field: string]: unknown;
+  },
+): Promise<Item[]> {
+  type Page = Record<string, Item[]> & { next: Buffer };
+  const items: Item[] = [];
+  let start: Uint8Array = new Uint8Array();
+  do {
+    const page: Page = await rpc.call(method, { ...request, start });
+    items.push(...page[field]!);
+    start = page.next;
+  } while (start.length > 0);
+  return items;
+}
+
+const KEEP = { ageMs: 3_600_000, bytes: LIMITS.keptBytesMax };
+const FAILURE = { name: "Error", message: "no", stack: "at x" };
 
 export const QUEUES: Steps = {
   "a listener on any node gets its messages, and completes each once": async (
@@ -175,45 +215,219 @@ export const QUEUES: Steps = {
     stream.cancel();
   },
 
-  "invalid operations of queues are refused, and enqueue nothing": async (
+  "a program on any node follows a message to its result": async ({ rpcs }) => {
+    const [rpc] = rpcs;
+    const queue = bytes("queue:followed/");
+    await transact(rpc, { enqueue: { queue, id: "a" } });
+    await assertRefused(watchMessage(rpc, queue, "a").next(), {
+      code: "MESSAGE_NOT_KEPT",
+    });
+    await transact(rpc, { configureQueue: { queue, keep: KEEP } });
+    const watches = rpcs.map((rpc) => watchMessage(rpc, queue, "a"));
+    const expect = async (text: string) => {
+      for (const watch of watches) {
+        const { state, progress = "", result = "" } = (await watch.next())!;
+        assertEquals(`${state} ${progress} ${result}`.trim(), text);
+      }
+    };
+    await expect("READY");
+    const { next, held, stream } = await listen(rpc, { queue, lease: 740 });
+    const delivery = held(await next());
+    await expect("RUNNING");
+    await transact(rpc, { report: { ...delivery, progress: bytes("half") } });
+    await expect("RUNNING half");
+    await transact(rpc, { finish: { ...delivery, result: bytes("42") } });
+    await expect("COMPLETED half 42");
+    for (const { stream } of watches) assertEquals(await stream.next(), null);
+    stream.cancel();
+  },
+
+  "following a message ends when it is dead or gone, or no longer kept": async (
+    { rpcs: [rpc] },
+  ) => {
+    const queue = bytes("queue:unfollowed/");
+    await transact(
+      rpc,
+      { configureQueue: { queue, keep: KEEP } },
+      ...["dies", "goes", "stays"].map((id) => (
+        { enqueue: { queue, id, delayMs: id === "dies" ? 0 : 3_600_000 } }
+      )),
+    );
+    const { next, held, stream } = await listen(rpc, { queue, lease: 741 });
+    const finish = { ...held(await next()), errors: [FAILURE], giveUp: true };
+    const [dies, goes, stays] = ["dies", "goes", "stays"]
+      .map((id) => watchMessage(rpc, queue, id));
+    await Promise.all([dies!.next(), goes!.next(), stays!.next()]);
+    const changeMessages = { queue, action: "CANCEL", id: "goes" };
+    await transact(rpc, { finish }, { changeMessages });
+    const { state, errors } = (await dies!.next())!;
+    assertEquals([state, errors], ["DEAD", [FAILURE]]);
+    assertEquals(await dies!.stream.all(), []);
+    assertEquals(await goes!.next(), null);
+    assertEquals(await goes!.stream.all(), []);
+    await transact(rpc, { configureQueue: { queue, keep: {} } });
+    await assertRefused(stays!.next(), { code: "MESSAGE_NOT_KEPT" });
+    stream.cancel();
+  },
+
+  "the largest messages reach a client that has gRPC's default limit": async (
+    { cluster },
+  ) => {
+    using rpc = await Rpc.openWithDefaultLimit(cluster.addresses[0]!);
+    const queue = bytes("queue:largest/");
+    const value = new Uint8Array(LIMITS.messageBytesMax);
+    const result = new Uint8Array(LIMITS.messageResultBytesMax);
+    const ids = ["a", "b", "c", "d"];
+    const idsOf = (messages: Message[]) => messages.map(({ id }) => id);
+    const list = (state: string) =>
+      allPages<Message>(rpc, {
+        method: "Queues.ListMessages",
+        field: "messages",
+        queue,
+        state,
+      });
+    await transact(rpc, { configureQueue: { queue, keep: KEEP } });
+    for (const id of ids) {
+      await transact(rpc, { enqueue: { queue, id, value } });
+    }
+    assertEquals(idsOf(await list("READY")), ids);
+    // One log entry hands all messages to the listener.
+    const listener = await listen(rpc, { queue, lease: 742, prefetch: 3 });
+    const running: Message[] = [];
+    while (running.length < ids.length) {
+      running.push(...(await listener.stream.expect()).messages);
+    }
+    assertEquals(idsOf(running), ids);
+    for (const message of running.slice(0, 2)) {
+      await transact(rpc, { finish: { ...listener.held(message), result } });
+    }
+    assertEquals(idsOf(await list("COMPLETED")), ["a", "b"]);
+    const kept = await watchMessage(rpc, queue, "a").next();
+    assertEquals(kept?.result?.length, result.length);
+    listener.stream.cancel();
+  },
+
+  "long errors don't make a page too large": async (
+    { cluster },
+  ) => {
+    using rpc = await Rpc.openWithDefaultLimit(cluster.addresses[0]!);
+    const queue = bytes("queue:wordy/");
+    const count = 50;
+    await transact(rpc, ...Array(count).fill({ enqueue: { queue } }));
+    const listener = await listen(rpc, { queue, lease: 743, prefetch: count });
+    // Each of these characters takes three bytes.
+    const errors = [{ message: "€".repeat(LIMITS.messageErrorCharactersMax) }];
+    const { messages } = await listener.stream.expect();
+    await Promise.all(messages.map((message) =>
+      transact(rpc, {
+        finish: { ...listener.held(message), errors, giveUp: true },
+      })
+    ));
+    listener.stream.cancel();
+    const dead = await allPages(rpc, {
+      method: "Queues.ListMessages",
+      field: "messages",
+      queue,
+      state: "DEAD",
+    });
+    assertEquals(dead.length, count);
+  },
+
+  "invalid operations of queues are refused, and change nothing": async (
     { rpcs: [rpc] },
   ) => {
     const queue = bytes("queue:invalid/");
     const schedule = { message: { queue }, name: "n" };
-    for (
-      const invalid of [
-        { enqueue: { queue: bytes("mail") } },
-        { enqueue: { queue: bytes("queue:a/\0queue:b/") } },
-        { enqueue: { queue, delayMs: -1 } },
-        { enqueue: { queue, priority: 1_000_001 } },
-        { enqueue: { queue, id: "x".repeat(256) } },
-        { enqueue: { queue, backoff: { pausesMs: [-1] } } },
-        { enqueue: { queue, keysIfUndelivered: [bytes("k")] } },
-        { changeMessages: { queue, action: "DROP" } },
-        { schedule: { ...schedule, everyMs: 1 } },
-        { schedule: { ...schedule, cron: "61 * * * *" } },
-        { schedule: { ...schedule, cron: "0 0 30 2 *" } },
+    const finish = { queue, lease: 1, id: "a", delivery: 1 };
+    const failure = { ...finish, errors: [FAILURE] };
+    const configure = (settings: object) => (
+      { configureQueue: { queue, ...settings } }
+    );
+    /** The valid operations before the invalid operation must have no effect. */
+    const refuse = (invalid: object, code: string, named: string) =>
+      assertRefused(
+        transact(
+          rpc,
+          { enqueue: { queue } },
+          configure({ isPaused: true }),
+          invalid,
+        ),
+        { code, includes: [named] },
+      );
+    const malformed: [object, string][] = [
+      [{ enqueue: { queue: bytes("mail") } }, "queue:NAME/"],
+      [{ enqueue: { queue: bytes("queue:a/\0queue:b/") } }, "zero byte"],
+      [{ enqueue: { queue, delayMs: -1 } }, "delay"],
+      [{ enqueue: { queue, priority: 1_000_001 } }, "priority"],
+      [{ enqueue: { queue, id: "x".repeat(256) } }, "id"],
+      [{ enqueue: { queue, backoff: { pausesMs: [-1] } } }, "backoff"],
+      [{ enqueue: { queue, keysIfUndelivered: [bytes("k")] } }, "Deno KV"],
+      [{ enqueue: { queue, timeoutMs: -1 } }, "time limit"],
+      [{ enqueue: { queue, rerun: true } }, "needs an id"],
+      [{ finish: { ...finish, giveUp: true } }, "need an error"],
+      [{ finish: { ...finish, retryAfterMs: 0 } }, "need an error"],
+      [{ finish: { ...failure, retryAfterMs: -1 } }, "retry"],
+      [{ finish: { ...failure, retryAfterMs: 1, giveUp: true } }, "both"],
+      [{ finish: { ...failure, result: bytes("1") } }, "no result"],
+      [configure({ queue: bytes("mail") }), "queue:NAME/"],
+      [configure({ rateLimit: { perMs: 1000 } }), "count"],
+      [configure({ rateLimit: { count: 1_000_001, perMs: 1000 } }), "count"],
+      [configure({ rateLimit: { count: 1, perMs: 9 } }), "period"],
+      [configure({ rateLimit: { count: 1, perMs: 86_400_001 } }), "period"],
+      [configure({ defaults: { priority: -1_000_001 } }), "priority"],
+      [configure({ defaults: { timeoutMs: -1 } }), "time limit"],
+      [configure({ defaults: { keepIdMs: -1 } }), "keep an id"],
+      [configure({ defaults: { backoff: { pausesMs: [-1] } } }), "backoff"],
+      [configure({ keep: { bytes: 1 } }), "time to keep"],
+      [configure({ keep: { ageMs: 1 } }), "bytes"],
+      [configure({ keep: { ...KEEP, bytes: KEEP.bytes + 1 } }), "bytes"],
+      [{ changeMessages: { queue, action: "DROP" } }, "all_through"],
+      [{ changeMessages: { queue, allThrough: -1 } }, "all_through"],
+      [{ changeMessages: { queue, action: "RUN_SCHEDULE" } }, "name"],
+      [{ schedule: { ...schedule, everyMs: 1 } }, "interval"],
+      [{ schedule: { ...schedule, cron: "61 * * * *" } }, "61"],
+      [{ schedule: { ...schedule, cron: "0 0 30 2 *" } }, "never"],
+      [
         { schedule: { ...schedule, cron: "* * * * *", timeZone: "Mars" } },
-        {
-          schedule: {
-            ...schedule,
-            cron: "* 2 * 3 0L",
-            timeZone: "Europe/Berlin",
-          },
+        "Mars",
+      ],
+      [{
+        schedule: {
+          ...schedule,
+          cron: "* 2 * 3 0L",
+          timeZone: "Europe/Berlin",
         },
-      ]
-    ) {
-      await assertRefused(transact(rpc, { enqueue: { queue } }, invalid), {
-        code: "MALFORMED",
-      });
+      }, "0L"],
+    ];
+    for (const [invalid, named] of malformed) {
+      await refuse(invalid, "MALFORMED", named);
     }
     const value = new Uint8Array(2 ** 20 + 1);
-    await assertRefused(transact(rpc, { enqueue: { queue, value } }), {
-      code: "VALUE_TOO_LARGE",
+    const progress = value.subarray(0, LIMITS.messageProgressBytesMax + 1);
+    const tooLarge: [object, string][] = [
+      [{ enqueue: { queue, value } }, "message"],
+      [{ finish: { ...finish, result: value } }, "result"],
+      [{ report: { ...finish, progress } }, "progress"],
+    ];
+    for (const [invalid, named] of tooLarge) {
+      await refuse(invalid, "VALUE_TOO_LARGE", named);
+    }
+    await refuse({ report: finish }, "MESSAGE_NOT_HELD", "doesn't hold");
+    for (const prefetch of [-1, LIMITS.listenerConcurrencyMax]) {
+      await assertRefused(listen(rpc, { queue, lease: 750, prefetch }), {
+        code: "MALFORMED",
+        includes: ["prefetch"],
+      });
+    }
+    const start = bytes("no cursor");
+    await assertRefused(rpc.call("Queues.ListMessages", { queue, start }), {
+      code: "MALFORMED",
     });
-    const { status } = await rpc.call<QueueDetails>("Queues.GetQueue", {
-      queue,
-    });
-    assertEquals(status["ready"], "0");
+    const { status, settings, listeners } = await rpc.call<QueueDetails>(
+      "Queues.GetQueue",
+      { queue },
+    );
+    assertEquals([status["ready"], settings.isPaused], ["0", false]);
+    assertEquals(listeners, []);
   },
 };
