@@ -8267,8 +8267,8 @@ export function writeReportRequest(writer: pb.Writer, message: ReportRequest): v
 
 /**
  * Changes the settings of a queue. An absent field stays as it is, and an empty message removes the
- * setting. Needs the permission to write the queue. Pausing, resuming and removing settings work
- * with a full disk or quota, too.
+ * setting. Needs the permission to write the queue. With a full disk or quota, an existing queue
+ * can still be paused and resumed, and settings can be removed.
  */
 export interface ConfigureQueueRequest {
   /** PREFIX + "queue:NAME/". */

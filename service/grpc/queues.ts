@@ -5,12 +5,18 @@
  * @module
  */
 
+import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Views } from "../../cluster/group/views.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
-import { checkQueue, readQueue } from "../../store/operations/queue.ts";
+import {
+  checkMessageId,
+  checkQueue,
+  readQueue,
+} from "../../store/operations/queue.ts";
 import { checkCount } from "../../store/operations/validate.ts";
+import { headAtCursor } from "../../store/queues/head.ts";
 import type { Key } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
@@ -74,6 +80,10 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
 
   ListMessages(request, { service }, options) {
     checkCount("limit", request.limit);
+    if (request.start !== "" && headAtCursor(request.start) === null) {
+      const text = "start must be the `next` of the previous page";
+      throw new DkvError("MALFORMED", text);
+    }
     checkCount("value_bytes_max", request.valueBytesMax ?? 0);
     return inspect(
       { service, queue: request.queue, ...options },
@@ -91,6 +101,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
 
   async *WatchMessage({ queue, id }, { service, header }, call) {
     checkQueue(queue);
+    checkMessageId(id);
     for await (const message of watchMessage({ service, queue, call }, id)) {
       yield { header: header(), message };
     }

@@ -68,6 +68,11 @@ export function checkQueue(queue: Key): void {
   );
 }
 
+/** @throws {DkvError} MALFORMED */
+export function checkMessageId(id: string): void {
+  checkBetween("bytes of an id", id.length, NAME_BYTES);
+}
+
 function checkBetween(
   what: string,
   value: number,
@@ -171,6 +176,11 @@ function add(message: api.EnqueueRequest, moreBytes = 0): Footprint {
   return all(change, { type: "useDenoKv", database });
 }
 
+/** What a result or a progress adds to a stored message: the data, its tag and its length. */
+function bytesOfNote(data: Uint8Array | undefined): number {
+  return data === undefined ? 0 : data.length + NUMBER_BYTES_MAX;
+}
+
 function charactersOf(errors: readonly api.Failure[]): number {
   return errors.reduce(
     (sum, { name, message, stack }) =>
@@ -192,7 +202,7 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
     const { queue, value, id, orderKey, keysIfUndelivered: keys } = request;
     checkQueue(queue);
     checkSize("message", value, LIMITS.messageBytesMax);
-    checkBetween("bytes of an id", id.length, NAME_BYTES);
+    checkMessageId(id);
     checkBetween("bytes of an order key", orderKey.length, NAME_BYTES);
     const { traceParent = "" } = request;
     checkBetween("bytes of a trace parent", traceParent.length, NAME_BYTES);
@@ -247,7 +257,7 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
   footprint(request) {
     const { queue, id, errors, result } = request;
     if (errors.length === 0) {
-      const addedBytes = result?.length ?? 0;
+      const addedBytes = bytesOfNote(result);
       return { type: "useQueue", queue, addedBytes, completes: request };
     }
     const errorBytes = CHARACTER_BYTES_MAX * charactersOf(errors) +
@@ -275,7 +285,7 @@ export const REPORT: OperationDefinition<api.ReportRequest> = {
     type: "useQueue",
     queue: request.queue,
     addedBytes: 0,
-    optionalBytes: request.progress?.length ?? 0,
+    optionalBytes: bytesOfNote(request.progress),
     holds: request,
   }),
 
@@ -316,19 +326,30 @@ export const CONFIGURE_QUEUE: OperationDefinition<api.ConfigureQueueRequest> = {
   },
 
   // An operator must be able to pause a queue, and to stop keeping its messages, on a full disk.
-  footprint({ queue, rateLimit, defaults, keep }) {
+  footprint({ queue, isPaused, rateLimit, defaults, keep }) {
     if (setsRateLimit(rateLimit) || setsDefaults(defaults) || setsKeep(keep)) {
       const addedBytes = queue.length + SETTINGS_BYTES_MAX;
       return { type: "useQueue", queue, addedBytes, addedKeys: 1 };
     }
-    return use(queue);
+    // Pausing and resuming in turns adds history for ever. It is enough to limit the pauses.
+    return isPaused ? useAgain(queue) : use(queue);
   },
 
-  apply: (request, execution) =>
-    execution.changeQueues(
+  apply(request, execution) {
+    const { queue, isPaused } = request;
+    const { queues } = execution;
+    // No quota limits a pause, so pausing ever new names would add keys without a limit.
+    if (isPaused && queues.writer.isFull && !queues.exists(queue)) {
+      const text = `The disk or the quota is full, so the queue ${
+        printable(queue)
+      } can't be paused before it exists`;
+      return errorResult("QUOTA_EXCEEDED", text);
+    }
+    return execution.changeQueues(
       { type: "configureQueue", count: 0 },
-      (queues) => ({ count: Number(queues.configure(request)) }),
-    ),
+      () => ({ count: Number(queues.configure(request)) }),
+    );
+  },
 };
 
 export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {

@@ -18,6 +18,7 @@ import type {
 } from "../../proto/generated/kvstore.ts";
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
+import type { Key } from "../range.ts";
 import type { StoreState } from "../rows.ts";
 import { changeMessages } from "./change_messages.ts";
 import { QueueChanges } from "./changes.ts";
@@ -73,6 +74,12 @@ export class Queues {
     const messages = this.messages = new Messages({ ...parts, changes, kept });
     this.listeners = new Listeners({ ...parts, changes, messages });
     this.schedules = new Schedules({ ...parts, changes, messages });
+  }
+
+  /** True if a queue has a message, a listener, a schedule or a setting. */
+  exists(name: Key): boolean {
+    const queue = this.#index.queue(name);
+    return queue !== undefined && !this.#isUnused(queue);
   }
 
   /** Cancels, drops or retries messages, or lets a schedule occur now. */

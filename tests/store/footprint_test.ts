@@ -72,6 +72,7 @@ const LARGE_BYTES = 3 * RECORD_BYTES_MAX;
 
 const DENO_KV_QUEUE = denoKvQueuePath("d");
 const QUEUES = ["queue:jobs/", DENO_KV_QUEUE];
+const KEEP = { ageMs: 1000, bytes: 4 * LARGE_BYTES };
 const LONG_NAME = "n".repeat(LIMITS.messageIdBytesMax);
 
 const { constant, constantFrom, record } = fc;
@@ -88,6 +89,9 @@ const value = constantFrom("", "1", "7".repeat(LARGE_BYTES), "1}", ...RECORDS)
 const lease = constantFrom(1n, 2n);
 const queue = constantFrom(...QUEUES);
 const name = constantFrom("", "a", LONG_NAME);
+const backoff = record({
+  pausesMs: constantFrom([], [], [0], [15], Array(100).fill(0)),
+});
 const message = record({
   queue,
   value,
@@ -95,13 +99,14 @@ const message = record({
   orderKey: name,
   traceParent: name,
   delayMs: constantFrom(0, 0, 15),
-  backoff: record({
-    pausesMs: constantFrom([], [], [0], [15], Array(100).fill(0)),
-  }),
+  backoff: fc.option(backoff, { freq: 8 }),
+  timeoutMs: constantFrom(undefined, undefined, 15),
+  rerun: fc.boolean(),
   keysIfUndelivered: constantFrom([], ["x", "y", "z".repeat(2048)], ["x", "y"]),
 }).map(({ queue, keysIfUndelivered: keys, ...rest }) =>
   enqueue(queue, {
     ...rest,
+    rerun: rest.rerun && rest.id !== "",
     keysIfUndelivered: queue === DENO_KV_QUEUE ? keys : [],
   })
 );
@@ -111,6 +116,14 @@ const failure = record({
   message: errorText,
   stack: errorText,
 });
+/** The fields of `finish` and `report` that `withHeldMessages` replaces with a running message. */
+const held = { queue, lease, id: constant(""), delivery: constant(0) };
+const progress = constantFrom(
+  undefined,
+  new Uint8Array(1),
+  new Uint8Array(LIMITS.messageProgressBytesMax),
+);
+const scheduleName = constantFrom("s", "s".repeat(LIMITS.scheduleNameBytesMax));
 const v8Value = constantFrom(1n, 2n ** 4000n).map((number) => ({
   encoding: "v8" as const,
   data: new Uint8Array(serialize(number)),
@@ -124,32 +137,51 @@ type Kinds<Some extends { type: string }> = {
 
 /** The compiler rejects an operation that has no line here. */
 const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
-  changeMessages: record({
-    type: constant("changeMessages"),
-    queue,
-    action: constantFrom("cancel", "drop", "retry"),
-    id: constant(""),
-    allThrough: constant(2 ** 40),
-  }),
+  changeMessages: fc.oneof(
+    record({
+      type: constant("changeMessages"),
+      queue,
+      action: constantFrom("cancel", "drop", "retry"),
+      id: constant(""),
+      allThrough: constant(2 ** 40),
+    }),
+    record({
+      type: constant("changeMessages"),
+      queue,
+      action: constant("runSchedule"),
+      id: scheduleName,
+      allThrough: constant(0),
+    }),
+  ),
   configureQueue: record({
     type: constant("configureQueue"),
     queue,
-    isPaused: fc.boolean(),
-    rateLimit: constant(null),
-    defaults: constant(null),
-    keep: constant(null),
+    isPaused: constantFrom(undefined, false, false, true),
+    rateLimit: constantFrom(null, null, { count: 0, perMs: 0 }, {
+      count: 2,
+      perMs: 100,
+    }),
+    defaults: fc.option(record({ backoff: fc.option(backoff) }), { freq: 2 }),
+    keep: constantFrom(null, { ageMs: 0, bytes: 0 }, KEEP, KEEP),
   }),
   delete: deletions(range),
   enqueue: message,
-  // `withHeldMessages` fills in a message that the listener holds.
-  finish: record({
-    type: constant("finish"),
-    queue,
-    lease,
-    id: constant(""),
-    delivery: constant(0),
-    errors: fc.array(failure, { maxLength: 2 }),
-  }),
+  finish: fc.oneof(
+    record({
+      type: constant("finish"),
+      ...held,
+      errors: constant([]),
+      result: fc.option(value, { nil: undefined, freq: 2 }),
+    }),
+    fc.tuple(
+      record({
+        type: constant("finish" as const),
+        ...held,
+        errors: fc.array(failure, { minLength: 1, maxLength: 2 }),
+      }),
+      constantFrom({}, {}, { giveUp: true }, { retryAfterMs: 15 }),
+    ).map(([failed, choice]) => ({ ...failed, ...choice })),
+  ),
   get: key.map(get),
   list: constant(list()),
   modify: fc.tuple(
@@ -178,16 +210,10 @@ const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
   ),
   range: rangeReads(range, fc.nat(2)),
   rename: record({ type: constant("rename"), from: key, to: key }),
-  report: record({
-    type: constant("report"),
-    queue,
-    lease,
-    id: constant(""),
-    delivery: constant(0),
-  }),
+  report: record({ type: constant("report"), ...held, progress }),
   schedule: fc.tuple(
     message,
-    constantFrom("s", "s".repeat(LIMITS.scheduleNameBytesMax)),
+    scheduleName,
     constantFrom(
       { everyMs: 0, cron: "" },
       { everyMs: LIMITS.scheduleEveryMsMin, cron: "" },
@@ -195,7 +221,7 @@ const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
     ),
   ).map(([message, name, timing]) => ({
     type: "schedule",
-    message: { ...message, id: "", delayMs: 0 },
+    message: { ...message, id: "", delayMs: 0, rerun: false },
     name,
     timeZone: "",
     pileUp: true,
@@ -285,6 +311,7 @@ const COMMANDS: Kinds<Request> = {
       lease,
       ttlMs: constant(1000),
       concurrency: constant(2),
+      prefetch: constantFrom(0, 2),
       holder: name,
     }),
   }),
@@ -326,11 +353,15 @@ const request = fc.oneof(
   ...Object.values(OPERATIONS).map((kind) =>
     kind.map((operation) => transact(operation))
   ),
-  // A job only fails after an enqueue and a listen, so these three come more often.
+  // A job only reports or ends after an enqueue and a listen, so these requests come more often.
   { weight: 3, arbitrary: COMMANDS.listen },
   {
-    weight: 12,
-    arbitrary: fc.oneof(OPERATIONS.enqueue, OPERATIONS.finish)
+    weight: 18,
+    arbitrary: fc.oneof(
+      OPERATIONS.enqueue,
+      OPERATIONS.finish,
+      OPERATIONS.report,
+    )
       .map((operation) => transact(operation)),
   },
 );
@@ -353,13 +384,20 @@ function withHeldMessages(request: Request, store: Store): Request {
 
 // ---------------------------------------------------------------- weighing
 
-/** Lists the bodies and the notes of messages that are written. */
+/**
+ * Lists the bodies and the notes of messages that are written. A note replaces the message's
+ * previous note and leaves no history, so only its growth counts.
+ */
 class MeteredMessageRows extends FakeMessageRows {
   written: { part: MessagePart; bytes: number }[] = [];
+  readonly #noteBytes = new Map<number, number>();
 
   override putPart(number: number, part: MessagePart, data: Uint8Array): void {
     super.putPart(number, part, data);
-    if (data.length > 0) this.written.push({ part, bytes: data.length });
+    const replacedBytes = part === "note" ? this.#noteBytes.get(number) : 0;
+    if (part === "note") this.#noteBytes.set(number, data.length);
+    const bytes = data.length - (replacedBytes ?? 0);
+    if (bytes > 0) this.written.push({ part, bytes });
   }
 }
 
@@ -687,6 +725,21 @@ Deno.test("footprints: without room, listeners are limited, but a backlog gets i
   assertEquals(accepted(many.map((at) => listen(`own${at}`, at))), 999);
   assertEquals(accepted(many.map((at) => listen("backlog", 2000 + at))), 2);
   assertEquals(accepted([listen("own1", 1)]), 1, "A listener reconnects");
+});
+
+Deno.test("footprints: without room, a queue can be paused and resumed, but pausing creates no queue", () => {
+  const weighed = new WeighedStore();
+  weighed.apply([transact(enqueue("queue:old/"))], false);
+  const unset = { rateLimit: null, defaults: null, keep: null };
+  const configure = (queue: string, isPaused: boolean) =>
+    transact({ type: "configureQueue", queue, isPaused, ...unset });
+  const requests = ["queue:old/", "queue:new/"]
+    .flatMap((queue) => [configure(queue, true), configure(queue, false)]);
+  assertEquals(
+    weighed.apply(requests, true).outcomes,
+    ["ok", "ok", "QUOTA_EXCEEDED", "ok"],
+  );
+  assertEquals([...weighed.store.queues.names()], ["queue:old/"]);
 });
 
 Deno.test("footprints: without room, unconfirmed results take little space, and clients go on", () => {

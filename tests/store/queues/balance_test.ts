@@ -7,6 +7,7 @@ import type {
   Operation,
 } from "../../../proto/generated/kvstore.ts";
 import type { Store } from "../../../store.ts";
+import { ANONYMOUS } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
 import {
@@ -114,6 +115,44 @@ Deno.test("balance: only a message that is sure to go pays, and only once", () =
   assertEquals(outcome(applyOne(store, request)), "ok");
   assertEquals(paid(store, request), "");
   assertEquals(outcome(applyOne(store, request)), "MESSAGE_NOT_HELD");
+});
+
+Deno.test("balance: a result weighs like a value, unless the queue drops it", () => {
+  const store = holding({ value });
+  const withResult = (length: number) =>
+    transact({ ...completions(store)[0]!, result: new Uint8Array(length) });
+  assertEquals(paid(store, withResult(1500)), "keys bytes");
+  const keep = { ageMs: 1000, bytes: 10_000 };
+  const settings = { queue, rateLimit: null, defaults: null, keep };
+  applyOne(store, transact({ type: "configureQueue", ...settings }));
+  assertEquals(paid(store, withResult(1000)), "keys bytes");
+  assertEquals(paid(store, withResult(1500)), "keys");
+});
+
+Deno.test("balance: a message pays for one transaction of its job, and then only for its completion", () => {
+  const store = holding({ value });
+  const finish = completions(store)[0]!;
+  const { id, delivery } = finish;
+  const report: Operation = { type: "report", queue, lease, id, delivery };
+  const applyWithoutRoom = (request: Request) => {
+    const commands = [
+      { origin: 1, id: 1, caller: ANONYMOUS, writeId: null, request },
+    ];
+    const batch = { timeMs: store.timeMs, commands, isFull: true };
+    store.apply({ index: store.appliedIndex + 1, term: 1, batch });
+  };
+  const step = transact(report, sized("a", 1000));
+  assertEquals(paid(store, transact(report, sized("a", 1500))), "keys");
+  assertEquals(paid(store, transact(report, enqueue(queue))), "bytes");
+  // Neither a write that had room nor a report without a write uses up the allowance.
+  applyOne(store, transact(report, put("b")));
+  applyWithoutRoom(transact(report));
+  assertEquals(paid(store, step), "keys bytes");
+  applyWithoutRoom(step);
+  assertEquals(paid(store, step), "");
+  const last = transact(report, finish, sized("c", 1000));
+  assertEquals(paid(store, last), "keys bytes");
+  assertEquals(paid(store, transact(finish, enqueue(queue))), "bytes");
 });
 
 Deno.test("balance: jobs that enqueue their successors can't go on for ever", () => {
