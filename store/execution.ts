@@ -24,6 +24,7 @@ import {
   accessesOf,
   findDuplicateWrite,
   type Footprint,
+  hasAccess,
   type Scan,
   scanOf,
   type Selection,
@@ -154,6 +155,7 @@ export class Execution {
       }`;
       return errorResult("DUPLICATE_KEY", text);
     }
+    if (!hasAccess(footprint, "compare")) return null;
     let keys = 0;
     let values = 0;
     for (const access of accessesOf(footprint)) {

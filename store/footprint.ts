@@ -202,6 +202,17 @@ export function someOf(
   return findIn(footprint, (access) => test(access) || null) !== null;
 }
 
+/**
+ * True if any branch has an access of this type. Unlike {@linkcode someOf}, it allocates nothing.
+ */
+export function hasAccess(footprint: Footprint, type: Access["type"]): boolean {
+  if (footprint.type !== "all" && footprint.type !== "either") {
+    return footprint.type === type;
+  }
+  for (const part of footprint.parts) if (hasAccess(part, type)) return true;
+  return false;
+}
+
 /** The accesses of all branches, in order. */
 export function accessesOf(footprint: Footprint): Access[] {
   const accesses: Access[] = [];
@@ -288,6 +299,8 @@ interface Writes {
  * the same keys, because only one branch runs.
  */
 export function findDuplicateWrite(footprint: Footprint): Key | null {
+  // Saves the sets for a transaction that stores no key, such as an enqueue.
+  if (!hasAccess(footprint, "store")) return null;
   return addWrites(footprint, { keys: new Set(), deletes: [] });
 }
 

@@ -103,6 +103,13 @@ const OPERATION_OVERHEAD_BYTES = 16;
 export function resultBytes(result: Result | OperationResult): number {
   // A shortcut for the most common result, a put without a previous entry.
   if (result.type === "put" && result.previous === null) return 0;
+  // Shortcuts for the results that every job of a queue has.
+  if (result.type === "enqueue" || result.type === "finish") return 0;
+  if (result.type === "transact") {
+    let bytes = OPERATION_OVERHEAD_BYTES * result.results.length;
+    for (const inner of result.results) bytes += resultBytes(inner);
+    return bytes;
+  }
   if (result.type === "query") {
     const { entries, positions } = result;
     return positions.reduce(

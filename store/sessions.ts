@@ -61,6 +61,18 @@ function memoryBytes(result: Result): number {
   return 64 + 2 * resultBytes(result);
 }
 
+/**
+ * True for the result of a transaction that only enqueues and finishes messages. It has no views of
+ * larger buffers, so a session needn't copy it.
+ */
+function isOfJobs(result: Result): boolean {
+  return result.type === "transact" && result.results.every(isOfJob);
+}
+
+function isOfJob({ type }: { type: string }): boolean {
+  return type === "enqueue" || type === "finish";
+}
+
 /** The highest sequence number of a write. */
 export const SEQUENCE_MAX = 2 ** 52 - 1;
 /**
@@ -373,7 +385,9 @@ export class Sessions {
   #toKeep(result: Result): Result {
     const bytes = resultBytes(result);
     if (bytes === 0) return result;
-    if (bytes <= REMEMBERED_BYTES_MAX) return copyResult(result);
+    if (bytes <= REMEMBERED_BYTES_MAX) {
+      return isOfJobs(result) ? result : copyResult(result);
+    }
     const kept = copyResult(result, withoutValue);
     const roomBytes = this.#bytesMax / 2 - this.#bytes;
     const fits = resultBytes(kept) <= REMEMBERED_BYTES_MAX ||

@@ -230,5 +230,7 @@ function makeChange(
 function finish(result: OperationResult, execution: Execution): Result {
   if (!execution.finishQueues()) return result as Result;
   const revision = Math.min(execution.revision, execution.mvcc.revision);
-  return atRevision(result, revision) as Result;
+  // Most operations on queues write no key, so the result has the right revision already.
+  const isCurrent = result.type === "transact" && result.revision === revision;
+  return (isCurrent ? result : atRevision(result, revision)) as Result;
 }

@@ -161,13 +161,9 @@ function checkBranches(
   const { compares, then, else: otherwise } = request;
   refuseWriteId(request);
   if (depth > DEPTH_MAX) throw tooMany("nested transactions", depth, DEPTH_MAX);
-  const lists = { compares, then, else: otherwise };
-  for (const [name, { length }] of Object.entries(lists)) {
-    if (length <= max) continue;
-    // The client library turns each read of a transaction's function into a compare.
-    const what = name === "compares" ? "reads and checks" : "operations";
-    throw tooMany(`${what} in a transaction (\`${name}\`)`, length, max);
-  }
+  checkLength("compares", compares, max);
+  checkLength("then", then, max);
+  checkLength("else", otherwise, max);
   compares.forEach(checkCompare);
   const left = max - Math.max(compares.length, then.length, otherwise.length);
   let total = compares.length + then.length + otherwise.length;
@@ -194,6 +190,17 @@ function checkBranches(
       });}
   }
   return total;
+}
+
+function checkLength(
+  name: "compares" | "then" | "else",
+  { length }: readonly unknown[],
+  max: number,
+): void {
+  if (length <= max) return;
+  // The client library turns each read of a transaction's function into a compare.
+  const what = name === "compares" ? "reads and checks" : "operations";
+  throw tooMany(`${what} in a transaction (\`${name}\`)`, length, max);
 }
 
 function tooMany(what: string, count: number, max: number): DkvError {

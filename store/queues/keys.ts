@@ -67,9 +67,19 @@ export function rangeWith(prefix: Key): { start: Key; end: Key } {
   return { start: prefix, end: prefixEnd(prefix) };
 }
 
+/**
+ * The last result of {@linkcode listenerOf}. A listener finishes many messages in a row, and
+ * converting its lease again for each of them would be slow.
+ */
+let lastListener = { lease: 0n, name: "0".repeat(LEASE_DIGITS) };
+
 /** The name of a listener in the keys of its queue: the id of its lease, in base 36. */
 export function listenerOf(lease: bigint): string {
-  return BigInt.asUintN(64, lease).toString(36).padStart(LEASE_DIGITS, "0");
+  if (lease !== lastListener.lease) {
+    const digits = BigInt.asUintN(64, lease).toString(36);
+    lastListener = { lease, name: digits.padStart(LEASE_DIGITS, "0") };
+  }
+  return lastListener.name;
 }
 
 /** The records of the first `limit` keys of a range that exist now. */

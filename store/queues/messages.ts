@@ -94,6 +94,8 @@ export class Messages {
   readonly #changes: QueueChanges;
   readonly #kept: KeptMessages;
   readonly #settings: MessagesNeeds["settings"];
+  /** The time with which generated ids begin. All messages of a log entry share it. */
+  #idTime = { ms: 0, text: "0" };
 
   constructor(parts: MessagesNeeds) {
     this.#index = parts.index;
@@ -182,8 +184,11 @@ export class Messages {
    * group. With the time, the ids also differ between shards and clusters.
    */
   #generateId(queue: QueueIndex, number: number): string {
-    let id = this.#writer.nowMs.toString(36) +
-      number.toString(36).padStart(ID_DIGITS, "0");
+    const { nowMs } = this.#writer;
+    if (this.#idTime.ms !== nowMs) {
+      this.#idTime = { ms: nowMs, text: nowMs.toString(36) };
+    }
+    let id = this.#idTime.text + number.toString(36).padStart(ID_DIGITS, "0");
     while (queue.find(id) !== undefined) id += "0";
     return id;
   }
