@@ -552,14 +552,22 @@ export function definitionOf<Type extends OperationType>(
   return OPERATIONS[type as OfferedType] as unknown as Definition<Type>;
 }
 
+/** All fields of each type of operation. Building them for each check would be slow. */
+const FIELDS = new Map<string, OptionKinds<Record<string, unknown>>>(
+  Object.entries(OPERATIONS).map((
+    [type, { fields }],
+  ) => [type, { type: "text", ...fields }]),
+);
+
 export function checkOperation(operation: Operation): void {
   checkArgument("operation", { kind: "object", value: operation });
   const { type } = operation;
-  if (!Object.hasOwn(OPERATIONS, type)) {
+  const fields = FIELDS.get(type);
+  if (fields === undefined) {
     const types = Object.keys(OPERATIONS).join(", ");
     throw new TypeError(`type must be one of ${types}, not ${describe(type)}`);
   }
-  checkOptions(operation, { type: "text", ...OPERATIONS[type].fields });
+  checkOptions(operation, fields);
   definitionOf(operation).check(operation);
 }
 

@@ -77,8 +77,8 @@ export class ListenerSession {
   readonly #options: SessionOptions;
   /** Aborted when the lease is lost or given up, so that other listeners get the held messages. */
   readonly #lost = new AbortController();
-  /** The messages that have arrived and aren't finished, by {@linkcode deliveryOf}. */
-  readonly #held = new Map<string, Held>();
+  /** The messages that have arrived and aren't finished, by their `delivery`. */
+  readonly #held = new Map<number, Held>();
   /** The held messages whose handler hasn't started, such as the prefetched messages. */
   readonly #waiting: Held[] = [];
   /** The held messages that wait because the store has refused a call of their handler. */
@@ -133,10 +133,9 @@ export class ListenerSession {
     return (messages) => {
       const arrivedMs = performance.now();
       for (const message of messages) {
-        const name = deliveryOf(message);
-        if (known.has(name)) continue;
+        if (known.has(message.delivery)) continue;
         const held = { message, arrivedMs, run: null };
-        this.#held.set(name, held);
+        this.#held.set(message.delivery, held);
         this.#waiting.push(held);
         this.isIdle = false;
       }
@@ -165,14 +164,15 @@ export class ListenerSession {
   /** Forgets the messages for which no handler is running. Call it once the session is closed. */
   dropUnstarted(): void {
     const unstarted = [...this.#waiting.splice(0), ...this.#refused.close()];
-    for (const { message } of unstarted) this.#held.delete(deliveryOf(message));
+    for (const { message } of unstarted) this.#held.delete(message.delivery);
   }
 
   async #handle(held: Held, nowMs: number): Promise<void> {
     const { queue, handler, onHandlerEnd, onHandlerError } = this.#options;
     const delivered = held.message;
     const { id, delivery, timeoutMs } = delivered;
-    const name = { queue, lease: this.leaseId, id, delivery };
+    const lease = this.leaseId;
+    const name = { queue, lease, id, delivery };
     const run = new HandlerRun(this.#requests, { name, holder: this });
     // The handler gets a copy of the value: it may change these bytes, and then run again.
     const value = new Uint8Array(delivered.value);
@@ -193,7 +193,14 @@ export class ListenerSession {
       if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
     }
     this.lease?.renewIfLate();
-    const finish: Finish = { type: "finish", ...name, errors: [] };
+    const finish: Finish = {
+      type: "finish",
+      queue,
+      lease,
+      id,
+      delivery,
+      errors: [],
+    };
     if (run.hasCompleted || this.isLost) this.#end(held, null);
     else if (thrown === null && !run.isInterrupted) this.#end(held, finish);
     else {
@@ -230,8 +237,8 @@ export class ListenerSession {
     else this.#finishes.add(finish);
   }
 
-  #forget(message: Pick<api.QueueMessage, "id" | "delivery">): void {
-    this.#held.delete(deliveryOf(message));
+  #forget(message: Pick<api.QueueMessage, "delivery">): void {
+    this.#held.delete(message.delivery);
     this.#options.onChange();
   }
 
@@ -261,10 +268,4 @@ function kindOfEnd(run: HandlerRun, error: unknown): FailureKind {
   const isVerdict = run.isTimedOut || error instanceof GiveUpError ||
     error instanceof RetryAfterError;
   return isVerdict ? "fault" : failureKindOf(error);
-}
-
-function deliveryOf(
-  { delivery, id }: Pick<api.QueueMessage, "id" | "delivery">,
-): string {
-  return `${delivery} ${id}`;
 }

@@ -10,6 +10,8 @@ import type { Key, Value } from "../keys.ts";
 import { toInt32, toTtlMs } from "../transport/messages.ts";
 import { inspect } from "../transport/runtime.ts";
 
+const DECODER = new TextDecoder("utf-8", { ignoreBOM: true });
+
 /**
  * When a message is delivered, and how often it is retried. {@linkcode Queue.configure} can change
  * the defaults of `keepIdMs`, `priority`, `backoffMs` and `timeLimitMs` for a queue.
@@ -174,7 +176,7 @@ export class QueueMessage {
   text(part: MessagePart = "value"): string {
     checkArgument("part", { kind: "part", value: part });
     const bytes = this[part] ?? undefined;
-    return new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes);
+    return DECODER.decode(bytes);
   }
 
   /**
