@@ -161,7 +161,7 @@ const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
       count: 2,
       perMs: 100,
     }),
-    defaults: fc.option(record({ backoff: fc.option(backoff) }), { freq: 2 }),
+    defaults: fc.oneof(constant(null), record({ backoff: fc.option(backoff) })),
     keep: constantFrom(null, { ageMs: 0, bytes: 0 }, KEEP, KEEP),
   }),
   delete: deletions(range),
