@@ -295,6 +295,8 @@ export class QueueListener implements AsyncDisposable {
       concurrency: toInt32(concurrency),
       prefetch: prefetch === 0 ? undefined : toInt32(prefetch),
       holder: holderName(),
+      // The first session of a listener begins with `start`, and each later one after a wait.
+      wasWoken: session?.lease === null && this.#starting === null || undefined,
     }));
     call.end();
     return promise;

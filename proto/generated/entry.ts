@@ -3951,6 +3951,11 @@ export interface QueueState {
   readonly quickUntilMs: number;
   /** When the store must try again to deliver messages, even if no command arrives; 0 for never. */
   readonly wakeAtMs: number;
+  /**
+   * Until this time, idle listeners that a message has woken may still be on their way, and only
+   * listeners without a message get one.
+   */
+  readonly gatheringUntilMs: number;
 }
 
 export function readQueueState(reader: pb.Reader): QueueState {
@@ -3964,6 +3969,7 @@ export function readQueueState(reader: pb.Reader): QueueState {
   let $drainingSinceMs: QueueState["drainingSinceMs"] = 0;
   let $quickUntilMs: QueueState["quickUntilMs"] = 0;
   let $wakeAtMs: QueueState["wakeAtMs"] = 0;
+  let $gatheringUntilMs: QueueState["gatheringUntilMs"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4026,10 +4032,14 @@ export function readQueueState(reader: pb.Reader): QueueState {
         $wakeAtMs = reader.int64("wakeAtMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
+      case 88: {
+        $gatheringUntilMs = reader.int64("gatheringUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
     }
   }
-  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs };
+  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs, gatheringUntilMs: $gatheringUntilMs };
 }
 
 export function writeQueueState(writer: pb.Writer, message: QueueState): void {
@@ -4070,6 +4080,9 @@ export function writeQueueState(writer: pb.Writer, message: QueueState): void {
   }
   if (message.wakeAtMs !== 0) {
     writer.int64(10, message.wakeAtMs);
+  }
+  if (message.gatheringUntilMs !== 0) {
+    writer.int64(11, message.gatheringUntilMs);
   }
 }
 

@@ -8920,6 +8920,12 @@ export interface ListenRequest {
    * a timeout, and messages of a queue with a rate limit, are never handed out ahead.
    */
   readonly prefetch?: number | undefined;
+  /**
+   * Set it in the first call after a call with the lease 0 has ended. Other listeners may have been
+   * woken by the same messages. So for 200 ms, the store hands messages only to listeners that hold
+   * none, unless the jobs are quick. Otherwise, the fastest listener would take a whole burst.
+   */
+  readonly wasWoken?: boolean | undefined;
 }
 
 export function readListenRequest(reader: pb.Reader): ListenRequest {
@@ -8929,6 +8935,7 @@ export function readListenRequest(reader: pb.Reader): ListenRequest {
   let $concurrency: ListenRequest["concurrency"] = 0;
   let $holder: ListenRequest["holder"] = "";
   let $prefetch: ListenRequest["prefetch"];
+  let $wasWoken: ListenRequest["wasWoken"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8955,10 +8962,14 @@ export function readListenRequest(reader: pb.Reader): ListenRequest {
         $prefetch = reader.int64("prefetch");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $wasWoken = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder, prefetch: $prefetch };
+  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder, prefetch: $prefetch, wasWoken: $wasWoken };
 }
 
 export function writeListenRequest(writer: pb.Writer, message: ListenRequest): void {
@@ -8979,6 +8990,9 @@ export function writeListenRequest(writer: pb.Writer, message: ListenRequest): v
   }
   if (message.prefetch !== undefined) {
     writer.int64(6, message.prefetch);
+  }
+  if (message.wasWoken !== undefined) {
+    writer.boolean(7, message.wasWoken);
   }
 }
 

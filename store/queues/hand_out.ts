@@ -45,6 +45,12 @@ const QUICK_FOR_MS = 100;
  * quick jobs.
  */
 const QUICK_BATCHES = 2;
+/**
+ * The listeners of an idle queue leave it, and all return when a message arrives. For this long
+ * after the first has returned, only listeners without a message get one. Otherwise, the first
+ * listener would take as much of a burst as it can hold, and the others would find nothing.
+ */
+const GATHER_MS = 200;
 
 export interface HandOutInput {
   /**
@@ -83,6 +89,23 @@ export function noteCompletion(
 ): void {
   const isQuick = nowMs - head.deliveredAtMs < QUICK_JOB_MS;
   queue.state.quickUntilMs = isQuick ? nowMs + QUICK_FOR_MS : 0;
+}
+
+/** Notes in `queue.state` that an idle listener has returned, so that others may soon follow. */
+export function noteWokenListener({ state }: QueueIndex, nowMs: number): void {
+  if (isWithin(state.gatheringUntilMs, { nowMs, spanMs: GATHER_MS })) return;
+  state.gatheringUntilMs = nowMs + GATHER_MS;
+}
+
+/**
+ * True during the `spanMs` before the Unix time `endMs`. An end that is further away was set before
+ * the clocks were set back, and doesn't count.
+ */
+function isWithin(
+  endMs: number,
+  { nowMs, spanMs }: { nowMs: number; spanMs: number },
+): boolean {
+  return nowMs < endMs && endMs - nowMs <= spanMs;
 }
 
 /**
@@ -159,9 +182,14 @@ class Plan {
   assign(countMax: number): Assignment[] {
     const { state, listeners } = this.#queue;
     if (this.#nextSuspect === undefined) state.drainingSinceMs = 0;
-    const batchSize = this.#areJobsQuick
-      ? Math.ceil(countMax / QUICK_BATCHES)
-      : 1;
+    const nowMs = this.#nowMs;
+    const areJobsQuick = isWithin(state.quickUntilMs, {
+      nowMs,
+      spanMs: QUICK_FOR_MS,
+    });
+    const isGathering = !areJobsQuick &&
+      isWithin(state.gatheringUntilMs, { nowMs, spanMs: GATHER_MS });
+    const batchSize = areJobsQuick ? Math.ceil(countMax / QUICK_BATCHES) : 1;
     for (let left; (left = countMax - this.#assignments.length) > 0;) {
       const head = firstReady(this.#nextUnsuspected, this.#nextSuspect);
       if (head === undefined) break;
@@ -170,16 +198,15 @@ class Plan {
           ? listeners.leastBusy("prefetch", this.#firstRank)
           : undefined);
       if (listener === undefined) break;
+      if (isGathering && listener.held > 0) {
+        const { wakeAtMs, gatheringUntilMs } = state;
+        state.wakeAtMs = Math.min(wakeAtMs || Infinity, gatheringUntilMs);
+        break;
+      }
       if (head === this.#nextSuspect) this.#placeSuspect(listener);
       else this.#assignBatch(listener, Math.min(batchSize, left));
     }
     return this.#assignments;
-  }
-
-  get #areJobsQuick(): boolean {
-    // More time than `QUICK_FOR_MS` can only be left if the clocks were set back.
-    const leftMs = this.#queue.state.quickUntilMs - this.#nowMs;
-    return leftMs > 0 && leftMs <= QUICK_FOR_MS;
   }
 
   /**

@@ -26,6 +26,7 @@ import type { Delivery } from "../footprint.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import type { QueueChanges } from "./changes.ts";
+import { noteWokenListener } from "./hand_out.ts";
 import { compareTexts } from "./head.ts";
 import {
   baseOf,
@@ -75,7 +76,7 @@ export function heldMessage(
   { lease, id, delivery }: Delivery,
 ): Head | undefined {
   const head = queue?.find(id);
-  if (head?.delivery !== delivery) return undefined;
+  if (head?.state !== "running" || head.delivery !== delivery) return undefined;
   return head.holder === listenerOf(lease) ? head : undefined;
 }
 
@@ -126,7 +127,9 @@ export class Listeners {
     const { lease, concurrency, prefetch = 0, holder } = request;
     const since = this.#index.nextSequence();
     const stored = { concurrency, prefetch, holder, stream, since };
-    this.#put(this.#changes.open(request.queue), lease, stored);
+    const queue = this.#changes.open(request.queue);
+    this.#put(queue, lease, stored);
+    if (request.wasWoken) noteWokenListener(queue, this.#writer.nowMs);
   }
 
   /**

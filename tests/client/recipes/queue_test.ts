@@ -367,19 +367,24 @@ clientSteps("queue", {
     }
   },
 
-  "an idle listener gives up its lease, and still gets the next message":
+  "an idle listener gives up its lease, and returns without taking a whole burst at once":
     async (
       kv,
     ) => {
       const queue = kv.prefix("idle/").queue("rare");
-      const got = Promise.withResolvers<unknown>();
-      await using _ = await queue.listen(got.resolve, { leaseTtlMs: 1000 });
+      const timesMs: number[] = [];
+      const gotBoth = Promise.withResolvers<void>();
+      await using _ = await queue.listen(({ deliveredAtMs }) => {
+        if (timesMs.push(deliveredAtMs!) === 2) gotBoth.resolve();
+        return gotBoth.promise;
+      }, { leaseTtlMs: 1000, concurrency: 2 });
       await eventually(
         "the queue has no listener",
         async () => (await kv.prefix("idle/").queues().next()).done,
       );
-      await queue.enqueue("");
-      await got.promise;
+      await kv.atomic().enqueue(queue, "").enqueue(queue, "").commit();
+      await gotBoth.promise;
+      assert(timesMs[1]! > timesMs[0]!, "Both came in one log entry");
     },
 
   "a stop with a timeout gives the message to another listener, and fences its handler":
