@@ -263,6 +263,10 @@ const DAMAGES = [
   "UPDATE state SET data = replace(data, '1', '3')",
 ] as const;
 
+/** In a file with messages of queues, the value of a message stands in for the first kind. */
+const MESSAGE_DAMAGE =
+  "UPDATE message_body SET data = CAST(x'7f' || data AS BLOB) WHERE number = (SELECT max(number) FROM message_body)";
+
 function edited(
   rows: Uint8Array,
   edit: (db: DatabaseSync) => void,
@@ -282,7 +286,11 @@ export function damageRows(rows: Uint8Array, random: Random): Uint8Array {
   const kind = DAMAGES[random.below(2 * DAMAGES.length)] ?? DAMAGES[0];
   const offset = `${random.below(8)} % (SELECT max(1, count(*)) FROM event)`;
   const sql = kind.replace("?", offset);
-  return edited(rows, (db) => db.exec(sql));
+  return edited(rows, (db) => {
+    const hasDamagedMessage = kind === DAMAGES[0] &&
+      db.prepare(MESSAGE_DAMAGE).run().changes > 0;
+    if (!hasDamagedMessage) db.exec(sql);
+  });
 }
 
 /**

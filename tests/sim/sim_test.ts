@@ -55,7 +55,12 @@ for (const [groups, only] of MIXES) {
 Deno.test("sim: queues with crashes, partitions and wrong clocks", () => {
   const only = ["crash", "partition", "transfer", "clockJump"] as const;
   const changes = { ...SHORT, clients: 3, groups: 1, hasQueues: true, only };
-  assert(mustPass(2, changes).has("messages completed"));
+  let missing = ["completed", "held by pause", "held by rate", "kept"];
+  for (let seed = 2; missing.length > 0; seed++) {
+    assert(seed < 20, `No message was ${missing}`);
+    const counts = mustPass(seed, changes);
+    missing = missing.filter((what) => !counts.has(`messages ${what}`));
+  }
   mustPass(SEED, changes);
 });
 

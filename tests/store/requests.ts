@@ -209,11 +209,13 @@ export function restoreSteps(
     ...row,
     remainingMs: row.deadlineMs - store.state.timeMs,
   }));
-  const blocks = [...versions, {
-    value: new Uint8Array(0),
-    leases,
-    messages: [],
-  }];
+  const value = new Uint8Array(0);
+  const messages = rows.messages.all();
+  const blocks = [
+    ...versions,
+    ...messages.length > 0 ? [{ value, leases: [], messages }] : [],
+    { value, leases, messages: [] },
+  ];
   return [
     { type: "begin", id, revision, databases: [] },
     ...blocks.map((

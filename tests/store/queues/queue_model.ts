@@ -1,14 +1,14 @@
 /**
- * What a queue must do, written with plain arrays and without regard for speed. The model follows
- * the log next to a store, and compares all results and all messages with it after each entry. Only
- * the choice among listeners is left to the store.
+ * What a queue must do. The model follows the log next to a store, and compares all results and all
+ * messages with that store after each entry. This module follows commands, leases and listeners;
+ * the other models in this folder know the messages, the hand-out and a schedule.
  *
  * @module
  */
 
 import { assert, assertEquals } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
-import { MESSAGE_STATES } from "../../../proto/formats/queue_path.ts";
+import type { MessageRow } from "../../../proto/generated/entry.ts";
 import type * as api from "../../../proto/generated/kvstore.ts";
 import {
   type Applied,
@@ -18,34 +18,30 @@ import {
   Store,
 } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
-import type { Operation } from "../../../proto/generated/kvstore.ts";
+import { baseOf, KIND } from "../../../store/queues/keys.ts";
 import { FakeRows } from "../fake_rows.ts";
+import { outcome } from "../requests.ts";
+import { HandOutModel, type ListenerRoom } from "./hand_out_model.ts";
+import {
+  type Delivery,
+  type Message,
+  MessageModel,
+  type Situation,
+} from "./message_model.ts";
+import { MessageReplay } from "./message_replay.ts";
+import { ScheduleModel } from "./schedule_model.ts";
 
 /** The model ignores other queues. */
 export const QUEUE = "app/queue:jobs/";
+/** The only schedule that the queue may have. It must have an interval. */
+export const SCHEDULE = "tick";
 /** Each completion adds 1 to this key, in its transaction. */
 export const COMPLETED = "completed";
 
-interface Message extends api.EnqueueRequest {
-  state: api.QueueMessageState;
-  dueMs: number;
-  /** Its turn among the messages of its order key. */
-  arrival: number;
-  /** Its turn among the messages of its state. */
-  turn: number;
-  attempts: number;
-  failures: number;
-  crashes: number;
-  losses: number;
-  lease: bigint;
-  delivery: number;
-}
-
-interface Listener {
-  concurrency: number;
-  stream: number;
-  /** The messages that it has held since before its current stream. */
-  earlier: Set<number>;
+interface Listener extends ListenerRoom {
+  readonly stream: number;
+  /** The deliveries that it has held since before its current stream. */
+  readonly earlier: ReadonlySet<number>;
 }
 
 /** Sessions return these without applying the write. */
@@ -55,6 +51,21 @@ const NOT_APPLIED = [
   "SESSION_EXPIRED",
   "OUT_OF_ORDER",
 ];
+const STATES = [
+  "ready",
+  "blocked",
+  "delayed",
+  "running",
+  "dead",
+  "completed",
+] as const;
+const NO_SETTINGS: api.QueueSettings = {
+  isPaused: false,
+  rateLimit: null,
+  defaults: null,
+  keep: null,
+};
+const TIMER = baseOf(QUEUE) + KIND.timer + SCHEDULE;
 
 /** The messages of a state, in the store's order. */
 export function messagesIn(
@@ -65,8 +76,7 @@ export function messagesIn(
   const messages: api.QueueMessage[] = [];
   let start = "";
   do {
-    const request = { queue, state, start, limit: 7 };
-    const page = store.queues.messages(request);
+    const page = store.queues.messages({ queue, state, start, limit: 7 });
     messages.push(...page.messages);
     start = page.next;
   } while (start !== "");
@@ -74,25 +84,46 @@ export function messagesIn(
 }
 
 export class QueueModel {
-  readonly store = Store.load(new FakeRows(), EMPTY_STATE, LIMITS);
+  /** The store that is compared with the model, and its rows. A restore replaces both. */
+  rows: FakeRows = new FakeRows();
+  store: Store = Store.load(this.rows, EMPTY_STATE, LIMITS);
   /** What has happened how often. */
   readonly counts = new Map<string, number>();
-  #messages: Message[] = [];
+  readonly #situation = {
+    nowMs: 0,
+    timeMs: 0,
+    isFull: false as boolean,
+    settings: NO_SETTINGS,
+    count: (what: string) => {
+      this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
+    },
+  } satisfies Situation;
   readonly #listeners = new Map<bigint, Listener>();
   readonly #leases = new Map<bigint, { ttlMs: number; endMs: number }>();
-  /** Until when the ids of completed messages are taken. */
-  readonly #keptIds = new Map<string, number>();
   readonly #writes = new Set<string>();
-  #turns = 0;
+  readonly #messages = new MessageModel(this.#situation);
+  readonly #schedule = new ScheduleModel(this.#situation, this.#messages);
+  readonly #handOut = new HandOutModel(
+    this.#situation,
+    this.#messages,
+    this.#listeners,
+  );
+  #replay = new MessageReplay(this.rows.messages);
 
   /** Applies an entry to the store and to the model. Throws if they differ. */
   apply(entry: AppliedEntry): Applied {
     const applied = this.store.apply(entry);
+    const { timeMs, wallTimeMs: nowMs } = this.store;
+    const isFull = entry.batch?.isFull ?? false;
+    Object.assign(this.#situation, { nowMs, timeMs, isFull });
     const ended = [...this.#leases]
-      .filter(([, { endMs }]) => endMs <= this.store.timeMs)
+      .filter(([, { endMs }]) => endMs <= timeMs)
       .sort(([a, x], [b, y]) => x.endMs - y.endMs || Number(a - b));
     for (const [lease] of ended) this.#endLease(lease);
-    if (entry.batch !== null) this.#passTime();
+    if (entry.batch !== null) {
+      this.#messages.passTime();
+      this.#schedule.passTime();
+    }
     for (const [at, command] of entry.batch?.commands.entries() ?? []) {
       const { result } = applied.results[at]!;
       const { writeId: id, request } = command;
@@ -104,267 +135,272 @@ export class QueueModel {
       this.#writes.add(name);
       this.#command(request, result);
     }
-    this.#followDeliveries();
-    this.#compare();
+    const stored = this.rows.messages.all();
+    this.#replay.follow(entry.index, stored);
+    this.#endEntry(entry.term, stored);
     return applied;
   }
 
-  get #nowMs(): number {
-    return this.store.wallTimeMs;
+  /**
+   * Continues with a store into which a backup of the present store was restored, at the present
+   * time. Throws unless that store has the same messages, with the running messages ready again.
+   */
+  restored({ store, rows }: { store: Store; rows: FakeRows }): void {
+    this.store = store;
+    this.rows = rows;
+    this.#replay = new MessageReplay(rows.messages);
+    for (const message of this.#messages.inState("running")) {
+      this.#situation.count("restored");
+      this.#messages.release(message, "unstarted");
+    }
+    this.#listeners.clear();
+    this.#forgetHistory();
+    this.#endEntry(store.state.appliedTerm, rows.messages.all());
   }
 
-  #count(what: string): void {
-    this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
+  #endEntry(term: number, stored: readonly MessageRow[]): void {
+    const { queues } = this.store;
+    this.#messages.trim(queues.status(QUEUE, 0).completed);
+    this.#handOut.follow(this.#newDeliveries(stored), term);
+    const isUnused = this.#messages.isEmpty && this.#listeners.size === 0 &&
+      !this.#schedule.exists && isSame(this.#situation.settings, NO_SETTINGS);
+    if (isUnused) this.#forgetHistory();
+    const timer = Iterator.from(this.store.cronTimers())
+      .find((timer) => timer?.timer === TIMER);
+    this.#schedule.timerRevision = timer?.revision ?? null;
+    this.#compareMessages();
+    this.#compareQueue();
   }
 
-  #inState(state: api.QueueMessageState): Message[] {
-    const rank = (one: Message) =>
-      state === "delayed"
-        ? one.dueMs
-        : state !== "ready"
-        ? 0
-        : -(one.priority ?? 0);
-    return this.#messages.filter((one) => one.state === state)
-      .sort((a, b) => rank(a) - rank(b) || a.turn - b.turn);
+  #forgetHistory(): void {
+    const totals = { enqueuedTotal: 0, completedTotal: 0, failedTotal: 0 };
+    this.#messages.totals = totals;
+    this.#handOut.rate.reset();
   }
 
-  #heldBy(lease: bigint): Message[] {
-    return this.#inState("running").filter((one) => one.lease === lease);
-  }
+  // ---------------------------------------------------------------- commands
 
-  #passTime(): void {
-    const due = this.#inState("delayed")
-      .filter(({ dueMs }) => dueMs <= this.#nowMs);
-    for (const one of due) this.#wait(one, ++this.#turns);
-    for (const [id, endMs] of this.#keptIds) {
-      if (endMs <= this.#nowMs) this.#keptIds.delete(id);
+  #command(request: Request, result: Result): void {
+    switch (request.type) {
+      case "revoke":
+        return this.#endLease(request.lease);
+      case "listen":
+        return this.#listen(request.request, request.stream, result);
+      case "pauseListener":
+        return this.#endStream(request);
+      case "planSchedules":
+        return request.occurrences.filter(({ timer }) => timer === TIMER)
+          .forEach(({ revision }) => this.#schedule.plan(revision));
+      case "transact":
+        return this.#transact(request.then, result);
     }
   }
 
-  #wait(message: Message, turn: number): void {
-    message.state = message.dueMs > this.#nowMs ? "delayed" : "ready";
-    message.turn = turn;
-  }
-
-  #enter(message: Message): void {
-    const isBlocked = message.orderKey !== "" &&
-      this.#messages.some((one) =>
-        one !== message && one.orderKey === message.orderKey &&
-        one.state !== "dead"
-      );
-    message.arrival = ++this.#turns;
-    this.#wait(message, message.arrival);
-    if (isBlocked) message.state = "blocked";
-  }
-
-  /** Removes a message, or makes it dead. */
-  #end(message: Message, how: "removed" | "dead"): void {
-    const hadKey = message.state !== "blocked" && message.state !== "dead";
-    if (how === "removed") {
-      this.#messages = this.#messages.filter((one) => one !== message);
+  #transact(operations: readonly api.Operation[], result: Result): void {
+    const isStale = operations.some((operation) =>
+      (operation.type === "finish" || operation.type === "report") &&
+      this.#held(operation) === undefined
+    );
+    if (isStale) {
+      assertEquals(outcome(result), "MESSAGE_NOT_HELD");
+      return this.#situation.count("not held");
     }
-    Object.assign(message, { state: "dead", turn: ++this.#turns });
-    const next = this.#inState("blocked")
-      .find(({ orderKey }) => orderKey === message.orderKey);
-    if (!hadKey || next === undefined) return;
-    this.#wait(next, next.arrival);
-    this.#count("unblocked");
+    const runsSchedule = operations.some((operation) =>
+      operation.type === "changeMessages" && operation.action === "runSchedule"
+    );
+    if (runsSchedule && this.#situation.isFull) {
+      return assertEquals(outcome(result), "QUOTA_EXCEEDED");
+    }
+    assert(result.type === "transact", JSON.stringify(result));
+    for (const [at, operation] of operations.entries()) {
+      const got = result.results[at]!;
+      if (operation.type === "enqueue" && got.type === "enqueue") {
+        assertEquals(got.isNew, this.#messages.enqueue(operation, got.id));
+      }
+      const count = this.#operate(operation);
+      if (count === null) continue;
+      assertEquals(got, { type: operation.type, count } as object);
+    }
+  }
+
+  /** Returns the `count` that the operation's result must have; null if the model doesn't know. */
+  #operate(operation: api.Operation): number | null {
+    switch (operation.type) {
+      case "finish":
+        this.#finish(this.#held(operation)!, operation);
+        return 1;
+      case "report":
+        this.#messages.report(this.#held(operation)!, operation.progress);
+        return 1;
+      case "changeMessages":
+        return operation.action === "runSchedule"
+          ? Number(this.#schedule.runNow(operation.id))
+          : this.#messages.change(operation);
+      case "stopListening":
+        return this.#stopListening(operation);
+      case "configureQueue":
+        return Number(this.#configure(operation));
+      case "schedule":
+        if (operation.message.queue === QUEUE) {
+          this.#schedule.declare(operation);
+        }
+        return null;
+      default:
+        return null;
+    }
+  }
+
+  #held(name: api.ReportRequest): Message | undefined {
+    return this.#messages.heldBy(name.lease).find(({ id, delivery }) =>
+      id === name.id && delivery!.number === name.delivery
+    );
+  }
+
+  #finish(message: Message, request: api.FinishRequest): void {
+    if (request.errors.length > 0) return this.#messages.fail(message, request);
+    this.#situation.count(COMPLETED);
+    this.#handOut.completed(message);
+    this.#messages.complete(message, request.result);
+  }
+
+  /** Returns false if the settings stay as they are. */
+  #configure(request: api.ConfigureQueueRequest): boolean {
+    const old = this.#situation.settings;
+    /** An absent setting stays, and an empty setting is removed. */
+    const merge = <Setting extends object>(
+      given: Setting | null,
+      current: Setting | null,
+    ) =>
+      given === null
+        ? current
+        : Object.values(given).some(Boolean)
+        ? given
+        : null;
+    const settings = this.#situation.settings = {
+      isPaused: request.isPaused ?? old.isPaused,
+      rateLimit: merge(request.rateLimit, old.rateLimit),
+      defaults: merge(request.defaults, old.defaults),
+      keep: merge(request.keep, old.keep),
+    };
+    if (!isSame(old.rateLimit, settings.rateLimit)) this.#handOut.rate.reset();
+    return !isSame(old, settings);
+  }
+
+  // ---------------------------------------------------------------- listeners
+
+  #listen(request: api.ListenRequest, stream: number, result: Result): void {
+    const { lease, concurrency, prefetch = 0 } = request;
+    // A full disk may refuse a new listener, unless some waiting message has none.
+    if (outcome(result) === "QUOTA_EXCEEDED") {
+      const ready = this.#messages.inState("ready").length;
+      assert(this.#situation.isFull && !this.#listeners.has(lease), "Refused");
+      return assert(ready <= this.#listeners.size, "A listener is needed");
+    }
+    const ttlMs = this.#leases.get(lease)?.ttlMs ?? request.ttlMs;
+    assertEquals(result.type, ttlMs === 0 ? "error" : "done");
+    if (ttlMs === 0) return;
+    this.#leases.set(lease, { ttlMs, endMs: this.store.timeMs + ttlMs });
+    this.#setListener(lease, { concurrency, prefetch, stream });
+  }
+
+  #setListener(lease: bigint, listener: Omit<Listener, "earlier">): void {
+    const earlier = this.#messages.heldBy(lease)
+      .map(({ delivery }) => delivery!.number);
+    this.#listeners.set(lease, { ...listener, earlier: new Set(earlier) });
+  }
+
+  #endStream(request: Request & { type: "pauseListener" }): void {
+    const { lease, stream, sentThrough } = request;
+    const listener = this.#listeners.get(lease);
+    if (listener?.stream !== stream) return;
+    for (const message of this.#messages.heldBy(lease)) {
+      const { number } = message.delivery!;
+      const isSent = number <= sentThrough || listener.earlier.has(number);
+      if (!isSent) this.#messages.release(message, "unstarted");
+    }
+    this.#setListener(lease, { concurrency: 0, prefetch: 0, stream });
+  }
+
+  #stopListening({ lease, started, leave }: api.StopListeningRequest): number {
+    const { stream } = this.#listeners.get(lease) ?? {};
+    if (stream === undefined) return 0;
+    const released = this.#messages.heldBy(lease)
+      .filter(({ id }) => leave || !started.includes(id));
+    for (const message of released) {
+      const isStarted = started.includes(message.id);
+      this.#messages.release(message, isStarted ? "stopped" : "unstarted");
+    }
+    if (leave) this.#listeners.delete(lease);
+    else this.#setListener(lease, { concurrency: 0, prefetch: 0, stream });
+    return released.length;
   }
 
   #endLease(lease: bigint): void {
-    const held = this.#heldBy(lease);
-    for (const one of held) {
-      one.state = "ready";
-      one.losses++;
-      one.attempts++;
-      this.#count(held.length === 1 ? "guilty" : "suspect");
-      if (held.length === 1 && ++one.crashes === 10) this.#end(one, "dead");
+    const held = this.#messages.heldBy(lease);
+    for (const message of held) {
+      this.#messages.release(message, held.length === 1 ? "crashed" : "lost");
     }
     this.#leases.delete(lease);
     this.#listeners.delete(lease);
   }
 
-  #command(request: Request, result: Result): void {
-    if (request.type === "revoke") this.#endLease(request.lease);
-    if (request.type === "listen") {
-      const { request: { lease, concurrency }, stream } = request;
-      const ttlMs = this.#leases.get(lease)?.ttlMs ?? request.request.ttlMs;
-      assertEquals(result.type, ttlMs === 0 ? "error" : "done");
-      if (ttlMs === 0) return;
-      this.#leases.set(lease, { ttlMs, endMs: this.store.timeMs + ttlMs });
-      const earlier = new Set(this.#heldBy(lease).map((one) => one.delivery));
-      this.#listeners.set(lease, { concurrency, stream, earlier });
-    }
-    if (request.type === "pauseListener") {
-      const { lease, stream, sentThrough } = request;
-      const listener = this.#listeners.get(lease);
-      if (listener?.stream !== stream) return;
-      for (const one of this.#heldBy(lease)) {
-        const isSent = one.delivery <= sentThrough ||
-          listener.earlier.has(one.delivery);
-        if (!isSent) one.state = "ready";
-      }
-      this.#stop(lease);
-    }
-    if (request.type === "transact") this.#transact(request.then, result);
-  }
+  // ---------------------------------------------------------------- comparisons
 
-  #stop(lease: bigint): void {
-    const earlier = new Set(this.#heldBy(lease).map((one) => one.delivery));
-    Object.assign(this.#listeners.get(lease)!, { concurrency: 0, earlier });
-  }
-
-  #held({ id, lease, delivery }: api.FinishRequest): Message | undefined {
-    return this.#heldBy(lease)
-      .find((one) => one.id === id && one.delivery === delivery);
-  }
-
-  #transact(operations: readonly Operation[], result: Result): void {
-    if (operations.some((one) => one.type === "finish" && !this.#held(one))) {
-      assertEquals(result.type === "error" && result.code, "MESSAGE_NOT_HELD");
-      return this.#count("not held");
-    }
-    assert(result.type === "transact", JSON.stringify(result));
-    for (const [at, one] of operations.entries()) {
-      const got = result.results[at]!;
-      if (one.type === "enqueue" && got.type === "enqueue") {
-        assertEquals(got.isNew, this.#enqueue(one, got.id));
-      }
-      const count = one.type === "finish"
-        ? this.#finish(one)
-        : one.type === "changeMessages"
-        ? this.#change(one)
-        : one.type === "stopListening"
-        ? this.#stopListening(one)
-        : null;
-      if (count !== null) {
-        assertEquals(got, { type: one.type, count } as object);
-      }
-    }
-  }
-
-  #enqueue(request: api.EnqueueRequest, id: string): boolean {
-    if (this.#keptIds.has(id) || this.#messages.some((one) => one.id === id)) {
-      assertEquals(id, request.id, "The store has chosen an id twice");
-      this.#count("duplicate");
-      return false;
-    }
-    const message: Message = {
-      ...request,
-      id,
-      keepIdMs: request.id === "" ? 0 : request.keepIdMs,
-      state: "ready",
-      dueMs: this.#nowMs + request.delayMs,
-      ...{ arrival: 0, turn: 0, lease: 0n, delivery: 0 },
-      ...{ attempts: 0, failures: 0, crashes: 0, losses: 0 },
-    };
-    this.#messages.push(message);
-    this.#enter(message);
-    return true;
-  }
-
-  #finish(request: api.FinishRequest): number {
-    const message = this.#held(request);
-    if (message === undefined) return 0;
-    if (request.errors.length === 0) {
-      const { id, keepIdMs = 3_600_000 } = message;
-      if (keepIdMs > 0) this.#keptIds.set(id, this.#nowMs + keepIdMs);
-      this.#end(message, "removed");
-      this.#count(COMPLETED);
-      return 1;
-    }
-    const pauseMs = message.backoff!.pausesMs[message.failures++];
-    message.attempts++;
-    message.losses = 0;
-    message.dueMs = this.#nowMs + (pauseMs ?? 0);
-    if (pauseMs === undefined) this.#end(message, "dead");
-    else this.#wait(message, ++this.#turns);
-    this.#count(pauseMs === undefined ? "dead" : "retried");
-    return 1;
-  }
-
-  /** A request for all messages must name a future revision. */
-  #change({ action, id }: api.ChangeMessagesRequest): number {
-    const states = action === "cancel"
-      ? ["blocked", "delayed", "ready"] as const
-      : ["dead"] as const;
-    const chosen = states.flatMap((state) => this.#inState(state))
-      .filter((one) => id === "" || one.id === id);
-    for (const one of chosen) {
-      this.#count(action);
-      if (action !== "retry") {
-        this.#end(one, "removed");
-        continue;
-      }
-      Object.assign(one, { attempts: 0, failures: 0, crashes: 0 });
-      Object.assign(one, { losses: 0, dueMs: this.#nowMs });
-      this.#enter(one);
-    }
-    return chosen.length;
-  }
-
-  #stopListening({ lease, started, leave }: api.StopListeningRequest): number {
-    if (!this.#listeners.has(lease)) return 0;
-    const released = this.#heldBy(lease)
-      .filter(({ id }) => leave || !started.includes(id));
-    for (const one of released) {
-      one.state = "ready";
-      if (started.includes(one.id)) one.attempts++;
-      this.#count("released");
-    }
-    this.#stop(lease);
-    if (leave) this.#listeners.delete(lease);
-    return released.length;
-  }
-
-  /**
-   * Learns which listeners the store has chosen, and checks that it has handed out the right
-   * messages.
-   */
-  #followDeliveries(): void {
-    const ready = this.#inState("ready");
-    for (const { id, holder, delivery } of messagesIn(this.store, "running")) {
-      const message = this.#messages.find((one) => one.id === id)!;
-      if (message.state === "running") continue;
-      assertEquals(message.state, "ready", `${id} is handed out`);
-      const lease = BigInt(holder);
-      const { concurrency } = this.#listeners.get(lease)!;
-      assert(this.#heldBy(lease).length < concurrency, `${lease} has no room`);
-      Object.assign(message, { state: "running", lease, delivery });
-    }
-    // Suspects may wait for an empty listener, so other messages may overtake them.
-    const unsuspected = ready.filter(({ losses }) => losses < 2);
-    const left = unsuspected.filter(({ state }) => state === "ready");
-    const last = unsuspected.slice(unsuspected.length - left.length);
-    assertEquals(left, last, "overtaken");
-    const withRoom = [...this.#listeners].filter(([lease, { concurrency }]) => {
-      const held = this.#heldBy(lease);
-      return held.length < concurrency &&
-        held.every(({ losses }) => losses < 2);
+  /** The deliveries that the store has begun in this entry, in their order. */
+  #newDeliveries(stored: readonly MessageRow[]): [Message, Delivery][] {
+    const { nowMs: atMs, timeMs } = this.#situation;
+    const alone = stored.filter(({ head }) => head.isAlone)
+      .map(({ head }) => head.delivery);
+    return messagesIn(this.store, "running").flatMap((running) => {
+      const { id, holder, delivery: number } = running;
+      const message = this.#messages.find(id);
+      if (message?.delivery?.number === number) return [];
+      assert(message?.state === "ready", `${id} is ${message?.state}`);
+      const isAlone = alone.includes(number);
+      return [[message, {
+        number,
+        lease: BigInt(holder),
+        isAlone,
+        atMs,
+        timeMs,
+      }]];
     });
-    // One listener may be emptying itself for a suspect.
-    const allowed = unsuspected.length < ready.length ? 1 : 0;
-    assert(
-      left.length === 0 || withRoom.length <= allowed,
-      "A message waits in vain",
-    );
   }
 
-  #compare(): void {
-    for (const state of MESSAGE_STATES) {
-      const lines = [
-        messagesIn(this.store, state).map(({ id, attempt, value }) =>
-          `${id} ${attempt} ${value.length}`
-        ),
-        this.#inState(state).map(({ id, attempts, value }) =>
-          `${id} ${attempts + 1} ${value.length}`
-        ),
-      ];
-      if (state === "running" || state === "blocked") {
-        for (const some of lines) some.sort();
-      }
-      assertEquals(lines[0], lines[1], `The messages that are ${state}`);
+  #compareMessages(): void {
+    for (const state of STATES) {
+      const expected = this.#messages.inState(state);
+      const actual = messagesIn(this.store, state).map((message, at) =>
+        describe({
+          ...message,
+          attempts: message.attempt - 1,
+          dueMs: message.dueAtMs,
+          timeoutMs: message.timeoutMs ?? 0,
+          errorLength: expected[at]?.errorLength === null
+            ? null
+            : message.errors[0]?.message.length ?? 0,
+        })
+      );
+      assertEquals(actual, expected.map(describe), `The ${state} messages`);
     }
+  }
+
+  #compareQueue(): void {
+    const { queues } = this.store;
+    const status = queues.status(QUEUE, 0);
+    const counts = STATES
+      .map((state) => [state, this.#messages.inState(state).length]);
+    assertEquals(status, {
+      ...status,
+      ...Object.fromEntries(counts),
+      ...this.#messages.totals,
+      isPaused: this.#situation.settings.isPaused,
+      listeners: this.#listeners.size,
+    });
+    assert(
+      isSame(queues.settings(QUEUE), this.#situation.settings),
+      "Settings",
+    );
     const counter = this.store.get(COMPLETED, 0)?.value;
     assertEquals(
       Number(new TextDecoder().decode(counter)),
@@ -372,4 +408,37 @@ export class QueueModel {
       "The writes of a handler happen once",
     );
   }
+}
+
+/** The fields of a message that clients see. */
+type Visible = Pick<
+  Message,
+  | "id"
+  | "value"
+  | "attempts"
+  | "priority"
+  | "orderKey"
+  | "dueMs"
+  | "timeoutMs"
+  | "errorLength"
+  | "progress"
+  | "result"
+>;
+
+/** One line for each message is quicker to compare than objects, and shows differences better. */
+function describe(message: Visible): string {
+  const { id, attempts, priority, orderKey, dueMs, timeoutMs } = message;
+  const data = [message.value, message.progress, message.result]
+    .map((bytes) => `${bytes?.length}x${bytes?.[0]}`);
+  return `${id}: attempts ${attempts}, priority ${priority}, key ${orderKey}, due ${dueMs}, ` +
+    `timeout ${timeoutMs}, error ${message.errorLength}, value, progress and result ${data}`;
+}
+
+/** Compares settings, in which a field may be absent or undefined. */
+function isSame(a: unknown, b: unknown): boolean {
+  const sorted = (_name: string, value: unknown) =>
+    value?.constructor === Object
+      ? Object.fromEntries(Object.entries(value).sort())
+      : value;
+  return JSON.stringify(a, sorted) === JSON.stringify(b, sorted);
 }

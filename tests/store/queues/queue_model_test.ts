@@ -1,4 +1,4 @@
-/** Queues against their model, and examples of what the model leaves out. */
+/** Examples of what the random runs of `queue_random_test.ts` leave out, or seldom reach. */
 
 import { assertEquals, assertLess, assertThrows } from "@std/assert";
 import { BUILT_IN_ZONES } from "../../../base/built_in_zones.ts";
@@ -7,16 +7,12 @@ import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { denoKvQueuePath } from "../../../proto/formats/queue_path.ts";
 import type { ScheduleRequest } from "../../../proto/generated/kvstore.ts";
-import { EMPTY_STATE, Store } from "../../../store.ts";
-import { ANONYMOUS } from "../../../store/caller.ts";
+import type { Store } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import { growsStore } from "../../../store/footprint.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
-import { SEED } from "../../harness/seed.ts";
-import { Random } from "../../sim/random.ts";
-import { emptyStore, FakeRows } from "../fake_rows.ts";
-import { messagesIn, QUEUE, QueueModel } from "./queue_model.ts";
-import { QueueWorker } from "./queue_worker.ts";
+import { emptyStore } from "../fake_rows.ts";
+import { messagesIn, QUEUE } from "./queue_model.ts";
 import {
   applyEntry,
   applyOne,
@@ -38,40 +34,6 @@ function listen(lease: bigint, concurrency = 1, queue = QUEUE): Request {
 function idsIn(store: Store, state: Parameters<typeof messagesIn>[1]) {
   return messagesIn(store, state).map(({ id }) => id);
 }
-
-Deno.test("queues: follow the model, and a replica that restarts makes the same choices", () => {
-  const seen = new Set<string>();
-  for (let seed = SEED; seed < SEED + 12; seed++) {
-    const random = new Random(seed, "queues");
-    const workers = [1, 2, 3].map((number) => new QueueWorker(random, number));
-    const model = new QueueModel();
-    const rows = new FakeRows();
-    let replica = Store.load(rows, EMPTY_STATE, LIMITS);
-    let timeMs = 0;
-    for (let index = 1; index <= 250; index++) {
-      timeMs += random.pick([0, 10, 100]);
-      // The time of day also goes back.
-      const wallTimeMs = HOUR_MS + timeMs + random.pick([0, 0, 0, -300]);
-      const commands = Array.from({ length: random.below(4) }, (_, id) => {
-        const request = random.pick(workers).next(model.store);
-        checkRequest(request, LIMITS);
-        return { origin: 1, id, caller: ANONYMOUS, writeId: null, request };
-      });
-      const entry = { index, term: 1, batch: { timeMs, wallTimeMs, commands } };
-      const { events } = model.apply(entry);
-      const changes = events.map((one) => `${one.modRevision} ${one.key}`);
-      assertEquals(new Set(changes).size, changes.length, `seed ${seed}`);
-      replica.apply(entry);
-      assertEquals(replica.state.hash, model.store.state.hash, `seed ${seed}`);
-      if (random.chance(50)) replica = Store.load(rows, replica.state, LIMITS);
-    }
-    for (const what of model.counts.keys()) seen.add(what);
-  }
-  assertEquals(
-    [...seen].sort().join(),
-    "cancel,completed,dead,drop,duplicate,guilty,not held,released,retried,retry,suspect,unblocked",
-  );
-});
 
 Deno.test("queues: only the message that crashes its listeners dies", () => {
   const { store } = emptyStore();

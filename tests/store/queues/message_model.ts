@@ -1,0 +1,379 @@
+/**
+ * What happens to the messages of one queue, written with a plain array and without regard for
+ * speed. `queue_model.ts` tells this model about commands and about the time.
+ *
+ * @module
+ */
+
+import { assert } from "@std/assert";
+import type * as api from "../../../proto/generated/kvstore.ts";
+
+export interface Message {
+  readonly id: string;
+  value: Uint8Array;
+  pausesMs: readonly number[];
+  readonly priority: number;
+  readonly orderKey: string;
+  readonly timeoutMs: number;
+  readonly keepIdMs: number;
+  /** Counts the enqueues. */
+  readonly number: number;
+  /** `idOnly` is a completed message that no reader sees, and whose id is still taken. */
+  state: api.QueueMessageState | "idOnly";
+  /** True while it is blocked behind the running message with its id. */
+  isSuccessor: boolean;
+  /** For a dead or completed message: when it ended. */
+  dueMs: number;
+  /** Its turn among the messages of its order key. */
+  arrival: number;
+  /** Its turn among the messages of its state. */
+  turn: number;
+  attempts: number;
+  failures: number;
+  losses: number;
+  crashes: number;
+  /**
+   * The size of the text of the last error; 0 if there is none, and null for the store's errors.
+   */
+  errorLength: number | null;
+  progress?: Uint8Array | undefined;
+  result?: Uint8Array | undefined;
+  /** The last delivery; null before the first. */
+  delivery: Delivery | null;
+}
+
+export interface Delivery {
+  readonly number: number;
+  readonly lease: bigint;
+  readonly isAlone: boolean;
+  /** When it began, as Unix time and as log time. */
+  readonly atMs: number;
+  readonly timeMs: number;
+}
+
+/** The log entry that is being applied, and the queue's settings. */
+export interface Situation {
+  readonly nowMs: number;
+  readonly timeMs: number;
+  readonly isFull: boolean;
+  readonly settings: api.QueueSettings;
+  /** Notes that something has happened, so that a test can tell what it has covered. */
+  count(what: string): void;
+}
+
+/** Why a listener no longer holds a message that it hasn't finished. */
+export type Release = "unstarted" | "stopped" | "lost" | "crashed";
+
+const DEFAULT_PAUSES_MS = [100, 1000, 5000, 30_000, 60_000];
+const WAITING = ["blocked", "delayed", "ready"] as const;
+/** The least and the most that a kept message weighs besides its value, result and progress. */
+const KEPT_OVERHEAD_BYTES = { min: 300, max: 400 } as const;
+
+type Order = (a: Message, b: Message) => number;
+const byTurn: Order = (a, b) => a.turn - b.turn;
+const ORDERS: Record<Message["state"], Order> = {
+  ready: (a, b) => b.priority - a.priority || byTurn(a, b),
+  delayed: (a, b) => a.dueMs - b.dueMs || byTurn(a, b),
+  blocked: (a, b) =>
+    Number(a.isSuccessor) - Number(b.isSuccessor) ||
+    a.orderKey.localeCompare(b.orderKey) || a.arrival - b.arrival,
+  running: (a, b) => a.delivery!.number - b.delivery!.number,
+  dead: byTurn,
+  completed: byTurn,
+  idOnly: byTurn,
+};
+
+export function isWaiting({ state }: Message): boolean {
+  return WAITING.some((waiting) => waiting === state);
+}
+
+export class MessageModel {
+  totals = { enqueuedTotal: 0, completedTotal: 0, failedTotal: 0 };
+  readonly #situation: Situation;
+  #messages: Message[] = [];
+  #turns = 0;
+
+  constructor(situation: Situation) {
+    this.#situation = situation;
+  }
+
+  get isEmpty(): boolean {
+    return this.#messages.length === 0;
+  }
+
+  /** The messages in a state, in the order in which the store must list them. */
+  inState(state: Message["state"]): Message[] {
+    return this.#messages.filter((message) => message.state === state)
+      .sort(ORDERS[state]);
+  }
+
+  heldBy(lease: bigint): Message[] {
+    return this.inState("running")
+      .filter(({ delivery }) => delivery!.lease === lease);
+  }
+
+  /** The message with an id, or with `isSuccessor`, its successor. */
+  find(id: string, { isSuccessor = false } = {}): Message | undefined {
+    return this.#messages.find((message) =>
+      message.id === id && message.isSuccessor === isSuccessor
+    );
+  }
+
+  // ---------------------------------------------------------------- time
+
+  /** Lets deliveries time out, delays end, and completed messages expire. */
+  passTime(): void {
+    const { nowMs, timeMs } = this.#situation;
+    const endMs = ({ delivery, timeoutMs }: Message) =>
+      timeoutMs === 0 ? Infinity : delivery!.timeMs + timeoutMs + 1000;
+    const late = this.inState("running")
+      .filter((message) => endMs(message) <= timeMs)
+      .sort((a, b) => endMs(a) - endMs(b) || a.number - b.number);
+    for (const message of late) {
+      this.#situation.count("timed out");
+      this.fail(message, {});
+      message.errorLength = null;
+    }
+    for (const message of this.inState("delayed")) {
+      if (message.dueMs > nowMs) break;
+      message.state = "ready";
+      message.turn = ++this.#turns;
+    }
+    this.#discardOld();
+    for (const message of this.inState("idOnly")) this.#discard(message);
+  }
+
+  /**
+   * Applies the bounds of `keep` at the end of an entry. The exact weight of a message is the
+   * store's matter, so the model only checks that the store's `keptCount` is plausible.
+   */
+  trim(keptCount: number): void {
+    this.#discardOld();
+    const bytesMax = this.#situation.settings.keep?.bytes ?? 0;
+    const kept = this.inState("completed");
+    const weigh = (count: number, overheadBytes: number) =>
+      kept.slice(kept.length - count).reduce(
+        (sum, { value, result, progress }) =>
+          sum + overheadBytes + value.length + (result?.length ?? 0) +
+          (progress?.length ?? 0),
+        0,
+      );
+    if (keptCount > kept.length) return; // The comparison of the lists will fail.
+    assert(weigh(keptCount, KEPT_OVERHEAD_BYTES.min) <= bytesMax, "Too many");
+    if (keptCount === kept.length) return;
+    assert(weigh(keptCount + 1, KEPT_OVERHEAD_BYTES.max) > bytesMax, "Too few");
+    for (const message of kept.slice(0, kept.length - keptCount)) {
+      this.#situation.count("trimmed");
+      this.#discard(message);
+    }
+  }
+
+  #discardOld(): void {
+    const { nowMs, settings: { keep } } = this.#situation;
+    for (const message of this.inState("completed")) {
+      if (keep === null || message.dueMs + keep.ageMs > nowMs) continue;
+      this.#situation.count("aged");
+      this.#discard(message);
+    }
+  }
+
+  /** Keeps only the id of a completed message, and only while that id is taken. */
+  #discard(message: Message): void {
+    if (this.#isIdTaken(message)) message.state = "idOnly";
+    else this.#delete(message);
+  }
+
+  #isIdTaken({ state, keepIdMs, dueMs }: Message): boolean {
+    if (state !== "completed" && state !== "idOnly") return true;
+    return keepIdMs > 0 && dueMs + keepIdMs > this.#situation.nowMs;
+  }
+
+  // ---------------------------------------------------------------- waiting messages
+
+  /** `id` is the id that the store has returned. Returns false for a duplicate. */
+  enqueue(request: api.EnqueueRequest, id: string): boolean {
+    const situation = this.#situation;
+    const old = this.find(id, { isSuccessor: true }) ?? this.find(id);
+    assert(!old || request.id === id, "The store has chosen an id twice");
+    if (old && !request.rerun && this.#isIdTaken(old)) {
+      situation.count("duplicate");
+      return false;
+    }
+    if (old && request.rerun) situation.count(`rerun when ${old.state}`);
+    this.totals.enqueuedTotal++;
+    const message = this.#newMessage(request, id);
+    if (old && isWaiting(old)) {
+      old.value = message.value;
+      old.pausesMs = message.pausesMs;
+      return true;
+    }
+    message.isSuccessor = old?.state === "running";
+    if (old && !message.isSuccessor) this.#delete(old);
+    this.#messages.push(message);
+    if (!message.isSuccessor) this.#enter(message);
+    return true;
+  }
+
+  #newMessage(request: api.EnqueueRequest, id: string): Message {
+    const { nowMs, settings: { defaults } } = this.#situation;
+    const number = ++this.#turns;
+    const backoff = request.backoff ?? defaults?.backoff;
+    const keepIdMs = request.keepIdMs ?? defaults?.keepIdMs ?? 3_600_000;
+    if (request.priority === undefined && defaults?.priority) {
+      this.#situation.count("defaulted");
+    }
+    return {
+      id,
+      value: request.value,
+      pausesMs: backoff?.pausesMs ?? DEFAULT_PAUSES_MS,
+      priority: request.priority ?? defaults?.priority ?? 0,
+      orderKey: request.orderKey,
+      timeoutMs: request.timeoutMs ?? defaults?.timeoutMs ?? 0,
+      keepIdMs: request.id === "" ? 0 : keepIdMs,
+      number,
+      state: "blocked",
+      isSuccessor: false,
+      dueMs: nowMs + request.delayMs,
+      arrival: number,
+      turn: number,
+      attempts: 0,
+      failures: 0,
+      losses: 0,
+      crashes: 0,
+      errorLength: 0,
+      delivery: null,
+    };
+  }
+
+  /** Cancels, drops or retries. A request for all messages must name a future sequence. */
+  change({ action, id }: api.ChangeMessagesRequest): number {
+    const named = this.find(id, { isSuccessor: true }) ?? this.find(id);
+    const chosen = (action === "cancel" ? WAITING : ["dead"] as const)
+      .flatMap((state) => this.inState(state))
+      .filter((message) => id === "" || message === named)
+      .slice(0, 256);
+    for (const message of chosen) {
+      this.#situation.count(action);
+      if (action === "retry") {
+        this.#retry(message);
+        continue;
+      }
+      this.#delete(message);
+      this.#unblock(message.orderKey);
+    }
+    return chosen.length;
+  }
+
+  #retry(message: Message): void {
+    message.attempts =
+      message.failures =
+      message.losses =
+      message.crashes =
+        0;
+    message.turn = message.arrival = ++this.#turns;
+    message.dueMs = this.#situation.nowMs;
+    this.#enter(message);
+  }
+
+  /** Lets a message wait for its order key, its time and a listener. */
+  #enter(message: Message): void {
+    message.state = "blocked";
+    if (message.orderKey === "") this.#wait(message);
+    else this.#unblock(message.orderKey);
+  }
+
+  #wait(message: Message): void {
+    message.state = message.dueMs > this.#situation.nowMs ? "delayed" : "ready";
+  }
+
+  /** Gives an order key to the message that has waited longest, unless another message has it. */
+  #unblock(orderKey: string): void {
+    const first = (state: Message["state"]) =>
+      this.inState(state).find((message) =>
+        message.orderKey === orderKey && !message.isSuccessor
+      );
+    const next = first("blocked");
+    if (!next || first("ready") || first("delayed") || first("running")) return;
+    this.#wait(next);
+    if (next.arrival < this.#turns) this.#situation.count("unblocked");
+  }
+
+  #delete(message: Message): void {
+    this.#messages = this.#messages.filter((other) => other !== message);
+  }
+
+  // ---------------------------------------------------------------- running messages
+
+  report(message: Message, progress: Uint8Array | undefined): void {
+    if (progress === undefined) return;
+    const { isFull } = this.#situation;
+    this.#situation.count(isFull ? "progress when full" : "progress");
+    if (!isFull) message.progress = progress;
+  }
+
+  complete(message: Message, result: Uint8Array | undefined): void {
+    const { nowMs, isFull, settings: { keep } } = this.#situation;
+    this.totals.completedTotal++;
+    if (this.#giveWay(message)) return;
+    message.state = "completed";
+    message.turn = ++this.#turns;
+    message.dueMs = nowMs;
+    message.result = result;
+    message.errorLength = 0;
+    if (isFull) message.value = new Uint8Array(0);
+    if (keep === null) this.#discard(message);
+    else this.#situation.count(isFull ? "kept when full" : "kept");
+    this.#unblock(message.orderKey);
+  }
+
+  fail(message: Message, request: Partial<api.FinishRequest>): void {
+    const { giveUp, retryAfterMs, errors } = request;
+    const { nowMs, isFull } = this.#situation;
+    this.totals.failedTotal++;
+    if (this.#giveWay(message)) return;
+    const length = errors?.[0]?.message.length ?? 0;
+    message.errorLength = isFull ? Math.min(length, 160) : length;
+    message.attempts++;
+    message.losses = 0;
+    const pauseMs = retryAfterMs ?? message.pausesMs[message.failures++];
+    if (giveUp) this.#situation.count("gave up");
+    if (giveUp || pauseMs === undefined) return this.#die(message);
+    this.#situation.count(retryAfterMs === undefined ? "retried" : "postponed");
+    message.dueMs = nowMs + pauseMs;
+    message.turn = ++this.#turns;
+    this.#wait(message);
+  }
+
+  /** Returns a running message to its place. */
+  release(message: Message, reason: Release): void {
+    this.#situation.count(reason);
+    if (this.#giveWay(message)) return;
+    message.state = "ready";
+    if (reason === "unstarted") return;
+    message.attempts++;
+    if (reason === "stopped") return;
+    message.losses++;
+    message.errorLength = null;
+    if (reason === "crashed" && ++message.crashes >= 10) this.#die(message);
+  }
+
+  #die(message: Message): void {
+    this.#situation.count("dead");
+    message.state = "dead";
+    message.turn = ++this.#turns;
+    message.dueMs = this.#situation.nowMs;
+    this.#unblock(message.orderKey);
+  }
+
+  /** Replaces a message whose delivery has ended by its successor. False if it has none. */
+  #giveWay(message: Message): boolean {
+    const successor = this.find(message.id, { isSuccessor: true });
+    if (successor === undefined) return false;
+    this.#situation.count("succeeded");
+    this.#delete(message);
+    successor.isSuccessor = false;
+    this.#enter(successor);
+    this.#unblock(message.orderKey);
+    return true;
+  }
+}
