@@ -345,6 +345,7 @@ export class QueueListener implements AsyncDisposable {
           lease: session.leaseId,
           started: session.heldIds,
           leave,
+          isIdle: leave && !this.#stopping.signal.aborted || undefined,
         },
       });
     if (!session.isEmpty) stop(false).catch(() => {});

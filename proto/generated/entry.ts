@@ -3956,6 +3956,8 @@ export interface QueueState {
    * listeners without a message get one.
    */
   readonly gatheringUntilMs: number;
+  /** True if a listener has left because it was idle, and hasn't been woken since. */
+  readonly hasIdleListeners: boolean;
 }
 
 export function readQueueState(reader: pb.Reader): QueueState {
@@ -3970,6 +3972,7 @@ export function readQueueState(reader: pb.Reader): QueueState {
   let $quickUntilMs: QueueState["quickUntilMs"] = 0;
   let $wakeAtMs: QueueState["wakeAtMs"] = 0;
   let $gatheringUntilMs: QueueState["gatheringUntilMs"] = 0;
+  let $hasIdleListeners: QueueState["hasIdleListeners"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4036,10 +4039,14 @@ export function readQueueState(reader: pb.Reader): QueueState {
         $gatheringUntilMs = reader.int64("gatheringUntilMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
+      case 96: {
+        $hasIdleListeners = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
     }
   }
-  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs, gatheringUntilMs: $gatheringUntilMs };
+  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs, gatheringUntilMs: $gatheringUntilMs, hasIdleListeners: $hasIdleListeners };
 }
 
 export function writeQueueState(writer: pb.Writer, message: QueueState): void {
@@ -4083,6 +4090,9 @@ export function writeQueueState(writer: pb.Writer, message: QueueState): void {
   }
   if (message.gatheringUntilMs !== 0) {
     writer.int64(11, message.gatheringUntilMs);
+  }
+  if (message.hasIdleListeners !== false) {
+    writer.boolean(12, message.hasIdleListeners);
   }
 }
 

@@ -3075,6 +3075,7 @@ function readOperation_stopListening(reader: pb.Reader) {
   let $lease: StopListeningRequest["lease"] = 0n;
   const $started: StopListeningRequest["started"][number][] = [];
   let $leave: StopListeningRequest["leave"] = false;
+  let $isIdle: StopListeningRequest["isIdle"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3094,10 +3095,14 @@ function readOperation_stopListening(reader: pb.Reader) {
         $leave = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isIdle = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "stopListening" as const, queue: $queue, lease: $lease, started: $started, leave: $leave };
+  return { type: "stopListening" as const, queue: $queue, lease: $lease, started: $started, leave: $leave, isIdle: $isIdle };
 }
 
 function readOperation_schedule(reader: pb.Reader) {
@@ -8718,6 +8723,11 @@ export interface StopListeningRequest {
   readonly started: readonly (string)[];
   /** Remove the listener. The started messages become ready, too, and their attempt counts. */
   readonly leave: boolean;
+  /**
+   * Only with `leave`: the listener goes on to wait with the lease 0. The store then wakes it
+   * before another listener gets a second message, unless the jobs are quick.
+   */
+  readonly isIdle?: boolean | undefined;
 }
 
 export function readStopListeningRequest(reader: pb.Reader): StopListeningRequest {
@@ -8725,6 +8735,7 @@ export function readStopListeningRequest(reader: pb.Reader): StopListeningReques
   let $lease: StopListeningRequest["lease"] = 0n;
   const $started: StopListeningRequest["started"][number][] = [];
   let $leave: StopListeningRequest["leave"] = false;
+  let $isIdle: StopListeningRequest["isIdle"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8744,10 +8755,14 @@ export function readStopListeningRequest(reader: pb.Reader): StopListeningReques
         $leave = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isIdle = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { queue: $queue, lease: $lease, started: $started, leave: $leave };
+  return { queue: $queue, lease: $lease, started: $started, leave: $leave, isIdle: $isIdle };
 }
 
 export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
@@ -8762,6 +8777,9 @@ export function writeStopListeningRequest(writer: pb.Writer, message: StopListen
   }
   if (message.leave !== false) {
     writer.boolean(4, message.leave);
+  }
+  if (message.isIdle !== undefined) {
+    writer.boolean(5, message.isIdle);
   }
 }
 

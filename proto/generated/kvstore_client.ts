@@ -3072,6 +3072,7 @@ function readOperation_stopListening(reader: pb.Reader) {
   let $lease: StopListeningRequest["lease"] = 0n;
   const $started: StopListeningRequest["started"][number][] = [];
   let $leave: StopListeningRequest["leave"] = false;
+  let $isIdle: StopListeningRequest["isIdle"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3091,10 +3092,14 @@ function readOperation_stopListening(reader: pb.Reader) {
         $leave = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isIdle = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "stopListening" as const, queue: $queue, lease: $lease, started: $started, leave: $leave };
+  return { type: "stopListening" as const, queue: $queue, lease: $lease, started: $started, leave: $leave, isIdle: $isIdle };
 }
 
 function readOperation_schedule(reader: pb.Reader) {
@@ -8717,6 +8722,11 @@ export interface StopListeningRequest {
   readonly started: readonly (string)[];
   /** Remove the listener. The started messages become ready, too, and their attempt counts. */
   readonly leave: boolean;
+  /**
+   * Only with `leave`: the listener goes on to wait with the lease 0. The store then wakes it
+   * before another listener gets a second message, unless the jobs are quick.
+   */
+  readonly isIdle?: boolean | undefined;
 }
 
 export function readStopListeningRequest(reader: pb.Reader): StopListeningRequest {
@@ -8724,6 +8734,7 @@ export function readStopListeningRequest(reader: pb.Reader): StopListeningReques
   let $lease: StopListeningRequest["lease"] = 0n;
   const $started: StopListeningRequest["started"][number][] = [];
   let $leave: StopListeningRequest["leave"] = false;
+  let $isIdle: StopListeningRequest["isIdle"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8743,10 +8754,14 @@ export function readStopListeningRequest(reader: pb.Reader): StopListeningReques
         $leave = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isIdle = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { queue: $queue, lease: $lease, started: $started, leave: $leave };
+  return { queue: $queue, lease: $lease, started: $started, leave: $leave, isIdle: $isIdle };
 }
 
 export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
@@ -8761,6 +8776,9 @@ export function writeStopListeningRequest(writer: pb.Writer, message: StopListen
   }
   if (message.leave !== false) {
     writer.boolean(4, message.leave);
+  }
+  if (message.isIdle !== undefined) {
+    writer.boolean(5, message.isIdle);
   }
 }
 

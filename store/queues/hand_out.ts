@@ -46,9 +46,9 @@ const QUICK_FOR_MS = 100;
  */
 const QUICK_BATCHES = 2;
 /**
- * The listeners of an idle queue leave it, and all return when a message arrives. For this long
- * after the first has returned, only listeners without a message get one. Otherwise, the first
- * listener would take as much of a burst as it can hold, and the others would find nothing.
+ * Idle listeners leave their queue, and all return when a message is left ready. They get this long
+ * to do so, and meanwhile only listeners without a message get one. Otherwise, the listener that is
+ * there first would take as much of a burst as it can hold, and the others would find nothing.
  */
 const GATHER_MS = 200;
 
@@ -91,8 +91,9 @@ export function noteCompletion(
   queue.state.quickUntilMs = isQuick ? nowMs + QUICK_FOR_MS : 0;
 }
 
-/** Notes in `queue.state` that an idle listener has returned, so that others may soon follow. */
-export function noteWokenListener({ state }: QueueIndex, nowMs: number): void {
+/** Begins the wait for idle listeners, unless it has begun. Call it when one of them returns. */
+export function gatherListeners({ state }: QueueIndex, nowMs: number): void {
+  state.hasIdleListeners = false;
   if (isWithin(state.gatheringUntilMs, { nowMs, spanMs: GATHER_MS })) return;
   state.gatheringUntilMs = nowMs + GATHER_MS;
 }
@@ -187,8 +188,6 @@ class Plan {
       nowMs,
       spanMs: QUICK_FOR_MS,
     });
-    const isGathering = !areJobsQuick &&
-      isWithin(state.gatheringUntilMs, { nowMs, spanMs: GATHER_MS });
     const batchSize = areJobsQuick ? Math.ceil(countMax / QUICK_BATCHES) : 1;
     for (let left; (left = countMax - this.#assignments.length) > 0;) {
       const head = firstReady(this.#nextUnsuspected, this.#nextSuspect);
@@ -198,15 +197,27 @@ class Plan {
           ? listeners.leastBusy("prefetch", this.#firstRank)
           : undefined);
       if (listener === undefined) break;
-      if (isGathering && listener.held > 0) {
-        const { wakeAtMs, gatheringUntilMs } = state;
-        state.wakeAtMs = Math.min(wakeAtMs || Infinity, gatheringUntilMs);
+      if (!areJobsQuick && listener.held > 0 && this.#awaitsIdleListeners()) {
         break;
       }
       if (head === this.#nextSuspect) this.#placeSuspect(listener);
       else this.#assignBatch(listener, Math.min(batchSize, left));
     }
     return this.#assignments;
+  }
+
+  /**
+   * Call before a listener gets a second message. Returns true if the next message is held back for
+   * idle listeners. That wakes them, because they wait for a ready message.
+   */
+  #awaitsIdleListeners(): boolean {
+    const { state } = this.#queue;
+    const nowMs = this.#nowMs;
+    if (state.hasIdleListeners) gatherListeners(this.#queue, nowMs);
+    const { wakeAtMs, gatheringUntilMs } = state;
+    if (!isWithin(gatheringUntilMs, { nowMs, spanMs: GATHER_MS })) return false;
+    state.wakeAtMs = Math.min(wakeAtMs || Infinity, gatheringUntilMs);
+    return true;
   }
 
   /**

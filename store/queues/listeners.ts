@@ -26,7 +26,7 @@ import type { Delivery } from "../footprint.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import type { QueueChanges } from "./changes.ts";
-import { noteWokenListener } from "./hand_out.ts";
+import { gatherListeners } from "./hand_out.ts";
 import { compareTexts } from "./head.ts";
 import {
   baseOf,
@@ -129,7 +129,7 @@ export class Listeners {
     const stored = { concurrency, prefetch, holder, stream, since };
     const queue = this.#changes.open(request.queue);
     this.#put(queue, lease, stored);
-    if (request.wasWoken) noteWokenListener(queue, this.#writer.nowMs);
+    if (request.wasWoken) gatherListeners(queue, this.#writer.nowMs);
   }
 
   /**
@@ -166,6 +166,7 @@ export class Listeners {
       name,
       ({ id }) => ids.has(id) ? leave && "stopped" : "unstarted",
     );
+    if (leave && request.isIdle) queue.state.hasIdleListeners = true;
     if (leave) this.#remove(queue, name);
     else this.#putStopped(queue, lease, stored);
     return count;

@@ -3,8 +3,8 @@ import fc from "fast-check";
 import "../../harness/seed.ts";
 import type { QueueSettings } from "../../../proto/generated/kvstore.ts";
 import {
+  gatherListeners,
   noteCompletion,
-  noteWokenListener,
   planHandOut,
 } from "../../../store/queues/hand_out.ts";
 import type { Head } from "../../../store/queues/head.ts";
@@ -95,7 +95,7 @@ Deno.test("hand_out: a burst waits briefly for the idle listeners that it has wo
   dispatcher.enqueue(36);
   for (let count = 1; count <= 6; count++, dispatcher.nowMs += 30) {
     dispatcher.listeners = listeners.slice(0, count);
-    noteWokenListener(dispatcher.queue, dispatcher.nowMs);
+    gatherListeners(dispatcher.queue, dispatcher.nowMs);
     assertEquals(dispatcher.handOut().length, 1);
   }
   dispatcher.nowMs = dispatcher.index.nextDueMs;
@@ -107,7 +107,7 @@ Deno.test("hand_out: a burst waits briefly for the idle listeners that it has wo
 Deno.test("hand_out: quick jobs don't wait for further woken listeners", () => {
   const dispatcher = new Dispatcher(1, 20);
   dispatcher.enqueue(10);
-  noteWokenListener(dispatcher.queue, dispatcher.nowMs);
+  gatherListeners(dispatcher.queue, dispatcher.nowMs);
   dispatcher.complete(dispatcher.handOut());
   assertEquals(dispatcher.handOut().length, 9);
 });
