@@ -28,6 +28,8 @@ import type { BackupGroup } from "./backup.ts";
 const OLD_KEY_REGEXP =
   /^(.*queue:[^/]+\/)(?:(ready|dead|running\/[\da-f-]+|delayed)\/([\da-f]{12})?([\da-f]{30})|listeners\/[\da-f-]+)$/s;
 const NEWLINE = 0x0a;
+/** As a Unix time in milliseconds, this is in the year 10889. */
+const NUMBER_MAX = 2 ** 48;
 
 /** The line of JSON in a message of 0.2.0. */
 interface OldHeader {
@@ -72,20 +74,28 @@ export function rowOfMessage(
       state,
       turn: number,
       arrival: number,
-      dueAtMs: Math.ceil(message.dueAtMs),
-      attempts: failures + interruptions,
-      failures,
+      dueAtMs: inRange(message.dueAtMs),
+      attempts: inRange(failures + interruptions),
+      failures: inRange(failures),
     },
     body: encode(writeMessageBody, {
       value: message.value,
-      backoff: backoffMs ? { pausesMs: backoffMs.map(Math.ceil) } : null,
+      backoff: backoffMs ? { pausesMs: backoffMs.map(inRange) } : null,
       keysIfUndelivered: message.keysIfUndelivered?.filter(Boolean) ?? [],
-      enqueuedAtMs: Math.ceil(message.enqueuedAtMs),
+      enqueuedAtMs: inRange(message.enqueuedAtMs),
     }),
     note: encode(writeMessageNote, {
       errors: error ? [{ name: "Error", message: error, stack: "" }] : [],
     }),
   };
+}
+
+/**
+ * The nearest count or time that the store accepts. Other stores allow any number, and one such
+ * message would otherwise make the whole restore fail.
+ */
+function inRange(number: number): number {
+  return Math.min(Math.max(Math.ceil(number) || 0, 0), NUMBER_MAX);
 }
 
 /**
