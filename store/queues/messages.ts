@@ -116,18 +116,20 @@ export class Messages {
       return { id, isNew: false };
     }
     queue.state.enqueued++;
-    const body = this.#bodyOf(queue, request);
-    if (old !== undefined && isWaiting(old)) {
-      this.#index.update(old, {}, { body });
-      this.#changes.messageChanged(queue, old);
-      return { id, isNew: true };
-    }
     const head = this.#newHead(queue, request);
-    head.isSuccessor = old?.state === "running";
-    if (old !== undefined && !head.isSuccessor) this.#index.remove(old);
-    const isBlocked = head.isSuccessor || isKeyTaken(queue, head.orderKey);
-    head.state = isBlocked ? "blocked" : this.#stateUntil(head.dueAtMs);
-    this.#index.add(head, body);
+    head.isSuccessor = old !== undefined &&
+      (old.state === "running" || old.isSuccessor);
+    if (old !== undefined && isWaiting(old) && old.orderKey === head.orderKey) {
+      // The new message takes the old one's place, or frequent reruns would keep it from running.
+      const { state, turn, arrival, dueAtMs } = old;
+      Object.assign(head, { state, turn, arrival, dueAtMs });
+      this.#index.remove(old);
+    } else {
+      if (old !== undefined && old.state !== "running") this.remove(queue, old);
+      const isBlocked = head.isSuccessor || isKeyTaken(queue, head.orderKey);
+      head.state = isBlocked ? "blocked" : this.#stateUntil(head.dueAtMs);
+    }
+    this.#index.add(head, this.#bodyOf(queue, request));
     this.#changes.messageChanged(queue, head);
     return { id: head.id, isNew: true };
   }
@@ -205,7 +207,7 @@ export class Messages {
     this.#changes.messageChanged(queue, head);
   }
 
-  /** Removes a waiting or a dead message. */
+  /** Removes a message, and lets the next message with its order key go on. */
   remove(queue: QueueIndex, head: Head): void {
     this.#index.remove(head);
     this.#changes.messageChanged(queue, head);

@@ -11,7 +11,7 @@ import type * as api from "../../../proto/generated/kvstore.ts";
 export interface Message {
   readonly id: string;
   value: Uint8Array;
-  pausesMs: readonly number[];
+  readonly pausesMs: readonly number[];
   readonly priority: number;
   readonly orderKey: string;
   readonly timeoutMs: number;
@@ -202,13 +202,14 @@ export class MessageModel {
     if (old && request.rerun) situation.count(`rerun when ${old.state}`);
     this.totals.enqueuedTotal++;
     const message = this.#newMessage(request, id);
-    if (old && isWaiting(old)) {
-      old.value = message.value;
-      old.pausesMs = message.pausesMs;
+    message.isSuccessor = old?.state === "running" || old?.isSuccessor === true;
+    if (old && old.state !== "running") this.#delete(old);
+    if (old && isWaiting(old) && old.orderKey === message.orderKey) {
+      const { state, turn, arrival, dueMs } = old;
+      this.#messages.push({ ...message, state, turn, arrival, dueMs });
       return true;
     }
-    message.isSuccessor = old?.state === "running";
-    if (old && !message.isSuccessor) this.#delete(old);
+    if (old) this.#unblock(old.orderKey);
     this.#messages.push(message);
     if (!message.isSuccessor) this.#enter(message);
     return true;
