@@ -46,7 +46,10 @@ export interface ListenersNeeds {
   readonly index: MessageIndex;
   readonly writer: QueueWriter;
   readonly changes: Pick<QueueChanges, "open">;
-  readonly messages: Pick<Messages, "complete" | "fail" | "report" | "release">;
+  readonly messages: Pick<
+    Messages,
+    "complete" | "fail" | "report" | "release" | "timeOut"
+  >;
 }
 
 /** Reads the record of a listener of a queue. Null if the listener doesn't exist. */
@@ -181,6 +184,16 @@ export class Listeners {
     const reason = queue.heldBy(name).size === 1 ? "crashed" : "lost";
     this.#release(queue, name, () => reason);
     this.#remove(queue, name);
+  }
+
+  /**
+   * Ends a delivery that has timed out. A listener counts as gone if it takes no more messages, as
+   * after the end of its stream.
+   */
+  timeOut(head: Head): void {
+    const queue = this.#changes.open(head.queue);
+    const holder = this.limits(queue).find(({ name }) => name === head.holder);
+    this.#messages.timeOut(queue, head, { isGone: !holder?.concurrency });
   }
 
   /** Removes all listeners of a queue. They must hold no messages. */

@@ -314,8 +314,19 @@ export class Messages {
     return (backoff?.pausesMs ?? BACKOFF_MS)[head.failures];
   }
 
-  /** Fails a running message whose listener hasn't reported its timeout. */
-  timeOut(queue: QueueIndex, head: Head): void {
+  /**
+   * Ends a delivery whose timeout its listener hasn't reported. That is a failure, unless the
+   * listener `isGone`: its process has then presumably crashed, perhaps because of another message,
+   * and all messages that it holds would use up their retries together.
+   */
+  timeOut(
+    queue: QueueIndex,
+    head: Head,
+    { isGone }: { isGone: boolean },
+  ): void {
+    if (isGone) {
+      return this.release(queue, head, head.isAlone ? "crashed" : "lost");
+    }
     const message = `The job took longer than ${head.timeoutMs} ms`;
     const errors = [{ name: "TimeoutError", message, stack: "" }];
     this.fail(queue, head, { errors });

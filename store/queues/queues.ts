@@ -142,7 +142,7 @@ export class Queues {
     const { nowMs, timeMs } = this.writer;
     for (let head; (head = index.firstTimedOut(timeMs)) !== undefined;) {
       while (!pace.take()) yield;
-      this.messages.timeOut(this.#changes.open(head.queue), head);
+      this.listeners.timeOut(head);
     }
     for (let due; (due = index.firstDue(nowMs)) !== undefined;) {
       while (!pace.take()) yield;

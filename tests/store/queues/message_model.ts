@@ -121,8 +121,11 @@ export class MessageModel {
 
   // ---------------------------------------------------------------- time
 
-  /** Lets deliveries time out, delays end, and completed messages expire. */
-  passTime(): void {
+  /**
+   * Lets deliveries time out, delays end, and completed messages expire. `isGone` tells whether the
+   * listener with a lease has stopped or lost its stream.
+   */
+  passTime(isGone: (lease: bigint) => boolean): void {
     const { nowMs, timeMs } = this.#situation;
     const endMs = ({ delivery, timeoutMs }: Message) =>
       timeoutMs === 0 ? Infinity : delivery!.timeMs + timeoutMs + 1000;
@@ -130,6 +133,11 @@ export class MessageModel {
       .filter((message) => endMs(message) <= timeMs)
       .sort((a, b) => endMs(a) - endMs(b) || a.number - b.number);
     for (const message of late) {
+      const { lease, isAlone } = message.delivery!;
+      if (isGone(lease)) {
+        this.release(message, isAlone ? "crashed" : "lost");
+        continue;
+      }
       this.#situation.count("timed out");
       this.fail(message, {});
       message.errorLength = null;

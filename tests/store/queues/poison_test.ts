@@ -16,6 +16,8 @@ interface Fleet {
   readonly prefetch: number;
   /** How long a harmless job takes, give or take a half. */
   readonly jobMs: number;
+  /** The time limit of every message. Default: none. */
+  readonly timeoutMs?: number;
 }
 
 /** One worker process. After a crash it starts again at once, with a new lease. */
@@ -42,7 +44,10 @@ class Run {
       lease: 0n,
       endsMs: new Map(),
     }));
+    const defaults = { backoff: { pausesMs: [] }, timeoutMs: fleet.timeoutMs };
+    const settings = { rateLimit: null, keep: null, defaults };
     this.#apply([
+      transact({ type: "configureQueue", queue, ...settings }),
       ...this.#workers.map((worker) => this.#start(worker)),
       transact(enqueue(queue), enqueue(queue, { id: "poison" })),
     ]);
@@ -76,6 +81,9 @@ class Run {
       if (endMs === undefined && endsMs.size < concurrency) {
         if (id === "poison") {
           this.crashes++;
+          const sentThrough = this.store.queues.sequence;
+          const stream = { queue, lease, stream: 1, sentThrough };
+          requests.push({ type: "pauseListener", ...stream });
           return [...requests, this.#start(worker)];
         }
         endsMs.set(delivery, this.#nowMs + jobMs * (0.5 + delivery % 7 / 6));
@@ -109,6 +117,8 @@ const FLEETS: readonly Fleet[] = [
   { workers: 1, concurrency: 5, prefetch: 0, jobMs: 500 },
   { workers: 1, concurrency: 1, prefetch: 5, jobMs: 500 },
   { workers: 4, concurrency: 3, prefetch: 0, jobMs: 1000 },
+  // The time limits of a crashed worker's messages end before its lease does.
+  { workers: 2, concurrency: 4, prefetch: 0, jobMs: 500, timeoutMs: 1200 },
   // No listener becomes empty within the usual wait.
   { workers: 1, concurrency: 8, prefetch: 0, jobMs: 6000 },
   { workers: 3, concurrency: 8, prefetch: 0, jobMs: 10_000 },

@@ -121,7 +121,9 @@ export class QueueModel {
       .sort(([a, x], [b, y]) => x.endMs - y.endMs || Number(a - b));
     for (const [lease] of ended) this.#endLease(lease);
     if (entry.batch !== null) {
-      this.#messages.passTime();
+      this.#messages.passTime((lease) =>
+        this.#listeners.get(lease)!.concurrency === 0
+      );
       this.#schedule.passTime();
     }
     for (const [at, command] of entry.batch?.commands.entries() ?? []) {
