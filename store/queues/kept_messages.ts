@@ -28,6 +28,12 @@ export const NOT_RUNNING = {
   timeoutAtMs: 0,
 } as const;
 
+/**
+ * How many kept messages of a queue one log entry discards at most. After `keep` is lowered, all
+ * later commands would otherwise wait for the removal of up to a million messages.
+ */
+const TRIMS_PER_ENTRY_MAX = 2000;
+
 /** Removes the body and the note of a message. */
 const NO_PARTS = { body: NO_BYTES, note: NO_BYTES } as const;
 
@@ -83,37 +89,45 @@ export class KeptMessages {
   }
 
   /** Ends the keeping of a completed message. Its id stays for as long as it is taken. */
-  discard(head: Head): void {
+  #discard(head: Head): void {
     if (!isIdTaken(head, this.#writer.nowMs)) this.#index.remove(head);
     else this.#index.update(head, { keptUntilMs: 0 }, NO_PARTS);
   }
 
-  /** True if the kept messages of a queue are larger than its settings allow. */
-  isOverLimit(queue: QueueIndex): boolean {
-    if (queue.keptBytes === 0) return false;
-    return queue.keptBytes > (this.#settings.of(queue.queue).keep?.bytes ?? 0);
-  }
-
-  /** Discards the oldest kept messages of a queue until the others fit into its limit of bytes. */
-  *trim(queue: QueueIndex): Steps<void> {
-    while (this.isOverLimit(queue)) {
-      while (!this.#pace.take()) yield;
-      this.discard(queue.first("completed")!);
-    }
+  /**
+   * Handles the timer of a completed message. The timer was set by the `ageMs` of that time, so it
+   * is set again if the queue has raised its `ageMs` since.
+   */
+  expire(queue: QueueIndex, head: Head): void {
+    const { keep } = this.#settings.of(queue.queue);
+    const keptUntilMs = head.dueAtMs + (keep?.ageMs ?? -Infinity);
+    if (head.keptUntilMs > 0 && keptUntilMs > this.#writer.nowMs) {
+      this.#index.update(head, { keptUntilMs });
+    } else this.#discard(head);
   }
 
   /**
-   * Applies the current `ageMs` of a queue to the messages that it has kept already. Call it after
-   * that setting has changed, or these messages would stay for as long as the old setting said.
+   * The Unix time from which {@linkcode trim} has work in a queue; Infinity if the timers of its
+   * kept messages are enough. They aren't if the messages exceed the queue's limit of bytes, or if
+   * the queue has lowered its `ageMs`.
    */
-  *reschedule(queue: QueueIndex): Steps<void> {
+  trimAtMs(queue: QueueIndex): number {
+    if (queue.keptBytes === 0) return Infinity;
     const { keep } = this.#settings.of(queue.queue);
-    if (keep === null) return;
-    for (const head of queue.inOrder("completed")) {
+    if (keep === null || queue.keptBytes > keep.bytes) {
+      return this.#writer.nowMs;
+    }
+    const oldest = queue.first("completed")!;
+    const endMs = oldest.dueAtMs + keep.ageMs;
+    return endMs < oldest.keptUntilMs ? endMs : Infinity;
+  }
+
+  /** Discards the oldest kept messages of a queue, as far as they are beyond its setting `keep`. */
+  *trim(queue: QueueIndex): Steps<void> {
+    for (let count = 0; count < TRIMS_PER_ENTRY_MAX; count++) {
+      if (this.trimAtMs(queue) > this.#writer.nowMs) return;
       while (!this.#pace.take()) yield;
-      const keptUntilMs = head.dueAtMs + keep.ageMs;
-      if (keptUntilMs <= this.#writer.nowMs) this.discard(head);
-      else this.#index.update(head, { keptUntilMs });
+      this.#discard(queue.first("completed")!);
     }
   }
 }

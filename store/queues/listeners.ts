@@ -177,13 +177,14 @@ export class Listeners {
 
   /**
    * Removes a listener whose lease has ended, and makes its messages ready again. If it held only
-   * one message, the loss counts as a crash of that message.
+   * one message, the loss counts as a crash of that message. Returns the number of its messages.
    */
-  lose(queueName: Key, name: string): void {
+  lose(queueName: Key, name: string): number {
     const queue = this.#changes.open(queueName);
     const reason = queue.heldBy(name).size === 1 ? "crashed" : "lost";
-    this.#release(queue, name, () => reason);
+    const count = this.#release(queue, name, () => reason);
     this.#remove(queue, name);
+    return count;
   }
 
   /**

@@ -41,6 +41,12 @@ import { Schedules } from "./schedules.ts";
 import { Settings } from "./settings.ts";
 import { TOPIC, Topics } from "./topics.ts";
 
+/**
+ * How many delays and other timers end with one log entry; the rest end with the next entries. If a
+ * million messages became due in one entry, all later commands would wait for many seconds.
+ */
+const TIMERS_PER_ENTRY_MAX = 5000;
+
 /** What {@linkcode Queues} needs from the store. */
 export interface QueuesNeeds {
   readonly mvcc: Mvcc;
@@ -60,8 +66,6 @@ export class Queues {
   readonly #settings: Settings;
   readonly #changes: QueueChanges;
   readonly #kept: KeptMessages;
-  /** The queues in which the current log entry has changed how long completed messages stay. */
-  readonly #withNewAge = new Set<QueueIndex>();
 
   constructor(store: QueuesNeeds) {
     const { pace } = this.#keys = store.keys;
@@ -94,13 +98,8 @@ export class Queues {
 
   /** Changes the settings of a queue. Returns false if they stay as they are. */
   configure(request: ConfigureQueueRequest): boolean {
-    const queue = this.#changes.open(request.queue);
-    const ageMs = this.#settings.of(queue.queue).keep?.ageMs;
-    const hasChanged = this.#settings.configure(request);
-    if (this.#settings.of(queue.queue).keep?.ageMs !== ageMs) {
-      this.#withNewAge.add(queue);
-    }
-    return hasChanged;
+    this.#changes.open(request.queue);
+    return this.#settings.configure(request);
   }
 
   /**
@@ -117,7 +116,8 @@ export class Queues {
       const base = baseOfKey(key);
       const kind = key[base.length];
       if (kind === KIND.listener) {
-        this.listeners.lose(queueOf(base), key.slice(base.length + 1));
+        const name = key.slice(base.length + 1);
+        this.#keys.pace.spend(this.listeners.lose(queueOf(base), name));
       }
       if (kind === KIND.timer) {
         this.schedules.occur(key, { position, atMs: deadlineOf(lease) });
@@ -144,14 +144,17 @@ export class Queues {
       while (!pace.take()) yield;
       this.listeners.timeOut(head);
     }
-    for (let due; (due = index.firstDue(nowMs)) !== undefined;) {
+    for (let count = 0; count < TIMERS_PER_ENTRY_MAX; count++) {
+      const due = index.firstDue(nowMs);
+      if (due === undefined) break;
       while (!pace.take()) yield;
       const queue = this.#changes.open(due.queue);
       if (due instanceof QueueIndex) {
         queue.state.wakeAtMs = 0;
         index.saveState(queue);
+        yield* this.#kept.trim(queue);
       } else if (due.state === "delayed") this.messages.becomeDue(queue, due);
-      else this.#kept.discard(due);
+      else this.#kept.expire(queue, due);
     }
   }
 
@@ -178,14 +181,17 @@ export class Queues {
   *endEntry(
     entry: { index: number; term: number; isRestoring: boolean },
   ): Steps<void> {
+    const { nowMs } = this.writer;
     for (const queue of entry.isRestoring ? [] : this.#changes.queues()) {
-      if (this.#withNewAge.has(queue)) yield* this.#kept.reschedule(queue);
-      if (this.#kept.isOverLimit(queue)) yield* this.#kept.trim(queue);
+      if (this.#kept.trimAtMs(queue) <= nowMs) yield* this.#kept.trim(queue);
       this.#handOut(queue, entry);
+      const trimAtMs = this.#kept.trimAtMs(queue);
+      if (trimAtMs < (queue.state.wakeAtMs || Infinity)) {
+        queue.state.wakeAtMs = trimAtMs;
+      }
       if (this.#isUnused(queue)) this.#index.close(queue);
       else this.#index.saveState(queue);
     }
-    this.#withNewAge.clear();
     this.#changes.clear();
   }
 

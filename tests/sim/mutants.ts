@@ -784,7 +784,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/queues/queue_random_test.ts",
     what: "a queue keeps more completed messages than its setting allows",
     file: "store/queues/queues.ts",
-    find: "if (this.#kept.isOverLimit(queue))",
+    find: "if (this.#kept.trimAtMs(queue) <= nowMs)",
     replace: "if (false)",
   },
   {

@@ -13,7 +13,7 @@ import { applyEntry, enqueue, transact } from "../requests.ts";
 
 const queue = "queue:jobs/";
 const NOW_MS = 1_000_000;
-const LISTEN: Request = {
+const LISTEN: Request & { type: "listen" } = {
   type: "listen",
   request: { queue, lease: 1n, ttlMs: 60_000, concurrency: 10, holder: "" },
   stream: 1,
@@ -96,4 +96,34 @@ Deno.test("settings: a rate limit outlasts a restart, and asks for a log entry w
   const removal = configure({ rateLimit: { count: 0, perMs: 0 } });
   applyEntry(store, [removal], NOW_MS + 1000);
   assertEquals([running(store), store.nextKeyDeadlineMs], [6, Infinity]);
+});
+
+Deno.test("settings: many due messages and a lowered `keep` are spread over several log entries", () => {
+  const { store } = emptyStore();
+  const count = 5100;
+  const dueMs = NOW_MS + 10;
+  const status = () => store.queues.status(queue, 0);
+  /** Applies the entries that a leader would propose at a time, and counts them. */
+  const catchUp = (nowMs: number) => {
+    let entries = 0;
+    for (; store.nextKeyDeadlineMs <= nowMs; entries++) {
+      applyEntry(store, [], nowMs);
+    }
+    return entries;
+  };
+  const keepFor = (ageMs: number) => configure({ keep: { ageMs, bytes: 1e8 } });
+  const delayed = Array.from({ length: count }, () => send({ delayMs: 10 }));
+  applyEntry(store, [keepFor(60_000), ...delayed], NOW_MS);
+  assertEquals([catchUp(dueMs), status().ready], [2, count]);
+
+  const request = { ...LISTEN.request, concurrency: count };
+  applyEntry(store, [{ ...LISTEN, request }], dueMs);
+  const finishes = store.queues
+    .deliveries(queue, 1n, { after: 0, bytesMax: Infinity }).messages
+    .map(({ id, delivery }) =>
+      transact({ type: "finish", queue, lease: 1n, id, delivery, errors: [] })
+    );
+  applyEntry(store, [...finishes, keepFor(100)], dueMs);
+  assertEquals([catchUp(dueMs + 99), status().completed], [0, count]);
+  assertEquals([catchUp(dueMs + 100), status().completed], [2, 0]);
 });
