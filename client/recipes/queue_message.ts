@@ -48,9 +48,9 @@ export interface MessageOptions {
    */
   readonly timeLimitMs?: number;
   /**
-   * Only with `id`: this value runs even if the id is in use. It replaces the value of a waiting
-   * message, and a dead or completed message. If the message is running, it runs once more
-   * afterwards, with the value of the last such enqueue. Default: false.
+   * Only with `id`: this value runs even if the id is in use. It replaces a waiting, dead or
+   * completed message. If the message is running, it runs once more afterwards, with the value and
+   * the options of the last such enqueue. Default: false.
    */
   readonly rerun?: boolean;
 }

@@ -2999,13 +2999,15 @@ export interface EnqueueRequest {
   /**
    * How long each delivery may take; 0 for no limit. Absent for the queue's default, or else 0.
    * After this time, the listener should stop the job and send `finish` with an error. One second
-   * later, the store fails the delivery itself. Time in which the cluster is down doesn't count.
+   * later, the store fails the delivery itself. Time in which the cluster is down doesn't count. If
+   * the listener's stream has ended by then, the message counts as lost, and uses up no retry.
    */
   readonly timeoutMs?: number | undefined;
   /**
-   * Only with `id`: this value runs even if the id is in use. It replaces the value of a message
-   * that waits, and it replaces a dead or completed message. If the message is running, this value
-   * runs after that delivery, however the delivery ends, unless a later `rerun` replaces it.
+   * Only with `id`: this value runs even if the id is in use. It replaces a dead, completed or
+   * waiting message, and takes a waiting message's turn and due time if both have the same order
+   * key. If the message is running, this value runs after that delivery, however the delivery ends,
+   * unless a later `rerun` replaces it.
    */
   readonly rerun?: boolean | undefined;
   /** The span of the enqueue, as the header traceparent of W3C Trace Context. At most 255 bytes. */

@@ -3949,7 +3949,10 @@ export interface QueueState {
   readonly drainingSinceMs: number;
   /** Until this time, the jobs count as quick, and go to few listeners in large batches. */
   readonly quickUntilMs: number;
-  /** When the store must try again to deliver messages, even if no command arrives; 0 for never. */
+  /**
+   * When the store must try again to deliver messages, or discard completed messages, even if no
+   * command arrives; 0 for never.
+   */
   readonly wakeAtMs: number;
   /**
    * Until this time, idle listeners that a message has woken may still be on their way, and only
