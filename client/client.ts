@@ -112,6 +112,7 @@ export type { JsonChange, JsonRecord } from "./recipes/json_results.ts";
 export type { RewriteOptions } from "./recipes/json_rewrite.ts";
 export type {
   ListenerStatus,
+  ListMessagesOptions,
   MessageChoice,
   Queue,
   QueueStatus,

@@ -6,7 +6,10 @@
 
 import { Buffer } from "node:buffer";
 import type { Labels, MetricsText, Series } from "../base/metrics.ts";
-import { MESSAGE_STATES, queuePartsOf } from "../proto/formats/queue_path.ts";
+import {
+  ALL_MESSAGE_STATES,
+  queuePartsOf,
+} from "../proto/formats/queue_path.ts";
 import type { QueueStatus } from "../proto/generated/kvstore.ts";
 import type { Contents } from "../store/index/key_census.ts";
 import type { QueueReader } from "../store/queues/reader.ts";
@@ -37,7 +40,9 @@ export function writeQueueMetrics(
     }
   }
   const messages = queues.flatMap(({ labels, status }) =>
-    MESSAGE_STATES.map((state): Series => [{ ...labels, state }, status[state]])
+    ALL_MESSAGE_STATES.map((
+      state,
+    ): Series => [{ ...labels, state }, status[state]])
   );
   const seriesOf = (valueOf: (status: QueueStatus) => number) =>
     queues.map(({ labels, status }): Series => [labels, valueOf(status)]);

@@ -6,7 +6,7 @@
  */
 
 import { compareBytes } from "../../base/byte_order.ts";
-import { assert, OutcomeUnknownError } from "../../base/errors.ts";
+import { assert, hasCode, OutcomeUnknownError } from "../../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, NO_BYTES } from "../../base/protobuf.ts";
 import { decodeUtf8 } from "../../base/text.ts";
@@ -112,6 +112,12 @@ export interface Schedule
   readonly name: string;
   /** Its next occurrence, as Unix time in milliseconds; 0 if it has none. */
   readonly nextAtMs: number;
+}
+
+/** The options of {@linkcode Queue.messages}. */
+export interface ListMessagesOptions extends CallOptions {
+  /** Only for dead and completed messages: begin with the one that ended last. Default: false. */
+  readonly newestFirst?: boolean;
 }
 
 /** The id of one message, or all messages that a method can change. */
@@ -359,16 +365,18 @@ export class Queue<Input = Value, Output = Uint8Array>
    */
   async *messages(
     state: MessageState,
-    options: CallOptions = {},
+    options: ListMessagesOptions = {},
   ): AsyncGenerator<QueueMessage, void, undefined> {
     checkArgument("state", { kind: "state", value: state });
+    checkOptions(options, { ...CALL_OPTIONS, newestFirst: "boolean" });
+    const { newestFirst, ...call } = options;
     let start: Key = "";
     do {
-      const request = { queue: this.path, state, start, limit: 0 };
+      const request = { queue: this.path, state, start, limit: 0, newestFirst };
       const page: api.ListMessagesResponse = await this.#read(
         QUEUES_LIST_MESSAGES,
         request,
-        options,
+        call,
       );
       for (const message of page.messages) yield new QueueMessage(message);
       start = page.next;
@@ -501,7 +509,16 @@ export async function* queuesOf(
       start = page.next;
     } while (start.length > 0);
   };
-  await Promise.all(requests.shardsWith(range).map(listIn));
+  // A shard reports a missing permission if it has no queue that the user may read. That must not
+  // hide the queues that the user may read in other shards.
+  let denial: unknown;
+  const noteDenial = (error: unknown) => {
+    if (!hasCode(error, "PERMISSION_DENIED")) throw error;
+    denial = error;
+  };
+  const shards = requests.shardsWith(range);
+  await Promise.all(shards.map((shard) => listIn(shard).catch(noteDenial)));
+  if (denial !== undefined && paths.length === 0) throw denial;
   for (const path of paths.sort(compareBytes)) {
     const parts = queuePartsOf(toLatin1(requests.prefix.strip(path)));
     if (parts === null) continue;

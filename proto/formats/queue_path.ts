@@ -14,7 +14,7 @@ export const DENO_KV_QUEUE = "denokv";
  */
 export const DENO_KV_QUEUES = "\xff";
 
-/** Where a message can be, in the order in which tables show the counts. */
+/** Where a message can be until it is completed, in the order in which tables show the counts. */
 export const MESSAGE_STATES = [
   "ready",
   "delayed",
@@ -22,6 +22,9 @@ export const MESSAGE_STATES = [
   "dead",
   "blocked",
 ] as const;
+
+/** Also the state of the completed messages, which a queue has only if it is set to keep them. */
+export const ALL_MESSAGE_STATES = [...MESSAGE_STATES, "completed"] as const;
 
 /** The end of the path of the queue with this name. */
 export function queuePath(name: string): string {

@@ -9071,7 +9071,7 @@ export interface QueueMessage {
   readonly state: QueueMessageState;
   /**
    * The number of the running or next delivery, from 1. For a dead message, it is 1 more than the
-   * deliveries.
+   * deliveries. For a completed message, it is the number of the delivery that completed it.
    */
   readonly attempt: number;
   /** When it was enqueued. */
@@ -9784,6 +9784,8 @@ export interface ListMessagesRequest {
   readonly limit: number;
   /** Cut each value and each result after this many bytes; absent for whole ones. */
   readonly valueBytesMax?: number | undefined;
+  /** Only for dead and completed messages: begin with the message that ended last. */
+  readonly newestFirst?: boolean | undefined;
 }
 
 export function readListMessagesRequest(reader: pb.Reader): ListMessagesRequest {
@@ -9792,6 +9794,7 @@ export function readListMessagesRequest(reader: pb.Reader): ListMessagesRequest 
   let $start: ListMessagesRequest["start"] = pb.NO_BYTES;
   let $limit: ListMessagesRequest["limit"] = 0;
   let $valueBytesMax: ListMessagesRequest["valueBytesMax"];
+  let $newestFirst: ListMessagesRequest["newestFirst"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9814,10 +9817,14 @@ export function readListMessagesRequest(reader: pb.Reader): ListMessagesRequest 
         $valueBytesMax = reader.int64("valueBytesMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        $newestFirst = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { queue: $queue, state: $state, start: $start, limit: $limit, valueBytesMax: $valueBytesMax };
+  return { queue: $queue, state: $state, start: $start, limit: $limit, valueBytesMax: $valueBytesMax, newestFirst: $newestFirst };
 }
 
 export function writeListMessagesRequest(writer: pb.Writer, message: ListMessagesRequest): void {
@@ -9835,6 +9842,9 @@ export function writeListMessagesRequest(writer: pb.Writer, message: ListMessage
   }
   if (message.valueBytesMax !== undefined) {
     writer.int64(5, message.valueBytesMax);
+  }
+  if (message.newestFirst !== undefined) {
+    writer.boolean(6, message.newestFirst);
   }
 }
 

@@ -85,6 +85,13 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
       throw new DkvError("MALFORMED", text);
     }
     checkCount("value_bytes_max", request.valueBytesMax ?? 0);
+    const { state, newestFirst } = request;
+    if (newestFirst && state !== "dead" && state !== "completed") {
+      throw new DkvError(
+        "MALFORMED",
+        `Only dead and completed messages can be listed newest first, not ${state} messages`,
+      );
+    }
     return inspect(
       { service, queue: request.queue, ...options },
       ({ queues }) => queues.messages(request),

@@ -119,6 +119,17 @@ export class QueueIndex {
     }
   }
 
+  /**
+   * Like {@linkcode inOrder}, but backwards: from the message that ended last to the oldest. The
+   * queue must not change meanwhile.
+   */
+  *newestFirst(state: "dead" | "completed", cursor = ""): Generator<Head> {
+    const start = headAtCursor(cursor) ?? undefined;
+    for (const [head] of this.#byState[state].entriesReversed(start)) {
+      yield head;
+    }
+  }
+
   /** The first ready message whose priority is below the given one. */
   firstReadyBelow(priority: number): Head | undefined {
     return this.#after("ready", { ...EMPTY_HEAD, priority, turn: Infinity });

@@ -156,14 +156,18 @@ export class QueueReader {
    * the request cuts them, because the store reads them whole.
    */
   messages(
-    { queue, state, start, limit, valueBytesMax }: api.ListMessagesRequest,
+    request: api.ListMessagesRequest,
   ): Pick<api.ListMessagesResponse, "messages" | "next"> {
+    const { queue, state, start, limit, valueBytesMax, newestFirst } = request;
     const messages: api.QueueMessage[] = [];
     const index = this.#index.queue(queue);
     if (index === undefined) return { messages, next: "" };
     const count = Math.min(limit || Infinity, ITEMS_MAX);
     let bytes = 0;
-    for (const head of index.inOrder(state, start)) {
+    const heads = newestFirst && (state === "dead" || state === "completed")
+      ? index.newestFirst(state, start)
+      : index.inOrder(state, start);
+    for (const head of heads) {
       bytes += responseBytesOf(head) + HOLDER_BYTES_MAX;
       if (messages.length === count || bytes > LIMITS.queuePageBytesMax) {
         return { messages, next: index.cursorOf(head) };

@@ -3,6 +3,7 @@ import fc from "fast-check";
 import "../../harness/seed.ts";
 import type { MessageHead } from "../../../proto/generated/entry.ts";
 import type { Head, MessageState } from "../../../store/queues/head.ts";
+import type { QueueIndex } from "../../../store/queues/queue_index.ts";
 import { ReusableKeyMap } from "../../../store/queues/reusable_key_map.ts";
 import { IndexedQueues } from "./indexed_queues.ts";
 
@@ -32,6 +33,26 @@ function numbers(heads: Iterable<MessageHead>): number[] {
   return Array.from(heads, ({ number }) => number);
 }
 
+/** Checks the messages in one state: all of them, and from a cursor in the middle. */
+function checkLists(
+  queue: QueueIndex,
+  { state, expected }: { state: MessageState; expected: MessageHead[] },
+): void {
+  assertEquals(numbers(queue.inOrder(state)), numbers(expected));
+  assertEquals(queue.count(state), expected.length);
+  const half = expected.slice(expected.length >> 1);
+  if (half.length === 0) return;
+  const cursor = queue.cursorOf(half[0]!);
+  assertEquals(numbers(queue.inOrder(state, cursor)), numbers(half));
+  if (state !== "dead" && state !== "completed") return;
+  const backwards = numbers(expected).reverse();
+  assertEquals(numbers(queue.newestFirst(state)), backwards);
+  assertEquals(
+    numbers(queue.newestFirst(state, cursor)),
+    backwards.slice(half.length - 1),
+  );
+}
+
 /** Compares each answer of the index with a search through all rows. */
 function checkAnswers({ index, rows }: IndexedQueues): void {
   const heads = rows.messages.heads(0, Infinity);
@@ -44,13 +65,7 @@ function checkAnswers({ index, rows }: IndexedQueues): void {
       SORT_KEYS[state],
     );
   for (const state of STATES) {
-    const expected = inState(state);
-    assertEquals(numbers(queue.inOrder(state)), numbers(expected));
-    assertEquals(queue.count(state), expected.length);
-    const half = expected.slice(expected.length >> 1);
-    if (half.length === 0) continue;
-    const cursor = queue.cursorOf(half[0]!);
-    assertEquals(numbers(queue.inOrder(state, cursor)), numbers(half));
+    checkLists(queue, { state, expected: inState(state) });
   }
   const ready = inState("ready");
   const suspects = ready.filter(({ losses }) => losses >= 2);
