@@ -149,6 +149,13 @@ export function parseDurationMs(text: string, name: string): number {
   return Number(count) * unitMs;
 }
 
+/** Formats milliseconds as {@linkcode parseDurationMs} reads them, in the largest exact unit. */
+export function durationText(ms: number): string {
+  const [unit, unitMs] = Object.entries(UNIT_MS)
+    .findLast(([, unitMs]) => ms >= unitMs && ms % unitMs === 0) ?? ["ms", 1];
+  return `${ms / unitMs}${unit}`;
+}
+
 const TIME_REGEXP =
   /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/;
 

@@ -1,26 +1,17 @@
 /**
- * The command `queue`: shows queues and their messages, and adds, cancels, retries or drops
- * messages.
+ * The command `queue`: shows queues with their messages, listeners and schedules, and changes them.
  *
  * @module
  */
 
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
-import {
-  counted,
-  formatDuration,
-  formatTime,
-  printable,
-  shortened,
-} from "../../base/text.ts";
+import { fromLatin1 } from "../../base/latin1.ts";
+import { counted, formatTime, printable, shortened } from "../../base/text.ts";
 import type { Client, Queue, QueueMessage } from "../../client/client.ts";
-import { toBytes } from "../../client/keys.ts";
 import { bytesField } from "../../client/result.ts";
 import {
+  ALL_MESSAGE_STATES,
   DENO_KV_QUEUE,
   DENO_KV_QUEUES,
-  MESSAGE_STATES,
-  shownQueue,
 } from "../../proto/formats/queue_path.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
@@ -28,16 +19,24 @@ import { v8Text } from "../denokv_text.ts";
 import { notFound, UsageError } from "../exit.ts";
 import { choice, number, text, toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
-import { oneLine, table } from "../terminal.ts";
+import { listQueues } from "../queue_list.ts";
+import {
+  configure,
+  factLines,
+  SETTING_FLAGS,
+  showStatus,
+} from "../queue_settings.ts";
+import { note, oneLine, table } from "../terminal.ts";
 
 /** How much of a value or an error a line shows. */
 const SHOWN_CHARACTERS = 60;
 
 const FLAGS = {
-  state: choice("STATE", MESSAGE_STATES.join(", "), MESSAGE_STATES),
+  state: choice("STATE", ALL_MESSAGE_STATES.join(", "), ALL_MESSAGE_STATES),
   limit: number("list at most N messages of each state", { min: 1 }),
   all: toggle("cancel, retry, drop: all messages, instead of ID"),
   prefix: text("P", "the queues of a client for the prefix P"),
+  ...SETTING_FLAGS,
   ...DATABASE_FLAGS,
 };
 
@@ -46,6 +45,8 @@ type Action = (cli: Cli, queue: Queue, word: string) => Promise<number | void>;
 
 const ACTIONS: Actions<Action> = {
   "[list [NAME]]": listMessages,
+  "status NAME": showStatus,
+  "listeners NAME": listListeners,
   "show NAME ID": show,
   "add NAME VALUE": async (cli, queue, value) => {
     const id = await queue.enqueue(value);
@@ -54,7 +55,14 @@ const ACTIONS: Actions<Action> = {
   "cancel NAME [ID] [--all]": change("cancel", "cancelled"),
   "retry NAME [ID] [--all]": change("retry", "ready again"),
   "drop NAME [ID] [--all]": change("drop", "dropped"),
+  "pause NAME": pause,
+  "resume NAME": resume,
+  "configure NAME [--rate N/TIME] [--keep TIME] …": configure,
   "schedules NAME": listSchedules,
+  "run NAME SCHEDULE": async (cli, queue, name) => {
+    if (!await queue.runSchedule(name)) return notFound(`No schedule ${name}`);
+    await cli.print({ name }, `Ran the schedule ${name}`);
+  },
   "unschedule NAME SCHEDULE": async (cli, queue, name) => {
     if (!await queue.unschedule(name)) return notFound(`No schedule ${name}`);
     await cli.print({ name }, `Removed the schedule ${name}`);
@@ -63,15 +71,18 @@ const ACTIONS: Actions<Action> = {
 
 export const queue = command({
   ...formsOf(ACTIONS),
-  about: "show queues; cancel, retry or drop messages",
+  about: "show, pause and configure queues; retry or remove messages",
   details: [
-    "list prints how many messages each queue has, and how long the oldest one has waited. With NAME, it prints the messages of that queue, the dead ones first: each with its id, its state, its holder, time or last error, and the beginning of its value. show prints all of one message.",
+    "list prints how many messages each queue has, and how long the oldest one has waited. It covers all databases, unless you choose one. With NAME, it prints the messages of that queue, the dead ones first, and the completed ones last, from the newest on: each with its id, its state, its holder, time or last error, the beginning of its value, and its progress or result. show prints all of one message.",
     "cancel removes waiting messages. retry makes dead letters ready again, and drop deletes them. The queue of Deno KV is called denokv. The exit code is 1 if there is nothing to show or change.",
+    "After pause, listeners get no messages until resume. configure changes the settings that its options name; the value off removes a setting. run enqueues the message of a schedule now.",
   ],
   examples: [
     "dkv queue add mail hello",
     "dkv queue list",
     "dkv queue list mail --state ready --limit 10",
+    "dkv queue configure mail --rate 100/1s --keep 1h",
+    "dkv queue pause mail",
     "dkv queue cancel mail --all",
   ],
   flags: FLAGS,
@@ -81,11 +92,19 @@ export const queue = command({
     if (/^(cancel|retry|drop)$/.test(verb) && all !== (word === "")) {
       throw new UsageError(`queue ${verb} takes NAME and ID (or --all)`);
     }
+    const isSetting = Object.keys(SETTING_FLAGS).some((flag) =>
+      cli.given.has(flag)
+    );
+    if (verb === "configure" && !isSetting) {
+      throw new UsageError(
+        "configure needs a setting, such as --rate or --keep",
+      );
+    }
     if (name.includes("/")) {
       throw new UsageError("The NAME of a queue has no /. Use --prefix");
     }
     await using client = await connect(cli);
-    if (name === "") return await listQueues(cli, client);
+    if (name === "") return await listQueues(cli, { client, prefix });
     return await action(cli, await queueOf(client, { name, prefix }), word);
   },
 });
@@ -105,44 +124,32 @@ async function queueOf(
   return client.prefix(prefix).prefix(fromLatin1(DENO_KV_QUEUES)).queue(name);
 }
 
-async function listQueues(cli: Cli, client: Client) {
-  const { prefix: start } = cli.flags;
-  const rows: string[][] = [];
-  for await (const queue of (start ? client.prefix(start) : client).queues()) {
-    const prefix = fromLatin1(shownQueue(toLatin1(toBytes(queue.path))).prefix);
-    const status = await queue.status();
-    const json = {
-      name: queue.name,
-      ...bytesField("prefix", prefix),
-      ...status,
-    };
-    if (cli.isJson) await cli.print(json, "");
-    const { ageMs } = status;
-    rows.push([
-      queue.name,
-      ...MESSAGE_STATES.map((state) => `${status[state]}`),
-      ageMs === 0 ? "-" : formatDuration(ageMs / 1000),
-      printable(prefix),
-    ]);
-  }
-  if (rows.length === 0) return notFound("No queue is in use");
-  const states = MESSAGE_STATES.map((state) => state.toUpperCase());
-  const lines = table(["NAME", ...states, "WAITING FOR", "PREFIX"], rows);
-  if (!cli.isJson) await cli.out.line(lines.join("\n"));
-}
-
 async function listMessages(cli: Cli, queue: Queue) {
   const { state: chosen, limit } = cli.flags;
-  const all = ["dead", "running", "ready", "blocked", "delayed"] as const;
+  const all = [
+    "dead",
+    "running",
+    "ready",
+    "blocked",
+    "delayed",
+    "completed",
+  ] as const;
   let isEmpty = true;
   for (const state of chosen ? [chosen] : all) {
     let count = 0;
-    for await (const message of queue.messages(state)) {
+    const newestFirst = state === "completed";
+    for await (const message of queue.messages(state, { newestFirst })) {
       isEmpty = false;
       const { id, holder, dueAtMs, lastError } = message;
-      const isTimed = state === "delayed" || lastError === null;
+      const isTimed = state === "delayed" || state === "completed" ||
+        lastError === null;
+      const outcome = message.result ?? message.progress;
       const about = holder ?? (isTimed ? formatTime(dueAtMs) : lastError);
-      const cells = [about, valueText(queue, message)]
+      const cells = [
+        about,
+        valueText(queue, message),
+        ...outcome ? [printable(outcome)] : [],
+      ]
         .map((cell) => shortened(oneLine(cell), SHOWN_CHARACTERS));
       await cli.print(jsonOf(message), [id, state, ...cells].join("\t"));
       if (++count === limit) break;
@@ -162,15 +169,22 @@ async function show(
   if (!message) return notFound(`The queue ${queue.name} has no message ${id}`);
   const json = jsonOf(message);
   const { state, attempts, priority, key, holder, errors } = json;
-  const facts = Object.entries({
+  const { progress, result } = message;
+  const time = state === "dead"
+    ? "died"
+    : state === "completed"
+    ? state
+    : "due";
+  const facts = factLines({
     ...{ id, state, attempts, priority, key, holder },
     enqueued: formatTime(message.enqueuedAtMs),
-    [state === "dead" ? "died" : "due"]: formatTime(message.dueAtMs),
+    [time]: formatTime(message.dueAtMs),
     value: valueText(queue, message),
+    progress: progress && printable(progress),
+    result: result && printable(result),
   });
   await cli.print(json, [
-    ...facts.filter(([, fact]) => fact !== null)
-      .map(([name, fact]) => `${name.padEnd(10)}${fact}`),
+    ...facts,
     ...errors.map((text, at) => `${at === 0 ? "\n" : "Caused by: "}${text}`),
   ]);
 }
@@ -185,6 +199,46 @@ function change(verb: "cancel" | "retry" | "drop", done: string): Action {
     const which = id ? `${kind} ${id}` : `${kind}s`;
     return notFound(`The queue ${queue.name} has no ${which}`);
   };
+}
+
+async function pause(cli: Cli, queue: Queue) {
+  const status = await queue.status();
+  await queue.pause();
+  await cli.print({ isPaused: true }, `Paused the queue ${queue.name}`);
+  // A queue can be paused before its first use, so a wrong name or database is no error. Without
+  // this note, the user would believe that the intended queue has stopped.
+  if (
+    status.listeners === 0 &&
+    ALL_MESSAGE_STATES.every((state) => status[state] === 0)
+  ) {
+    note(
+      "It has no messages or listeners. Check its name and database with: dkv queue list",
+    );
+  }
+}
+
+async function resume(cli: Cli, queue: Queue) {
+  const { isPaused } = await queue.settings();
+  if (!isPaused) return notFound(`The queue ${queue.name} isn't paused`);
+  await queue.resume();
+  await cli.print({ isPaused: false }, `Resumed the queue ${queue.name}`);
+}
+
+async function listListeners(cli: Cli, queue: Queue) {
+  const listeners = await queue.listeners();
+  if (listeners.length === 0) {
+    return notFound(`The queue ${queue.name} has no listeners`);
+  }
+  if (cli.isJson) {
+    for (const listener of listeners) await cli.print(listener, "");
+    return;
+  }
+  const rows = listeners.map(({ holder, running, concurrency, prefetch }) => [
+    ...[running, concurrency, prefetch].map(String),
+    oneLine(holder),
+  ]);
+  const headings = ["RUNNING", "CONCURRENCY", "PREFETCH", "PROGRAM"];
+  await cli.out.line(table(headings, rows).join("\n"));
 }
 
 async function listSchedules(cli: Cli, queue: Queue) {
@@ -203,13 +257,24 @@ async function listSchedules(cli: Cli, queue: Queue) {
  * The object that `--json` prints for a message. Its `errors` has the stack of the last error, and
  * of each of its causes.
  */
-function jsonOf({ value, error, attempt, ...fields }: QueueMessage) {
+function jsonOf(message: QueueMessage) {
+  const { value, progress, result, error, attempt, ...fields } = message;
   const errors: string[] = [];
   for (let link: unknown = error; link instanceof Error; link = link.cause) {
     errors.push(link.stack || String(link));
   }
-  const attempts = fields.state === "running" ? attempt : attempt - 1;
-  return { ...fields, attempts, errors, ...bytesField("value", value) };
+  // For a message that waits or is dead, `attempt` is the number of its next delivery.
+  const isDelivered = fields.state === "running" ||
+    fields.state === "completed";
+  const attempts = isDelivered ? attempt : attempt - 1;
+  return {
+    ...fields,
+    attempts,
+    errors,
+    ...bytesField("value", value),
+    ...progress && bytesField("progress", progress),
+    ...result && bytesField("result", result),
+  };
 }
 
 function valueText({ name }: Queue, { value }: QueueMessage): string {

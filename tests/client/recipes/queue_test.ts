@@ -256,7 +256,7 @@ clientSteps("queue", {
       await untilCounts(queue, [0, 0, 0, 2]);
       await failing.stop();
       assertEquals(attempts, [1, 2, 3]);
-      assertMatch(await dkv("list"), /^mail +0 +0 +0 +2 +0 +-$/m);
+      assertMatch(await dkv("list"), /^mail +0 +0 +0 +2 +0 +- /m);
       assertMatch(
         await dkv("list", "mail"),
         new RegExp(`^${first}\t.*No such mailbox\ta$`, "m"),
