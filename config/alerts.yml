@@ -170,3 +170,30 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is busy: requests wait for more than 50 ms"
+
+      # Only a leader reports its queues. `max by` drops the label of that node, so that a change of
+      # the leader doesn't restart the time of an alert.
+      - alert: DkvQueueDeadLetters
+        expr: max by (job, database, queue) (dkv_queue_messages{state="dead"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The queue {{ $labels.queue }} of {{ $labels.database }} has {{ $value }} dead letters. dkv queue list shows their errors"
+
+      # Also for a paused queue, in case nobody remembers to resume it.
+      - alert: DkvQueueBacklogOld
+        expr: max by (job, database, queue) (dkv_queue_age_seconds) > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A message in the queue {{ $labels.queue }} of {{ $labels.database }} has waited for {{ $value | humanizeDuration }}"
+
+      - alert: DkvQueueNoListeners
+        expr: >
+          max by (job, database, queue) (dkv_queue_messages{state="ready"}) > 0
+          and max by (job, database, queue) (dkv_queue_listeners) == 0
+          and max by (job, database, queue) (dkv_queue_paused) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "No program listens to the queue {{ $labels.queue }} of {{ $labels.database }}, where {{ $value }} messages are ready"

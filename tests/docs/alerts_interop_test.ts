@@ -5,6 +5,7 @@
 
 import { assertEquals } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
+import { connect } from "../../client/client.ts";
 import {
   eventually,
   ONE_NODE,
@@ -49,6 +50,9 @@ const EXPECTED = {
   "a disk that fills up": ["DkvDiskFillsUp"],
   "many keys": ["DkvKeysFillMemory"],
   "a full disk": ["DkvDiskFull"],
+  "dead letters": ["DkvQueueDeadLetters"],
+  "an old backlog": ["DkvQueueBacklogOld"],
+  "no listeners": ["DkvQueueNoListeners"],
 } as const;
 /** A busy machine may cause these, too. */
 const SLOWNESS: readonly string[] = [
@@ -241,6 +245,7 @@ programTest(
   async () => {
     const daySeconds = 24 * 3600;
     const backup = (kind: string) => `dkv_backup_age_seconds{kind="${kind}",`;
+    const age = 'dkv_queue_age_seconds{database="default",queue="mail",';
     for (
       const [start, value, fired] of [
         ["dkv_data_differs{", 1, EXPECTED["different data"]],
@@ -254,6 +259,8 @@ programTest(
         [backup("follow"), 600, EXPECTED["a stopped follower"]],
         [backup("full"), 600, []],
         [backup("full"), 2 * daySeconds, EXPECTED["an old backup"]],
+        [age, 800, []],
+        [age, 1000, EXPECTED["an old backlog"]],
         ["dkv_clock_offset_seconds{", -18_000, EXPECTED["a wrong clock"]],
       ] as const
     ) {
@@ -277,6 +284,42 @@ programTest(
       (values) => values("dkv_index_bytes")[0]! > key.length,
     );
     assertFired(fired, "many keys");
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire if the jobs of a queue fail or have no listener",
+  async () => {
+    await using cluster = await TestCluster.start(ONE_NODE);
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const alerts = async () =>
+      (await alertsOf(cluster, () => {}))
+        .filter((alert) => alert.startsWith("DkvQueue"));
+    // The listener of a busy queue must not count for the queue `mail`.
+    const busy = kv.queue("busy");
+    const jobsEnd = Promise.withResolvers<void>();
+    await using _listener = await busy.listen(() => jobsEnd.promise, {
+      concurrency: 1,
+    });
+    using _jobs = { [Symbol.dispose]: jobsEnd.resolve };
+    for (const value of ["runs", "waits"]) await busy.enqueue(value);
+    const mail = kv.queue("mail");
+    await mail.pause();
+    await mail.enqueue("hello", { backoffMs: [] });
+    assertEquals(await alerts(), []);
+
+    await mail.resume();
+    assertEquals(await alerts(), [...EXPECTED["no listeners"]]);
+
+    const fail = () => Promise.reject(new Error("As planned"));
+    const failing = await mail.listen(fail, { onError() {} });
+    await eventually(
+      "a dead letter",
+      async () => (await mail.status()).dead > 0,
+    );
+    await failing.stop();
+    assertEquals(await alerts(), [...EXPECTED["dead letters"]]);
   },
 );
 
