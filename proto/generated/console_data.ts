@@ -3656,7 +3656,7 @@ export interface QueueMessage {
   readonly state: QueueMessageState;
   /**
    * The number of the running or next delivery, from 1. For a dead message, it is 1 more than the
-   * deliveries.
+   * deliveries. For a completed message, it is the number of the delivery that completed it.
    */
   readonly attempt: number;
   /** When it was enqueued. */
@@ -3992,13 +3992,13 @@ export function writeGetQueueRequest(writer: pb.Writer, message: GetQueueRequest
 export interface GetQueueResponse {
   readonly header: Header | null;
   /** Its counts. */
-  readonly status: QueueStatus | null;
+  readonly status: QueueStatus;
   /** The first 1000 listeners of the queue. */
   readonly listeners: readonly (QueueListener)[];
   /** The first 1000 schedules of the queue, sorted by name. */
   readonly schedules: readonly (QueueSchedule)[];
   /** What ConfigureQueueRequests have set. */
-  readonly settings: QueueSettings | null;
+  readonly settings: QueueSettings;
   /** Marks the moment of this response, for `all_through` in a ChangeMessagesRequest. */
   readonly sequence: number;
 }
@@ -4051,6 +4051,8 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
+  $status ??= reader.absent(readQueueStatus);
+  $settings ??= reader.absent(readQueueSettings);
   return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence };
 }
 
@@ -4157,6 +4159,8 @@ export interface ListMessagesRequest {
   readonly limit?: number | undefined;
   /** Cut each value and each result after this many bytes; absent for whole ones. */
   readonly valueBytesMax?: number | undefined;
+  /** Only for dead and completed messages: begin with the message that ended last. */
+  readonly newestFirst?: boolean | undefined;
 }
 
 export function writeListMessagesRequest(writer: pb.Writer, message: ListMessagesRequest): void {
@@ -4174,6 +4178,9 @@ export function writeListMessagesRequest(writer: pb.Writer, message: ListMessage
   }
   if (message.valueBytesMax !== undefined) {
     writer.int64(5, message.valueBytesMax);
+  }
+  if (message.newestFirst !== undefined) {
+    writer.boolean(6, message.newestFirst);
   }
 }
 

@@ -89,6 +89,12 @@ import service_console_keys_ts from "../../service/console/keys.ts" with { type:
 import service_console_live_ts from "../../service/console/live.ts" with { type: "text" };
 import service_console_location_ts from "../../service/console/location.ts" with { type: "text" };
 import service_console_overview_ts from "../../service/console/overview.ts" with { type: "text" };
+import service_console_queue_actions_ts from "../../service/console/queue_actions.ts" with { type: "text" };
+import service_console_queue_charts_ts from "../../service/console/queue_charts.ts" with { type: "text" };
+import service_console_queue_messages_ts from "../../service/console/queue_messages.ts" with { type: "text" };
+import service_console_queue_samples_ts from "../../service/console/queue_samples.ts" with { type: "text" };
+import service_console_queue_text_ts from "../../service/console/queue_text.ts" with { type: "text" };
+import service_console_queue_view_ts from "../../service/console/queue_view.ts" with { type: "text" };
 import service_console_queues_ts from "../../service/console/queues.ts" with { type: "text" };
 import service_console_timeline_ts from "../../service/console/timeline.ts" with { type: "text" };
 import service_console_top_ts from "../../service/console/top.ts" with { type: "text" };
@@ -145,6 +151,12 @@ export const MODULES: Readonly<Record<string, string>> = {
   "service/console/live.ts": service_console_live_ts,
   "service/console/location.ts": service_console_location_ts,
   "service/console/overview.ts": service_console_overview_ts,
+  "service/console/queue_actions.ts": service_console_queue_actions_ts,
+  "service/console/queue_charts.ts": service_console_queue_charts_ts,
+  "service/console/queue_messages.ts": service_console_queue_messages_ts,
+  "service/console/queue_samples.ts": service_console_queue_samples_ts,
+  "service/console/queue_text.ts": service_console_queue_text_ts,
+  "service/console/queue_view.ts": service_console_queue_view_ts,
   "service/console/queues.ts": service_console_queues_ts,
   "service/console/timeline.ts": service_console_timeline_ts,
   "service/console/top.ts": service_console_top_ts,

@@ -106,7 +106,7 @@ const FOR_BROWSERS: Omit<Target, "name"> = {
     "bigint",
   ]],
   required:
-    /^((Status|Watch)Response\.header|Event\.entry|Database\.quota|Permission\.range|Index(Info|Range)\.index)$/,
+    /^((Status|Watch)Response\.header|Event\.entry|Database\.quota|Permission\.range|GetQueueResponse\.(status|settings)|Index(Info|Range)\.index)$/,
   optional: /^(\w+Request|Compare|CreateDatabase|AddUser)\./,
 };
 

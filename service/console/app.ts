@@ -60,6 +60,7 @@ const TITLES = new Map([
   ["keys", "Keys"],
   ["history", "History"],
   ["live", "Live"],
+  ["queues", "Queues"],
   ["admin", "Administration"],
 ]);
 
@@ -71,6 +72,7 @@ async function loadPage(page: string): Promise<FunctionComponent<PageProps>> {
   if (page === "keys") return (await import("./keys.ts")).Keys;
   if (page === "history") return (await import("./history.ts")).History;
   if (page === "live") return (await import("./live.ts")).Live;
+  if (page === "queues") return (await import("./queues.ts")).Queues;
   if (page === "admin") return (await import("./admin.ts")).Administration;
   return Overview;
 }

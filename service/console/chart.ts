@@ -13,6 +13,8 @@ import { tags } from "./view.ts";
 export interface ChartProps {
   readonly description: string;
   readonly names: readonly string[];
+  /** For each name, a color variable of the style sheet. Default: two neutral colors. */
+  readonly colors?: readonly string[];
   /** Unix times in seconds, then the values for each name. */
   readonly data: uPlot.AlignedData;
   /** Unix times in seconds. */
@@ -22,10 +24,13 @@ export interface ChartProps {
    * rest of a linear chart.
    */
   readonly isLogarithmic?: true;
+  /** The possible distances between the lines of the grid, ascending. Default: decimal steps. */
+  readonly steps?: number[];
   readonly format: (value: number) => string;
 }
 
 const HEIGHT = 170;
+const COLORS = ["accent", "second"];
 const LINEAR: uPlot.Scale = {
   range: (_chart, _min, max) => [0, 1.1 * (max || 1)],
 };
@@ -95,7 +100,7 @@ function color(name: string): () => string {
 }
 
 function optionsOf(current: () => ChartProps): uPlot.Options {
-  const { names, format, isLogarithmic } = current();
+  const { names, colors = COLORS, steps, format, isLogarithmic } = current();
   const axis = {
     stroke: color("muted"),
     font: "11px system-ui",
@@ -115,6 +120,7 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
         grid: { stroke: color("line"), width: 1 },
         size: 64,
         values: (_, values) => values.map(format),
+        ...steps && { incrs: steps },
         ...isLogarithmic && POWERS_OF_TEN,
       },
     ],
@@ -125,7 +131,7 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
       },
       ...names.map((label, at): uPlot.Series => ({
         label,
-        stroke: color(at === 0 ? "accent" : "second"),
+        stroke: color(colors[at]!),
         ...names.length === 1 && { fill: color("accent-soft") },
         width: 1.5,
         points: { show: false, size: 4, width: 0, filter: loneValues },

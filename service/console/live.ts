@@ -1,5 +1,5 @@
 /**
- * The Live page. It shows the changes, locks and queues below a prefix.
+ * The Live page. It shows the changes and locks below a prefix.
  *
  * @module
  */
@@ -13,16 +13,14 @@ import {
   KEY_VALUE_METHODS,
   type Range,
 } from "../../proto/generated/console_data.ts";
-import { inTurn, shardsOf, stream } from "./api.ts";
+import { type Bytes, callShards, inTurn, shardsOf, stream } from "./api.ts";
 import { keyField, keyText, keyView, preview } from "./display.ts";
 import { timeText } from "./units.ts";
 import { href } from "./location.ts";
-import { Messages, type Props, Queues, useList } from "./queues.ts";
 import {
   badge,
   card,
   cardOf,
-  columns,
   failure,
   grid,
   isPassing,
@@ -45,14 +43,16 @@ const CHANGE_BYTES = 200;
 /** The pause between two polls. With many shards, it is `SHARD_PAUSE_MS` for each shard instead. */
 const PAUSE_MS_MIN = 1000;
 const SHARD_PAUSE_MS = 50;
+const LOCKS_POLL = { everyMs: 3000 };
+
+type Props = PageProps & { readonly prefix: Bytes };
 
 export function Live(props: PageProps): ComponentChildren {
-  const { prefix = "", queue } = props.parameters;
+  const { prefix = "" } = props.parameters;
   const own = { ...props, prefix };
   return [
     div({ class: "card" }, keyField("Prefix", "prefix", { hint: "all keys" })),
-    columns(h(Locks, own), h(Queues, own)),
-    queue !== undefined && h(Messages, { ...props, queue }),
+    h(Locks, own),
     h(Changes, { ...own, key: prefix }),
   ];
 }
@@ -174,8 +174,11 @@ function Changes({ database, prefix }: Props): VNode {
 
 // ------------------------------------------------------------------ locks
 
-function Locks(props: Props): VNode {
-  const loaded = useList(KEY_VALUE_METHODS.ListLocks, props);
+function Locks({ database, prefix }: Props): VNode {
+  const shards = shardsOf(database, folderRange(prefix));
+  const load = (signal: AbortSignal) =>
+    callShards(KEY_VALUE_METHODS.ListLocks, { prefix }, { shards, signal });
+  const loaded = useLoad(load, [prefix], LOCKS_POLL);
   return cardOf({ title: "Locks and elections" }, loaded, (lists) => {
     const all = lists.flatMap(({ locks }) => locks);
     const rows = all.flatMap(({ name, candidates }) =>

@@ -175,7 +175,8 @@ export function failure(error: Error): VNode {
     { class: isForbidden ? "state" : "state failed", role: "alert" },
     p(null, strong(null, verdict), error.message),
     isForbidden
-      ? ["history", "live"].includes(currentPlace().page) && p(null, advice)
+      ? ["history", "live", "queues"].includes(currentPlace().page) &&
+        p(null, advice)
       : button({ onClick: reload }, "Try again"),
   );
 }

@@ -330,11 +330,22 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.assertAccessible();
   },
 
-  async "changes, locks and dead letters"({ kv, tab }) {
+  async "changes and locks"({ kv, tab }) {
     await using _lock = await kv.lock("jobs/nightly");
+    await tab.go("live");
+    await tab.see("Waiting for changes.");
+    await kv.put("news", "fresh");
+    await tab.see("fresh");
+    await tab.see("holds");
+    await tab.assertAccessible();
+  },
+
+  async "pause a queue, run its schedule, and follow its jobs"(
+    { kv, tab, dkv },
+  ) {
     const mail = kv.queue("mail");
     await mail.enqueue("hello", { id: "greeting", backoffMs: [] });
-    const listener = await mail.listen(
+    const failing = await mail.listen(
       () => Promise.reject(new Error("mailbox full")),
       { onError() {} },
     );
@@ -342,32 +353,66 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
       "a dead letter",
       async () => (await mail.status()).dead === 1,
     );
-    await listener.stop();
-    await tab.go("live");
-    await tab.see("Waiting for changes.");
-    await kv.put("news", "fresh");
-    await tab.see("fresh");
-    await tab.see("holds");
-    await tab.follow("1 dead messages");
-    await tab.see("mailbox full");
-    await tab.follow("greeting");
-    await tab.see("scenarios.ts");
+    await failing.stop();
+    await mail.schedule("digest", MARKUP, { cron: "0 0 29 2 *" });
+    for (let at = 1; at <= 21; at++) await mail.enqueue(`number ${at}`);
+    await tab.follow("Queues");
+    await tab.see("no listeners");
     await tab.assertAccessible();
-    assertMatch(
-      await tab.act("Retry this message", "Retry"),
-      /^dkv queue retry mail \w+ --database default$/,
+    assertEquals(
+      await tab.act("Pause mail", "Pause"),
+      "dkv queue pause mail --database default",
     );
-    const { ready, dead } = await mail.status();
-    assertEquals([ready, dead], [1, 0]);
-    for (let at = 1; at <= 20; at++) await mail.enqueue(`number ${at}`);
+    await tab.see("paused");
+
     await tab.follow("21 ready messages");
     await tab.follow("Next page");
-    await tab.see("number 20");
+    await tab.see("number 21");
     assertEquals(
       await tab.act("Cancel all ready, blocked and delayed messages", "Remove"),
       "dkv queue cancel mail --all --database default",
     );
     assertEquals((await mail.status()).ready, 0);
+    await tab.follow("Dead 1");
+    await tab.follow("greeting");
+    await tab.see("scenarios.ts");
+    await tab.assertAccessible();
+    await tab.act("Retry this message", "Retry");
+
+    // The commands that the dialogs show have the same effect as the dialogs.
+    const commands = [
+      await tab.act("Keep completed messages", "Save", { seconds: "3600" }),
+      await tab.act("Rate limit", "Save", { Messages: "500" }),
+    ];
+    await tab.see("500 in 1 s");
+    const settings = await mail.settings();
+    await mail.configure({ keep: null, rateLimit: null });
+    for (const command of commands) await dkv(command);
+    assertEquals(await mail.settings(), settings);
+
+    const jobsEnd = Promise.withResolvers<void>();
+    await using _listener = await mail.listen(async (job, context) => {
+      await context.progress("40%");
+      await jobsEnd.promise;
+      await context.complete(`sent ${job.text()}`);
+    }, { concurrency: 7 });
+    using _jobs = { [Symbol.dispose]: jobsEnd.resolve };
+    await tab.act("Add a message", "Add", { Value: "by hand" });
+    await tab.act("Run now digest", "Run");
+    await tab.follow("Ready 3");
+    await tab.act("Resume mail", "Resume");
+    await tab.follow("Running 3");
+    await tab.page.getByRole("progressbar").nth(2).waitFor();
+    await tab.page.getByRole("cell", { name: "7", exact: true }).waitFor();
+    await tab.assertAccessible();
+    jobsEnd.resolve();
+    await tab.follow("Completed 3");
+    await tab.see(`sent ${MARKUP}`);
+    await tab.fill("Find an id", "greeting");
+    await tab.page.keyboard.press("Enter");
+    await tab.see("sent hello", tab.page.locator("pre"));
+    await tab.act("Remove the schedule digest", "Remove");
+    await tab.see("This queue has no schedules.");
   },
 
   async "administer databases and users, and download a backup"(
@@ -427,6 +472,13 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see("h", tab.page.locator("pre"));
     await tab.page.getByRole("link", { name: /^sess: 8 keys/ }).waitFor();
     assertEquals(await tab.page.locator(".tree > ul > li").count(), 9);
+    for (const name of "ab") {
+      await events.prefix(`${name}/`).queue("sms").enqueue("");
+    }
+    await tab.follow("Queues");
+    await tab.see("sms in a/");
+    await dkv(await tab.act("Pause sms in b/", "Pause"));
+    assertMatch(await dkv("dkv queue list"), /^sms .* paused +events +b\/$/m);
     await tab.follow("Live");
     await tab.see("Waiting for changes.");
     const long = "y".repeat(200);
@@ -474,6 +526,8 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
         "keys?key=news",
         "history?prefix=many/",
         "live",
+        "queues",
+        "queues?queue=queue:mail/",
         "admin",
         "",
       ]
@@ -483,7 +537,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
       await tab.see("Not allowed.");
       assertEquals(
         (await tab.page.innerText("main")).match(
-          /fresh|many\/0|nightly|shopper|became/,
+          /fresh|greeting|many\/0|nightly|shopper|became/,
         ),
         null,
       );
@@ -538,7 +592,14 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see("news");
     await cluster.kill(survivor);
     for (
-      const page of ["Keys", "History", "Live", "Administration", "Overview"]
+      const page of [
+        "Keys",
+        "History",
+        "Live",
+        "Queues",
+        "Administration",
+        "Overview",
+      ]
     ) {
       await tab.follow(page);
       await tab.see(`${survivor} has sent no status since`);

@@ -26,6 +26,7 @@ const DOCUMENTED = [
   "keys-dark",
   "history-light",
   "live-dark",
+  "queues-light",
 ];
 
 async function fill(kv: Client): Promise<void> {
@@ -61,6 +62,31 @@ async function fill(kv: Client): Promise<void> {
   );
   await listener.stop();
   for (const name of NAMES) await kv.queue("invoices").enqueue(name);
+}
+
+/** Enqueues jobs in waves, and runs them. Some fail once, and some take long. */
+async function resizeImages(kv: Client, signal: AbortSignal): Promise<void> {
+  const images = kv.queue("images");
+  await images.configure({
+    rateLimit: { count: 40, perMs: 1000 },
+    keep: { ageMs: 3_600_000, bytes: 2 ** 24 },
+  });
+  await images.schedule("sweep", "unused", {
+    cron: "30 3 * * *",
+    timeZone: "Europe/Berlin",
+  });
+  await images.schedule("sitemap", "all", { everyMs: 3_600_000 });
+  await using _listener = await images.listen(async (job, context) => {
+    const { product } = job.json<{ product: number }>();
+    if (product % 15 === 0 && job.attempt === 1) throw new Error("503 from S3");
+    await context.progress(`${10 + product * 37 % 90}%`);
+    await delay(100 + product * 53 % 200);
+    await context.complete(json({ sizes: [320, 1280] }));
+  }, { concurrency: 5, onError() {} });
+  for (let product = 1; !signal.aborted; product++) {
+    await images.enqueue(json({ product }), { id: `resize-${product}` });
+    await delay(1000 / (22 + 14 * Math.sin(Date.now() / 5000)));
+  }
 }
 
 /** Reads and writes at a rate that rises and falls. */
@@ -105,6 +131,7 @@ export async function takeScreenshots(
   await kv.lock("jobs/nightly");
   const running = [
     shop(kv, stop.signal),
+    resizeImages(kv, stop.signal),
     kv.lock("jobs/nightly", { signal: stop.signal }).catch(() => {}),
   ];
   await delay(25_000);
@@ -135,7 +162,10 @@ async function visitPages(
     keys: ["keys?key=config/checkout", "freeShippingFrom"],
     history: [`history?prefix=config/&at=${atMs}`, "1 created"],
     versions: [`history?key=config/checkout&at=${atMs}`, "retries"],
-    live: ["live?queue=queue:mail/", "stock/"],
+    live: ["live", "stock/"],
+    backlogs: ["queues", "invoices"],
+    dead: ["queues?queue=queue:mail/", "mailbox is full"],
+    queues: ["queues?queue=queue:images/&state=running", "resize-"],
     admin: ["admin", "orders/"],
   } as const;
   for (const colorScheme of ["light", "dark"] as const) {
@@ -152,7 +182,10 @@ async function visitPages(
         if (page === "history") {
           await tab.page.getByText("config/checkout").click();
         }
-        await delay(page === "live" ? 2000 : 300);
+        // These pages show only what happens while they are open.
+        await delay(
+          { live: 2000, queues: allDir ? 5000 : 40_000 }[page] ?? 300,
+        );
         await tab.page.screenshot(
           allDir
             ? {
@@ -161,7 +194,7 @@ async function visitPages(
             }
             : {
               path: `${ROOT}docs/console-${page}.png`,
-              fullPage: page === "history",
+              fullPage: page === "history" || page === "queues",
             },
         );
       }

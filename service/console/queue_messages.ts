@@ -1,0 +1,213 @@
+/**
+ * The messages of a queue on the page Queues: a list for each state, and one whole message.
+ *
+ * @module
+ */
+
+import { type ComponentChildren, h, type VNode } from "preact";
+import { fromLatin1 } from "../../base/latin1.ts";
+import { formatCount, shortened } from "../../base/text.ts";
+import { DENO_KV_QUEUE, shownQueue } from "../../proto/formats/queue_path.ts";
+import {
+  type QueueMessage,
+  QUEUES_METHODS,
+  type QueueStatus,
+} from "../../proto/generated/console_data.ts";
+import type { Bytes } from "./api.ts";
+import { bytesOf, keyField, lineOf } from "./display.ts";
+import { hrefWith, type Parameters } from "./location.ts";
+import { changeButton, type Verb } from "./queue_actions.ts";
+import {
+  factList,
+  type Place,
+  progressView,
+  spanText,
+  type State,
+  STATES,
+  valueText,
+} from "./queue_text.ts";
+import { capitalized, timeText } from "./units.ts";
+import { ValueView } from "./value.ts";
+import { card, cardOf, empty, grid, tags, useCall, when } from "./view.ts";
+
+const { a, code, div, h3, pre, span } = tags;
+
+const POLL_MS = 2000;
+const PAGE_MESSAGES = 20;
+const PREVIEW_CHARACTERS = 100;
+/** A value of Deno KV can be decoded only if it is whole, so a preview reads more than it shows. */
+const PREVIEW_BYTES = 4096;
+
+/** What can be done with the messages in each state. */
+const VERBS: Readonly<Record<State, readonly Verb[]>> = {
+  delayed: ["cancel"],
+  blocked: ["cancel"],
+  ready: ["cancel"],
+  running: [],
+  completed: [],
+  dead: ["retry", "drop"],
+};
+
+/** The columns of a list, by their headings. */
+const CELLS = {
+  Enqueued: ({ enqueuedAtMs }) => timeText(enqueuedAtMs),
+  Due: ({ dueAtMs }) => timeText(dueAtMs),
+  Ended: ({ dueAtMs }) => timeText(dueAtMs),
+  Key: ({ orderKey }) => code(null, orderKey),
+  "#Priority": ({ priority }) => priority,
+  "#Deliveries": deliveriesOf,
+  "#Time": runTimeOf,
+  Progress: ({ progress }) => progressView(progress),
+  Listener: ({ holder }) => holder,
+  Result: ({ result = "" }) => code(null, lineOf(result, PREVIEW_CHARACTERS)),
+  "Last error": ({ errors }) => shortened(errors[0]?.message ?? "", 200),
+} satisfies Record<string, (message: QueueMessage) => ComponentChildren>;
+
+/** The columns that the list of each state has, besides the id and the value. */
+const COLUMNS: Readonly<Record<State, readonly (keyof typeof CELLS)[]>> = {
+  delayed: ["Due", "#Deliveries", "Last error"],
+  blocked: ["Enqueued", "Key"],
+  ready: ["Due", "#Priority", "#Deliveries", "Last error"],
+  running: ["Listener", "#Deliveries", "#Time", "Progress"],
+  completed: ["Ended", "#Deliveries", "#Time", "Result"],
+  dead: ["Ended", "#Deliveries", "Last error"],
+};
+
+interface MessagesProps {
+  readonly place: Place;
+  readonly status: QueueStatus;
+  /** True if the queue keeps completed messages. */
+  readonly isKeeping: boolean;
+  readonly state: State;
+  /** Where the page of messages begins; empty for the first page. */
+  readonly start: Bytes;
+}
+
+/** One page of the messages in a state, below a tab for each state. */
+export function Messages(props: MessagesProps): VNode {
+  const { place, status, state, start } = props;
+  const { queue, database } = place;
+  const page = { start, limit: PAGE_MESSAGES, valueBytesMax: PREVIEW_BYTES };
+  const loaded = useCall(
+    QUEUES_METHODS.ListMessages,
+    { queue, state, ...page, newestFirst: hasEnded(state) },
+    { database, everyMs: POLL_MS },
+  );
+  const tabs = STATES.map((tab) =>
+    a(
+      {
+        href: hrefWith({ state: tab, start: undefined, id: undefined }),
+        "aria-current": tab === state,
+      },
+      `${capitalized(tab)} `,
+      span(
+        { class: status[tab] > 0 ? `tally ${tab}` : "" },
+        formatCount(status[tab]),
+      ),
+    )
+  );
+  const tools = [
+    status[state] > 0 && VERBS[state].map((verb) => changeButton(verb, place)),
+    start !== "" && link("First page", { start: undefined }),
+    loaded.data?.next && link("Next page", { start: loaded.data.next }),
+  ];
+  const rowOf = (message: QueueMessage) => [
+    a({ href: hrefWith({ id: bytesOf(message.id) }) }, code(null, message.id)),
+    code(null, shortened(valueText(queue, message.value), PREVIEW_CHARACTERS)),
+    ...COLUMNS[state].map((heading) => CELLS[heading](message)),
+    VERBS[state].map((verb) => changeButton(verb, place, message.id)),
+  ];
+  const headings = ["Id", "Value", ...COLUMNS[state], "_Actions"];
+  const none = state === "completed" && !props.isKeeping
+    ? "This queue doesn't keep completed messages. The button Keep changes that."
+    : `There are no ${start === "" ? "" : "further "}${state} messages.`;
+  return card(
+    "Messages",
+    tools,
+    div(
+      { class: "bar fields" },
+      div({ class: "switch states" }, tabs),
+      keyField("Find an id", "id", { keepsOthers: true }),
+    ),
+    when(
+      loaded,
+      ({ messages }) => grid(headings, messages.map(rowOf), { none }),
+    ),
+  );
+}
+
+/** Everything about one message. `id` is the id as UTF-8. */
+export function Message({ place, id }: { place: Place; id: Bytes }): VNode {
+  const { queue, database } = place;
+  const request = { queue, id: new TextDecoder().decode(fromLatin1(id)) };
+  const options = { database, everyMs: POLL_MS };
+  const loaded = useCall(QUEUES_METHODS.GetMessage, request, options);
+  const state = loaded.data?.message?.state;
+  const tools = [
+    state && VERBS[state].map((verb) => changeButton(verb, place, request.id)),
+    link("Hide", { id: undefined }),
+  ];
+  const title = ["Message ", code({ ref: reveal }, request.id)];
+  return cardOf({ title, tools }, loaded, ({ message }) => {
+    if (message === null) return empty("The queue has no such message.");
+    const { value, result, errors } = message;
+    const stacks = errors.map(({ stack, message }) => stack || message);
+    const isDenoKv = shownQueue(queue).name === DENO_KV_QUEUE;
+    return [
+      factsOf(message),
+      h3(null, "Value"),
+      isDenoKv ? block(valueText(queue, value)) : dataView(value),
+      result !== undefined && [h3(null, "Result"), dataView(result)],
+      stacks.length > 0 &&
+      [h3(null, "Last error"), block(stacks.join("\nCaused by: "))],
+    ];
+  });
+}
+
+function factsOf(message: QueueMessage): ComponentChildren {
+  const { state, timeoutMs } = message;
+  return factList({
+    State: state,
+    Enqueued: timeText(message.enqueuedAtMs),
+    [hasEnded(state) ? "Ended" : "Due"]: timeText(message.dueAtMs),
+    Deliveries: deliveriesOf(message),
+    Priority: message.priority,
+    Key: message.orderKey,
+    Listener: message.holder,
+    Time: runTimeOf(message),
+    "Time limit": timeoutMs ? spanText(timeoutMs) : null,
+    Progress: progressView(message.progress),
+  });
+}
+
+function hasEnded(state: State): boolean {
+  return state === "dead" || state === "completed";
+}
+
+/** How often a message has gone to a listener. `attempt` also counts a delivery to come. */
+function deliveriesOf({ state, attempt }: QueueMessage): number {
+  return state === "running" || state === "completed" ? attempt : attempt - 1;
+}
+
+/** How long the last delivery took, or has taken so far. */
+function runTimeOf({ state, deliveredAtMs, dueAtMs }: QueueMessage): string {
+  if (!deliveredAtMs) return "";
+  return spanText((state === "running" ? Date.now() : dueAtMs) - deliveredAtMs);
+}
+
+function dataView(value: Bytes): ComponentChildren {
+  return h(ValueView, { entry: { key: "", value } });
+}
+
+function block(text: string): VNode {
+  return pre({ class: "value", tabIndex: 0 }, text);
+}
+
+function link(text: string, parameters: Parameters): VNode {
+  return a({ class: "button quiet", href: hrefWith(parameters) }, text);
+}
+
+/** As the `ref` of an element, scrolls to the element when it appears. */
+function reveal(element: HTMLElement | null): void {
+  element?.scrollIntoView({ block: "center" });
+}

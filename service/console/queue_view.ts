@@ -1,0 +1,170 @@
+/**
+ * One queue on the page Queues: its settings, charts, messages, schedules and listeners.
+ *
+ * @module
+ */
+
+import { type ComponentChildren, h, type VNode } from "preact";
+import { useRef } from "preact/hooks";
+import { formatCount } from "../../base/text.ts";
+import {
+  type GetQueueResponse,
+  type MessageDefaults,
+  type QueueListener,
+  QUEUES_METHODS,
+  type QueueSchedule,
+  type QueueStatus,
+} from "../../proto/generated/console_data.ts";
+import { call } from "./api.ts";
+import { databaseOf } from "./display.ts";
+import { href, type Parameters } from "./location.ts";
+import {
+  addButton,
+  keepButton,
+  pauseButton,
+  rateLimitButton,
+  scheduleButtons,
+} from "./queue_actions.ts";
+import { queueCharts } from "./queue_charts.ts";
+import { Message, Messages } from "./queue_messages.ts";
+import { samplesOf } from "./queue_samples.ts";
+import {
+  factList,
+  nameOf,
+  type Place,
+  spanText,
+  type State,
+  stateBadge,
+  STATES,
+} from "./queue_text.ts";
+import { durationText, sizeText, timeText } from "./units.ts";
+import { card, grid, tags, useLoad, when } from "./view.ts";
+
+const { a, code, span } = tags;
+
+const POLL = { everyMs: 2000 };
+
+/** If the URL names no state, the page opens the first of these states that has messages. */
+const URGENCY: readonly State[] = [
+  "dead",
+  "running",
+  "ready",
+  "delayed",
+  "completed",
+];
+
+export function QueueView(
+  { place, parameters }: { place: Place; parameters: Parameters },
+): ComponentChildren {
+  const { queue, database } = place;
+  const { state: given, start = "", id } = parameters;
+  const samples = samplesOf("queue", databaseOf(database), queue);
+  const load = async (signal: AbortSignal) => {
+    const options = { database, signal };
+    const response = await call(QUEUES_METHODS.GetQueue, { queue }, options);
+    samples.add([response.status], Date.now());
+    return response;
+  };
+  const loaded = useLoad(load, [], POLL);
+  // Chosen only once, so that the list doesn't jump to another state while somebody reads it.
+  const firstState = useRef<State>();
+  return when(loaded, (response) => {
+    const { status, settings, schedules, listeners } = response;
+    firstState.current ??= URGENCY.find((state) => status[state]) ?? "ready";
+    const state = STATES.find((known) => known === given) ?? firstState.current;
+    const isKeeping = settings.keep !== null;
+    return [
+      summary(place, response),
+      queueCharts(samples),
+      id && h(Message, { place, id, key: id }),
+      h(Messages, { place, status, isKeeping, state, start }),
+      scheduleCard(place, schedules),
+      listenerCard(listeners),
+    ];
+  });
+}
+
+function summary(place: Place, { status, settings }: GetQueueResponse): VNode {
+  const { rateLimit, keep, defaults } = settings;
+  const title = [
+    a({ href: href("queues") }, "All queues"),
+    " / ",
+    code(null, nameOf(place.queue)),
+    " ",
+    stateBadge(status),
+  ];
+  const tools = [
+    addButton(place),
+    rateLimitButton(place, settings),
+    keepButton(place, settings),
+    pauseButton(place, status, status.isPaused ? "primary" : ""),
+  ];
+  const facts = factList({
+    ...totalsOf(status),
+    "Rate limit": rateLimit
+      ? `${formatCount(rateLimit.count)} in ${spanText(rateLimit.perMs)}`
+      : "none",
+    "Keeps completed messages": keep
+      ? `${spanText(keep.ageMs)}, up to ${sizeText(keep.bytes)}`
+      : "no",
+    ...defaults && defaultsOf(defaults),
+  });
+  return card(title, tools, facts);
+}
+
+function totalsOf(status: QueueStatus): Record<string, string> {
+  return {
+    Enqueued: formatCount(status.enqueuedTotal),
+    Completed: formatCount(status.completedTotal),
+    "Failed deliveries": formatCount(status.failedTotal),
+  };
+}
+
+function defaultsOf(
+  { backoff, priority, timeoutMs, keepIdMs }: MessageDefaults,
+): Record<string, ComponentChildren> {
+  const pauses = backoff?.pausesMs.map(spanText).join(", ");
+  return {
+    "Default backoff": pauses === "" ? "no retries" : pauses,
+    "Default priority": priority,
+    "Default time limit": timeoutMs ? spanText(timeoutMs) : null,
+    "Keeps ids": keepIdMs !== undefined && spanText(keepIdMs),
+  };
+}
+
+function scheduleCard(
+  place: Place,
+  schedules: readonly QueueSchedule[],
+): VNode {
+  const rows = schedules.map(({ name, everyMs, cron, timeZone, nextAtMs }) => [
+    code(null, name),
+    cron
+      ? [code(null, cron), ` ${timeZone || "UTC"}`]
+      : `every ${spanText(everyMs)}`,
+    nextRunView(nextAtMs),
+    scheduleButtons(place, name),
+  ]);
+  const headings = ["Name", "Rule", "Next run", "_Actions"];
+  const none = "This queue has no schedules.";
+  return card("Schedules", null, grid(headings, rows, { none }));
+}
+
+/** `nextAtMs` is a Unix time, or 0 for a schedule that never occurs again. */
+function nextRunView(nextAtMs: number): ComponentChildren {
+  if (nextAtMs === 0) return "never";
+  const leftMs = nextAtMs - Date.now();
+  const left = leftMs > 0 ? `in ${durationText(leftMs)}` : "due";
+  return [`${left} `, span({ class: "note" }, timeText(nextAtMs))];
+}
+
+function listenerCard(listeners: readonly QueueListener[]): VNode {
+  const rows = listeners.map(({ holder, running, concurrency, prefetch }) => [
+    holder || "unnamed",
+    formatCount(running),
+    formatCount(concurrency),
+    formatCount(prefetch),
+  ]);
+  const headings = ["Program", "#Running", "#Concurrency", "#Prefetch"];
+  const none = "No program listens to this queue.";
+  return card("Listeners", null, grid(headings, rows, { none }));
+}
