@@ -677,8 +677,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 15,
     what: "an earlier delivery of a message can complete a later one",
     file: "store/queues/listeners.ts",
-    find: "if (head?.delivery !== delivery) return undefined;",
-    replace: "if (head === undefined || !delivery) return undefined;",
+    find: " || head.delivery !== delivery)",
+    replace: " || !delivery)",
   },
   {
     name: "refusal-uses-retry",
@@ -716,6 +716,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "rate-forgotten",
     options: "--groups 1 --queues --only crash",
+    seed: 9,
     what: "a replica that restarts forgets the recent deliveries of a queue",
     file: "store/queues/queue_index.ts",
     find: "this.state = decodeRow(readQueueState, state);",

@@ -164,14 +164,18 @@ export class QueueModel {
     const { queues } = this.store;
     this.#messages.trim(queues.status(QUEUE, 0).completed);
     this.#handOut.follow(this.#newDeliveries(stored), term);
-    const isUnused = this.#messages.isEmpty && this.#listeners.size === 0 &&
-      !this.#schedule.exists && isSame(this.#situation.settings, NO_SETTINGS);
-    if (isUnused) this.#forgetHistory();
+    if (this.#isUnused) this.#forgetHistory();
     const timer = Iterator.from(this.store.cronTimers())
       .find((timer) => timer?.timer === TIMER);
     this.#schedule.timerRevision = timer?.revision ?? null;
     this.#compareMessages();
     this.#compareQueue();
+  }
+
+  /** True if the queue doesn't exist, because it has nothing to store. */
+  get #isUnused(): boolean {
+    return this.#messages.isEmpty && this.#listeners.size === 0 &&
+      !this.#schedule.exists && isSame(this.#situation.settings, NO_SETTINGS);
   }
 
   #forgetHistory(): void {
@@ -207,10 +211,13 @@ export class QueueModel {
       assertEquals(outcome(result), "MESSAGE_NOT_HELD");
       return this.#situation.count("not held");
     }
-    const runsSchedule = operations.some((operation) =>
-      operation.type === "changeMessages" && operation.action === "runSchedule"
+    const needsRoom = operations.some((operation) =>
+      operation.type === "changeMessages" &&
+        operation.action === "runSchedule" ||
+      operation.type === "configureQueue" && operation.isPaused &&
+        this.#isUnused
     );
-    if (runsSchedule && this.#situation.isFull) {
+    if (needsRoom && this.#situation.isFull) {
       return assertEquals(outcome(result), "QUOTA_EXCEEDED");
     }
     assert(result.type === "transact", JSON.stringify(result));
