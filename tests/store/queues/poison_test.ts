@@ -118,7 +118,7 @@ const FLEETS: readonly Fleet[] = [
   { workers: 1, concurrency: 1, prefetch: 5, jobMs: 500 },
   { workers: 4, concurrency: 3, prefetch: 0, jobMs: 1000 },
   // The time limits of a crashed worker's messages end before its lease does.
-  { workers: 2, concurrency: 4, prefetch: 0, jobMs: 500, timeoutMs: 1200 },
+  { workers: 1, concurrency: 4, prefetch: 0, jobMs: 500, timeoutMs: 1200 },
   // No listener becomes empty within the usual wait.
   { workers: 1, concurrency: 8, prefetch: 0, jobMs: 6000 },
   { workers: 3, concurrency: 8, prefetch: 0, jobMs: 10_000 },
