@@ -674,7 +674,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "finish-without-delivery",
     options: "--groups 1 --queues",
-    seed: 15,
+    seed: 46,
     what: "an earlier delivery of a message can complete a later one",
     file: "store/queues/listeners.ts",
     find: " || head.delivery !== delivery)",
