@@ -16,6 +16,8 @@ interface Fleet {
   readonly prefetch: number;
   /** How long a harmless job takes, give or take a half. */
   readonly jobMs: number;
+  /** The TTL of the workers' leases. Default: `LEASE_TTL_MS`. */
+  readonly ttlMs?: number;
   /** The time limit of every message. Default: none. */
   readonly timeoutMs?: number;
 }
@@ -99,7 +101,11 @@ class Run {
     const lease = worker.lease = ++this.#lastLease;
     worker.endsMs.clear();
     const { concurrency, prefetch } = this.#fleet;
-    const limits = { ttlMs: LEASE_TTL_MS, concurrency, prefetch };
+    const limits = {
+      ttlMs: this.#fleet.ttlMs ?? LEASE_TTL_MS,
+      concurrency,
+      prefetch,
+    };
     const request = { queue, lease, holder: "", ...limits };
     return { type: "listen", request, stream: 1 };
   }
@@ -120,7 +126,7 @@ const FLEETS: readonly Fleet[] = [
   // The time limits of a crashed worker's messages end before its lease does.
   { workers: 1, concurrency: 4, prefetch: 0, jobMs: 500, timeoutMs: 1200 },
   // No listener becomes empty within the usual wait.
-  { workers: 1, concurrency: 8, prefetch: 0, jobMs: 6000 },
+  { workers: 1, concurrency: 8, prefetch: 0, jobMs: 3000, ttlMs: 13_000 },
   { workers: 3, concurrency: 8, prefetch: 0, jobMs: 10_000 },
 ];
 
