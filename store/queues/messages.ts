@@ -235,6 +235,9 @@ export class Messages {
     if (orderKey === "" || queue.isOrderKeyTaken(orderKey)) return;
     const next = queue.firstBlocked(orderKey);
     if (next === undefined) return;
+    // A successor keeps its turn even if the message that it waits for has another order key.
+    const successor = queue.firstSuccessorWith(orderKey);
+    if (successor !== undefined && successor.arrival < next.arrival) return;
     this.#index.update(next, { state: this.#stateUntil(next.dueAtMs) });
     this.#changes.messageChanged(queue, next);
   }
@@ -444,7 +447,9 @@ export function isWaiting({ state }: Head): boolean {
 
 /** True if a new message with this order key must wait for another message. */
 function isKeyTaken(queue: QueueIndex, orderKey: string): boolean {
-  return orderKey !== "" && queue.isOrderKeyTaken(orderKey);
+  if (orderKey === "") return false;
+  return queue.isOrderKeyTaken(orderKey) ||
+    queue.firstSuccessorWith(orderKey) !== undefined;
 }
 
 /** The beginning of an error's name and message, without its stack. */

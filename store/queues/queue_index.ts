@@ -177,6 +177,19 @@ export class QueueIndex {
     return head?.orderKey === orderKey && !head.isSuccessor ? head : undefined;
   }
 
+  /** The earliest of the successors that have an order key. */
+  firstSuccessorWith(orderKey: string): Head | undefined {
+    if (this.#successors.size === 0) return undefined;
+    const position = {
+      ...EMPTY_HEAD,
+      isSuccessor: true,
+      orderKey,
+      arrival: -1,
+    };
+    const head = this.#byState.blocked.nextHigherKey(position);
+    return head?.orderKey === orderKey ? head : undefined;
+  }
+
   /** How many messages of a schedule haven't completed. Their ids are `SCHEDULE@TIME`. */
   occurrences(schedule: string): number {
     return this.#occurrences.get(schedule) ?? 0;

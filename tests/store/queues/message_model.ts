@@ -295,7 +295,10 @@ export class MessageModel {
     message.state = message.dueMs > this.#situation.nowMs ? "delayed" : "ready";
   }
 
-  /** Gives an order key to the message that has waited longest, unless another message has it. */
+  /**
+   * Gives an order key to the message that has waited longest, unless another message has the key,
+   * or an earlier successor will need it.
+   */
   #unblock(orderKey: string): void {
     const first = (state: Message["state"]) =>
       this.inState(state).find((message) =>
@@ -303,6 +306,9 @@ export class MessageModel {
       );
     const next = first("blocked");
     if (!next || first("ready") || first("delayed") || first("running")) return;
+    const isEarlier = ({ isSuccessor, orderKey: key, arrival }: Message) =>
+      isSuccessor && key === orderKey && arrival < next.arrival;
+    if (this.#messages.some(isEarlier)) return;
     this.#wait(next);
     if (next.arrival < this.#turns) this.#situation.count("unblocked");
   }
