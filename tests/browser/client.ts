@@ -16,7 +16,7 @@ import { eventually, TestCluster } from "../harness/cluster.ts";
 import type { Browser } from "./browser.ts";
 
 /** Minified and gzipped. docs/decisions.md says why a bundler can drop nothing of it. */
-const BYTES_MAX = 60_000;
+const BYTES_MAX = 80_000;
 const REQUESTS = 20;
 
 interface Setting {

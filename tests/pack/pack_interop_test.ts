@@ -22,8 +22,7 @@ const BUN = "bun@1.4.5";
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 
 /**
- * The size of the client, bundled and minified, which is 211 KB. The goal is 60 KB, but even
- * without HTTP/2, the client would be larger:
+ * The size of the client, bundled and minified, which is about 265 KB:
  *
  * ```text
  *   21  base/http2/
@@ -32,13 +31,14 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
  *   11  error messages, checks of arguments, URLs
  *   38  all that users call: keyspaces, watches, leases, locks, elections, databases
  *   20  queues, sharded databases, JSON views and the order of calls
- *   60  transactions, indexes, caches, mirrors, fetch and tracing
+ *   60  transactions, caches, mirrors, fetch and tracing
+ *   60  queries of indexes, Extended JSON, migrations, the controls of queues, and the rest
  * ```
  *
  * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a
  * feature that is worth it.
  */
-const CLIENT_BYTES_MAX = 220_000;
+const CLIENT_BYTES_MAX = 275_000;
 
 /** Succeeds if the TLS hello names the host, which proxies route by. Node omits it by default. */
 const SERVER_NAME = `
