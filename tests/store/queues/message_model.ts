@@ -57,6 +57,8 @@ export interface Situation {
   readonly timeMs: number;
   readonly isFull: boolean;
   readonly settings: api.QueueSettings;
+  /** True if the store shows a completed message with this id after the entry. */
+  isKept(id: string): boolean;
   /** Notes that something has happened, so that a test can tell what it has covered. */
   count(what: string): void;
 }
@@ -176,12 +178,20 @@ export class MessageModel {
     }
   }
 
+  /**
+   * Discards the messages that are older than `keep` allows. If the clock has gone back, such a
+   * message can stand behind a younger message, and the store may then discard it later.
+   */
   #discardOld(): void {
     const { nowMs, settings: { keep } } = this.#situation;
+    if (keep === null) return;
+    let isBehindYounger = false;
     for (const message of this.inState("completed")) {
-      if (keep === null || message.dueMs + keep.ageMs > nowMs) continue;
-      this.#situation.count("aged");
-      this.#discard(message);
+      if (message.dueMs + keep.ageMs > nowMs) isBehindYounger = true;
+      else if (!isBehindYounger || !this.#situation.isKept(message.id)) {
+        this.#situation.count("aged");
+        this.#discard(message);
+      }
     }
   }
 

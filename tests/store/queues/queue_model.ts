@@ -94,6 +94,8 @@ export class QueueModel {
     timeMs: 0,
     isFull: false as boolean,
     settings: NO_SETTINGS,
+    isKept: (id: string): boolean =>
+      this.store.queues.message(QUEUE, id)?.state === "completed",
     count: (what: string) => {
       this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
     },
