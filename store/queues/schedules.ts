@@ -229,13 +229,22 @@ export class Schedules {
 
   /**
    * Enqueues an occurrence of a schedule at once, and leaves its timer alone. Returns false if the
-   * schedule doesn't exist, or if it has already occurred in this millisecond.
+   * schedule doesn't exist.
    */
   runNow(queue: Key, name: string): boolean {
     const { mvcc, nowMs } = this.#writer;
     const schedule = readSchedule(mvcc, baseOf(queue), name);
-    return schedule !== null &&
-      this.#enqueueOccurrence(schedule.message, queue, `${name}@${nowMs}`);
+    if (schedule === null) return false;
+    const id = `${name}@${nowMs}`;
+    if (this.#enqueueOccurrence(schedule.message, queue, id)) return true;
+    // The schedule has already occurred in this millisecond. The number of the queue's enqueues
+    // makes the id unique, or the message would be dropped as a duplicate.
+    const { enqueued } = this.#changes.open(queue).state;
+    return this.#enqueueOccurrence(
+      schedule.message,
+      queue,
+      `${id}.${enqueued}`,
+    );
   }
 
   /**

@@ -195,5 +195,9 @@ clientSteps("queue controls", {
     assert(!await queue.runSchedule("unknown"));
     const [job] = await Array.fromAsync(queue.messages("ready"));
     assertEquals(job?.timeLimitMs, 5);
+    // Concurrent calls usually share a log entry, and so the time in the ids of their messages.
+    const runs = Array.from({ length: 5 }, () => queue.runSchedule("rare"));
+    assertEquals(await Promise.all(runs), Array(5).fill(true));
+    assertEquals((await queue.status()).ready, 6);
   },
 });

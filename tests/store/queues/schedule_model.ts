@@ -60,7 +60,9 @@ export class ScheduleModel {
   runNow(name: string): boolean {
     if (this.#schedule?.name !== name) return false;
     this.#situation.count("run now");
-    return this.#enqueue(this.#situation.nowMs);
+    const { nowMs } = this.#situation;
+    return this.#enqueue(`${nowMs}`) ||
+      this.#enqueue(`${nowMs}.${this.#messages.totals.enqueuedTotal}`);
   }
 
   #occur(): void {
@@ -69,14 +71,14 @@ export class ScheduleModel {
     if (pileUp || !(last?.attempts === 0 && isWaiting(last))) {
       this.#situation.count("occurred");
       this.#lastMs = this.#nextMs;
-      this.#enqueue(this.#nextMs);
+      this.#enqueue(`${this.#nextMs}`);
     }
     this.#wind();
   }
 
-  #enqueue(atMs: number): boolean {
+  #enqueue(time: string): boolean {
     const { name, message } = this.#schedule!;
-    const id = `${name}@${atMs}`;
+    const id = `${name}@${time}`;
     return this.#messages.enqueue({ ...message, id, keepIdMs: 0 }, id);
   }
 
