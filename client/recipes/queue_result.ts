@@ -58,7 +58,8 @@ export async function awaitResult(
     { timeoutMs: Infinity, signal },
   ).finally(() => clearTimeout(timer));
   if (last === null) {
-    const text = `${name} doesn't exist, was cancelled, or is no longer kept`;
+    const text =
+      `${name} doesn't exist, was cancelled, or is too old or too large for the queue's setting keep`;
     throw new DkvError("MESSAGE_NOT_KEPT", text);
   }
   const message = new QueueMessage(last);

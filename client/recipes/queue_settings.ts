@@ -29,7 +29,7 @@ export interface Retention {
   readonly ageMs: number;
   /**
    * The size of all kept messages, at most 256 MiB. Besides its value and its result, a message
-   * counts with a few hundred bytes.
+   * counts with a few hundred bytes. A message that is larger by itself isn't kept.
    */
   readonly bytes: number;
 }

@@ -17,6 +17,7 @@ import { encode, NO_BYTES } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { writeMessageNote } from "../../proto/generated/entry.ts";
 import type { Pace } from "../pace.ts";
+import { keptBytesOf } from "./head.ts";
 import type { QueueWriter } from "./keys.ts";
 import type { Head, MessageIndex, QueueIndex } from "./message_index.ts";
 import type { Settings } from "./settings.ts";
@@ -86,6 +87,8 @@ export class KeptMessages {
     const note = encode(writeMessageNote, { errors: [], progress, result });
     // A full disk or quota has accepted the job's writes in exchange for the message's value.
     index.update(head, completed, isFull ? { note, body: NO_BYTES } : { note });
+    // This message can never fit. `trim` would discard all older messages before reaching it.
+    if (keptBytesOf(head) > keep.bytes) this.#discard(head);
   }
 
   /** Ends the keeping of a completed message. Its id stays for as long as it is taken. */

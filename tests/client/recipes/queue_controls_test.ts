@@ -112,6 +112,20 @@ clientSteps("queue controls", {
     await cancelled;
   },
 
+  "a result that is too large to keep displaces no other results": async (
+    kv,
+  ) => {
+    const queue = kv.queue("oversize");
+    await queue.configure({ keep: { ...keep, bytes: 2000 } });
+    await using _ = await queue.listen((job, { complete }) =>
+      complete("x".repeat(job.json<number>()))
+    );
+    const { id } = await queue.result(await queue.enqueue("1"));
+    const large = await queue.enqueue("2000");
+    await rejectsWith("MESSAGE_NOT_KEPT", queue.result(large));
+    assertEquals((await queue.result(id)).text("result"), "x");
+  },
+
   "a later retry uses up no retry, and giving up leaves out the others": async (
     kv,
   ) => {

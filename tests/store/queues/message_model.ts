@@ -346,7 +346,9 @@ export class MessageModel {
     message.result = result;
     message.errorLength = 0;
     if (isFull) message.value = new Uint8Array(0);
-    if (keep === null) this.#discard(message);
+    const bytes = message.value.length + (result?.length ?? 0) +
+      (message.progress?.length ?? 0) + KEPT_OVERHEAD_BYTES.min;
+    if (keep === null || bytes > keep.bytes) this.#discard(message);
     else this.#situation.count(isFull ? "kept when full" : "kept");
     this.#unblock(message.orderKey);
   }
