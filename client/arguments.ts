@@ -31,6 +31,9 @@ const isObject = (value: unknown) =>
 
 const isDuration = (value: unknown) => typeof value === "number" && value >= 0;
 
+const isFiniteDuration = (value: unknown) =>
+  isDuration(value) && value !== Infinity;
+
 const oneOf = (...words: string[]): KindCheck => [
   `one of ${words.join(", ")}`,
   (value) => words.some((word) => word === value),
@@ -56,7 +59,7 @@ const KINDS = {
     "an array of finite numbers from 0 on",
     (value) =>
       Array.isArray(value) &&
-      Array.from(value).every((ms) => isDuration(ms) && ms < Infinity),
+      Array.from(value).every(isFiniteDuration),
   ],
   callback: ["a function", (value) => typeof value === "function"],
   integer: ["a whole number", Number.isSafeInteger],
@@ -96,7 +99,10 @@ const KINDS = {
   ],
   array: ["an array", Array.isArray],
   object: ["an object", isObject],
-  setting: ["an object or null", (value) => typeof value === "object"],
+  setting: [
+    "an object or null",
+    (value) => typeof value === "object" && !Array.isArray(value),
+  ],
   /** For an option that its method checks by itself. */
   any: ["anything", () => true],
   access: oneOf("read", "write", "readWrite"),
@@ -130,6 +136,14 @@ export function checkArgument(
 ): void {
   const [expected, accepts] = KINDS[kind];
   if (accepts(value)) return;
+  if (kind === "durations" && Array.isArray(value)) {
+    // Names the wrong item. Otherwise the message would say "must be an array …, not an array".
+    const at = value.findIndex((ms) => !isFiniteDuration(ms));
+    const shown = describe(value[at]);
+    throw new TypeError(
+      `${name}[${at}] must be a finite number from 0 on, not ${shown}`,
+    );
+  }
   // A password must not reach a log, even if it has ended up in the wrong argument.
   const isSecret = name === "password" ||
     typeof value === "string" && kind === "object";

@@ -255,8 +255,9 @@ export class HandlerRun {
     checkOptions(commit.options ?? {}, CALL_OPTIONS);
     // The store may not know yet that this run is over, or the handler may be running again.
     if (this.#isOver) {
+      const reason = this.isTimedOut ? "exceeded its time limit" : "ended";
       const text =
-        `The handler of the message ${change.id} has ended. ${NOTHING_CHANGED}`;
+        `The handler of the message ${change.id} has ${reason}. ${NOTHING_CHANGED}`;
       throw new DkvError("MESSAGE_NOT_HELD", text);
     }
     this.#holder.lease?.renewIfLate();

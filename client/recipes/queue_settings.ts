@@ -48,10 +48,16 @@ export interface QueueConfiguration {
   readonly defaults?: MessageDefaults | null;
   /** Keeps completed messages with their results, which {@linkcode Queue.result} needs. */
   readonly keep?: Retention | null;
+  /**
+   * Not a part of the configuration: use {@linkcode Queue.pause}. Without this field, passing the
+   * result of {@linkcode Queue.settings} to `configure` would compile, and then throw.
+   */
+  readonly isPaused?: never;
 }
 
 /** The settings of a queue; null for each setting that the queue doesn't have. */
-export interface QueueSettings extends Required<QueueConfiguration> {
+export interface QueueSettings
+  extends Required<Omit<QueueConfiguration, "isPaused">> {
   /** True between {@linkcode Queue.pause} and {@linkcode Queue.resume}. */
   readonly isPaused: boolean;
 }

@@ -2,7 +2,13 @@
  * The controls of queues, through the client. `tests/store/queues/` checks their rules in depth.
  */
 
-import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+  assertThrows,
+} from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import {
   type Client,
@@ -42,6 +48,7 @@ clientSteps("queue controls", {
       const invalid of [
         '{ "keep": {} }',
         '{ "keep": true }',
+        '{ "defaults": [] }',
         '{ "rateLimit": { "count": 0, "perMs": 0 } }',
         '{ "defaults": { "delayMs": 1 } }',
       ]
@@ -51,6 +58,14 @@ clientSteps("queue controls", {
         TypeError,
       );
     }
+    await assertRejects(
+      () => queue.configure({ defaults: { backoffMs: [1, -1] } }),
+      TypeError,
+      "backoffMs[1] must be a finite number from 0 on, not -1",
+    );
+    const settings = await queue.settings();
+    // @ts-expect-error: only `pause` and `resume` change `isPaused`.
+    await assertRejects(() => queue.configure(settings), TypeError);
     assertEquals(
       await queue.settings(),
       { isPaused: true, rateLimit, defaults, keep },
@@ -158,7 +173,8 @@ clientSteps("queue controls", {
       // On a very slow machine, the store fails the message before its handler has started.
       for (const { signal, complete } of contexts) {
         assertEquals(signal.reason.name, "TimeoutError");
-        await rejectsWith("MESSAGE_NOT_HELD", complete());
+        const refusal = await rejectsWith("MESSAGE_NOT_HELD", complete());
+        assertStringIncludes(refusal.message, "exceeded its time limit");
       }
     },
 
