@@ -16,8 +16,8 @@ function masked(output: string): string {
     )
     .replace(/\b\d+ % +[\d.]+ (?:ki)?B/g, "LOAD  SIZE")
     .replace(/\b[0-9a-f]{11,}\b/g, "ID")
-    .replace(/^[0-9a-z]{24}$/gm, "MESSAGE")
-    .replace(/ \d+:\d\d$/gm, " AGE")
+    .replace(/^[0-9a-z]{16}$/gm, "MESSAGE")
+    .replace(/ \d+:\d\d(?= |$)/gm, " AGE")
     .replace(/in [\d.]+ s, [\d,]+\/s/g, "in TIME")
     .replace(/\d+ ms left/g, "TIME left")
     .replace(/ {2,}/g, "  ");
