@@ -235,7 +235,8 @@ async function listListeners(cli: Cli, queue: Queue) {
   }
   const rows = listeners.map(({ holder, running, concurrency, prefetch }) => [
     ...[running, concurrency, prefetch].map(String),
-    oneLine(holder),
+    // Without the remark, the listener of a killed program looks like a live one.
+    oneLine(holder) + (concurrency === 0 ? " (stopping or disconnected)" : ""),
   ]);
   const headings = ["RUNNING", "CONCURRENCY", "PREFETCH", "PROGRAM"];
   await cli.out.line(table(headings, rows).join("\n"));

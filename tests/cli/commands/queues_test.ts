@@ -12,6 +12,7 @@ clusterTest("cli: queue", ONE_NODE, async (cluster) => {
   await allDatabases(dkv);
   await settings(dkv, kv);
   await jobs(dkv, kv);
+  await stoppingListener(dkv, kv);
   await limitedUser(dkv, kv);
 });
 
@@ -70,7 +71,7 @@ async function jobs(dkv: CommandLine, kv: Client): Promise<void> {
   }, { concurrency: 3, prefetch: 5, leaseTtlMs: 60_000 });
   using _job = { [Symbol.dispose]: jobEnds.resolve };
   await eventually("the progress", () => id !== "");
-  await dkv.prints("queue listeners reports", /^1 +3 +5 +\S/m);
+  await dkv.prints("queue listeners reports", /^1 +3 +5 +\S.*\d$/m);
   await dkv.prints("queue list reports", /\trunning\t.*\tsales\thalf\n$/);
 
   jobEnds.resolve();
@@ -88,6 +89,32 @@ async function jobs(dkv: CommandLine, kv: Client): Promise<void> {
     Error,
     "not ready messages",
   );
+}
+
+/** A listener that takes no more messages, but still holds one, is marked in the list. */
+async function stoppingListener(dkv: CommandLine, kv: Client): Promise<void> {
+  const queue = kv.queue("reports");
+  const jobBegins = Promise.withResolvers<void>();
+  const jobEnds = Promise.withResolvers<void>();
+  await using listener = await queue.listen(() => {
+    jobBegins.resolve();
+    return jobEnds.promise;
+  }, { leaseTtlMs: 60_000 });
+  using _job = { [Symbol.dispose]: jobEnds.resolve };
+  await queue.enqueue("audit");
+  await jobBegins.promise;
+
+  const stopped = listener.stop();
+  await eventually(
+    "the store to know that the listener stops",
+    async () => (await queue.listeners())[0].concurrency === 0,
+  );
+  await dkv.prints(
+    "queue listeners reports",
+    /^1 +0 +0 +\S.* \(stopping or disconnected\)$/m,
+  );
+  jobEnds.resolve();
+  await stopped;
 }
 
 /** The list leaves out the databases in which a user may not read queues. */
