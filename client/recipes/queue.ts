@@ -63,7 +63,10 @@ export interface QueueStatus extends Readonly<Record<MessageState, number>> {
   readonly ageMs: number;
   /** True between {@linkcode Queue.pause} and {@linkcode Queue.resume}. */
   readonly isPaused: boolean;
-  /** The number of listeners that {@linkcode Queue.listeners} would return. */
+  /**
+   * The number of listeners that {@linkcode Queue.listeners} would return. A listener that has had
+   * no message for about its `leaseTtlMs` isn't counted until there is work for it.
+   */
   readonly listeners: number;
   /**
    * The messages that were ever enqueued. The totals are for computing rates: they begin at 0 again
