@@ -154,7 +154,11 @@ export {
   OutcomeUnknownError,
 } from "../base/errors.ts";
 export type { Change, Entry } from "./result.ts";
-export type { MemberStatus, NodeStatus } from "../proto/formats/node_status.ts";
+export type {
+  IndexCounts,
+  MemberStatus,
+  NodeStatus,
+} from "../proto/formats/node_status.ts";
 export type {
   Header,
   Shard,

@@ -18,7 +18,11 @@ import { type QueryOperation, toIndexRange } from "./index_query.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 
-/** A record that a query has found, and its position in the index. @internal */
+/**
+ * A record that a query has found, and its position in the index.
+ *
+ * @internal
+ */
 export interface Match {
   readonly entry: Entry;
   readonly position: string;

@@ -6,7 +6,10 @@
 
 import type { StatusResponse } from "../generated/kvstore_client.ts";
 
-export type { Member as MemberStatus } from "../generated/kvstore_client.ts";
+export type {
+  IndexCounts,
+  Member as MemberStatus,
+} from "../generated/kvstore_client.ts";
 
 /** The state of one node. */
 export interface NodeStatus extends Omit<StatusResponse, "header"> {
