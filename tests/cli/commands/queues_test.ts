@@ -107,7 +107,7 @@ async function stoppingListener(dkv: CommandLine, kv: Client): Promise<void> {
   const stopped = listener.stop();
   await eventually(
     "the store to know that the listener stops",
-    async () => (await queue.listeners())[0].concurrency === 0,
+    async () => (await queue.listeners())[0]?.concurrency === 0,
   );
   await dkv.prints(
     "queue listeners reports",
