@@ -185,7 +185,10 @@ export class DeclaredIndexes {
     }
   }
 
-  /** Creates what is missing, and returns the states of the indexes; none once they are settled. */
+  /**
+   * Creates the missing indexes, and returns the states of the view's indexes. Returns an empty
+   * list once the view no longer needs to check them.
+   */
   async #check(deadline: Deadline): Promise<readonly IndexInfo[]> {
     const failure = "The store did not confirm the view's indexes";
     // A check that is already running may have read the states before the caller repaired a record.

@@ -87,8 +87,8 @@ export type ValueAt<Parent, Path> = unknown extends Parent ? IndexValue
   : never;
 
 /**
- * The types of the fields of the index `Name`, as a tuple. A field after the first may be null,
- * which stands for a missing field, too.
+ * The types of the fields of the index `Name`, as a tuple. A field after the first may be null.
+ * A query for null also finds the records that lack the field.
  */
 export type IndexValues<Output, Declared, Name> = Name extends keyof Declared
   ? Declared[Name] extends

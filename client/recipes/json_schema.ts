@@ -46,7 +46,7 @@ export type SchemaResult<Output> =
 
 /** A reason why a value is invalid. Most libraries add properties of their own. */
 export interface SchemaIssue {
-  /** What is wrong, for people. */
+  /** A description of the problem that people can read. */
   readonly message: string;
   /** The fields and array positions that lead to the invalid part. */
   readonly path?:

@@ -77,7 +77,7 @@ export interface JsonOptions<Output, Declared> {
 
 /** The result of {@linkcode JsonView.put}. */
 export interface JsonPutResult<Value> extends PutResult {
-  /** What is stored: the schema's output, with its defaults. */
+  /** The stored value: the schema's output, with its defaults. */
   readonly value: Value;
 }
 

@@ -157,9 +157,9 @@ export class QueueListener implements AsyncDisposable {
   /**
    * Takes no more messages, and waits for the running handlers. After `timeoutMs`, it aborts their
    * signals instead, and other listeners get their messages; it then returns within 250 ms, even
-   * without a cluster. By default, there is no timeout, but it waits no longer for an outage than
-   * its lease lasts. Prefetched messages go back at once. A handler must not await it. Call it
-   * before you close the client, which doesn't wait for handlers.
+   * without a cluster. By default, there is no timeout. If the store is down, `stop` gives up when
+   * the listener's lease would have expired. Prefetched messages go back at once. A handler must
+   * not await `stop`. Call `stop` before you close the client, which doesn't wait for handlers.
    */
   async stop(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     checkOptions(options, { timeoutMs: "duration" });

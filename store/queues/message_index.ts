@@ -280,9 +280,9 @@ export class MessageIndex {
   }
 
   /**
-   * What has been due the longest at the Unix time `wallMs`: a delayed message, a completed message
-   * whose time is over, or a queue whose `wakeAtMs` has come. The caller must change or remove it,
-   * or the next call returns it again.
+   * Returns the message or queue with the earliest timer that has ended by the Unix time `wallMs`:
+   * a delayed message, a completed message that has expired, or a queue whose `wakeAtMs` has come.
+   * The caller must change or remove that message or queue, or the next call returns it again.
    */
   firstDue(wallMs: number): Head | QueueIndex | undefined {
     return this.#heads.firstDue(wallMs);

@@ -570,7 +570,7 @@ function entriesAmong(rows: readonly VersionRow[]): VersionRow[] {
   return written.filter(({ key }) => isWithin(ENTRIES, key));
 }
 
-/** Checks the rows that a request has written to indexes against what was predicted. */
+/** Compares the index entries that a request has written with the predicted growth. */
 function checkIndexGrowth(
   rows: readonly VersionRow[],
   footprint: Footprint,

@@ -448,9 +448,9 @@ export async function mistakes(kv: Client, tx: Tx): Promise<void> {
   kv.json("post/", Post, { indexes: { "author.town": {} } });
   // @ts-expect-error: An object can't be sorted.
   kv.json("post/", Post, { indexes: { author: {} } });
-  // @ts-expect-error: The parts of a date are no fields.
+  // @ts-expect-error: A path can't name a method of a date.
   kv.json("post/", Post, { indexes: { "at.getTime": {} } });
-  // @ts-expect-error: The length of an array is no field.
+  // @ts-expect-error: A path can't name the length of an array.
   kv.json("post/", Post, { indexes: { "tags.length": {} } });
   // @ts-expect-error: The second field is misspelled.
   kv.json("post/", Post, { indexes: { new: { fields: ["title", "date"] } } });

@@ -23,7 +23,7 @@ function block(): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 310);
 }
 
-/** A node that hands some messages to every listener, and records what it is told. */
+/** A node that hands some messages to every listener, and records the listeners' requests. */
 class FakeQueue {
   /** The ids in each transaction that completes messages, whether it is accepted or not. */
   readonly requests: string[][] = [];

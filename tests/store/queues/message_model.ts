@@ -59,7 +59,7 @@ export interface Situation {
   readonly settings: api.QueueSettings;
   /** True if the store shows a completed message with this id after the entry. */
   isKept(id: string): boolean;
-  /** Notes that something has happened, so that a test can tell what it has covered. */
+  /** Counts an event by its name, so that a test can check which cases its run has covered. */
   count(what: string): void;
 }
 
