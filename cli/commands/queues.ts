@@ -227,7 +227,9 @@ async function resume(cli: Cli, queue: Queue) {
 async function listListeners(cli: Cli, queue: Queue) {
   const listeners = await queue.listeners();
   if (listeners.length === 0) {
-    return notFound(`The queue ${queue.name} has no listeners`);
+    return notFound(
+      `The queue ${queue.name} has no listeners, or only idle ones`,
+    );
   }
   if (cli.isJson) {
     for (const listener of listeners) await cli.print(listener, "");

@@ -159,12 +159,15 @@ function nextRunView(nextAtMs: number): ComponentChildren {
 
 function listenerCard(listeners: readonly QueueListener[]): VNode {
   const rows = listeners.map(({ holder, running, concurrency, prefetch }) => [
-    holder || "unnamed",
+    // Without the remark, the listener of a killed program looks like a live one.
+    (holder || "unnamed") +
+    (concurrency === 0 ? " (stopping or disconnected)" : ""),
     formatCount(running),
     formatCount(concurrency),
     formatCount(prefetch),
   ]);
   const headings = ["Program", "#Running", "#Concurrency", "#Prefetch"];
-  const none = "No program listens to this queue.";
+  const none =
+    "No listener is active. Idle listeners appear when there is work for them.";
   return card("Listeners", null, grid(headings, rows, { none }));
 }
