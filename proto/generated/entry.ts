@@ -3356,8 +3356,8 @@ export interface MessageHead {
   /** How often a listener was lost while it held this message. */
   readonly losses: number;
   /**
-   * How often a listener was lost while it held only this message. Such a message may be what
-   * crashes its listeners, so it becomes a dead letter after too many crashes.
+   * How often a listener was lost while it held only this message, or isolated it. Such a message
+   * may be what crashes its listeners, so it becomes a dead letter after too many crashes.
    */
   readonly crashes: number;
   /** The name of the listener that holds the message; empty unless the message is running. */
@@ -3368,7 +3368,7 @@ export interface MessageHead {
   readonly delivery: number;
   /** When the latest delivery began. */
   readonly deliveredAtMs: number;
-  /** True if the listener gets no other message during this delivery. */
+  /** True if the listener gets no further message during this delivery. */
   readonly isAlone: boolean;
   /** How long a delivery may take; 0 for no limit. */
   readonly timeoutMs: number;

@@ -8922,9 +8922,9 @@ export interface ListenRequest {
    * The lease that identifies the listener in its queue. When the lease ends, the stream fails with
    * LEASE_NOT_FOUND, and the listener's messages go to other listeners. A message that was lost
    * twice may be what crashes the program, so it then runs alone on a listener. It is dead after 10
-   * listeners were lost while they held only that message. With 0, the call only waits: it writes
-   * nothing and takes no messages, and after the first response, the stream ends as soon as a
-   * message is ready.
+   * listeners were lost while they held only that message, or got no new messages because of it.
+   * With 0, the call only waits: it writes nothing and takes no messages, and after the first
+   * response, the stream ends as soon as a message is ready.
    */
   readonly lease: bigint;
   /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */

@@ -7,9 +7,12 @@
  * A "suspect" is a message whose listeners were lost more than once, so it may be what crashes
  * them. When its turn comes, it runs alone on an empty listener: if that listener is lost too, the
  * store knows which message to blame. At most half of the listeners do so at once, while the others
- * skip the suspects. If no listener is empty, the least busy listener gets nothing, usually for two
- * seconds, so that it can become empty. After that, suspects run like other messages until a
- * listener is empty.
+ * skip the suspects.
+ *
+ * If no listener is empty, the least busy listener gets nothing for two seconds, so that it can
+ * become empty. After that, a suspect runs beside the messages that the listener still holds. From
+ * the suspect's fourth loss on, that listener gets nothing new while the suspect runs, and the
+ * suspect is blamed if the listener is lost (`listeners.ts`).
  *
  * The work grows with the messages that are handed out, not with the backlog or the listeners.
  *
@@ -26,12 +29,12 @@ import { advanceWindow, countDeliveries, reopensAtMs } from "./rate_window.ts";
 /** How long a listener gets no messages, so that it becomes empty and can run a suspect alone. */
 const DRAIN_MS = 2000;
 /**
- * For each further loss that a suspect has shared with other messages, its wait is twice as long.
- * In a busy queue whose jobs take longer than `DRAIN_MS`, a message that crashes its listeners
- * would otherwise never run alone, and so would go on crashing them.
+ * A suspect with this many losses is isolated even if no listener becomes empty: its listener
+ * finishes the messages that it holds, but gets no new messages. In a busy queue whose jobs take
+ * longer than `DRAIN_MS`, a message that crashes its listeners would otherwise never be blamed, and
+ * would crash them for ever. Fewer losses may well be accidents, which shouldn't slow a queue down.
  */
-const SHARED_LOSSES_WITH_SHORT_DRAIN = 3;
-const DRAIN_MS_MAX = 64_000;
+const ALWAYS_ISOLATED_LOSSES_MIN = 4;
 /** A job is quick if it completes within this time after its hand-out. */
 const QUICK_JOB_MS = 50;
 /**
@@ -74,7 +77,7 @@ export interface Assignment {
   readonly head: Head;
   /** The name of the listener. */
   readonly holder: string;
-  /** True for a suspect that runs alone: its listener gets nothing else meanwhile. */
+  /** True for an isolated suspect: its listener gets no further message while the suspect runs. */
   readonly isAlone: boolean;
 }
 
@@ -137,16 +140,6 @@ export function planHandOut(
     }
   }
   return assignments;
-}
-
-/** How long a suspect waits for a listener to become empty. */
-function drainMsOf({ losses, crashes }: Head): number {
-  const excess = losses - crashes - SHARED_LOSSES_WITH_SHORT_DRAIN;
-  let drainMs = DRAIN_MS;
-  for (let left = excess; left > 0 && drainMs < DRAIN_MS_MAX; left--) {
-    drainMs *= 2;
-  }
-  return drainMs;
 }
 
 /** One hand-out in one queue, while it is being planned. */
@@ -253,11 +246,10 @@ class Plan {
     const isolatingMax = Math.max(1, Math.floor(listeners.size / 2));
     if (listener.held === 0 && listeners.isolating < isolatingMax) {
       state.drainingSinceMs = 0;
-      this.#assignSuspect(listener, { isAlone: true });
-      return listeners.planAlone(listener);
+      return this.#assignSuspect(listener, { isAlone: true });
     }
     if (listeners.isolating > 0) {
-      // A listener that runs a suspect will be empty afterwards, and can take the next suspect.
+      // A listener that isolates a suspect can take the next suspect afterwards.
       this.#nextSuspect = undefined;
       return;
     }
@@ -265,12 +257,14 @@ class Plan {
     if (state.drainingSinceMs === 0 || state.drainingSinceMs > this.#nowMs) {
       state.drainingSinceMs = this.#nowMs;
     }
-    const endMs = state.drainingSinceMs + drainMsOf(this.#nextSuspect!);
-    if (this.#nowMs >= endMs) {
-      this.#assignSuspect(listener, { isAlone: false });
-      return listeners.plan(listener, 1);
+    const endMs = state.drainingSinceMs + DRAIN_MS;
+    const isAlone = this.#nextSuspect!.losses >= ALWAYS_ISOLATED_LOSSES_MIN;
+    if (this.#nowMs < endMs) state.wakeAtMs = endMs;
+    else if (!isAlone || listener.held < listener.concurrency) {
+      // An isolated suspect needs a free handler, or it could be blamed before it has started. The
+      // wait for that handler holds nothing up, because all handlers are busy meanwhile.
+      return this.#assignSuspect(listener, { isAlone });
     }
-    state.wakeAtMs = endMs;
     this.#nextSuspect = undefined;
     // Ignores the rotation, or equally busy listeners would take turns and none would become empty.
     listeners.setAside(
@@ -285,5 +279,7 @@ class Plan {
     const head = this.#nextSuspect!;
     this.#assignments.push({ head, holder: listener.name, isAlone });
     this.#nextSuspect = this.#suspects.next().value;
+    if (isAlone) this.#queue.listeners.planAlone(listener);
+    else this.#queue.listeners.plan(listener, 1);
   }
 }

@@ -30,7 +30,7 @@ export interface ListenerLoad extends ListenerLimits {
 
 interface Entry extends ListenerLoad {
   held: number;
-  /** True if the listener runs a suspect alone. It then gets no other message. */
+  /** True if the listener isolates a suspect. It then gets no further message. */
   isIsolating: boolean;
   /** True if `held` and `isIsolating` may differ from the running messages. */
   isStale: boolean;
@@ -45,6 +45,7 @@ const byLoad = (a: Position, b: Position) => a.held - b.held || a.rank - b.rank;
 /** What {@linkcode ListenerLoads} needs from its queue. */
 interface RunningMessages {
   heldBy(holder: string): ReadonlySet<Head>;
+  isIsolating(holder: string): boolean;
 }
 
 export class ListenerLoads {
@@ -74,7 +75,7 @@ export class ListenerLoads {
     return this.#byRank.length;
   }
 
-  /** How many of the listeners that {@linkcode size} counts run a suspect alone. */
+  /** How many of the listeners that {@linkcode size} counts isolate a suspect. */
   get isolating(): number {
     return this.#isolating;
   }
@@ -94,9 +95,7 @@ export class ListenerLoads {
     if (limits !== this.#limits) this.#replace(limits);
     for (let entry; (entry = this.#stale.pop()) !== undefined;) {
       const held = this.#running.heldBy(entry.name);
-      const isIsolating = held.size === 1 &&
-        held.values().next().value!.isAlone;
-      this.#move(entry, held.size, isIsolating);
+      this.#move(entry, held.size, this.#running.isIsolating(entry.name));
       entry.isStale = false;
     }
   }
@@ -142,10 +141,10 @@ export class ListenerLoads {
     this.#markStale(entry);
   }
 
-  /** Counts a listener as running a suspect alone, until the next {@linkcode refresh}. */
+  /** Counts a listener as isolating one more message, until the next {@linkcode refresh}. */
   planAlone(listener: ListenerLoad): void {
     const entry = this.#byRank[listener.rank]!;
-    this.#move(entry, 1, true);
+    this.#move(entry, entry.held + 1, true);
     this.#markStale(entry);
   }
 

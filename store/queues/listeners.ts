@@ -27,7 +27,7 @@ import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import type { QueueChanges } from "./changes.ts";
 import { gatherListeners } from "./hand_out.ts";
-import { compareTexts } from "./head.ts";
+import { compareTexts, isSuspect } from "./head.ts";
 import {
   baseOf,
   firstKeys,
@@ -81,6 +81,19 @@ export function heldMessage(
   const head = queue?.find(id);
   if (head?.state !== "running" || head.delivery !== delivery) return undefined;
   return head.holder === listenerOf(lease) ? head : undefined;
+}
+
+/**
+ * Of the messages of a lost listener, the message that has presumably crashed it: its only message,
+ * or an isolated suspect (`hand_out.ts`) if none of the other messages is a suspect, too.
+ */
+function culpritAmong(held: ReadonlySet<Head>): Head | undefined {
+  const heads = [...held];
+  if (heads.length === 1) return heads[0];
+  const suspects = heads.filter(isSuspect);
+  return suspects.length === 1 && suspects[0]!.isAlone
+    ? suspects[0]
+    : undefined;
 }
 
 export class Listeners {
@@ -176,13 +189,14 @@ export class Listeners {
   }
 
   /**
-   * Removes a listener whose lease has ended, and makes its messages ready again. If it held only
-   * one message, the loss counts as a crash of that message. Returns the number of its messages.
+   * Removes a listener whose lease has ended, and makes its messages ready again. The loss counts
+   * as a crash of at most one message. Returns the number of the listener's messages.
    */
   lose(queueName: Key, name: string): number {
     const queue = this.#changes.open(queueName);
-    const reason = queue.heldBy(name).size === 1 ? "crashed" : "lost";
-    const count = this.#release(queue, name, () => reason);
+    const culprit = culpritAmong(queue.heldBy(name));
+    const reasonOf = (head: Head) => head === culprit ? "crashed" : "lost";
+    const count = this.#release(queue, name, reasonOf);
     this.#remove(queue, name);
     return count;
   }

@@ -75,7 +75,7 @@ const TRANSIENT = { isTransient: true } as const;
 /**
  * Why a running message becomes ready again: the listener never started it (`unstarted`), the
  * listener stopped in good order (`stopped`), or the listener's lease ended (`lost`). If such a
- * listener held no other message, the message has presumably `crashed` it.
+ * listener held no other message, or isolated this message, the message presumably `crashed` it.
  */
 export type Release = "unstarted" | "stopped" | "lost" | "crashed";
 

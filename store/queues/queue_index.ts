@@ -55,6 +55,8 @@ export class QueueIndex {
   readonly #orderKeyOwners = newSortedSet<Head>(ORDER.orderKey);
   /** The running messages, by the name of their listener. */
   readonly #held = new Map<string, Set<Head>>();
+  /** The names of the listeners that hold a message with `isAlone`. Each holds at most one. */
+  readonly #isolating = new Set<string>();
   /** For each NAME, the number of unfinished messages with an id of the form NAME@…. */
   readonly #occurrences = new ReusableKeyMap<number>();
   #keptBytes = 0;
@@ -164,6 +166,11 @@ export class QueueIndex {
     return this.#held.get(holder) ?? NO_HEADS;
   }
 
+  /** True if a listener holds an isolated suspect, and so must get no further message. */
+  isIsolating(holder: string): boolean {
+    return this.#isolating.has(holder);
+  }
+
   /** True if a message with this order key is ready, delayed or running. */
   isOrderKeyTaken(orderKey: string): boolean {
     const position = { ...EMPTY_HEAD, orderKey, number: -1 };
@@ -220,6 +227,7 @@ export class QueueIndex {
     this.#setOf(head).set(head, undefined);
     if (ownsOrderKey(head)) this.#orderKeyOwners.set(head, undefined);
     if (state !== "running") return;
+    if (head.isAlone) this.#isolating.add(head.holder);
     const held = this.#held.get(head.holder);
     if (held !== undefined) held.add(head);
     else this.#held.set(head.holder, new Set<Head>().add(head));
@@ -237,6 +245,7 @@ export class QueueIndex {
     assert(wasFiled, "A message has changed without its index");
     if (ownsOrderKey(head)) this.#orderKeyOwners.delete(head);
     if (state !== "running") return;
+    if (head.isAlone) this.#isolating.delete(head.holder);
     const held = this.#held.get(head.holder)!;
     if (held.size > 1) held.delete(head);
     else this.#held.delete(head.holder);

@@ -26,14 +26,16 @@ interface Load extends ListenerRoom {
   readonly held: number;
 }
 
-/**
- * How long the queue waits for a listener to become empty. The time doubles for each loss beyond
- * the third that the suspect has shared with other messages.
- */
+/** How long the queue waits for a listener to become empty. */
 const DRAIN_MS = 2000;
 
-function isSuspect({ losses }: Message): boolean {
+export function isSuspect({ losses }: Message): boolean {
   return losses >= 2;
+}
+
+/** True if a suspect is isolated even on a listener that holds other messages. */
+function isAlwaysIsolated({ losses }: Message): boolean {
+  return losses >= 4;
 }
 
 function hasFreeHandler({ held, concurrency }: Load): boolean {
@@ -142,13 +144,15 @@ export class HandOutModel {
     if (!isSuspect(message)) return assert(!isAlone, "Only suspects run alone");
     if (isAlone) {
       this.#situation.count("isolated");
-      assert(load.held === 0, "A suspect runs alone");
+      assert(hasFreeHandler(load), "An isolated suspect is prefetched");
       const isolating = this.#isolated()
         .filter(({ lease }) => this.#listeners.get(lease)!.concurrency > 0);
       const isolatingMax = Math.max(1, Math.floor(this.#listeners.size / 2));
-      return assert(isolating.length < isolatingMax, "Too many isolate");
+      assert(isolating.length < isolatingMax, "Too many isolate");
+      if (load.held === 0) return;
     }
-    this.#situation.count("not isolated");
+    this.#situation.count("beside others");
+    assert(isAlone === isAlwaysIsolated(message), "The wrong isolation");
     assert(this.#loads().every(({ held }) => held > 0), "A listener is empty");
     assert(
       this.#situation.nowMs >= this.#suspectsSinceMs + DRAIN_MS,
@@ -185,8 +189,6 @@ export class HandOutModel {
     if (!isDraining || hasDelivered) this.#drainingSinceMs = null;
     if (!isDraining) return;
     this.#drainingSinceMs ??= this.rate.latestMs;
-    const doublings = Math.max(0, first.losses - first.crashes - 3);
-    const drainMs = DRAIN_MS * 2 ** Math.min(doublings, 5);
-    assert(nowMs < this.#drainingSinceMs + drainMs, "The drain never ends");
+    assert(nowMs < this.#drainingSinceMs + DRAIN_MS, "The drain never ends");
   }
 }

@@ -306,18 +306,33 @@ Deno.test("hand_out: a long job lets a suspect hold the queue up for two seconds
   assertEquals(dispatcher.handOut(), suspects.slice(0, 1));
 });
 
-Deno.test("hand_out: a suspect waits longer only if it was often lost among other messages", () => {
-  const waitMsOf = (losses: number, crashes: number) => {
-    const dispatcher = new Dispatcher(1, 10);
-    dispatcher.enqueue(1);
-    dispatcher.enqueue(1, { losses, crashes });
-    dispatcher.handOut();
-    return dispatcher.index.nextDueMs - START_MS;
-  };
-  assertEquals(waitMsOf(3, 0), 2000);
-  assertEquals(waitMsOf(9, 7), 2000);
-  assertEquals(waitMsOf(4, 0), 4000);
-  assertEquals(waitMsOf(5000, 0), 64_000);
+Deno.test("hand_out: after two seconds, a busy listener isolates a suspect that was often lost", () => {
+  const dispatcher = new Dispatcher(1, 10);
+  dispatcher.enqueue(1);
+  const suspects = dispatcher.enqueue(2, { losses: 5000 });
+  const others = dispatcher.enqueue(2);
+  dispatcher.handOut();
+  assertEquals(dispatcher.index.nextDueMs, START_MS + 2000);
+  dispatcher.nowMs += 2000;
+  for (const suspect of suspects) {
+    assertEquals(dispatcher.handOut(), [suspect]);
+    assertEquals(dispatcher.handOut(), []);
+    dispatcher.complete([suspect]);
+  }
+  assertEquals(dispatcher.handOut(), others);
+});
+
+Deno.test("hand_out: an isolated suspect isn't prefetched", () => {
+  const dispatcher = new Dispatcher(1, 2, 5);
+  const running = dispatcher.enqueue(2);
+  const suspects = dispatcher.enqueue(1, { losses: 4 });
+  dispatcher.enqueue(5);
+  assertEquals(dispatcher.handOut(), running);
+  dispatcher.nowMs += 2000;
+  assertEquals(dispatcher.handOut(), []);
+  assertEquals(dispatcher.index.nextDueMs, Infinity);
+  dispatcher.complete(running.slice(1));
+  assertEquals(dispatcher.handOut(), suspects);
 });
 
 Deno.test("hand_out: a replica that restarts before each entry makes the same choices", () => {
@@ -325,7 +340,7 @@ Deno.test("hand_out: a replica that restarts before each entry makes the same ch
     elapsedMs: fc.constantFrom(0, 20, 70, 1500),
     messages: fc.array(
       fc.record({
-        losses: fc.constantFrom(0, 0, 0, 2),
+        losses: fc.constantFrom(0, 0, 0, 0, 2, 4),
         priority: fc.nat(1),
         timeoutMs: fc.constantFrom(0, 0, 0, 10),
       }),
@@ -361,9 +376,9 @@ Deno.test("hand_out: a replica that restarts before each entry makes the same ch
         });
         assertEquals(actual, expected);
         for (const head of steady.queue.inOrder("running")) {
-          if (head.isAlone) {
-            assertEquals(steady.queue.heldBy(head.holder).size, 1);
-          }
+          if (!head.isAlone) continue;
+          const held = [...steady.queue.heldBy(head.holder)];
+          assert(held.every(({ delivery }) => delivery <= head.delivery));
         }
       }
     }),

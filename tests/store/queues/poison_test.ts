@@ -1,6 +1,6 @@
 /** A message that crashes every worker that starts it, among messages that are harmless. */
 
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import type { QueueMessage } from "../../../proto/generated/kvstore.ts";
 import type { Request } from "../../../store/command.ts";
 import { emptyStore } from "../fake_rows.ts";
@@ -9,6 +9,8 @@ import { applyEntry, enqueue, transact } from "../requests.ts";
 const queue = "queue:jobs/";
 const TICK_MS = 500;
 const LEASE_TTL_MS = 3000;
+/** Four losses until a message is always isolated, ten crashes until it is dead, and some slack. */
+const CRASHES_PER_POISON_MAX = 16;
 
 interface Fleet {
   readonly workers: number;
@@ -20,6 +22,10 @@ interface Fleet {
   readonly ttlMs?: number;
   /** The time limit of every message. Default: none. */
   readonly timeoutMs?: number;
+  /** How long a poisonous job runs before it crashes its worker. Default: 0. */
+  readonly crashAfterMs?: number;
+  /** The number of poisonous messages. Every fifth of the first messages is one. Default: 1. */
+  readonly poisons?: number;
 }
 
 /** One worker process. After a crash it starts again at once, with a new lease. */
@@ -35,6 +41,9 @@ interface Worker {
 class Run {
   readonly store = emptyStore().store;
   crashes = 0;
+  /** The longest time for which a message was ready although every worker could have started it. */
+  heldUpMsMax = 0;
+  #heldUpMs = 0;
   readonly #fleet: Fleet;
   readonly #workers: Worker[];
   #nowMs = 1_000_000;
@@ -51,7 +60,10 @@ class Run {
     this.#apply([
       transact({ type: "configureQueue", queue, ...settings }),
       ...this.#workers.map((worker) => this.#start(worker)),
-      transact(enqueue(queue), enqueue(queue, { id: "poison" })),
+      ...Array.from({ length: 5 * (fleet.poisons ?? 1) }, (_, at) => {
+        const id = at % 5 === 1 ? `poison ${at}` : "";
+        return transact(enqueue(queue, { id }));
+      }),
     ]);
   }
 
@@ -69,30 +81,50 @@ class Run {
       requests.push(transact(enqueue(queue)));
     }
     this.#apply(requests);
+    this.#heldUpMs = this.#isHeldUp() ? this.#heldUpMs + TICK_MS : 0;
+    this.heldUpMsMax = Math.max(this.heldUpMsMax, this.#heldUpMs);
+  }
+
+  /**
+   * True if a message is ready, although each worker has a free handler, and runs no message that
+   * was lost twice. Such a message may have its worker to itself.
+   */
+  #isHeldUp(): boolean {
+    return this.status.ready > 0 && this.#workers.every(({ lease }) => {
+      const held = this.#heldBy(lease);
+      return held.length < this.#fleet.concurrency &&
+        held.every(({ attempt }) => attempt <= 2);
+    });
+  }
+
+  #heldBy(lease: bigint): QueueMessage[] {
+    const range = { after: 0, bytesMax: Infinity };
+    return this.store.queues.deliveries(queue, lease, range).messages;
   }
 
   #work(worker: Worker): Request[] {
     const { lease, endsMs } = worker;
-    const { concurrency, jobMs } = this.#fleet;
+    const { concurrency, jobMs, crashAfterMs = 0 } = this.#fleet;
     const requests: Request[] = [{ type: "keepAlive", lease }];
-    const range = { after: 0, bytesMax: Infinity };
-    const { messages } = this.store.queues.deliveries(queue, lease, range);
-    for (const message of messages) {
+    for (const message of this.#heldBy(lease)) {
       const { id, delivery } = message;
-      const endMs = endsMs.get(delivery);
-      if (endMs === undefined && endsMs.size < concurrency) {
-        if (id === "poison") {
-          this.crashes++;
-          const sentThrough = this.store.queues.sequence;
-          const stream = { queue, lease, stream: 1, sentThrough };
-          requests.push({ type: "pauseListener", ...stream });
-          return [...requests, this.#start(worker)];
-        }
-        endsMs.set(delivery, this.#nowMs + jobMs * (0.5 + delivery % 7 / 6));
-      } else if (endMs !== undefined && endMs <= this.#nowMs) {
-        endsMs.delete(delivery);
-        requests.push(completion(lease, message));
+      const isPoison = id.startsWith("poison");
+      if (!endsMs.has(delivery) && endsMs.size < concurrency) {
+        const runMs = isPoison
+          ? crashAfterMs
+          : jobMs * (0.5 + delivery % 7 / 6);
+        endsMs.set(delivery, this.#nowMs + runMs);
       }
+      if ((endsMs.get(delivery) ?? Infinity) > this.#nowMs) continue;
+      if (isPoison) {
+        this.crashes++;
+        const sentThrough = this.store.queues.sequence;
+        const stream = { queue, lease, stream: 1, sentThrough };
+        requests.push({ type: "pauseListener", ...stream });
+        return [...requests, this.#start(worker)];
+      }
+      endsMs.delete(delivery);
+      requests.push(completion(lease, message));
     }
     return requests;
   }
@@ -128,25 +160,36 @@ const FLEETS: readonly Fleet[] = [
   // No listener becomes empty within the usual wait.
   { workers: 1, concurrency: 8, prefetch: 0, jobMs: 3000, ttlMs: 13_000 },
   { workers: 3, concurrency: 8, prefetch: 0, jobMs: 10_000 },
+  { workers: 1, concurrency: 8, prefetch: 0, jobMs: 20_000 },
+  { workers: 1, concurrency: 3, prefetch: 5, jobMs: 10_000 },
+  // Harmless suspects start beside poisonous jobs that haven't crashed their worker yet.
+  {
+    workers: 1,
+    concurrency: 8,
+    prefetch: 0,
+    jobMs: 10_000,
+    crashAfterMs: 6000,
+    poisons: 6,
+  },
 ];
 
 Deno.test("poison: a message that crashes its workers becomes the only dead letter", () => {
   for (const fleet of FLEETS) {
     const run = new Run(fleet);
-    for (let tick = 0; tick < 2000 && run.status.dead === 0; tick++) {
+    const { poisons = 1 } = fleet;
+    for (let tick = 0; tick < 5000 && run.status.dead < poisons; tick++) {
       run.tick({ isSending: true });
     }
     const what = `${JSON.stringify(fleet)} after ${run.crashes} crashes`;
-    assertEquals(
-      run.store.queues.message(queue, "poison")?.state,
-      "dead",
-      what,
-    );
+    assertEquals(run.status.dead, poisons, what);
+    assert(run.crashes <= poisons * CRASHES_PER_POISON_MAX, what);
     for (let tick = 0; tick < 2000; tick++) {
       if (run.status.ready + run.status.running === 0) break;
       run.tick({ isSending: false });
     }
     const { dead, enqueuedTotal, completedTotal } = run.status;
-    assertEquals([dead, completedTotal], [1, enqueuedTotal - 1], what);
+    const harmless = enqueuedTotal - poisons;
+    assertEquals([dead, completedTotal], [poisons, harmless], what);
+    assert(run.heldUpMsMax <= 2000, `${what}: ${run.heldUpMsMax} ms`);
   }
 });

@@ -21,7 +21,11 @@ import type { Request } from "../../../store/command.ts";
 import { baseOf, KIND } from "../../../store/queues/keys.ts";
 import { FakeRows } from "../fake_rows.ts";
 import { outcome } from "../requests.ts";
-import { HandOutModel, type ListenerRoom } from "./hand_out_model.ts";
+import {
+  HandOutModel,
+  isSuspect,
+  type ListenerRoom,
+} from "./hand_out_model.ts";
 import {
   type Delivery,
   type Message,
@@ -348,8 +352,11 @@ export class QueueModel {
 
   #endLease(lease: bigint): void {
     const held = this.#messages.heldBy(lease);
+    const suspects = held.filter(isSuspect).length;
     for (const message of held) {
-      this.#messages.release(message, held.length === 1 ? "crashed" : "lost");
+      const isBlamed = held.length === 1 ||
+        message.delivery!.isAlone && suspects === 1;
+      this.#messages.release(message, isBlamed ? "crashed" : "lost");
     }
     this.#leases.delete(lease);
     this.#listeners.delete(lease);
