@@ -54,7 +54,7 @@ export interface ReplicaSummary {
   readonly stateHash: number;
   /** False if a comparison of hashes has found that the replicas of the group differ. */
   readonly hasSameData: boolean;
-  /** How many keys of programs, messages, client sessions, leases and watches the replica has. */
+  /** The replica's numbers of messages, client sessions, leases, watches and application keys. */
   readonly counts: Readonly<
     Record<"keys" | "messages" | "sessions" | "leases" | "watchers", number>
   >;

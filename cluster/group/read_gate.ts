@@ -2,10 +2,10 @@
  * The one way to read a replica, for all APIs and for the simulator. A read names what it wants to
  * see, and passes the gate in two calls, because it may have to queue for memory in between:
  *
- * ```text
- *   wait        permission known? ─▶ read index ─▶ expired keys deleted
- *   open, get   permission ─▶ quota ─▶ expired keys hidden ─▶ rows pinned ─▶ views
- * ```
+ * 1. `wait` waits until the replica is current, and has deleted the expired keys. If the caller
+ *    seems to lack permission, the node first refreshes its users, since the permission may be new.
+ * 2. `get` and `open` check the permission and the quota, and hide expired keys. `get` returns one
+ *    entry. `open` returns views (`views.ts`), which keep their rows until they are closed.
  *
  * No read sees a key after its TTL. A linearizable read waits until the log has deleted the key, so
  * the key can't come back for a later read. A serializable read must work without a majority, so
