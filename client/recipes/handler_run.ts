@@ -26,6 +26,7 @@ import {
 } from "../operation.ts";
 import type { Requests } from "../requests.ts";
 import { transaction, type Tx } from "../transaction.ts";
+import { renewLateLeases } from "../transport/busy_handlers.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { failureKindOf } from "./refused_messages.ts";
 
@@ -89,7 +90,6 @@ type Change = Extract<api.Operation, { type: "finish" | "report" }>;
 interface Holder {
   /** Why the listener may have lost its messages; null if it certainly has them. */
   readonly doubt: unknown;
-  readonly lease: { renewIfLate(): void } | null;
 }
 
 interface Commit {
@@ -260,7 +260,7 @@ export class HandlerRun {
         `The handler of the message ${change.id} has ${reason}. ${NOTHING_CHANGED}`;
       throw new DkvError("MESSAGE_NOT_HELD", text);
     }
-    this.#holder.lease?.renewIfLate();
+    renewLateLeases();
     const completes = change.type === "finish";
     const sent = this.#send(change, commit);
     // A job that is done must not fail, and run again, because its last progress was lost.

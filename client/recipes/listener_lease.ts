@@ -18,10 +18,15 @@
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { after } from "../../base/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
+import { listenerLeases, TURN_MS_MAX } from "../transport/busy_handlers.ts";
+import type { CallLimits } from "../transport/channel.ts";
 import { closedError } from "../transport/connections.ts";
-import { callOf, type Endpoints } from "../transport/endpoints.ts";
+import {
+  callOf,
+  type Endpoint,
+  type Endpoints,
+} from "../transport/endpoints.ts";
 import { errorOf } from "../transport/messages.ts";
-import { TURN_MS_MAX } from "./turn_budget.ts";
 
 /** How often the lease is renewed within the listener's `leaseTtlMs`. */
 const RENEWALS_PER_TTL = 4;
@@ -81,8 +86,14 @@ export class ListenerLease {
     this.#intervalMs = options.leaseTtlMs / RENEWALS_PER_TTL;
     this.#confirmedMs = this.#sentMs = options.sentMs;
     endpoints.connections.dependents.add(this.#dependent);
+    listenerLeases.add(this);
     this.#doubtAt(options.sentMs + grantedTtlMs(options.leaseTtlMs));
     this.#scheduleRenewal();
+  }
+
+  /** True while the latest renewal has no answer. */
+  get isUnconfirmed(): boolean {
+    return this.#confirmedMs < Math.max(this.#sentMs, this.#rushedMs);
   }
 
   /**
@@ -95,25 +106,17 @@ export class ListenerLease {
       this.#confirmedMs >= this.#blockedMs;
   }
 
-  /**
-   * Call whenever a handler hands control back. If a renewal is overdue, this writes one to the
-   * socket at once. Handlers that are running already may go on blocking the event loop, one after
-   * the other, and the timer of the renewals would fire only after the last of them.
-   */
-  renewIfLate(): void {
-    const nowMs = performance.now();
+  /** Sends a renewal at once if the event loop is blocked, so that the timer's is overdue. */
+  renewIfLate(nowMs: number): void {
     const { current } = this.#endpoints;
-    const isDue = this.#isRenewalLate(nowMs) && !this.#closed.signal.aborted &&
-      nowMs > this.#rushedMs + TURN_MS_MAX;
+    const isDue = this.#isRenewalLate(nowMs) &&
+      nowMs > this.#rushedMs + this.#intervalMs;
     if (!isDue || current === null) return;
     this.#rushedMs = nowMs;
-    const { id: lease, leaseTtlMs: timeoutMs } = this.#options;
-    // The answer can't be read while the event loop is blocked, so this renewal is taken on trust.
-    // If the lease has ended, the next renewal of the timer finds that out.
-    if (nowMs < this.#doubtAtMs) this.#doubtAt(nowMs + grantedTtlMs(timeoutMs));
-    current.call(callOf(KEY_VALUE_KEEP_ALIVE, { lease }), { timeoutMs })
+    // With a timeout, the call could end before its answer is read, when the event loop is free
+    // again. If the lease has ended, the next renewal of the timer finds that out.
+    this.#renewAt(current, { signal: this.#closed.signal })
       .catch(() => {});
-    current.connection.flush();
   }
 
   /** From now on, outages count like any other silence, and a lease in doubt is lost. */
@@ -128,6 +131,7 @@ export class ListenerLease {
     clearTimeout(this.#renewalTimer);
     clearTimeout(this.#doubtTimer);
     this.#endpoints.connections.dependents.delete(this.#dependent);
+    listenerLeases.delete(this);
   }
 
   #isRenewalLate(nowMs: number): boolean {
@@ -151,24 +155,30 @@ export class ListenerLease {
   }
 
   async #renew(): Promise<void> {
-    const { id: lease, leaseTtlMs, onRenewed } = this.#options;
     const { signal } = this.#closed;
-    const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
-    let sentMs = 0;
     try {
-      await this.#endpoints.retry(async (endpoint, limits) => {
-        sentMs = performance.now();
-        const { error } = await endpoint.call(call, limits);
-        if (error !== null) throw errorOf(error);
-      }, { timeoutMs: leaseTtlMs, signal });
+      await this.#endpoints.retry(
+        (endpoint, limits) => this.#renewAt(endpoint, limits),
+        { timeoutMs: this.#options.leaseTtlMs, signal },
+      );
     } catch (error) {
       // After any other error, the next renewal tries again.
       if (hasCode(error, "LEASE_NOT_FOUND", "DATABASE_REPLACED")) {
         this.#lose(error);
       }
-      return;
     }
-    if (signal.aborted || sentMs < this.#confirmedMs) return;
+  }
+
+  /** One attempt to renew. The request leaves at once, because a handler may be about to block. */
+  async #renewAt(endpoint: Endpoint, limits: CallLimits): Promise<void> {
+    const { id: lease, leaseTtlMs, onRenewed } = this.#options;
+    const sentMs = performance.now();
+    const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
+    const response = endpoint.call(call, limits);
+    endpoint.connection.flush();
+    const { error } = await response;
+    if (error !== null) throw errorOf(error);
+    if (this.#closed.signal.aborted || sentMs < this.#confirmedMs) return;
     this.#confirmedMs = sentMs;
     this.#isStoreDown = false;
     this.doubt = null;
@@ -193,13 +203,19 @@ export class ListenerLease {
   #doubtAt(atMs: number): void {
     this.#doubtAtMs = atMs;
     clearTimeout(this.#doubtTimer);
-    this.#doubtTimer = after(atMs - performance.now(), () => {
-      const { id, leaseTtlMs, onDoubt } = this.#options;
-      const text = `Lease ${id} could not be renewed for ${leaseTtlMs} ms`;
-      this.doubt = new DkvError("LEASE_NOT_FOUND", text);
-      if (this.#outlastsOutages) onDoubt(this.doubt);
-      else this.#lose(this.doubt);
+    // After the event loop was blocked, timers fire before sockets are read. The second timer gives
+    // the client time to read the answers to the renewals that it has sent meanwhile.
+    this.#doubtTimer = after(atMs - TURN_MS_MAX - performance.now(), () => {
+      this.#doubtTimer = after(TURN_MS_MAX, () => this.#beginDoubt());
     });
+  }
+
+  #beginDoubt(): void {
+    const { id, leaseTtlMs, onDoubt } = this.#options;
+    const text = `Lease ${id} could not be renewed for ${leaseTtlMs} ms`;
+    this.doubt = new DkvError("LEASE_NOT_FOUND", text);
+    if (this.#outlastsOutages) onDoubt(this.doubt);
+    else this.#lose(this.doubt);
   }
 
   #lose(reason: DkvError): void {

@@ -10,6 +10,11 @@
 import { assert, DkvError } from "../../base/errors.ts";
 import type { CallOptions } from "../arguments.ts";
 import type { FullTarget, Key } from "../keys.ts";
+import {
+  giveInTurn,
+  renewLateLeases,
+  resultsTakeTurns,
+} from "./busy_handlers.ts";
 import { blockerOf, CallOrder, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import {
@@ -94,6 +99,7 @@ export class OperationLifecycle {
     operation: Request,
     options: SubmitOptions<unknown, unknown>,
   ): Promise<unknown> {
+    renewLateLeases();
     return new Promise((resolve, reject) => {
       options.signal?.throwIfAborted();
       const { waitingBytes } = this.#client;
@@ -156,7 +162,10 @@ export class OperationLifecycle {
   /** Gives the caller the result of an operation. */
   succeed(pending: PendingOperation, response: Response): void {
     pending.follows = pending.earlier = null;
-    this.#settle(pending).resolve(pending.convert(response));
+    const { resolve } = this.#settle(pending);
+    const result = pending.convert(response);
+    if (resultsTakeTurns()) giveInTurn(resolve.bind(null, result));
+    else resolve(result);
   }
 
   /** Gives the caller an error, which becomes OUTCOME_UNKNOWN for a write that may take effect. */
@@ -167,7 +176,9 @@ export class OperationLifecycle {
       error = new DkvError("DEADLINE_EXCEEDED", text);
     }
     const reason = this.#giveUp(pending, error);
-    this.#settle(pending).resolve(rejected(reason));
+    const { resolve } = this.#settle(pending);
+    if (resultsTakeTurns()) giveInTurn(() => resolve(rejected(reason)));
+    else resolve(rejected(reason));
   }
 
   /**

@@ -23,6 +23,15 @@ function block(): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 310);
 }
 
+/** Returns a function whose promise resolves when the function has been called `count` times. */
+function barrier(count: number): () => Promise<void> {
+  const { promise, resolve } = Promise.withResolvers<void>();
+  return () => {
+    if (--count === 0) resolve();
+    return promise;
+  };
+}
+
 /** A node that hands some messages to every listener, and records the listeners' requests. */
 class FakeQueue {
   /** The ids in each transaction that completes messages, whether it is accepted or not. */
@@ -129,6 +138,37 @@ needs(
     await listener.stop();
     // The timer alone would send a single renewal, after both handlers.
     assert(queue.renewals - before >= 2);
+  },
+  OPTIONS,
+);
+
+needs(
+  NODE_NEEDS,
+  "listener: the lease is renewed between handlers that resume from one response, or make calls",
+  async () => {
+    const queue = new FakeQueue(["first", "second"]);
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address, { timeoutMs: 60_000 });
+    const call = () => kv.atomic().put("key", "value").commit();
+    const [started, resumed] = [barrier(2), barrier(2)];
+    let before: number | undefined;
+    const listener = await kv.queue("mail").listen(async () => {
+      await started();
+      await call();
+      before ??= queue.renewals;
+      block();
+      await resumed();
+      block();
+      await call();
+    }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
+    await eventually("the finishes", () => queue.completed.length >= 2);
+    await listener.stop();
+    // The timer sends one renewal after a block, however many handlers have caused the block. So
+    // without help, it would send two in all.
+    await eventually(
+      "a renewal for each block",
+      () => queue.renewals - before! >= 4,
+    );
   },
   OPTIONS,
 );
