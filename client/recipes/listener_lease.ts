@@ -16,6 +16,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { after } from "../../base/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import { listenerLeases, TURN_MS_MAX } from "../transport/busy_handlers.ts";
@@ -38,6 +39,9 @@ const RENEWALS_PER_TTL = 4;
 export function grantedTtlMs(leaseTtlMs: number): number {
   return Math.ceil(leaseTtlMs * 4 / 3);
 }
+
+/** The largest `leaseTtlMs` for which the store accepts the result of `grantedTtlMs`. */
+export const LEASE_TTL_MS_MAX = LIMITS.leaseTtlMsMax * 3 / 4;
 
 export interface ListenerLeaseOptions {
   readonly id: bigint;

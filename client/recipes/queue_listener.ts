@@ -29,12 +29,17 @@ import type { Endpoint } from "../transport/endpoints.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { emitWarning, holderName, inspect } from "../transport/runtime.ts";
 import { KeyValue } from "../key_value.ts";
-import { responseReader, toInt32, toInteger } from "../transport/messages.ts";
+import { responseReader } from "../transport/messages.ts";
 import type { Requests } from "../requests.ts";
 import { Condition } from "../condition.ts";
 import type { MessageContext } from "./handler_run.ts";
-import { grantedTtlMs, ListenerLease } from "./listener_lease.ts";
+import {
+  grantedTtlMs,
+  LEASE_TTL_MS_MAX,
+  ListenerLease,
+} from "./listener_lease.ts";
 import { ListenerSession, type SessionOptions } from "./listener_session.ts";
+import { checkBetween } from "./queue_limits.ts";
 import type { QueueMessage } from "./queue_message.ts";
 import { claimTurn } from "./turn_budget.ts";
 
@@ -138,9 +143,13 @@ export class QueueListener implements AsyncDisposable {
   ): Promise<QueueListener> {
     options.signal?.throwIfAborted();
     const { signal, leaseTtlMs: timeoutMs = LEASE_TTL_MS } = options;
-    if (timeoutMs < LIMITS.leaseTtlMsMin) {
+    const { concurrency = 1, prefetch = 0 } = options;
+    const { listenerConcurrencyMax: heldMax, leaseTtlMsMin } = LIMITS;
+    checkBetween("concurrency", concurrency, [1, heldMax]);
+    checkBetween("prefetch", prefetch, [0, heldMax - concurrency]);
+    if (timeoutMs < leaseTtlMsMin || timeoutMs > LEASE_TTL_MS_MAX) {
       const text =
-        `leaseTtlMs must be at least ${LIMITS.leaseTtlMsMin}, not ${timeoutMs}`;
+        `leaseTtlMs must be ${leaseTtlMsMin} to ${LEASE_TTL_MS_MAX}, not ${timeoutMs}`;
       throw new DkvError("LEASE_INVALID", text);
     }
     const listener = new QueueListener(requests, options);
@@ -291,9 +300,9 @@ export class QueueListener implements AsyncDisposable {
     call.send(encode(QUEUES_LISTEN.writeRequest, {
       queue,
       lease: session?.leaseId ?? 0n,
-      ttlMs: session?.lease === null ? toInteger(grantedTtlMs(ttlMs)) : 0,
-      concurrency: toInt32(concurrency),
-      prefetch: prefetch === 0 ? undefined : toInt32(prefetch),
+      ttlMs: session?.lease === null ? grantedTtlMs(ttlMs) : 0,
+      concurrency,
+      prefetch: prefetch === 0 ? undefined : prefetch,
       holder: holderName(),
       // The first session of a listener begins with `start`, and each later one after a wait.
       wasWoken: session?.lease === null && this.#starting === null || undefined,

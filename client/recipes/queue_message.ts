@@ -7,8 +7,8 @@
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { checkArgument, type OptionKinds } from "../arguments.ts";
 import type { Key, Value } from "../keys.ts";
-import { toInt32, toTtlMs } from "../transport/messages.ts";
 import { inspect } from "../transport/runtime.ts";
+import { toDurationMs, toPriority } from "./queue_limits.ts";
 
 const DECODER = new TextDecoder("utf-8", { ignoreBOM: true });
 
@@ -22,7 +22,10 @@ export interface MessageOptions {
    * completion, another enqueue with the id changes nothing. Default: the store chooses an id.
    */
   readonly id?: string;
-  /** Milliseconds for which `id` stays in use after the message is completed. Default: an hour. */
+  /**
+   * Only with `id`: milliseconds for which the id stays in use after the message is completed.
+   * Default: an hour.
+   */
   readonly keepIdMs?: number;
   /** Milliseconds before the first delivery, by the cluster's clock. Default: 0. */
   readonly delayMs?: number;
@@ -213,20 +216,21 @@ export function enqueueRequest(
     queue,
     value: message.value,
     id: message.id ?? "",
-    keepIdMs: toTtlMs(message.keepIdMs),
-    delayMs: toTtlMs(message.delayMs) ?? 0,
-    priority: message.priority && toInt32(message.priority),
+    keepIdMs: toDurationMs("keepIdMs", message.keepIdMs),
+    delayMs: toDurationMs("delayMs", message.delayMs) ?? 0,
+    priority: toPriority(message.priority),
     orderKey: message.key ?? "",
     backoff: backoffOf(message.backoffMs),
     keysIfUndelivered: [],
-    timeoutMs: toTtlMs(message.timeLimitMs),
+    timeoutMs: toDurationMs("timeLimitMs", message.timeLimitMs),
     rerun: message.rerun || undefined,
   };
 }
 
 /** @internal */
 export function backoffOf(backoffMs?: readonly number[]): api.Backoff | null {
-  return backoffMs ? { pausesMs: backoffMs.map((ms) => toTtlMs(ms)!) } : null;
+  if (backoffMs === undefined) return null;
+  return { pausesMs: backoffMs.map((ms) => toDurationMs("backoffMs", ms)!) };
 }
 
 /**

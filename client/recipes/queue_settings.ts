@@ -12,7 +12,7 @@ import {
   type Kinds,
   type OptionKinds,
 } from "../arguments.ts";
-import { toInt32, toTtlMs } from "../transport/messages.ts";
+import { toDurationMs, toPriority } from "./queue_limits.ts";
 import { backoffOf, type MessageOptions } from "./queue_message.ts";
 
 /** At most `count` deliveries of a queue, retries included, begin in any period of `perMs`. */
@@ -97,9 +97,9 @@ export function changesOf(configuration: QueueConfiguration): Changes {
     keep: keep === null ? { ageMs: 0, bytes: 0 } : keep ?? null,
     defaults: defaults === undefined ? null : {
       backoff: backoffOf(backoffMs),
-      priority: priority && toInt32(priority),
-      timeoutMs: toTtlMs(timeLimitMs),
-      keepIdMs: toTtlMs(keepIdMs),
+      priority: toPriority(priority),
+      timeoutMs: toDurationMs("timeLimitMs", timeLimitMs),
+      keepIdMs: toDurationMs("keepIdMs", keepIdMs),
     },
   };
 }

@@ -31,11 +31,6 @@ export function toInteger(value: number): number {
   return Math.trunc(Math.min(Math.max(-max, value), max)) || 0;
 }
 
-/** Like {@linkcode toInteger}, for a field of 32 bits. */
-export function toInt32(value: number): number {
-  return Math.min(Math.max(-(2 ** 31), toInteger(value)), 2 ** 31 - 1);
-}
-
 /**
  * Turns a TTL into whole milliseconds. It rounds up, so that no key expires early. A TTL of 0 is
  * passed on, and the node refuses it; leaving it out would make the key live for ever.

@@ -209,6 +209,9 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
     checkBetween("delay in ms", request.delayMs, DURATION_MS);
     checkOptions(request);
     if (request.rerun && id === "") throw malformed("rerun needs an id");
+    if (request.keepIdMs !== undefined && id === "") {
+      throw malformed("The time to keep an id needs an id");
+    }
     if (keys.length === 0) return;
     if (denoKvDatabaseOf(queue) === null || keys.includes("")) {
       throw malformed(

@@ -87,6 +87,39 @@ clientSteps("queue controls", {
     kv.queue<{ to: string }>("q");
   },
 
+  "an option that can't apply is refused, with the number that was given":
+    async (kv) => {
+      const queue = kv.queue("numbers");
+      const listen = (options: object) => queue.listen(() => {}, options);
+      const huge = 2 ** 40, endless = 1e30;
+      const calls: [() => Promise<unknown>, string][] = [
+        [() => queue.enqueue("", { keepIdMs: 1 }), "needs an id"],
+        [() => queue.enqueue("", { priority: -huge }), `not -${huge}`],
+        [() => queue.enqueue("", { delayMs: Infinity }), "not Infinity"],
+        [() => queue.enqueue("", { backoffMs: [endless] }), "not 1e+30"],
+        [
+          () => queue.configure({ defaults: { keepIdMs: endless } }),
+          "not 1e+30",
+        ],
+        [
+          () => queue.configure({ rateLimit: { count: huge, perMs: 10 } }),
+          `not ${huge}`,
+        ],
+        [() => listen({ concurrency: huge }), `not ${huge}`],
+        [() => listen({ prefetch: huge }), `not ${huge}`],
+        [() => listen({ leaseTtlMs: 2 ** 50 }), `not ${2 ** 50}`],
+        [
+          () =>
+            kv.atomic().enqueue(queue, "", { timeLimitMs: endless }).commit(),
+          "not 1e+30",
+        ],
+        [() => queue.messages("ready", { newestFirst: true }).next(), "dead"],
+      ];
+      for (const [call, text] of calls) {
+        await assertRejects(call, DkvError, text);
+      }
+    },
+
   "a handler commits several times, and a program follows it to its result":
     async (kv) => {
       const queue = await keeping(kv, "results");

@@ -364,6 +364,7 @@ export const QUEUES: Steps = {
       [{ enqueue: { queue, keysIfUndelivered: [bytes("k")] } }, "Deno KV"],
       [{ enqueue: { queue, timeoutMs: -1 } }, "time limit"],
       [{ enqueue: { queue, rerun: true } }, "needs an id"],
+      [{ enqueue: { queue, keepIdMs: 1 } }, "needs an id"],
       [{ finish: { ...finish, giveUp: true } }, "need an error"],
       [{ finish: { ...finish, retryAfterMs: 0 } }, "need an error"],
       [{ finish: { ...failure, retryAfterMs: -1 } }, "retry"],
