@@ -102,9 +102,9 @@ function search() {
   return survived("");
 }
 
-/** Runs `deno task sim` without permissions and returns what it prints. */
+/** Runs `deno task sim` and returns what it prints. */
 function run(options: string, cwd: string) {
-  const args = `run -q --no-prompt scripts/sim.ts ${options}`.split(" ");
+  const args = `run -q --no-prompt -P=sim scripts/sim.ts ${options}`.split(" ");
   const output = new Deno.Command("deno", { args, cwd }).outputSync();
   const text = new TextDecoder().decode(output.stdout);
   const problem = new TextDecoder().decode(output.stderr);

@@ -102,7 +102,7 @@ function secondsSince(ms: number): number {
   return Math.round((performance.now() - ms) / 100) / 10;
 }
 
-function simulate(): void {
+async function simulate(): Promise<void> {
   const seeds = integer("seeds") ?? ("seed" in args ? 1 : Infinity);
   const seconds = integer("seconds") ?? (seeds === Infinity ? 60 : Infinity);
   const changes: PlanChanges = {
@@ -121,13 +121,13 @@ function simulate(): void {
   let [runs, failures, simulatedMs] = [0, 0, 0];
   console.log(`first seed: ${seed}`);
   while (runs < seeds && secondsSince(startMs) < seconds) {
-    const outcome = runSeed(seed + runs++, changes);
+    const outcome = await runSeed(seed + runs++, changes);
     simulatedMs += outcome.simulatedMs;
     for (const [name, count] of outcome.counts) {
       totals.set(name, (totals.get(name) ?? 0) + count);
     }
     if (outcome.error === null) continue;
-    report(outcome, changes);
+    await report(outcome, changes);
     Deno.exitCode = 1;
     if (++failures >= (integer("failures") ?? 1)) break;
   }
@@ -137,14 +137,14 @@ function simulate(): void {
   console.log([...totals].map((pair) => pair.join(" ")).sort().join(", "));
 }
 
-function report(outcome: Outcome, changes: PlanChanges): void {
+async function report(outcome: Outcome, changes: PlanChanges): Promise<void> {
   const { seed, error, simulatedMs: ms } = outcome;
   console.log(`\nseed ${seed} fails after ${ms} ms: ${error?.message}`);
   if (error?.name !== "Violation") console.log(error?.stack);
   console.log(`again:   ${commandFor(seed, changes)}`);
   if (!args["no-shorten"]) {
-    const shorter = shorten(outcome, changes);
-    outcome = runSeed(seed, shorter);
+    const shorter = await shorten(outcome, changes);
+    outcome = await runSeed(seed, shorter);
     console.log(`shorter: ${commandFor(seed, shorter)}`);
     console.log(`         ${outcome.error?.message}`);
   }
@@ -236,7 +236,7 @@ function fuzzHttp2(): void {
 }
 
 if (args["help"]) console.log(USAGE);
-else if (command === "seeds") simulate();
+else if (command === "seeds") await simulate();
 else if (command === "explore") explore();
 else if (command === "balance") balance();
 else if (command === "fuzz") fuzzHttp2();

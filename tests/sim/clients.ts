@@ -34,7 +34,7 @@ import {
 import { anyWrite, COUNT_KEY, countUp } from "./denokv_writes.ts";
 import { Random } from "./random.ts";
 import type { SimReplica } from "./replica.ts";
-import { must } from "./violation.ts";
+import { following, must } from "./violation.ts";
 import type { Store } from "../../store.ts";
 import { QueueWorker } from "../store/queues/queue_worker.ts";
 import { answerOf } from "../store/secondary/index_model.ts";
@@ -515,6 +515,7 @@ export class Client {
         const isFinal = isExpired && isUncertain ||
           reply.error?.code.startsWith("REVISION_") ||
           reply.error?.code === "PERMISSION_DENIED" ||
+          reply.error?.code === "QUOTA_EXCEEDED" ||
           operation.request !== null && operation.writeId === null;
         if (isFinal || attempts >= ATTEMPTS_MAX) {
           this.#lastGivenUp = operation.writeId?.sequence ?? this.#lastGivenUp;
@@ -570,10 +571,10 @@ export class Client {
         return fail(new DkvError("UNREACHABLE", "connection refused"));
       }
       replica.calls.add(lost);
-      replica.whenAvailable((group) => {
+      replica.whenAvailable(() => {
         try {
           const call = { operation, respond, fail };
-          if (operation.query === null) this.#propose(group, call);
+          if (operation.query === null) this.#propose(replica, call);
           else this.#readThroughGate(replica, call);
         } catch (error) {
           fail(error);
@@ -595,21 +596,38 @@ export class Client {
     witness.whenAvailable((group) => done(ownStatement(group)));
   }
 
-  #propose(group: Group, { operation, respond, fail }: Call): void {
-    group.propose(operation.request!, {
-      caller: this.#caller,
-      writeId: operation.writeId,
-      timeoutMs: this.#plan.timeoutMs,
-      settle: (outcome) => {
-        if (outcome instanceof Error) fail(outcome);
-        else if (isRefusal(outcome)) {
-          if (outcome.code === "SESSION_EXPIRED") {
-            this.#host.cluster.count("forgotten writes refused");
-          }
-          fail(new DkvError(outcome.code, outcome.message));
-        } else respond({ type: "result", result: outcome });
-      },
-    });
+  /** Asks the replica's quota. Returns a function to call when the write has ended. */
+  #admit({ quota, member }: SimReplica, request: Request): () => void {
+    // Reading a damaged file would throw here, where no node can handle it.
+    if (quota === null || !this.#host.isIntact(member)) return () => {};
+    const rule = "quotas follow their model";
+    const release = following(rule, member, () => quota.admit(request));
+    if (release === null) throw new DkvError("QUOTA_EXCEEDED", "no room");
+    return release;
+  }
+
+  #propose(replica: SimReplica, { operation, respond, fail }: Call): void {
+    const releaseQuota = this.#admit(replica, operation.request!);
+    try {
+      replica.group!.propose(operation.request!, {
+        caller: this.#caller,
+        writeId: operation.writeId,
+        timeoutMs: this.#plan.timeoutMs,
+        settle: (outcome) => {
+          releaseQuota();
+          if (outcome instanceof Error) fail(outcome);
+          else if (isRefusal(outcome)) {
+            if (outcome.code === "SESSION_EXPIRED") {
+              this.#host.cluster.count("forgotten writes refused");
+            }
+            fail(new DkvError(outcome.code, outcome.message));
+          } else respond({ type: "result", result: outcome });
+        },
+      });
+    } catch (error) {
+      releaseQuota();
+      throw error;
+    }
   }
 
   /** Reads as the handlers of a node do: a key like the pipeline, and a range like a list. */

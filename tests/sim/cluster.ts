@@ -21,6 +21,7 @@ import {
 } from "../../store/catalogue.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
 import { Administrator } from "./administrator.ts";
+import { Backups } from "./checks/backups.ts";
 import { Placements } from "./checks/placements.ts";
 import { Clock } from "./clock.ts";
 import { startFaults } from "./faults.ts";
@@ -63,6 +64,7 @@ export class Cluster {
   /** The group `default`. */
   readonly main: SimGroup;
   readonly operator: Operator;
+  readonly backups: Backups;
   /** The newest one of any node; null until there is a database. */
   catalogue: CatalogueReader | null = null;
   isHealed = false;
@@ -103,6 +105,7 @@ export class Cluster {
     );
     this.groups.set(DEFAULT, this.main);
     this.operator = new Operator(this);
+    this.backups = new Backups(this);
   }
 
   machine(name: string): Machine | undefined {
@@ -185,6 +188,7 @@ export class Cluster {
     }
     if (plan.hasAdministrator) administrator.start();
     this.operator.start();
+    if (plan.hasQueues) this.backups.start();
     startFaults(this);
     this.#runFor(plan.safetyMs);
     this.#heal();

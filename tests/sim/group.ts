@@ -16,7 +16,8 @@ import type {
   MemberId,
   Message,
 } from "../../replicate/message.ts";
-import type { GroupId } from "../../store/catalogue.ts";
+import { type GroupId, UNLIMITED } from "../../store/catalogue.ts";
+import { drawQuota } from "../store/queues/quota_model.ts";
 import { checkBounds } from "./checks/bounds.ts";
 import { Durability } from "./checks/durability.ts";
 import { Elections } from "./checks/elections.ts";
@@ -39,6 +40,8 @@ import { must, Violation } from "./violation.ts";
 const CONTENTS_EVERY = 1000;
 /** Of 1,000 parts of Ready cycles during the build of an index, how many a crash follows. */
 const BUILD_CRASHES_PER_MILLE = 30;
+/** In a run with queues, the longest time between two changes of the quota. */
+const QUOTA_MS_MAX = 2000;
 
 export class SimGroup {
   readonly id: GroupId;
@@ -57,6 +60,8 @@ export class SimGroup {
   /** Members whose files were damaged. */
   readonly damaged = new Set<MemberId>();
   isDeleted = false;
+  /** Only runs with queues have a quota, until the faults end. All replicas learn of it at once. */
+  quota = UNLIMITED;
   readonly oracle: Oracle;
   readonly history: History;
   readonly elections: Elections;
@@ -111,6 +116,16 @@ export class SimGroup {
       new WatchClient(name, this)
     );
     for (const one of [...this.clients, ...this.watches]) one.start();
+    if (plan.hasQueues) this.#changeQuota(new Random(plan.seed, `${id} quota`));
+  }
+
+  #changeQuota(random: Random): void {
+    this.clock.after(random.between(1, QUOTA_MS_MAX), () => {
+      this.quota = UNLIMITED;
+      if (this.cluster.isHealed) return;
+      this.quota = drawQuota(random, this.oracle.queues!.store);
+      this.#changeQuota(random);
+    });
   }
 
   on(machine: Machine): SimReplica {

@@ -12,6 +12,7 @@ import { Admission } from "../../service/admission.ts";
 import { gateOf } from "../../service/gate.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { defaultSettings } from "../harness/settings.ts";
+import { QuotaModel } from "../store/queues/quota_model.ts";
 import type { SimDisk } from "./disk.ts";
 import type { SimGroup } from "./group.ts";
 import type { Machine } from "./machine.ts";
@@ -25,6 +26,8 @@ export class SimReplica {
   group: Group | null = null;
   /** The gate of `group`, through which clients read. */
   gate!: ReadGate;
+  /** Decides which writes the quota of `group` accepts. Null in a run without queues. */
+  quota: QuotaModel | null = null;
   /** Increases with each start and end. */
   generation = 0;
   /** Callbacks of pending client calls, which fail when the replica ends. */
@@ -54,6 +57,13 @@ export class SimReplica {
     });
     const countRead = () => {};
     this.gate = gateOf(group, { database: group.id, admission, countRead });
+    const { queues } = this.#checks.oracle;
+    this.quota = queues && new QuotaModel({
+      store: () => group.store,
+      quota: () => this.#checks.quota,
+      count: (what) => queues.count(what),
+    });
+    if (this.quota !== null) group.useQuota(this.quota);
     this.member = group.member;
     this.disk = disk as SimDisk;
     const [begin, end] = [group.beginCycle, group.endCycle];

@@ -21,13 +21,17 @@ export interface Outcome {
 }
 
 /** Runs one seed. */
-export function runSeed(seed: number, changes: PlanChanges = {}): Outcome {
+export async function runSeed(
+  seed: number,
+  changes: PlanChanges = {},
+): Promise<Outcome> {
   const plan = planOf(seed, changes);
   const cluster = new Cluster(plan);
   let error: Error | null = null;
   try {
     using _limits = smallerLimits(plan.limits);
     cluster.run();
+    await cluster.backups.restore();
   } catch (thrown) {
     error = thrown as Error;
   }
@@ -51,27 +55,27 @@ export function runSeed(seed: number, changes: PlanChanges = {}): Outcome {
 }
 
 /** Finds the parts of a failing run that can be left out while it still fails. */
-export function shorten(
+export async function shorten(
   { seed, simulatedMs }: Outcome,
   changes: PlanChanges = {},
-): PlanChanges {
+): Promise<PlanChanges> {
   let shortest = changes;
-  const tryWithout = (more: PlanChanges): boolean => {
+  const tryWithout = async (more: PlanChanges): Promise<boolean> => {
     const next = { ...shortest, ...more };
-    if (runSeed(seed, next).error === null) return false;
+    if ((await runSeed(seed, next)).error === null) return false;
     shortest = next;
     return true;
   };
   const plan = planOf(seed, changes);
   const safetyMs = Math.min(plan.safetyMs, simulatedMs);
-  tryWithout({ safetyMs });
+  await tryWithout({ safetyMs });
   for (const fault of plan.faults.keys()) {
-    tryWithout({ without: [...shortest.without ?? [], fault] });
+    await tryWithout({ without: [...shortest.without ?? [], fault] });
   }
-  tryWithout({ isQuiet: true });
-  tryWithout({ watches: 0 });
+  await tryWithout({ isQuiet: true });
+  await tryWithout({ watches: 0 });
   for (let clients = 1; clients < plan.clients; clients++) {
-    if (tryWithout({ clients })) break;
+    if (await tryWithout({ clients })) break;
   }
   return shortest;
 }

@@ -20,8 +20,8 @@ import { Random } from "./random.ts";
 import { commandFor, runSeed } from "./run.ts";
 import { Violation } from "./violation.ts";
 
-function mustPass(seed: number, changes: PlanChanges = {}) {
-  const { error, counts } = runSeed(seed, changes);
+async function mustPass(seed: number, changes: PlanChanges = {}) {
+  const { error, counts } = await runSeed(seed, changes);
   assert(
     error === null,
     `${error?.stack}\nagain: ${commandFor(seed, changes)}`,
@@ -42,53 +42,65 @@ const MIXES: readonly [groups: number, only: Fault[]][] = [
 ];
 
 for (const [groups, only] of MIXES) {
-  Deno.test(`sim: ${groups} groups with ${only.join(", ")}`, () => {
+  Deno.test(`sim: ${groups} groups with ${only.join(", ")}`, async () => {
     let missing = only;
     for (let seed = 1; missing.length > 0; seed++) {
       assert(seed <= 20, `No run had the faults ${missing}`);
-      const counts = mustPass(seed, { ...SHORT, groups, only });
+      const counts = await mustPass(seed, { ...SHORT, groups, only });
       missing = missing.filter((fault) => !counts.has(fault));
     }
   });
 }
 
-Deno.test("sim: queues with crashes, partitions and wrong clocks", () => {
-  const only = ["crash", "partition", "transfer", "clockJump"] as const;
-  const changes = { ...SHORT, clients: 3, groups: 1, hasQueues: true, only };
-  let missing = ["completed", "held by pause", "held by rate", "kept"];
-  for (let seed = 2; missing.length > 0; seed++) {
-    assert(seed < 20, `No message was ${missing}`);
-    const counts = mustPass(seed, changes);
-    missing = missing.filter((what) => !counts.has(`messages ${what}`));
-  }
-  mustPass(SEED, changes);
-});
+needs(
+  ["read", "write"],
+  "sim: queues with crashes, partitions, wrong clocks, quotas and restores",
+  async () => {
+    const only = ["crash", "partition", "transfer", "clockJump"] as const;
+    const changes = { ...SHORT, clients: 3, groups: 1, hasQueues: true, only };
+    let missing = [
+      "completed",
+      "held by pause",
+      "held by rate",
+      "kept",
+      "held for idle listeners",
+      "refused for keys",
+      "restored",
+    ];
+    for (let seed = 2; missing.length > 0; seed++) {
+      assert(seed < 20, `No message was ${missing}`);
+      const counts = await mustPass(seed, changes);
+      missing = missing.filter((what) => !counts.has(`messages ${what}`));
+    }
+    await mustPass(SEED, changes);
+  },
+);
 
-Deno.test("sim: indexes with crashes during their builds", () => {
+Deno.test("sim: indexes with crashes during their builds", async () => {
   const only = ["crash", "partition", "transfer"] as const;
   const changes = { ...SHORT, clients: 2, groups: 1, hasIndexes: true, only };
   // The plan of the first seed suits this test, which only saves time.
   for (
     let seed = 5;
-    !mustPass(seed, changes).has("crashes in builds");
+    !(await mustPass(seed, changes)).has("crashes in builds");
     seed++
   ) {
     assert(seed < 20, "No run had such a crash");
   }
 });
 
-Deno.test("sim: crashes between the steps of an entry", () => {
+Deno.test("sim: crashes between the steps of an entry", async () => {
   const changes = { ...SHORT, clients: 4, groups: 1, only: ["crash"] } as const;
   for (
     let seed = 1;
-    !mustPass(seed, changes).has("crashes in entries");
+    !(await mustPass(seed, changes)).has("crashes in entries");
     seed++
   ) {
     assert(seed < 20, "No run had such a crash");
   }
 });
 
-Deno.test("sim: copies of writes arrive after the store has forgotten their clients", () => {
+Deno.test("sim: copies of writes arrive after the store has forgotten their clients", async () => {
   const changes = {
     ...SHORT,
     clients: 3,
@@ -98,29 +110,29 @@ Deno.test("sim: copies of writes arrive after the store has forgotten their clie
   // Every third seed has late copies and short sessions.
   for (
     let seed = 3;
-    !mustPass(seed, changes).has("forgotten writes refused");
+    !(await mustPass(seed, changes)).has("forgotten writes refused");
     seed += 3
   ) {
     assert(seed < 30, "No run refused a forgotten write");
   }
 });
 
-Deno.test("sim: another seed, which finds new bugs over time", () => {
-  mustPass(SEED, { ...SHORT, groups: 1 + SEED % 3 });
+Deno.test("sim: another seed, which finds new bugs over time", async () => {
+  await mustPass(SEED, { ...SHORT, groups: 1 + SEED % 3 });
 });
 
-Deno.test("sim: a seed always gives the same run", () => {
+Deno.test("sim: a seed always gives the same run", async () => {
   const run = (seed: number) => runSeed(seed, { ...SHORT, groups: 2 });
-  const a = run(5);
+  const a = await run(5);
   // Code that reads the real clock would notice this.
   const { now } = performance;
   let nowMs = 0;
   performance.now = () => nowMs += 1000;
-  const b = run(5);
+  const b = await run(5);
   performance.now = now;
   assertEquals(a.counts, b.counts);
   assertEquals(a.trace(1000), b.trace(1000));
-  assertNotEquals(run(6).counts, a.counts);
+  assertNotEquals((await run(6)).counts, a.counts);
 });
 
 needs(

@@ -19,6 +19,7 @@ import {
   revisionAfter,
 } from "../../../cluster/backup/restore.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
+import type { RestoreStep } from "../../../proto/generated/entry.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
@@ -100,20 +101,30 @@ export function append(
 }
 
 /** Restores the database `default` and the users of a backup into an empty store. */
-export async function restoreInto(store: Store, backup: Backup): Promise<void> {
+export function restoreInto(store: Store, backup: Backup): Promise<void> {
+  const send = (step: RestoreStep) => {
+    const result = applyOne(store, { type: "restore", step });
+    if (result.type === "error") throw new Error(result.message);
+  };
+  return sendRestore(backup, { send, nowMs: Date.now() });
+}
+
+/**
+ * Calls `send` with each step that restores the database `default` and the users of a backup at the
+ * Unix time `nowMs`.
+ */
+export async function sendRestore(
+  backup: Backup,
+  { send, nowMs }: { send: (step: RestoreStep) => void; nowMs: number },
+): Promise<void> {
   const databases = backup.databases.filter(({ name }) => name === "default");
   await restoreBackup({ ...backup, databases }, {
     connect: () =>
       Promise.resolve({
-        send(step) {
-          const result = applyOne(store, { type: "restore", step });
-          return result.type === "error"
-            ? Promise.reject(new Error(result.message))
-            : Promise.resolve();
-        },
+        send: (step) => Promise.try(send, step),
         [Symbol.asyncDispose]: () => Promise.resolve(),
       }),
-    revision: revisionAfter(backup, Date.now()),
+    revision: revisionAfter(backup, nowMs),
     enablesAuthentication: false,
     onProgress() {},
   });

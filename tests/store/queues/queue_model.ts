@@ -41,6 +41,10 @@ export const QUEUE = "app/queue:jobs/";
 export const SCHEDULE = "tick";
 /** Each completion adds 1 to this key, in its transaction. */
 export const COMPLETED = "completed";
+/** A queue that only has a cron schedule. The model knows it only as a user of the quota. */
+export const CRON_QUEUE = "queue:recurring/";
+/** What an unfinished message counts as in a quota of keys. */
+export const KEYS_PER_MESSAGE = 2;
 
 interface Listener extends ListenerRoom {
   readonly stream: number;
@@ -100,9 +104,7 @@ export class QueueModel {
     settings: NO_SETTINGS,
     isKept: (id: string): boolean =>
       this.store.queues.message(QUEUE, id)?.state === "completed",
-    count: (what: string) => {
-      this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
-    },
+    count: (what: string): void => this.count(what),
   } satisfies Situation;
   readonly #listeners = new Map<bigint, Listener>();
   readonly #leases = new Map<bigint, { ttlMs: number; endMs: number }>();
@@ -115,6 +117,11 @@ export class QueueModel {
     this.#listeners,
   );
   #replay = new MessageReplay(this.rows.messages);
+
+  /** Adds an event to `counts`. */
+  count(what: string): void {
+    this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
+  }
 
   /** Applies an entry to the store and to the model. Throws if they differ. */
   apply(entry: AppliedEntry): Applied {
@@ -176,6 +183,7 @@ export class QueueModel {
     this.#schedule.timerRevision = timer?.revision ?? null;
     this.#compareMessages();
     this.#compareQueue();
+    this.#compareQuotaKeys();
   }
 
   /** True if the queue doesn't exist, because it has nothing to store. */
@@ -188,6 +196,7 @@ export class QueueModel {
     const totals = { enqueuedTotal: 0, completedTotal: 0, failedTotal: 0 };
     this.#messages.totals = totals;
     this.#handOut.rate.reset();
+    this.#handOut.gathering.reset();
   }
 
   // ---------------------------------------------------------------- commands
@@ -316,6 +325,7 @@ export class QueueModel {
     if (ttlMs === 0) return;
     this.#leases.set(lease, { ttlMs, endMs: this.store.timeMs + ttlMs });
     this.#setListener(lease, { concurrency, prefetch, stream });
+    if (request.wasWoken) this.#handOut.gathering.idleListenerReturned();
   }
 
   #setListener(lease: bigint, listener: Omit<Listener, "earlier">): void {
@@ -336,7 +346,8 @@ export class QueueModel {
     this.#setListener(lease, { concurrency: 0, prefetch: 0, stream });
   }
 
-  #stopListening({ lease, started, leave }: api.StopListeningRequest): number {
+  #stopListening(request: api.StopListeningRequest): number {
+    const { lease, started, leave, isIdle } = request;
     const { stream } = this.#listeners.get(lease) ?? {};
     if (stream === undefined) return 0;
     const released = this.#messages.heldBy(lease)
@@ -345,6 +356,7 @@ export class QueueModel {
       const isStarted = started.includes(message.id);
       this.#messages.release(message, isStarted ? "stopped" : "unstarted");
     }
+    if (leave && isIdle) this.#handOut.gathering.idleListenerLeft();
     if (leave) this.#listeners.delete(lease);
     else this.#setListener(lease, { concurrency: 0, prefetch: 0, stream });
     return released.length;
@@ -401,6 +413,24 @@ export class QueueModel {
       );
       assertEquals(actual, expected.map(describe), `The ${state} messages`);
     }
+  }
+
+  /**
+   * Messages count in addition to the real keys, which include listeners, settings and schedules. A
+   * completed message counts as one key, even if only its id is kept.
+   */
+  #compareQuotaKeys(): void {
+    const { store } = this;
+    const count = (...states: Message["state"][]) =>
+      states.flatMap((state) => this.#messages.inState(state)).length;
+    const unfinished = count("ready", "blocked", "delayed", "running", "dead") +
+      store.queues.status(CRON_QUEUE, 0).ready;
+    assertEquals(
+      store.quotaKeys,
+      KEYS_PER_MESSAGE * unfinished + count("completed", "idOnly") +
+        store.ranges.size,
+      "The keys that count for a quota",
+    );
   }
 
   #compareQueue(): void {

@@ -12,6 +12,7 @@ import type { Random } from "../../sim/random.ts";
 import { atomic, enqueue, transact } from "../requests.ts";
 import {
   COMPLETED,
+  CRON_QUEUE,
   messagesIn,
   QUEUE as queue,
   SCHEDULE,
@@ -57,7 +58,8 @@ export class QueueWorker {
     if (kind === 3) {
       const started = this.#seen.slice(random.below(2)).map(({ id }) => id);
       const leave = random.chance(500);
-      return transact({ type: "stopListening", queue, lease, started, leave });
+      const stop = { queue, lease, started, leave, isIdle: random.chance(700) };
+      return transact({ type: "stopListening", ...stop });
     }
     if (kind === 4) return transact(this.#schedule());
     if (kind < 8) return transact(this.#configure());
@@ -78,6 +80,7 @@ export class QueueWorker {
       concurrency: this.#random.between(1, 3),
       prefetch: this.#random.pick([0, 0, 2]),
       holder: `${this.#lease}`,
+      wasWoken: this.#random.chance(100),
     };
     return { type: "listen", request, stream: ++this.#stream };
   }
@@ -195,7 +198,7 @@ export class QueueWorker {
     } as const;
     if (random.chance(300)) {
       const cron = random.pick(["", "* * * * * *"]);
-      const message = enqueue("queue:recurring/");
+      const message = enqueue(CRON_QUEUE);
       return { ...schedule, message, cron, everyMs: 0, pileUp: true };
     }
     return {

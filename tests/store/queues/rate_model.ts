@@ -58,16 +58,20 @@ export class RateModel {
     const { nowMs, settings: { rateLimit } } = this.#situation;
     if (rateLimit === null) return;
     assert(this.#certainMs.length < rateLimit.count, "The rate is exceeded");
-    const pauseMs = Math.min(rateLimit.perMs, NEW_TERM_MS);
     assert(
-      (this.#deliveryTerm ?? this.#term) === this.#term ||
-        this.latestMs >= this.#termSinceMs + pauseMs,
+      !this.#mustAwaitOldLeader(rateLimit.perMs),
       "A new leader doesn't wait for the deliveries of the old leader",
     );
     this.#certainMs.push(nowMs);
     this.#possibleMs.push(this.latestMs);
     this.#deliveryTerm = this.#term;
     this.#pausesLeft = 0;
+  }
+
+  /** True during the pause after an election, in which the old leader's deliveries may arrive. */
+  #mustAwaitOldLeader(perMs: number): boolean {
+    return (this.#deliveryTerm ?? this.#term) !== this.#term &&
+      this.latestMs < this.#termSinceMs + Math.min(perMs, NEW_TERM_MS);
   }
 
   /** True if the limit is a reason to leave a handler without work now. */
@@ -77,6 +81,9 @@ export class RateModel {
     const counted = this.#possibleMs
       .filter((atMs) => atMs + ROUNDING_MS + rateLimit.perMs > nowMs);
     if (counted.length >= rateLimit.count) return true;
+    if (this.#mustAwaitOldLeader(rateLimit.perMs)) {
+      this.#situation.count("held after election");
+    }
     if (nowMs < this.#pausedUntilMs) return true;
     if (this.#pausesLeft === 0) return false;
     this.#pausesLeft--;
