@@ -12,10 +12,14 @@
 const CHUNK_BYTES = 8192;
 const SHORT_BYTES_MAX = 255;
 /**
- * A reusable array of code units for each length of a short string. The bytes are copied there
- * because `apply` is faster with a plain array than with a typed array.
+ * For each length, the last short string that was converted, and its code units. The array of units
+ * is reused, because `apply` is faster with a plain array than with a typed array. The string is
+ * returned again for the same bytes: requests repeat names, such as that of a client or a queue,
+ * and each new copy would have to be allocated, and hashed again when a `Map` looks it up.
  */
-const UNITS = new Array<number[] | undefined>(SHORT_BYTES_MAX + 1);
+const LAST = new Array<{ readonly units: number[]; text: string } | undefined>(
+  SHORT_BYTES_MAX + 1,
+);
 
 export function toLatin1(bytes: Uint8Array): string {
   return latin1At(bytes, 0, bytes.length);
@@ -28,9 +32,16 @@ export function latin1At(
   length: number,
 ): string {
   if (length <= SHORT_BYTES_MAX) {
-    const units = UNITS[length] ??= new Array<number>(length).fill(0);
-    for (let at = 0; at < length; at++) units[at] = bytes[start + at]!;
-    return String.fromCharCode.apply(null, units);
+    const last = LAST[length] ??= {
+      units: new Array<number>(length).fill(0),
+      text: "\0".repeat(length),
+    };
+    const { units } = last;
+    let at = 0;
+    while (at < length && units[at] === bytes[start + at]) at++;
+    if (at === length) return last.text;
+    for (; at < length; at++) units[at] = bytes[start + at]!;
+    return last.text = String.fromCharCode.apply(null, units);
   }
   let text = "";
   for (let at = start, end = start + length; at < end; at += CHUNK_BYTES) {

@@ -38,6 +38,11 @@ const SPARE_BYTES = 1024;
 
 /** Up to this size, copying bytes one by one is faster than creating a view and copying that. */
 const SHORT_COPY_BYTES = 64;
+/**
+ * Up to this length, copying ASCII text unit by unit is faster than `TextEncoder`, which allocates
+ * a buffer outside of the heap.
+ */
+const SHORT_TEXT_UNITS = 256;
 
 /** Far more levels than any valid message has, and far fewer than the stack can take. */
 const DEPTH_MAX = 256;
@@ -229,7 +234,7 @@ export class Writer {
   /** Writes a bytes field, for which text counts as its UTF-8 bytes. */
   textOrBytes(field: number, value: string | Uint8Array): void {
     if (typeof value !== "string") this.bytes(field, value);
-    else if (value.length <= SHORT_COPY_BYTES) this.string(field, value);
+    else if (value.length <= SHORT_TEXT_UNITS) this.string(field, value);
     else this.bytes(field, encoder.encode(value));
   }
 
@@ -615,11 +620,17 @@ export class Reader {
   /** Like {@linkcode Reader.int64}, for values that use all 64 bits. */
   bigint(): bigint {
     const start = this.#at;
-    let bits = 0n;
-    for (let shift = 0n; shift < 70n; shift += 7n) {
+    // The bits are collected in two halves, because each operation on a bigint would allocate.
+    let low = 0;
+    let high = 0;
+    for (let shift = 0; shift < 70; shift += 7) {
       const byte = this.#data[this.#take(1)]!;
-      bits |= BigInt(byte & 127) << shift;
-      if (byte < 128) return BigInt.asIntN(64, bits);
+      const bits = byte & 127;
+      if (shift < 32) low |= bits << shift;
+      if (shift === 28) high = bits >>> 4;
+      if (shift > 32) high |= bits << shift - 32;
+      if (byte >= 128) continue;
+      return BigInt.asIntN(64, BigInt(high) << 32n | BigInt(low >>> 0));
     }
     throw this.malformed(`number at byte ${start} has no end`);
   }
