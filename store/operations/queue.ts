@@ -52,15 +52,25 @@ const SETTINGS_BYTES_MAX = MESSAGE_OVERHEAD_BYTES +
  */
 const FULL_LEASES_MAX = 1000;
 
+/**
+ * The last name that has passed {@linkcode checkQueue}. Most operations name the same queue as the
+ * previous operation, and parsing the name again for each of them would be slow.
+ */
+let lastValidQueue: Key | null = null;
+
 /** @throws {DkvError} MALFORMED */
 export function checkQueue(queue: Key): void {
+  if (queue === lastValidQueue) return;
   checkBetween("length of a queue's name and prefix", queue.length, [
     0,
     LIMITS.queueBytesMax,
   ]);
   // In the store's keys, a slash and a zero byte mark the end of the queue's name. A name that
   // contained them would reach into the keys of another queue.
-  if (queuePartsOf(queue) !== null && !queue.includes("/\0")) return;
+  if (queuePartsOf(queue) !== null && !queue.includes("/\0")) {
+    lastValidQueue = queue;
+    return;
+  }
   throw malformed(
     `A queue must end in queue:NAME/ and have no zero byte after a slash, unlike ${
       printable(queue)

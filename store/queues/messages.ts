@@ -34,6 +34,7 @@ import type {
   FinishRequest,
 } from "../../proto/generated/kvstore.ts";
 import type { QueueChanges } from "./changes.ts";
+import { GeneratedIds } from "./generated_ids.ts";
 import { type Assignment, noteCompletion } from "./hand_out.ts";
 import { isIdTaken, type KeptMessages, NOT_RUNNING } from "./kept_messages.ts";
 import type { QueueWriter } from "./keys.ts";
@@ -62,8 +63,6 @@ const TIMEOUT_GRACE_MS = 1000;
  * accepted even then, and whole errors would use up the space that deletes need.
  */
 const BRIEF_ERROR = { name: 40, message: 160 } as const;
-/** The width of a message's number in a generated id, in base 36, so that such ids sort. */
-const ID_DIGITS = 8;
 const LOST: Failure = {
   name: "Error",
   message: "Its listener crashed or was cut off",
@@ -94,8 +93,7 @@ export class Messages {
   readonly #changes: QueueChanges;
   readonly #kept: KeptMessages;
   readonly #settings: MessagesNeeds["settings"];
-  /** The time with which generated ids begin. All messages of a log entry share it. */
-  #idTime = { ms: 0, text: "0" };
+  readonly #ids = new GeneratedIds();
 
   constructor(parts: MessagesNeeds) {
     this.#index = parts.index;
@@ -186,11 +184,7 @@ export class Messages {
    * group. With the time, the ids also differ between shards and clusters.
    */
   #generateId(queue: QueueIndex, number: number): string {
-    const { nowMs } = this.#writer;
-    if (this.#idTime.ms !== nowMs) {
-      this.#idTime = { ms: nowMs, text: nowMs.toString(36) };
-    }
-    let id = this.#idTime.text + number.toString(36).padStart(ID_DIGITS, "0");
+    let id = this.#ids.of(this.#writer.nowMs, number);
     while (queue.find(id) !== undefined) id += "0";
     return id;
   }
