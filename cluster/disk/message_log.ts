@@ -55,7 +55,10 @@ export class MessageLog {
   readonly #sql: Statements;
   /** The path of the SQLite file, for error messages. */
   readonly #path: string;
-  /** The buffer; null while it is empty. The changes of an incomplete entry may be at its end. */
+  /**
+   * The buffer. The changes of an incomplete entry may be at its end. A flush replaces an empty
+   * buffer by null, so that an idle replica needs no memory for it.
+   */
   #writer: Writer | null = null;
   /** The last complete entry with buffered changes, and where its changes end in the buffer. */
   #complete: EntryEnd | null = null;
@@ -98,11 +101,17 @@ export class MessageLog {
     if (this.#writer === null) return;
     this.#complete = end;
     this.#completeBytes = this.#writer.length;
-    if (this.#completeBytes >= BLOCK_BYTES) this.flush();
+    if (this.#completeBytes < BLOCK_BYTES) return;
+    // The next block is likely to fill up too, so it reuses the buffer instead of growing another.
+    this.#insert(end, this.#writer.view());
+    this.#writer.reset();
+    this.#complete = null;
+    this.#completeBytes = 0;
   }
 
   /** Writes the buffered changes of complete entries to the table, as one block. */
   flush(): void {
+    if (this.#writer?.length === 0) this.#writer = null;
     if (this.#writer === null || this.#complete === null) return;
     const buffered = this.#writer.view();
     this.#insert(this.#complete, buffered.subarray(0, this.#completeBytes));
