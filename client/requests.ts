@@ -5,7 +5,7 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { assert, DkvError } from "../base/errors.ts";
 import { textOfKey } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { allWrites } from "../base/outcome.ts";
@@ -19,7 +19,13 @@ import { Contender } from "./contenders.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
 import type { QueryOperation, QueryResult } from "./index_query.ts";
-import { type FullTarget, type Key, keyOf, nameOf } from "./keys.ts";
+import {
+  type FullTarget,
+  type Key,
+  keyOf,
+  nameOf,
+  type Value,
+} from "./keys.ts";
 import { list, listedKeys, merge, type ScanOptions } from "./list.ts";
 import {
   type CheckedTransaction,
@@ -344,6 +350,31 @@ export class Requests {
     });
   }
 
+  /**
+   * Adds one message to a queue, and returns the id of the message. `lateValue` replaces the value
+   * of the message, if an asynchronous schema is still computing that value.
+   */
+  enqueue(
+    message: api.EnqueueRequest,
+    { lateValue, timeoutMs, signal }: CallOptions & {
+      lateValue: Promise<Value> | undefined;
+    },
+  ): Promise<string> {
+    const lateMessages = lateValue?.then((value) => [{ position: 0, value }]);
+    // The call may fail for another reason before anything awaits the schema.
+    lateMessages?.catch(() => {});
+    const then = [{ type: "enqueue", ...message }] as const;
+    const request = { type: "transact", compares: [], then, else: [] } as const;
+    return this.#submit(this.shardOf(message.queue), request, {
+      write: true,
+      targets: [message.queue],
+      complete: completion({ lateMessages }, 0),
+      convert: enqueuedId,
+      timeoutMs,
+      signal,
+    });
+  }
+
   /** Ends deliveries of one queue, in one transaction that follows no other call. */
   finishMessages(
     then: readonly Extract<api.Operation, { type: "finish" }>[],
@@ -419,6 +450,12 @@ function completion({ lateMessages }: CheckedTransaction, offset: number) {
       Object.assign(then[offset + position]!, { value });
     }
   });
+}
+
+/** The id of the message that a transaction with one enqueue has added. */
+function enqueuedId({ results: [result] }: api.TransactResponse): string {
+  assert(result?.type === "enqueue", "The result of an enqueue is missing");
+  return result.id;
 }
 
 /**

@@ -99,6 +99,39 @@ interface Commit {
   readonly options?: CallOptions | undefined;
 }
 
+/**
+ * A handler's context, whose signal is created when the handler first reads it. All contexts share
+ * one getter. An object literal with a getter of its own would be several times slower to create.
+ */
+class Context implements MessageContext {
+  /** Defined on each context, not on the prototype, so that `{ ...context }` has the signal too. */
+  static readonly #SIGNAL: PropertyDescriptor = {
+    enumerable: true,
+    configurable: true,
+    get(this: Context) {
+      return this.#readSignal();
+    },
+  };
+  declare readonly signal: AbortSignal;
+  readonly atomic: MessageContext["atomic"];
+  readonly transaction: MessageContext["transaction"];
+  readonly progress: MessageContext["progress"];
+  readonly complete: MessageContext["complete"];
+  readonly #readSignal: () => AbortSignal;
+
+  constructor(
+    readSignal: () => AbortSignal,
+    functions: Omit<MessageContext, "signal">,
+  ) {
+    this.#readSignal = readSignal;
+    this.atomic = functions.atomic;
+    this.transaction = functions.transaction;
+    this.progress = functions.progress;
+    this.complete = functions.complete;
+    Object.defineProperty(this, "signal", Context.#SIGNAL);
+  }
+}
+
 export class HandlerRun {
   /** True once a commit has completed the message. */
   hasCompleted = false;
@@ -171,11 +204,7 @@ export class HandlerRun {
   }
 
   #context(): MessageContext {
-    const readSignal = () => this.#readSignal();
-    return {
-      get signal() {
-        return readSignal();
-      },
+    return new Context(() => this.#readSignal(), {
       atomic: () => this.#atomic(),
       transaction: (run, options) => this.#transaction(run, options),
       progress: async (progress, options) => {
@@ -185,7 +214,7 @@ export class HandlerRun {
       complete: async (result, options) => {
         await this.#commit(this.#completion(result), { options });
       },
-    };
+    });
   }
 
   #readSignal(): AbortSignal {

@@ -6,7 +6,7 @@
  */
 
 import { compareBytes } from "../../base/byte_order.ts";
-import { assert, hasCode, OutcomeUnknownError } from "../../base/errors.ts";
+import { hasCode, OutcomeUnknownError } from "../../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, NO_BYTES } from "../../base/protobuf.ts";
 import { decodeUtf8 } from "../../base/text.ts";
@@ -25,10 +25,8 @@ import {
   checkBytes,
   checkOptions,
   type OptionKinds,
-  splitOptions,
 } from "../arguments.ts";
 import type { Key, Value } from "../keys.ts";
-import { Atomic } from "../operation.ts";
 import type { Requests } from "../requests.ts";
 import type { Shard } from "../shards.ts";
 import { parseJson, type StandardSchema, toStored } from "./json_schema.ts";
@@ -202,7 +200,7 @@ export class Queue<Input = Value, Output = Uint8Array>
 
   /**
    * Adds a message of at most 1 MiB, and returns its id once a majority of the nodes has it on
-   * disk. {@linkcode Atomic.enqueue} does this together with other writes, and its result tells
+   * disk. `Atomic.enqueue` does this together with other writes, and its result tells
    * whether a chosen id was new. The enqueues of a client take effect in the order of their calls.
    *
    * @throws {OutcomeUnknownError} if the message may or may not have been added.
@@ -214,12 +212,14 @@ export class Queue<Input = Value, Output = Uint8Array>
     options: MessageOptions & CallOptions = {},
   ): Promise<string> {
     checkOptions(options, ENQUEUE_OPTIONS);
-    const [call, message] = splitOptions(options);
-    const { results: [result] } = await new Atomic((transaction) =>
-      this.#requests.transact(transaction, call)
-    ).enqueue(this, value, message).commit();
-    assert(result?.type === "enqueue", "The result of an enqueue is missing");
-    return result.id;
+    const stored = this.encode(value);
+    const isLate = stored instanceof Promise;
+    const message = { ...options, value: isLate ? "" : stored };
+    return await this.#requests.enqueue(enqueueRequest(this.path, message), {
+      timeoutMs: options.timeoutMs,
+      signal: options.signal,
+      lateValue: isLate ? stored : undefined,
+    });
   }
 
   /**

@@ -154,9 +154,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     });
     const oldBytes = this.#followedBytes;
     const rest = oldBytes > 0 ? this.encoded.subarray(oldBytes) : this.encoded;
-    this.encoded = new Uint8Array(head.length + rest.length);
-    this.encoded.set(head);
-    this.encoded.set(rest, head.length);
+    this.encoded = encode(writeJoined, [head, rest]);
     this.#followedBytes = head.length;
     return head.length - oldBytes;
   }
@@ -203,6 +201,11 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     this.maybeApplied = next.maybeApplied;
     return next;
   }
+}
+
+/** Writes encoded parts of a message, one after the other. */
+function writeJoined(writer: Writer, parts: readonly Uint8Array[]): void {
+  for (const part of parts) writer.raw(part);
 }
 
 /** @throws {DkvError} REQUEST_TOO_LARGE */
