@@ -5,7 +5,7 @@
  * @module
  */
 
-import { assert, DkvError } from "../base/errors.ts";
+import { DkvError } from "../base/errors.ts";
 import { textOfKey } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { allWrites } from "../base/outcome.ts";
@@ -360,16 +360,16 @@ export class Requests {
       lateValue: Promise<Value> | undefined;
     },
   ): Promise<string> {
-    const lateMessages = lateValue?.then((value) => [{ position: 0, value }]);
     // The call may fail for another reason before anything awaits the schema.
-    lateMessages?.catch(() => {});
-    const then = [{ type: "enqueue", ...message }] as const;
-    const request = { type: "transact", compares: [], then, else: [] } as const;
+    lateValue?.catch(() => {});
+    const request = { type: "enqueue", ...message } as const;
     return this.#submit(this.shardOf(message.queue), request, {
       write: true,
       targets: [message.queue],
-      complete: completion({ lateMessages }, 0),
-      convert: enqueuedId,
+      complete: lateValue && (async (copy) => {
+        Object.assign(copy, { value: await lateValue });
+      }),
+      convert: ({ id }) => id,
       timeoutMs,
       signal,
     });
@@ -450,12 +450,6 @@ function completion({ lateMessages }: CheckedTransaction, offset: number) {
       Object.assign(then[offset + position]!, { value });
     }
   });
-}
-
-/** The id of the message that a transaction with one enqueue has added. */
-function enqueuedId({ results: [result] }: api.TransactResponse): string {
-  assert(result?.type === "enqueue", "The result of an enqueue is missing");
-  return result.id;
 }
 
 /**

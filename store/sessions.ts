@@ -62,11 +62,13 @@ function memoryBytes(result: Result): number {
 }
 
 /**
- * True for the result of a transaction that only enqueues and finishes messages. It has no views of
+ * True for the result of a command that only enqueues and finishes messages. It has no views of
  * larger buffers, so a session needn't copy it.
  */
 function isOfJobs(result: Result): boolean {
-  return result.type === "transact" && result.results.every(isOfJob);
+  return result.type === "transact"
+    ? result.results.every(isOfJob)
+    : isOfJob(result);
 }
 
 function isOfJob({ type }: { type: string }): boolean {

@@ -97,9 +97,13 @@ export class Tracing {
       ? { ...request, then: branch(request.then), else: branch(request.else) }
       : request.type === "atomicWrite"
       ? { ...request, enqueues: request.enqueues?.map(stamped) }
+      : request.type === "enqueue"
+      ? stamped(request)
       : request;
     const key = "key" in request ? request.key : undefined;
-    const result = this.call(request.type, () => submit(traced), key);
+    // An enqueue has the same spans, whether it is sent alone or as part of a transaction.
+    const name = request.type === "enqueue" ? "transact" : request.type;
+    const result = this.call(name, () => submit(traced), key);
     return spans.reduce((sent, span) => this.#within(span, () => sent), result);
   }
 

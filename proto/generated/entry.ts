@@ -114,7 +114,7 @@ export interface Command {
    */
   readonly deferReads?: boolean | undefined;
   /** The change to make. store/operations/ has a module for each. */
-  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes;
+  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes;
 }
 
 export function readCommand(reader: pb.Reader): Command {
@@ -198,6 +198,12 @@ export function readCommand(reader: pb.Reader): Command {
         reader.leave(outer);
         break;
       }
+      case 234: {
+        const outer = reader.enter();
+        $request = readCommand_enqueue(reader);
+        reader.leave(outer);
+        break;
+      }
       case 130: {
         const outer = reader.enter();
         $request = readCommand_changeCatalogue(reader);
@@ -264,7 +270,7 @@ export function readCommand(reader: pb.Reader): Command {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42]);
     }
   }
   $caller ??= reader.absent(readCaller);
@@ -338,6 +344,12 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
     case "identify": {
       const opened = writer.open(13, message.request.clusterId.length + 2);
       writeIdentify(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "enqueue": {
+      const opened = writer.open(29, message.request.queue.length + 2 + message.request.value.length + 2);
+      imported.writeEnqueueRequest(writer, message.request);
       writer.close(opened);
       break;
     }
@@ -621,6 +633,78 @@ function readCommand_identify(reader: pb.Reader) {
     }
   }
   return { type: "identify" as const, clusterId: $clusterId };
+}
+
+function readCommand_enqueue(reader: pb.Reader) {
+  let $queue: imported.EnqueueRequest["queue"] = "";
+  let $value: imported.EnqueueRequest["value"] = pb.NO_BYTES;
+  let $id: imported.EnqueueRequest["id"] = "";
+  let $delayMs: imported.EnqueueRequest["delayMs"] = 0;
+  let $priority: imported.EnqueueRequest["priority"];
+  let $orderKey: imported.EnqueueRequest["orderKey"] = "";
+  let $backoff: imported.EnqueueRequest["backoff"] | null = null;
+  let $keepIdMs: imported.EnqueueRequest["keepIdMs"];
+  const $keysIfUndelivered: imported.EnqueueRequest["keysIfUndelivered"][number][] = [];
+  let $timeoutMs: imported.EnqueueRequest["timeoutMs"];
+  let $rerun: imported.EnqueueRequest["rerun"];
+  let $traceParent: imported.EnqueueRequest["traceParent"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 18: {
+        $value = reader.bytes();
+        break;
+      }
+      case 26: {
+        $id = reader.utf8();
+        break;
+      }
+      case 32: {
+        $delayMs = reader.int64("delayMs");
+        break;
+      }
+      case 40: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 50: {
+        $orderKey = reader.utf8();
+        break;
+      }
+      case 58: {
+        const outer = reader.enter();
+        $backoff = imported.readBackoff(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 64: {
+        $keepIdMs = reader.int64("keepIdMs");
+        break;
+      }
+      case 74: {
+        reader.countElement($keysIfUndelivered);
+        $keysIfUndelivered.push(reader.latin1());
+        break;
+      }
+      case 80: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 88: {
+        $rerun = reader.bool();
+        break;
+      }
+      case 122: {
+        $traceParent = reader.utf8();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
+    }
+  }
+  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
 }
 
 function readCommand_changeCatalogue(reader: pb.Reader) {
@@ -5698,7 +5782,7 @@ export function writeStoredResult(writer: pb.Writer, message: StoredResult): voi
 }
 
 /** The result of a command. */
-export type Result = { readonly type: "put" } & imported.PutResponse | { readonly type: "delete" } & imported.DeleteResponse | { readonly type: "transact" } & imported.TransactResponse | { readonly type: "lease" } & imported.GrantResponse | { readonly type: "revoked" } & RevokedResult | { readonly type: "done" } & Nothing | { readonly type: "error" } & imported.Error | { readonly type: "atomicWrite" } & AtomicWriteResult | { readonly type: "createIndexes" } & imported.CreateIndexesResponse;
+export type Result = { readonly type: "put" } & imported.PutResponse | { readonly type: "delete" } & imported.DeleteResponse | { readonly type: "transact" } & imported.TransactResponse | { readonly type: "lease" } & imported.GrantResponse | { readonly type: "revoked" } & RevokedResult | { readonly type: "done" } & Nothing | { readonly type: "error" } & imported.Error | { readonly type: "atomicWrite" } & AtomicWriteResult | { readonly type: "enqueue" } & imported.EnqueueResponse | { readonly type: "createIndexes" } & imported.CreateIndexesResponse;
 
 export function readResult(reader: pb.Reader): Result {
   let $result: pb.Mutable<Result> | null = null;
@@ -5752,13 +5836,19 @@ export function readResult(reader: pb.Reader): Result {
         reader.leave(outer);
         break;
       }
+      case 74: {
+        const outer = reader.enter();
+        $result = readResult_enqueue(reader);
+        reader.leave(outer);
+        break;
+      }
       case 162: {
         const outer = reader.enter();
         $result = readResult_createIndexes(reader);
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 20]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 20]);
     }
   }
   if ($result === null) throw reader.malformed("Result is empty, or has an unknown result");
@@ -5812,6 +5902,12 @@ export function writeResult(writer: pb.Writer, message: Result): void {
     case "atomicWrite": {
       const opened = writer.open(8);
       writeAtomicWriteResult(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "enqueue": {
+      const opened = writer.open(9);
+      imported.writeEnqueueResponse(writer, message);
       writer.close(opened);
       break;
     }
@@ -6037,6 +6133,25 @@ function readResult_atomicWrite(reader: pb.Reader) {
     }
   }
   return { type: "atomicWrite" as const, revision: $revision, failedChecks: $failedChecks, stampCount: $stampCount };
+}
+
+function readResult_enqueue(reader: pb.Reader) {
+  let $id: imported.EnqueueResponse["id"] = "";
+  let $isNew: imported.EnqueueResponse["isNew"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.utf8();
+        break;
+      }
+      case 16: {
+        $isNew = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "enqueue" as const, id: $id, isNew: $isNew };
 }
 
 function readResult_createIndexes(reader: pb.Reader) {

@@ -4933,7 +4933,7 @@ export interface PipelineOperation {
   readonly sequence: number;
   /** 0 for the default timeout of the cluster. */
   readonly timeoutMs: number;
-  readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | { readonly type: "query" } & QueryRequest | null;
+  readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | { readonly type: "query" } & QueryRequest | { readonly type: "enqueue" } & EnqueueRequest | null;
   /**
    * The sequence number of an earlier write that must take effect first. If the store hasn't
    * applied that write, this operation fails with OUT_OF_ORDER. A number below `done_below` counts
@@ -5002,6 +5002,12 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
         reader.leave(outer);
         break;
       }
+      case 90: {
+        const outer = reader.enter();
+        $operation = readPipelineOperation_enqueue(reader);
+        reader.leave(outer);
+        break;
+      }
       case 64: {
         $after = reader.int64("after");
         break;
@@ -5012,7 +5018,7 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 10, 8, 15]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 8, 15]);
     }
   }
   return { id: $id, sequence: $sequence, timeoutMs: $timeoutMs, operation: $operation, after: $after, alsoAfter: $alsoAfter };
@@ -5062,6 +5068,12 @@ export function writePipelineOperation(writer: pb.Writer, message: PipelineOpera
     case "query": {
       const opened = writer.open(10, message.operation.cursor.length + 2);
       writeQueryRequest(writer, message.operation);
+      writer.close(opened);
+      break;
+    }
+    case "enqueue": {
+      const opened = writer.open(11, message.operation.queue.length + 2 + message.operation.value.length + 2);
+      writeEnqueueRequest(writer, message.operation);
       writer.close(opened);
       break;
     }
@@ -5309,6 +5321,78 @@ function readPipelineOperation_query(reader: pb.Reader) {
   }
   $range ??= reader.absent(readIndexRange);
   return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, serializable: $serializable, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
+}
+
+function readPipelineOperation_enqueue(reader: pb.Reader) {
+  let $queue: EnqueueRequest["queue"] = "";
+  let $value: EnqueueRequest["value"] = pb.NO_BYTES;
+  let $id: EnqueueRequest["id"] = "";
+  let $delayMs: EnqueueRequest["delayMs"] = 0;
+  let $priority: EnqueueRequest["priority"];
+  let $orderKey: EnqueueRequest["orderKey"] = "";
+  let $backoff: EnqueueRequest["backoff"] | null = null;
+  let $keepIdMs: EnqueueRequest["keepIdMs"];
+  const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
+  let $timeoutMs: EnqueueRequest["timeoutMs"];
+  let $rerun: EnqueueRequest["rerun"];
+  let $traceParent: EnqueueRequest["traceParent"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 18: {
+        $value = reader.bytes();
+        break;
+      }
+      case 26: {
+        $id = reader.utf8();
+        break;
+      }
+      case 32: {
+        $delayMs = reader.int64("delayMs");
+        break;
+      }
+      case 40: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 50: {
+        $orderKey = reader.utf8();
+        break;
+      }
+      case 58: {
+        const outer = reader.enter();
+        $backoff = readBackoff(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 64: {
+        $keepIdMs = reader.int64("keepIdMs");
+        break;
+      }
+      case 74: {
+        reader.countElement($keysIfUndelivered);
+        $keysIfUndelivered.push(reader.latin1());
+        break;
+      }
+      case 80: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 88: {
+        $rerun = reader.bool();
+        break;
+      }
+      case 122: {
+        $traceParent = reader.utf8();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
+    }
+  }
+  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
 }
 
 /** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
@@ -5609,7 +5693,7 @@ export function writePipelineResponse(writer: pb.Writer, message: PipelineRespon
 export interface PipelineResult {
   /** The id of the operation. */
   readonly id: number | bigint;
-  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "query" } & QueryResponse | { readonly type: "statement" } & Statement | null;
+  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "query" } & QueryResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "statement" } & Statement | null;
   /**
    * Only in the leader's result of a `parallel_get`: the statements of followers that would prove
    * that it was still the leader, separated by spaces. If the field is present, the result counts
@@ -5671,6 +5755,12 @@ export function readPipelineResult(reader: pb.Reader): PipelineResult {
         reader.leave(outer);
         break;
       }
+      case 74: {
+        const outer = reader.enter();
+        $result = readPipelineResult_enqueue(reader);
+        reader.leave(outer);
+        break;
+      }
       case 82: {
         const outer = reader.enter();
         $result = readPipelineResult_statement(reader);
@@ -5681,7 +5771,7 @@ export function readPipelineResult(reader: pb.Reader): PipelineResult {
         $confirmedBy = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 11]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
     }
   }
   return { id: $id, result: $result, confirmedBy: $confirmedBy };
@@ -5731,6 +5821,12 @@ export function writePipelineResult(writer: pb.Writer, message: PipelineResult):
     case "query": {
       const opened = writer.open(8);
       writeQueryResponse(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+    case "enqueue": {
+      const opened = writer.open(9);
+      writeEnqueueResponse(writer, message.result);
       writer.close(opened);
       break;
     }
@@ -5968,6 +6064,25 @@ function readPipelineResult_query(reader: pb.Reader) {
     }
   }
   return { type: "query" as const, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
+}
+
+function readPipelineResult_enqueue(reader: pb.Reader) {
+  let $id: EnqueueResponse["id"] = "";
+  let $isNew: EnqueueResponse["isNew"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.utf8();
+        break;
+      }
+      case 16: {
+        $isNew = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "enqueue" as const, id: $id, isNew: $isNew };
 }
 
 function readPipelineResult_statement(reader: pb.Reader) {

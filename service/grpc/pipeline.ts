@@ -129,7 +129,7 @@ interface RunningOperation {
   readonly id: OperationId;
   /** Its approximate memory. */
   readonly bytes: number;
-  readonly type: OperationType | "atomicWrite";
+  readonly type: OperationType | "atomicWrite" | "enqueue";
   readonly startedMs: number;
 }
 
@@ -526,7 +526,8 @@ class PipelineStream {
   #succeed(operation: RunningOperation, result: PendingResult): void {
     this.#inFlightBytes -= operation.bytes;
     const { type, startedMs } = operation;
-    const counted = type === "atomicWrite" ? "transact" : type;
+    const isTransaction = type === "atomicWrite" || type === "enqueue";
+    const counted = isTransaction ? "transact" : type;
     this.#context.operations.succeeded(counted, startedMs);
     this.#addResult(result);
   }

@@ -45,7 +45,7 @@ export function checkRange(range: KeyRange): KeyRange {
 
 /** Applies {@linkcode checkRange} to all ranges of a write. */
 export function checkRanges<Some extends Request>(request: Some): Some {
-  if (request.type === "put") return request;
+  if (request.type === "put" || request.type === "enqueue") return request;
   for (const access of accessesOf(commandOf(request).footprint(request))) {
     const range = rangeOfAccess(access);
     if (range !== null) checkRange(range);

@@ -83,6 +83,7 @@ const COMMANDS = {
   delete: asCommand("delete"),
   dropIndex: indexes.DROP_INDEX,
   endSessions: END_SESSIONS,
+  enqueue: asCommand("enqueue"),
   grant: GRANT,
   identify: IDENTIFY,
   keepAlive: KEEP_ALIVE,
