@@ -67,7 +67,8 @@ export class Pace {
 export type Work<T extends object> = T | Steps<T>;
 
 export function isSteps<T extends object>(work: Work<T>): work is Steps<T> {
-  return Symbol.iterator in work;
+  // With results of many shapes, V8 reads a missing property faster than it evaluates `in`.
+  return (work as Partial<Steps<T>>)[Symbol.iterator] !== undefined;
 }
 
 /**
