@@ -163,3 +163,26 @@ function readFirst<Value>(
   reader.tag();
   return read(reader);
 }
+
+Deno.test("each bit of a 64-bit number is read at its place", () => {
+  for (let bit = 0n; bit < 64n; bit++) {
+    for (const bits of [1n << bit, (1n << bit) - 1n, ~(1n << bit)]) {
+      const value = BigInt.asIntN(64, bits);
+      const writer = new Writer();
+      writer.bigint(1, value);
+      const reader = new Reader(writer.finish());
+      reader.tag();
+      assertEquals(reader.bigint(), value);
+    }
+  }
+});
+
+Deno.test("a string is read correctly after a similar string of its length", () => {
+  for (const text of ["\0\0\0", "abc", "abc", "abd", "xbd", "abc", "\0\0\0"]) {
+    const writer = new Writer();
+    writer.latin1(1, text);
+    const reader = new Reader(writer.finish());
+    reader.tag();
+    assertEquals(reader.latin1(), text);
+  }
+});
