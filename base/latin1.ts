@@ -14,7 +14,7 @@ const SHORT_BYTES_MAX = 255;
 /**
  * For each length, the last short string that was converted, and its code units. The array of units
  * is reused, because `apply` is faster with a plain array than with a typed array. The string is
- * returned again for the same bytes: requests repeat names, such as that of a client or a queue,
+ * returned again for the same bytes: requests repeat strings, such as client ids and queue names,
  * and each new copy would have to be allocated, and hashed again when a `Map` looks it up.
  */
 const LAST = new Array<{ readonly units: number[]; text: string } | undefined>(

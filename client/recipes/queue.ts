@@ -200,8 +200,8 @@ export class Queue<Input = Value, Output = Uint8Array>
 
   /**
    * Adds a message of at most 1 MiB, and returns its id once a majority of the nodes has it on
-   * disk. `Atomic.enqueue` does this together with other writes, and its result tells
-   * whether a chosen id was new. The enqueues of a client take effect in the order of their calls.
+   * disk. `Atomic.enqueue` does this together with other writes, and its result tells whether a
+   * chosen id was new. The enqueues of a client take effect in the order of their calls.
    *
    * @throws {OutcomeUnknownError} if the message may or may not have been added.
    * @throws {DkvError} VALUE_TOO_LARGE, QUOTA_EXCEEDED; VALUE_INVALID if it doesn't match the

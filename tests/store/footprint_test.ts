@@ -252,7 +252,7 @@ const COMMANDS: Kinds<Request> = {
     indexes: fc.array(index, { minLength: 1, maxLength: 2 }),
   }),
   dropIndex: record({ type: constant("dropIndex"), index }),
-  enqueue: OPERATIONS.enqueue,
+  enqueue: message,
   atomicWrite: record({
     type: constant("atomicWrite"),
     database: constant("d"),
