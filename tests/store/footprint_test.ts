@@ -552,8 +552,12 @@ class WeighedStore {
  */
 function isUnannounced(key: string, footprint: Footprint): boolean {
   const kind = kindOf(key);
-  return kind === KIND.listener ||
-    kind === KIND.settings && !growsStore(footprint);
+  if (kind !== KIND.settings) return kind === KIND.listener;
+  // A put in the same transaction grows the store, but doesn't announce the settings either.
+  const addsToQueue = accessesOf(footprint).some((access) =>
+    access.type === "useQueue" && access.addedBytes > 0
+  );
+  return !addsToQueue || !growsStore(footprint);
 }
 
 const ENTRIES = prefixRange(bookkeepingKey("indexEntry", ""));
