@@ -580,7 +580,7 @@ export class Node {
             isConnecting,
           }),
       }),
-    }, etcd.definitions);
+    });
     return { ...context, grpc, etcd, denoKv: new KvConnect(context) };
   }
 

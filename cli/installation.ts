@@ -102,10 +102,7 @@ const SOURCES: readonly string[] = IS_PACKAGE
 
 let packages: string | undefined;
 
-/**
- * What a node must be able to read: its source, and the npm packages, because workers load some and
- * `@grpc/reflection` reads its own `.proto` files.
- */
+/** What a node must read: its source, and the npm packages, because workers load some. */
 export function readableFolders(): string[] {
   packages ??= IS_PACKAGE ? installedPackages() : packageCache();
   return [...SOURCES.map(pathOf), packages];

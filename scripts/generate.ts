@@ -26,6 +26,7 @@
  */
 
 import { generateConsoleFiles } from "./generate/console_files.ts";
+import { generateDescriptors } from "./generate/descriptors.ts";
 import { generate } from "./generate/module.ts";
 import { TARGETS } from "./generate/targets.ts";
 
@@ -33,6 +34,10 @@ for (const target of TARGETS) {
   const url = new URL(`../proto/generated/${target.name}.ts`, import.meta.url);
   Deno.writeTextFileSync(url, generate(target));
 }
+Deno.writeTextFileSync(
+  new URL("../proto/generated/descriptors.ts", import.meta.url),
+  generateDescriptors(),
+);
 Deno.writeTextFileSync(
   new URL("../proto/generated/console_files.ts", import.meta.url),
   generateConsoleFiles(),

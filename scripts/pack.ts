@@ -36,8 +36,6 @@ const DENO_VERSION = "2.9.3";
 const SERVER_PACKAGES: readonly string[] = [
   ...BROWSER_PACKAGES,
   "@grpc/grpc-js",
-  "@grpc/proto-loader",
-  "@grpc/reflection",
   "@peculiar/x509",
   "bcryptjs",
   "croner",

@@ -183,6 +183,12 @@ export const TARGETS: readonly Target[] = [
       "bigint",
     ]],
   },
+  { name: "reflection", files: ["reflection.proto"], side: "server" },
+  {
+    name: "descriptor_names",
+    files: ["descriptor_names.proto"],
+    side: "server",
+  },
   { name: "health", files: ["health.proto"], side: "server" },
   {
     name: "etcd",

@@ -6,10 +6,9 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type { PackageDefinition } from "@grpc/proto-loader";
 import { DkvError } from "../../base/errors.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
-import { addService, loadProtos } from "../grpc/proto.ts";
+import { addService, loadServices } from "../grpc/proto.ts";
 import { serve } from "../server/handler.ts";
 import type { Route } from "../server/http_routes.ts";
 import { alarmsOf } from "./alarms.ts";
@@ -36,8 +35,6 @@ const PROTOS = [RPC_PROTO, AUTH_PROTO, KV_PROTO, LOCK_PROTO, ELECTION_PROTO];
 
 /** What the node needs from etcd's running services. */
 export interface EtcdServices {
-  /** All messages and services, for gRPC reflection. */
-  readonly definitions: () => PackageDefinition;
   /** The same services with JSON over HTTP. */
   readonly gateway: Route;
   /** The types of the alarms that affect `default` on this node. */
@@ -74,9 +71,8 @@ export function addEtcdServices(
     ...serve(etcd.LOCK_METHODS, forLocks, LOCK),
     ...serve(etcd.ELECTION_METHODS, forLocks, ELECTION),
   ], (name, decode) => withSizeLimits(name, decode, requestBytesMax));
-  const { definitions, services } = loadProtos(PROTOS, { keepCase: true });
+  const services = loadServices(PROTOS, { keepCase: true });
   return {
-    definitions,
     gateway: gatewayRoute(services),
     alarms: () => alarmsOf(context, []).map(({ alarm }) => alarm.toUpperCase()),
     stop: () =>

@@ -5,11 +5,6 @@
  * @module
  */
 
-import {
-  fromJSON,
-  type Options,
-  type PackageDefinition,
-} from "@grpc/proto-loader";
 import type * as grpc from "@grpc/grpc-js";
 import protobuf from "protobufjs";
 import { DkvError } from "../../base/errors.ts";
@@ -18,30 +13,18 @@ import { type EncodedResponse, InvalidRequest } from "../server/call.ts";
 import type { Served } from "../server/handler.ts";
 import { requestReader } from "../server/request_reader.ts";
 
-/** What some `.proto` files define. */
-export interface Protos {
-  readonly services: readonly protobuf.Service[];
-  /**
-   * Builds the definitions for gRPC reflection. It is a function because building them at once
-   * would make a node's start a tenth slower.
-   */
-  readonly definitions: () => PackageDefinition;
-}
-
 /**
- * Parses `.proto` files. `files` has their texts, including the texts of all files that they
- * import.
+ * Parses `.proto` files and returns their services. `files` has their texts, including the texts of
+ * all files that they import.
  */
-export function loadProtos(
+export function loadServices(
   files: readonly string[],
-  options: Options = {},
-): Protos {
+  options: protobuf.IParseOptions = {},
+): protobuf.Service[] {
   const root = new protobuf.Root();
   for (const text of files) protobuf.parse(text, root, options);
-  const json = root.toJSON();
   root.resolveAll();
-  const definitions = () => fromJSON(json, options);
-  return { definitions, services: servicesIn(root) };
+  return servicesIn(root);
 }
 
 function servicesIn(element: protobuf.ReflectionObject): protobuf.Service[] {

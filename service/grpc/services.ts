@@ -6,13 +6,11 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type { PackageDefinition } from "@grpc/proto-loader";
-import { ReflectionService } from "@grpc/reflection";
 import { LIMITS } from "../../base/limits.ts";
 import * as api from "../../proto/generated/kvstore.ts";
 import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
 import { DEFAULT } from "../../store/catalogue.ts";
-import { InvalidRequest, toStatus } from "../server/call.ts";
+import { toStatus } from "../server/call.ts";
 import { OperationStatistics } from "../server/call_statistics.ts";
 import {
   type Context,
@@ -27,8 +25,9 @@ import { addHealth, type SetServing } from "./health.ts";
 import { HISTORY } from "./history.ts";
 import { INDEXES } from "./indexes.ts";
 import { KEY_VALUE, METHODS } from "./key_value.ts";
-import { addService, checked, type Decode, loadProtos } from "./proto.ts";
+import { addService, checked, type Decode, loadServices } from "./proto.ts";
 import { QUEUES } from "./queues.ts";
+import { addReflection } from "./reflection.ts";
 import { writeIdOf } from "./requests.ts";
 import { USERS } from "./users.ts";
 import { webRoute } from "./web.ts";
@@ -47,14 +46,10 @@ export interface GrpcServices {
   readonly setServing: SetServing;
 }
 
-/**
- * Adds dkv's own services to a server. `reflectAlso` returns the definitions of the server's other
- * services, so that gRPC reflection lists them too.
- */
+/** Adds dkv's own services to a server. */
 export function addGrpcServices(
   server: Pick<grpc.Server, "addService">,
   options: GrpcOptions,
-  reflectAlso: () => PackageDefinition,
 ): GrpcServices {
   const operations = new OperationStatistics();
   const inDatabase = contextsByService(options.router, (service): Context => ({
@@ -86,54 +81,8 @@ export function addGrpcServices(
     ...serve(api.USERS_METHODS, wholeCluster, USERS),
     ...serve(api.DATABASES_METHODS, wholeCluster, DATABASES),
   ], limit);
-  const { definitions, services } = loadProtos([KVSTORE_PROTO]);
+  const services = loadServices([KVSTORE_PROTO]);
   const setServing = addHealth(server);
-  addReflection(server, () => ({ ...definitions(), ...reflectAlso() }));
+  addReflection(server);
   return { web: webRoute(services), operations, setServing };
-}
-
-// ------------------------------------------------------------------ reflection
-// Server reflection, with the limits that `@grpc/reflection` lacks. Anyone may call it.
-
-function addReflection(
-  server: Pick<grpc.Server, "addService">,
-  packages: () => PackageDefinition,
-): void {
-  // Indexing the packages would take a sixth of a node's start, so it waits for the first call.
-  let services: ReflectionVersion[] | undefined;
-  for (const [at, { definition }] of reflectionOf({}).entries()) {
-    const name = "ServerReflectionInfo";
-    const method = definition[name]!;
-    const decode = method.requestDeserialize as Decode;
-    const bytesMax = LIMITS.reflectionRequestBytesMax;
-    const requestDeserialize = checked(name, decode, bytesMax);
-    server.addService({ [name]: { ...method, requestDeserialize } }, {
-      [name]: (call: ReflectionCall) => {
-        call.on("data", (request: unknown) => {
-          if (!(request instanceof InvalidRequest)) return;
-          call.emit("error", toStatus(request.error));
-        });
-        (services ??= reflectionOf(packages()))[at]!.serve(call);
-      },
-    });
-  }
-}
-
-type ReflectionCall = grpc.ServerDuplexStream<unknown, unknown>;
-
-/** One version of the reflection service. */
-interface ReflectionVersion {
-  readonly definition: grpc.ServiceDefinition;
-  readonly serve: (call: ReflectionCall) => void;
-}
-
-function reflectionOf(packages: PackageDefinition): ReflectionVersion[] {
-  const versions: ReflectionVersion[] = [];
-  new ReflectionService(packages).addToServer({
-    addService(definition, handlers) {
-      const serve = handlers.ServerReflectionInfo as ReflectionVersion["serve"];
-      versions.push({ definition, serve });
-    },
-  });
-  return versions;
 }

@@ -1,6 +1,6 @@
 /**
  * One gRPC call on the server. It offers the part of grpc-js's interface for calls that dkv's
- * handlers and the reflection service use. Unlike in grpc-js, a response can have metadata only if
+ * handlers use. Unlike in grpc-js, a response can have metadata only if
  * it is an error.
  *
  * @module

@@ -7,6 +7,8 @@ import fc from "fast-check";
 import protobuf from "protobufjs";
 import { DkvError } from "../../base/errors.ts";
 import { encode, Reader, type Writer } from "../../base/protobuf.ts";
+import { SOURCES_HASH } from "../../proto/generated/descriptors.ts";
+import { hashOfSources } from "../../scripts/generate/descriptors.ts";
 import { generate } from "../../scripts/generate/module.ts";
 import { Schema } from "../../scripts/generate/schema.ts";
 import { TARGETS } from "../../scripts/generate/targets.ts";
@@ -41,6 +43,10 @@ needs(["read"], "generated: the modules are current", () => {
       Deno.readTextFileSync(`${ROOT}proto/generated/${target.name}.ts`)
   );
   assertEquals(stale.map(({ name }) => name), [], "Run: deno task generate");
+});
+
+needs(["read"], "generated: the descriptors are current", () => {
+  assertEquals(SOURCES_HASH, hashOfSources(), "Run: deno task generate");
 });
 
 needs(

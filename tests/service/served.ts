@@ -115,7 +115,7 @@ export async function serve(
     sizeOf: unsupported,
     defragment: unsupported,
   };
-  const { definitions } = addEtcdServices(server, { ...options, space });
+  addEtcdServices(server, { ...options, space });
   const sampler = new RequestSampler();
   const status = () =>
     Promise.resolve({
@@ -127,7 +127,7 @@ export async function serve(
       revision: 0,
     });
   const node = { sampler, status, activity: unsupported };
-  addGrpcServices(server, { ...options, ...node }, definitions);
+  addGrpcServices(server, { ...options, ...node });
   const denoKv = new KvConnect(options);
   const routes = new NodeRoutes({
     ...shared,

@@ -11,10 +11,9 @@ import {
   assertGreaterOrEqual,
   assertLess,
   assertLessOrEqual,
-  assertStringIncludes,
 } from "@std/assert";
 import { connect } from "../../../client/client.ts";
-import { Buffer } from "node:buffer";
+import type { Buffer } from "node:buffer";
 import { eventually } from "../../harness/cluster.ts";
 import { bytes } from "../../harness/load.ts";
 import { assertRefused, refused, type Rpc } from "../../harness/rpc.ts";
@@ -654,22 +653,6 @@ const CLUSTER: Steps = {
     assertEquals((await missing.expect()).status, "SERVICE_UNKNOWN");
     watch.cancel();
     missing.cancel();
-  },
-
-  "server reflection lists the services, which grpcurl needs": async (
-    { rpcs: [rpc] },
-  ) => {
-    const LIST_SERVICES = Buffer.from([7 << 3 | 2, 1, "*".charCodeAt(0)]);
-    for (const version of ["v1", "v1alpha"]) {
-      const stream = rpc.raw(
-        `/grpc.reflection.${version}.ServerReflection/ServerReflectionInfo`,
-      );
-      stream.send(LIST_SERVICES);
-      const names = (await stream.expect()).toString("latin1");
-      assertStringIncludes(names, "kvstore.v1.KeyValue");
-      assertStringIncludes(names, "kvstore.v1.Cluster");
-      stream.cancel();
-    }
   },
 
   "a node that stops reports this to health watches first": async (

@@ -106,9 +106,11 @@ function handlersOf(grpc: typeof Grpc, events: string[]) {
 export async function startTestServer() {
   const grpc = await import("@grpc/grpc-js");
   const { GrpcServer } = await import("../../../service/server/server.ts");
-  const { loadProtos } = await import("../../../service/grpc/proto.ts");
-  const { definitions } = loadProtos([PROTO], { defaults: true });
-  const definition = definitions()["test.Test"] as Grpc.ServiceDefinition;
+  const { fromJSON } = await import("@grpc/proto-loader");
+  const { default: protobuf } = await import("protobufjs");
+  const json = protobuf.parse(PROTO).root.toJSON();
+  const definitions = fromJSON(json, { defaults: true });
+  const definition = definitions["test.Test"] as Grpc.ServiceDefinition;
   /** What the handlers have reported. */
   const events: string[] = [];
   const server = new GrpcServer();

@@ -1,0 +1,125 @@
+/**
+ * The standard gRPC reflection service (`proto/reflection.proto`), with which tools such as grpcurl
+ * work without the `.proto` files. It describes dkv's and etcd's APIs, and anyone may call it.
+ *
+ * @see docs/decisions.md#reflection-serves-the-output-of-a-real-compiler
+ * @module
+ */
+
+import { Buffer } from "node:buffer";
+import * as grpc from "@grpc/grpc-js";
+import { LIMITS } from "../../base/limits.ts";
+import { DESCRIPTOR_SET } from "../../proto/generated/descriptors.ts";
+import {
+  SERVER_REFLECTION_METHODS,
+  type ServerReflectionRequest,
+  type ServerReflectionResponse,
+} from "../../proto/generated/reflection.ts";
+import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
+import type { Served } from "../server/handler.ts";
+import { DescriptorIndex } from "./descriptor_index.ts";
+import { addService, checked } from "./proto.ts";
+
+type ReflectionCall = DuplexStream<
+  ServerReflectionRequest,
+  ServerReflectionResponse
+>;
+type Answer = ServerReflectionResponse["messageResponse"];
+
+/** Older tools know only `v1alpha`, which has the same messages under another package name. */
+const VERSIONS = ["v1", "v1alpha"];
+
+export function addReflection(server: Pick<grpc.Server, "addService">): void {
+  // Most nodes are never asked, so the first call builds the index, and a node's start doesn't.
+  let index: DescriptorIndex | undefined;
+  const name = "ServerReflectionInfo";
+  const handlers = VERSIONS.map((version): Served => ({
+    name,
+    method: {
+      ...SERVER_REFLECTION_METHODS[name],
+      path: `/grpc.reflection.${version}.ServerReflection/${name}`,
+    },
+    run(call) {
+      index ??= new DescriptorIndex(Buffer.from(DESCRIPTOR_SET, "base64"));
+      answerRequests(call, index);
+    },
+  }));
+  addService(
+    server,
+    handlers,
+    (_, decode) => checked(name, decode, LIMITS.reflectionRequestBytesMax),
+  );
+}
+
+function answerRequests(call: ReflectionCall, index: DescriptorIndex): void {
+  call.on("data", (request) => {
+    if (request instanceof InvalidRequest) {
+      return call.emit("error", toStatus(request.error));
+    }
+    const hasRoom = call.write({
+      validHost: request.host,
+      originalRequest: request,
+      messageResponse: answerTo(request, index),
+    });
+    // A response can be a thousand times as large as its request. Without the pause, a client that
+    // asks and doesn't read would fill the node's memory.
+    if (!hasRoom) call.pause();
+  });
+  call.on("drain", () => call.resume());
+  call.on("end", () => call.end());
+}
+
+function answerTo(
+  request: ServerReflectionRequest,
+  index: DescriptorIndex,
+): Answer {
+  if (request.listServices !== undefined) {
+    const service = index.services.map((name) => ({ name }));
+    return { type: "listServicesResponse", service };
+  }
+  if (request.fileByFilename !== undefined) {
+    return fileAnswer(request.fileByFilename, index);
+  }
+  if (request.fileContainingSymbol !== undefined) {
+    const symbol = request.fileContainingSymbol;
+    const fileName = index.fileNameOf(symbol);
+    return fileName === undefined
+      ? notFound("symbol", symbol)
+      : fileAnswer(fileName, index);
+  }
+  // None of the files declares an extension.
+  if (request.fileContainingExtension !== undefined) {
+    const { containingType } = request.fileContainingExtension;
+    return notFound("extension of", containingType);
+  }
+  if (request.allExtensionNumbersOfType !== undefined) {
+    const baseTypeName = request.allExtensionNumbersOfType;
+    return index.fileNameOf(baseTypeName) === undefined
+      ? notFound("message", baseTypeName)
+      : {
+        type: "allExtensionNumbersResponse",
+        baseTypeName,
+        extensionNumber: [],
+      };
+  }
+  return {
+    type: "errorResponse",
+    errorCode: grpc.status.INVALID_ARGUMENT,
+    errorMessage: "The request has no known field of message_request",
+  };
+}
+
+function fileAnswer(fileName: string, index: DescriptorIndex): Answer {
+  const fileDescriptorProto = index.withImports(fileName);
+  return fileDescriptorProto === undefined
+    ? notFound("file", fileName)
+    : { type: "fileDescriptorResponse", fileDescriptorProto };
+}
+
+function notFound(kind: string, name: string): Answer {
+  return {
+    type: "errorResponse",
+    errorCode: grpc.status.NOT_FOUND,
+    errorMessage: `No ${kind} ${JSON.stringify(name)}`,
+  };
+}
