@@ -76,11 +76,17 @@ interface Reading extends Boundary {
  */
 export function* findMoment(timeMs: number, period: Period): Search<Boundary> {
   const readings: Reading[] = [];
+  /** The revisions at which the clocks were set back. */
+  const setBackAt: number[] = [];
   for (let clocks: Point | null = period.first; clocks !== null;) {
     readings.push(yield* read(timeMs, { clocks, period }));
     const era: number = clocks.era;
     if (era === period.now.era) break;
-    ({ after: clocks } = yield (point) => point.era > era);
+    const { before, after }: Boundary = yield (point) => point.era > era;
+    if (before && after && after.shiftMs < before.shiftMs) {
+      setBackAt.push(before.revision);
+    }
+    clocks = after;
   }
   const isDoubted = (reading: Reading) =>
     readings.some((other) => mayHide(reading, other));
@@ -95,10 +101,21 @@ export function* findMoment(timeMs: number, period: Period): Search<Boundary> {
   // readings of all eras must agree.
   const heard = shown.length > 0 && shown.every(isCertain) ? shown : readings;
   const last = heard.at(-1)!;
-  if (heard.every(({ revision }) => revision === last.revision)) return last;
-  const candidates = new Map(
-    heard.map((reading) => [reading.revision, textOf(reading)]),
-  );
+  const candidates = new Map<number | undefined, string>();
+  // Clocks that were set back while no node was running hide how long that outage lasted. A time
+  // that the other readings place before or after the outage may therefore lie within the outage.
+  if (heard === readings && last.revision !== undefined) {
+    for (const revision of setBackAt) {
+      candidates.set(
+        revision,
+        `revision ${revision}, when the clocks were set back`,
+      );
+    }
+  }
+  for (const reading of heard) {
+    candidates.set(reading.revision, textOf(reading));
+  }
+  if (candidates.size === 1) return last;
   const time = new Date(timeMs).toJSON();
   throw new DkvError(
     "TIME_AMBIGUOUS",

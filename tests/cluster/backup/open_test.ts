@@ -154,8 +154,8 @@ const JUMPS = [
   { hours: [0, 0, 5, 5], restarts: [], found: [0, 0, 0] },
   { hours: [0, 0, -5, -5], restarts: [], found: [0, 0, 0] },
   { hours: [-5, -5, 0, 0], restarts: [], found: [0, 0, 4] },
-  { hours: [0, 0, 5, 5, 0, 0], restarts: [2], found: [0, 3, 0, 0, 6] },
-  { hours: [0, 0, -5, -5, 0, 0], restarts: [2, 4], found: [0, 0, 0, 5, 6] },
+  { hours: [0, 0, 5, 5, 0, 0], restarts: [2], found: [0, 0, 0, 0, 6] },
+  { hours: [0, 0, -5, -5, 0, 0], restarts: [2, 4], found: [0, 0, 0, 0, 6] },
 ];
 
 directoryTest(
@@ -168,7 +168,7 @@ directoryTest(
       const originMs = 24 * HOUR_MS;
       for (const [round, hour] of hours.entries()) {
         const since = replica.store.state;
-        const isSeen = !restarts.some((one) => one === round);
+        const isSeen = !restarts.some((restart) => restart === round);
         replica.apply([put("a")], {
           entryMs: MINUTE_MS,
           skewMs: originMs + hour * HOUR_MS,
