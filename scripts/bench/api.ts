@@ -13,7 +13,6 @@ import { RELEASE } from "../../base/version.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
 import { cpuMsDuring } from "../../tests/harness/memory.ts";
 import type { Program } from "../../tests/harness/programs.ts";
-import { ratioChart } from "./charts.ts";
 import { QUIET_MS, rotated } from "./compare.ts";
 import { deployDkv } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
@@ -43,8 +42,6 @@ const IDLE = { settleRounds: 20, measureRounds: 2 } as const;
 
 interface ApiWorkload extends Load {
   readonly name: string;
-  /** The target for the rate, relative to etcd. */
-  readonly atLeast?: number;
   readonly isDiskSlow?: boolean;
   /** How many puts are in flight besides the measured calls. */
   readonly writers?: number;
@@ -53,26 +50,15 @@ interface ApiWorkload extends Load {
 const UNDER_WRITES = { isDiskSlow: true, writers: 8, inFlight: 1 };
 
 const API_WORKLOADS: readonly ApiWorkload[] = [
-  { name: "put 1", ...PUT, inFlight: 1, atLeast: 1 },
-  { name: "put 256", ...PUT, inFlight: 256, atLeast: 3 },
-  { name: "put 10 KB 32", ...LARGE_PUT, inFlight: 32, atLeast: 1.5 },
-  { name: "get 1", ...GET, inFlight: 1, atLeast: 1 },
-  { name: "get 64", ...GET, inFlight: 64, atLeast: 2 },
-  { name: "list 500 of 2 KB 4", ...LIST, inFlight: 4, atLeast: 1.2 },
-  {
-    name: "slow disk: put 256",
-    ...PUT,
-    inFlight: 256,
-    isDiskSlow: true,
-    atLeast: 2.5,
-  },
-  { name: "slow disk: get 1", ...GET, ...UNDER_WRITES, atLeast: 2 },
-  {
-    name: "slow disk: get serializable 1",
-    ...STALE_GET,
-    ...UNDER_WRITES,
-    atLeast: 1,
-  },
+  { name: "put 1", ...PUT, inFlight: 1 },
+  { name: "put 256", ...PUT, inFlight: 256 },
+  { name: "put 10 KB 32", ...LARGE_PUT, inFlight: 32 },
+  { name: "get 1", ...GET, inFlight: 1 },
+  { name: "get 64", ...GET, inFlight: 64 },
+  { name: "list 500 of 2 KB 4", ...LIST, inFlight: 4 },
+  { name: "slow disk: put 256", ...PUT, inFlight: 256, isDiskSlow: true },
+  { name: "slow disk: get 1", ...GET, ...UNDER_WRITES },
+  { name: "slow disk: get serializable 1", ...STALE_GET, ...UNDER_WRITES },
 ];
 
 /** `cpuMs` is the sum over all nodes; NaN on systems without `/proc`. */
@@ -85,8 +71,7 @@ export const api: Benchmark = {
   usage: `dkv next to etcd, both called by h2load (about 6 minutes)
   --seconds S      duration of each measurement (1.25)
   --rounds N       number of rounds (9)
-  --workloads A,B  only these workloads: "put 1,slow disk*"
-  --out DIR        directory whose README.md gets the table, and for api.svg (scripts/bench)`,
+  --workloads A,B  only these workloads: "put 1,slow disk*"`,
   async run(options, cleanup) {
     const seconds = options.number("seconds", 1.25);
     const rounds = options.number("rounds", 9);
@@ -120,12 +105,7 @@ export const api: Benchmark = {
       "etcd's API, a client in C (h2load)": rows.map(apiCells),
       ...idle.length > 0 && { "CPU time of three idle nodes": idle },
     };
-    await report.publish(options.out, { name: "api", notes, tables });
-    const bars = rows.map(({ name, dkv, etcd }) => ({
-      workload: name,
-      ratio: report.median(report.pairRatios(ratesOf(dkv), ratesOf(etcd))),
-    }));
-    await report.save(options.out, await ratioChart(bars, notes));
+    await report.print(tables, notes);
   },
 };
 
@@ -182,7 +162,6 @@ async function measureIdle(
     "dkv, % of a core": report.median(own),
     "etcd, % of a core": report.median(other),
     "dkv / etcd": report.spreadText(ratios),
-    ...report.targetCells(ratios, { atMost: 1 }),
   };
 }
 
@@ -190,7 +169,7 @@ function ratesOf(samples: readonly ApiSample[]): number[] {
   return samples.map(({ perSecond }) => perSecond);
 }
 
-function apiCells({ name, atLeast, dkv, etcd }: ApiRow): report.Cells {
+function apiCells({ name, dkv, etcd }: ApiRow): report.Cells {
   // The mean over all rounds, because the CPU time of a single one is only known to 10 ms.
   const cpuUs = (all: ApiSample[]) =>
     1000 * report.sum(all.map(({ cpuMs }) => cpuMs)) /
@@ -201,7 +180,6 @@ function apiCells({ name, atLeast, dkv, etcd }: ApiRow): report.Cells {
     "dkv, calls/s": report.median(ratesOf(dkv)),
     "etcd, calls/s": report.median(ratesOf(etcd)),
     "dkv / etcd": report.spreadText(ratios),
-    ...report.targetCells(ratios, { atLeast }),
     "dkv, CPU µs/call": cpuUs(dkv),
     "etcd, CPU µs/call": cpuUs(etcd),
   };

@@ -1,6 +1,6 @@
 /**
- * Backup and restore next to etcd's, with the commands that an operator runs. README.md has the
- * results.
+ * Backup and restore next to etcd's, with the commands that an operator runs, timed from start to
+ * exit. etcd's three members restore at the same time, until their cluster is healthy.
  *
  * @module
  */
@@ -35,23 +35,22 @@ interface Context {
   record(name: string, value: number): void;
 }
 
-const RATIOS = [
-  ["dkv backup, s", "etcd save, s", { atMost: 2 }],
-  ["etcdctl on dkv, s", "etcd save, s", {}],
-  ["dkv restore, s", "etcd restore and start, s", { atMost: 1.2 }],
-  ["puts/s during a backup", "puts/s without one", { atLeast: 0.8 }],
-] as const;
+/** For a measurement, the measurement by which the column "ratio" divides it. */
+const DIVISORS: Readonly<Record<string, string>> = {
+  "dkv backup, s": "etcd save, s",
+  "etcdctl on dkv, s": "etcd save, s",
+  "dkv restore, s": "etcd restore and start, s",
+  "puts/s during a backup": "puts/s without one",
+};
 
 export const backup: Benchmark = {
   usage: `backup and restore next to etcd (about 5 minutes)
   --sizes A,B      numbers of keys; memory should not grow with them (250000,1000000)
   --rounds N       repetitions (3)
-  --seconds S      duration of the puts before and after a backup (3)
-  --out DIR        output directory (bench, or .tmp/bench for a partial run)`,
+  --seconds S      duration of the puts before and after a backup (3)`,
   async run(options, cleanup) {
     const rounds = options.number("rounds", 3);
     const forMs = 1000 * options.number("seconds", 3);
-    const conditions = await report.describeConditions();
     const { path: directory } = await cleanup.own(tempDir);
     const tables: Record<string, report.Cells[]> = {};
     for (const keys of options.numbers("sizes", [250_000, 1_000_000])) {
@@ -67,9 +66,7 @@ export const backup: Benchmark = {
       await restore({ ...context, cleanup }, hasEtcd);
       tables[`${report.numberText(keys)} keys`] = rowsOf(samples);
     }
-    report.printTables(tables);
-    const paragraphs = [conditions, ...report.markdownTables(tables)];
-    await report.saveSection(options.out, { name: "backup", paragraphs });
+    await report.print(tables);
   },
 };
 
@@ -185,14 +182,13 @@ async function peakMib(
 
 function rowsOf(samples: Samples): report.Cells[] {
   return Object.entries(samples).map(([name, values]) => {
-    const [, other = "", bounds = {}] = RATIOS.find(([one]) => one === name) ??
-      [];
-    const ratios = samples[other]?.map((one, at) => values[at]! / one);
+    const ratios = samples[DIVISORS[name] ?? ""]?.map((divisor, at) =>
+      values[at]! / divisor
+    );
     return {
       "Measurement": name,
       "result": report.spreadText(values),
       "ratio": ratios ? report.spreadText(ratios) : "-",
-      ...report.targetCells(ratios ?? [], ratios ? bounds : {}),
     };
   });
 }

@@ -24,8 +24,7 @@ export const compaction: Benchmark = {
   usage: `the same load before and during compaction (about 20 minutes)
   --keys N         number of keys (200000)
   --seconds S      duration of the load with compaction (300)
-  --rounds N       number of rounds, each with a new cluster (3)
-  --out DIR        directory whose README.md gets the table (scripts/bench)`,
+  --rounds N       number of rounds, each with a new cluster (3)`,
   async run(options, cleanup) {
     const keys = options.number("keys", 200_000);
     const seconds = options.number("seconds", 300);
@@ -37,7 +36,7 @@ export const compaction: Benchmark = {
     }
     const row = (
       name: string,
-      { of, ...bounds }: report.Bounds & { of: (all: Sample[]) => number },
+      of: (all: Sample[]) => number,
     ) => {
       const before = rounds.map((round) => of(round.before));
       const during = rounds.map((round) => of(round.during));
@@ -47,20 +46,17 @@ export const compaction: Benchmark = {
         before: report.median(before),
         during: report.median(during),
         ratio: report.spreadText(ratios),
-        ...report.targetCells(ratios, bounds),
       };
     };
     const tables = {
       [`${LOOPS} loops, three puts to one get, ${keys} random keys`]: [
-        row("operations/s", { of: rateOf, atLeast: 0.95 }),
-        row("longest wait, ms", { of: longestMsOf, atMost: 2 }),
+        row("operations/s", rateOf),
+        row("longest wait, ms", longestMsOf),
       ],
     };
-    await report.publish(options.out, {
-      name: "compaction",
-      notes: [`${rounds.length} rounds with ${seconds} s of compaction.`],
-      tables,
-    });
+    await report.print(tables, [
+      `${rounds.length} rounds with ${seconds} s of compaction.`,
+    ]);
   },
 };
 

@@ -15,20 +15,13 @@ import { resolve } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import type { Sample } from "../../cli/load.ts";
 import { cpuMsDuring } from "../../tests/harness/memory.ts";
-import { comparisonChart } from "./charts.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { deployCheckout, deployDkv, deploySecure } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
 import type { Benchmark, Options } from "./options.ts";
 import { deployValkey } from "./valkey.ts";
 import * as report from "./report.ts";
-import {
-  addRound,
-  CHECKOUT_WORKLOADS,
-  HEADLINES,
-  type Results,
-  tablesOf,
-} from "./results.ts";
+import { addRound, type Results, tablesOf } from "./results.ts";
 import {
   type Deployment,
   SLOW_DISK,
@@ -57,14 +50,12 @@ const STORES: readonly Store[] = [
 export const compare: Benchmark = {
   usage:
     `dkv next to etcd and Valkey, where installed (default; about 25 minutes)
-  --headline       only the main ratios, in 9 rounds of 1 s (about 7 minutes)
   --against DIR    next to another checkout instead (about 7 minutes)
   --seconds S      duration of each measurement (1.25)
   --rounds N       number of rounds (5; 7 with --against)
   --only A,B       only these systems, such as dkv,etcd-txn
   --workloads A,B  only these workloads; * matches anything: "put *,get 256"
   --keys N         number of keys (100000)
-  --out DIR        output directory (bench, or .tmp/bench for a partial run)
   --apart          run one system at a time and restart it in each round
   --slow           delay every sync by 5 ms, with strace
   --quick          one short round with fewer keys, under 90 s`,
@@ -81,19 +72,10 @@ export const compare: Benchmark = {
           start: (wrapper) => deployCheckout(wrapper, resolve(dir)),
         },
       ],
-      workloads: CHECKOUT_WORKLOADS.join(),
+      workloads: "put 1,put 64,put 256,get 1,get 64,get 256",
       rounds: 7,
     });
-    const results = await measureAll(plan, cleanup);
-    const { out } = options;
-    const paragraphs = [
-      "![Puts, gets and latencies side by side](chart.svg)",
-      results.conditions.join(" "),
-      ...report.markdownTables(tablesOf(results.rows)),
-    ];
-    await report.saveSection(out, { name: "results", paragraphs });
-    await report.save(out, { "results.json": JSON.stringify(results) });
-    await report.save(out, await comparisonChart(results));
+    await measureAll(plan, cleanup);
   },
 };
 
@@ -115,10 +97,9 @@ export const tls: Benchmark = {
 /** What to measure: the options, or else the given defaults. */
 export function planOf(
   options: Options,
-  { stores = STORES, workloads = "*", rounds = 5 } = {},
+  { stores = STORES, workloads = "*", rounds = 5, seconds = 1.25 } = {},
 ) {
   const isQuick = options.flag("quick");
-  const isHeadline = options.flag("headline");
   const all = stores.flatMap(({ names }) => names).map((name) => ({ name }));
   const only = options.select("only", all).map(({ name }) => name);
   return {
@@ -126,9 +107,8 @@ export function planOf(
     stores: stores.filter(({ names }) => names.some((n) => only.includes(n))),
     workloads: options.select("workloads", WORKLOADS, workloads),
     forMs: 1000 *
-      options.number("seconds", isQuick ? 0.3 : isHeadline ? 1 : 1.25),
-    rounds: options.number("rounds", isQuick ? 1 : isHeadline ? 9 : rounds),
-    isHeadline,
+      options.number("seconds", isQuick ? 0.3 : seconds),
+    rounds: options.number("rounds", isQuick ? 1 : rounds),
     keys: options.number("keys", isQuick ? 10_000 : 100_000),
     isApart: options.flag("apart"),
     wrapper: options.flag("slow") ? SLOW_DISK : [],
@@ -153,14 +133,16 @@ export function stepsOf(
   );
 }
 
-function isInHeadlines(step: ReturnType<typeof stepsOf>[number]): boolean {
-  return HEADLINES.some(({ workload, system = "dkv", other = "etcd" }) =>
-    workload === step.workload.name &&
-    [system, other].includes(step.system.name)
-  );
-}
+/** One measurement: a system runs a workload in a round. */
+export type Step = ReturnType<typeof stepsOf>[number];
 
-async function measureAll(plan: Plan, cleanup: Cleanup): Promise<Results> {
+/** Runs the steps of a plan that `isWanted` accepts, and prints all their tables. */
+export async function measureAll(
+  { isWanted = () => true, ...plan }: Plan & {
+    isWanted?: (step: Step) => boolean;
+  },
+  cleanup: Cleanup,
+): Promise<Results> {
   const { stores, forMs, keys, isApart, wrapper } = plan;
   const conditions = [
     await report.describeConditions(),
@@ -194,7 +176,7 @@ async function measureAll(plan: Plan, cleanup: Cleanup): Promise<Results> {
       const selected = systems.filter(({ name }) => plan.only.includes(name));
       const steps = session.rounds
         .flatMap((round) => stepsOf(selected, { ...plan, round }))
-        .filter((step) => !plan.isHeadline || isInHeadlines(step));
+        .filter(isWanted);
       await measureSteps(steps, { ...plan, ...results, pids });
     });
   }
@@ -213,7 +195,7 @@ async function describe({ version, pids }: Deployment, hasOthers: boolean) {
 
 /** Records errors instead of throwing them, so that the run continues. */
 async function measureSteps(
-  steps: ReturnType<typeof stepsOf>,
+  steps: readonly Step[],
   { forMs, keys, rounds, rows, pids }: Plan & Results & {
     pids: ReadonlyMap<System, readonly number[]>;
   },

@@ -84,7 +84,6 @@ async function compare(both: readonly Tasks[], rounds: number) {
       "dkv": report.median(own!),
       "etcd": report.median(other!),
       "ratio": report.spreadText(ratios),
-      ...report.targetCells(ratios, { atMost: 1.1 }),
     });
   }
   return rows;

@@ -34,39 +34,48 @@ export const failover: Benchmark = {
   usage: `how long puts wait when the leader is killed, next to etcd
   --rounds N       number of rounds (9)`,
   async run(options, cleanup) {
-    const series = (name: string, start: typeof etcd, atMost?: number) => {
-      return { name, start, atMost, pausesMs: [] as number[] };
-    };
-    const base = series("etcd", etcd);
-    const all = [
-      series("dkv, one group", (inner) => dkv(inner, 0), 0.1),
-      series(`dkv, ${SHARDS} shards`, (inner) => dkv(inner, SHARDS), 0.25),
-      base,
-    ];
-    for (let round = 0; round < options.number("rounds", 9); round++) {
-      for (const { name, start, pausesMs } of rotated(all, round)) {
-        await cleanup.within(async (inner) => {
-          const victim = await start(inner);
-          if (victim === null) return console.log(`${name} is not installed`);
-          pausesMs.push(await pauseMsOf(victim));
-          console.log(`${name}: puts waited ${pausesMs.at(-1)} ms`);
-        });
-      }
-    }
-    const etcdMs = base.pausesMs.length > 0 ? base.pausesMs : undefined;
-    const rows = all.map(({ name, atMost, pausesMs }) => {
-      const ratios = atMost ? report.pairRatios(pausesMs, etcdMs) : [];
-      return {
-        "System": name,
-        "pause ms": report.spreadText(pausesMs),
-        "pause / etcd": report.spreadText(ratios),
-        ...report.targetCells(ratios, atMost && etcdMs ? { atMost } : {}),
-      };
-    });
-    const title = "The longest wait of a put: median (minimum to maximum)";
-    report.printTables({ [title]: rows });
+    const rounds = options.number("rounds", 9);
+    await report.print(
+      await measureFailover(cleanup, { rounds, hasShards: true }),
+    );
   },
 };
+
+/** Kills the leader of a new cluster of each store in each round, and returns one table. */
+export async function measureFailover(
+  cleanup: Cleanup,
+  { rounds, hasShards }: { rounds: number; hasShards: boolean },
+): Promise<report.Tables> {
+  const series = (name: string, start: typeof etcd) => {
+    return { name, start, pausesMs: [] as number[] };
+  };
+  const base = series("etcd", etcd);
+  const sharded = series(
+    `dkv, ${SHARDS} shards`,
+    (inner) => dkv(inner, SHARDS),
+  );
+  const all = [
+    series("dkv", (inner) => dkv(inner, 0)),
+    ...hasShards ? [sharded] : [],
+    base,
+  ];
+  for (let round = 0; round < rounds; round++) {
+    for (const { name, start, pausesMs } of rotated(all, round)) {
+      await cleanup.within(async (inner) => {
+        const victim = await start(inner);
+        if (victim === null) return console.log(`${name} is not installed`);
+        pausesMs.push(await pauseMsOf(victim));
+        console.log(`${name}: puts waited ${pausesMs.at(-1)} ms`);
+      });
+    }
+  }
+  const rows = all.map(({ name, pausesMs }) => ({
+    "System": name,
+    "ms": report.spreadText(pausesMs),
+    "÷ etcd": report.spreadText(report.pairRatios(pausesMs, base.pausesMs)),
+  }));
+  return { "The longest wait of a put after `kill -9` of the leader": rows };
+}
 
 async function pauseMsOf(victim: Victim): Promise<number> {
   // The first part of a key determines its shard.

@@ -1,6 +1,10 @@
 /**
  * How cost grows with keys, nodes, value sizes and watchers, measured with the client library.
- * README.md explains the columns.
+ *
+ * - "memory" is the resident memory of the node that uses most, including uncollected garbage.
+ * - "file" is the size of the SQLite database, without the journal.
+ * - "restart" lasts until a stopped follower has applied everything that it had applied before.
+ * - "from snapshot" is the same for a follower whose data was deleted.
  *
  * @module
  */
@@ -9,7 +13,6 @@ import { closedLoop } from "../../cli/load.ts";
 import type { Client } from "../../client/client.ts";
 import { eventually, TestCluster } from "../../tests/harness/cluster.ts";
 import { usageOf } from "../../tests/harness/memory.ts";
-import { type Growth, GROWTH_CHARTS, growthCharts } from "./charts.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { connectTo, librarySystem } from "./dkv.ts";
 import type { Benchmark } from "./options.ts";
@@ -57,13 +60,11 @@ export const growth: Benchmark = {
   usage: `how cost grows (about 10 minutes)
   --parts A,B      what to vary: ${PARTS.map(({ name }) => name)} (all)
   --sizes A,B      numbers of keys (${SIZES})
-  --seconds S      duration of each measurement (2)
-  --out DIR        output directory (bench, or .tmp/bench for a partial run)`,
+  --seconds S      duration of each measurement (2)`,
   async run(options, outer) {
     const sizes = options.numbers("sizes", SIZES);
     const forMs = 1000 * options.number("seconds", 2);
-    const conditions = await report.describeConditions();
-    const tables: Growth["tables"] = {};
+    const tables: Record<string, report.Cells[]> = {};
     for (const { title, rows } of options.select("parts", PARTS)) {
       await outer.within(async (cleanup) => {
         for await (const row of rows({ cleanup, forMs, sizes })) {
@@ -72,18 +73,7 @@ export const growth: Benchmark = {
         }
       });
     }
-    report.printTables(tables);
-    const json = JSON.stringify({ conditions, tables });
-    const charts = await growthCharts({ conditions, tables });
-    await report.save(options.out, { "growth.json": json, ...charts });
-    const images = GROWTH_CHARTS.filter(({ file }) => file in charts)
-      .map(({ title, file }) => `![${title}](${file})`);
-    const paragraphs = [
-      conditions,
-      ...report.markdownTables(tables),
-      ...images,
-    ];
-    await report.saveSection(options.out, { name: "growth", paragraphs });
+    await report.print(tables);
   },
 };
 

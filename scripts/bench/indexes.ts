@@ -43,17 +43,15 @@ interface Users {
 interface Workload {
   readonly name: string;
   readonly inFlight: number;
-  /** The least ratio of dkv's rate with indexes to its rate without. */
-  readonly atLeast: number;
   /** `n` grows with each operation on the same records, across all rounds. */
   issue(users: Users, n: number): Promise<unknown>;
 }
 
 const WORKLOADS: readonly Workload[] = [
-  { name: "get 1", inFlight: 1, atLeast: 0.7, issue: getExisting },
-  { name: "get 64", inFlight: 64, atLeast: 0.7, issue: getExisting },
-  { name: "put 1", inFlight: 1, atLeast: 0.9, issue: overwrite },
-  { name: "put new 64", inFlight: 64, atLeast: 0.5, issue: insert },
+  { name: "get 1", inFlight: 1, issue: getExisting },
+  { name: "get 64", inFlight: 64, issue: getExisting },
+  { name: "put 1", inFlight: 1, issue: overwrite },
+  { name: "put new 64", inFlight: 64, issue: insert },
 ];
 
 interface Setting {
@@ -63,6 +61,9 @@ interface Setting {
   /** The number of records for the build. */
   readonly keys: number;
 }
+
+/** The title of the table that README.md shows. */
+const VIEWS_TITLE = "dkv, operations per second of a view";
 
 const PARTS = [
   { name: "views", measure: measureViews },
@@ -77,12 +78,12 @@ export const indexes: Benchmark = {
   --seconds S      duration of each measurement (0.5)
   --rounds N       number of rounds (9)
   --keys N         number of records for the build (1000000)
-  --out DIR        directory whose README.md gets the tables (scripts/bench)`,
+  --out DIR        directory whose README.md gets the table of views (scripts/bench)`,
   async run(options, cleanup) {
     const seconds = options.number("seconds", 0.5);
     const rounds = options.number("rounds", 9);
     const keys = options.number("keys", 1_000_000);
-    const tables = {};
+    const tables: Record<string, readonly report.Cells[]> = {};
     for (const { name, measure } of options.select("parts", PARTS)) {
       const measured = await cleanup.within((cleanup) =>
         measure({ cleanup, forMs: 1000 * seconds, rounds, keys })
@@ -90,10 +91,13 @@ export const indexes: Benchmark = {
       Object.assign(tables, measured);
       console.log(`${name} measured`);
     }
-    await report.publish(options.out, {
+    const conditions = await report.print(tables, [
+      `${rounds} rounds of ${seconds} s.`,
+    ]);
+    await report.saveSection(options.out, {
       name: "indexes",
-      notes: [`${rounds} rounds of ${seconds} s.`],
-      tables,
+      conditions,
+      tables: { [VIEWS_TITLE]: tables[VIEWS_TITLE] ?? [] },
     });
   },
 };
@@ -128,18 +132,18 @@ function rateOf(
 /** Runs each workload with and without indexes, in alternating rounds. */
 async function compareUsers(
   { indexed, plain }: Record<"indexed" | "plain", Users>,
-  { forMs, rounds, hasTargets }: Setting & { hasTargets: boolean },
+  { forMs, rounds }: Setting,
 ): Promise<report.Cells[]> {
   for (const users of [indexed, plain]) {
     const options = { inFlight: IN_FLIGHT_MAX, count: RECORDS };
     await closedLoop((n) => users.put(`${n}`, userOf(n)), options);
   }
   const rows = [];
-  for (const { name, inFlight, atLeast, issue } of WORKLOADS) {
+  for (const { name, inFlight, issue } of WORKLOADS) {
     const cells = await compared({
       "3 indexes": rateOf((n) => issue(indexed, n), { inFlight, forMs }),
       "no index": rateOf((n) => issue(plain, n), { inFlight, forMs }),
-    }, { rounds, atLeast: hasTargets ? atLeast : undefined });
+    }, rounds);
     rows.push({ Workload: name, ...cells });
   }
   return rows;
@@ -174,8 +178,8 @@ async function measureViews(setting: Setting): Promise<report.Tables> {
       put: (id, user) => plain.put(id, user),
       get: (n) => plain.get(`${n}`),
     },
-  }, { ...setting, hasTargets: true });
-  return { "dkv, operations per second of a view": rows };
+  }, setting);
+  return { [VIEWS_TITLE]: rows };
 }
 
 async function measurePostgres(setting: Setting): Promise<report.Tables> {
@@ -189,7 +193,7 @@ async function measurePostgres(setting: Setting): Promise<report.Tables> {
   const rows = await compareUsers({
     indexed: await createTable(postgres, "indexed"),
     plain: await createTable(postgres, "plain"),
-  }, { ...setting, hasTargets: false });
+  }, setting);
   const title = `${postgres.version} with a synchronous standby, the same work`;
   return { [title]: rows };
 }
@@ -254,7 +258,7 @@ async function measurePlainKeys(
       const cells = await compared({
         "1,000 indexes": rateOf((n) => issue(first, n), options),
         "no index": rateOf((n) => issue(second, n), options),
-      }, { rounds, atLeast: 0.97 });
+      }, rounds);
       rows.push({ Workload: `${name} ${inFlight}`, ...cells });
     }
   }
@@ -297,8 +301,6 @@ async function measureBuild(
       "p99, ms": load.p99Ms,
       "longest wait, ms": load.maxMs,
       elections,
-      target: "no election",
-      met: elections === 0 ? "yes" : "NO",
     }],
   };
 }

@@ -27,7 +27,7 @@ interface Scene {
   readonly forMs: number;
 }
 
-interface Measurement extends report.Bounds {
+interface Measurement {
   readonly name: string;
   /** A long one runs in a third of the rounds. */
   readonly isLong?: true;
@@ -38,13 +38,11 @@ const rate = (
   inFlight: number,
   issue: (scene: Scene) => Promise<unknown>,
 ): Omit<Measurement, "name"> => ({
-  atLeast: 1,
   measure: async (scene) =>
     (await warmLoop(() => issue(scene), { inFlight, forMs: scene.forMs }))
       .perSecond,
 });
 
-/** The targets are relative to release 0.1.0. */
 const MEASUREMENTS: readonly Measurement[] = [
   { name: "gets/s", ...rate(256, ({ kv, randomKey }) => kv.get(randomKey())) },
   {
@@ -57,7 +55,6 @@ const MEASUREMENTS: readonly Measurement[] = [
   {
     name: "memory, MiB",
     isLong: true,
-    atMost: 0.6,
     async measure({ cluster }) {
       const pids = cluster.ids.map((id) => cluster.node(id).pid);
       return (await memoryOf(...pids) ?? NaN) / 2 ** 20;
@@ -66,7 +63,6 @@ const MEASUREMENTS: readonly Measurement[] = [
   ...[false, true].map((isWiped): Measurement => ({
     name: isWiped ? "catch-up by snapshot, s" : "restart, s",
     isLong: true,
-    atMost: isWiped ? 0.5 : 0.33,
     measure: async ({ cluster }) => await restart(cluster, { isWiped }) / 1000,
   })),
   // Last, because the faster checkout then has more history.
@@ -76,9 +72,7 @@ const MEASUREMENTS: readonly Measurement[] = [
   },
 ];
 
-/** The targets are relative to keys without a TTL. */
-const TTL_MEASUREMENTS = MEASUREMENTS.filter(({ isLong }) => isLong)
-  .map((one): Measurement => ({ ...one, atMost: 1.2 }));
+const TTL_MEASUREMENTS = MEASUREMENTS.filter(({ isLong }) => isLong);
 
 export const large: Benchmark = {
   usage: `two checkouts with far more data than their caches (about 12 minutes)
@@ -86,8 +80,7 @@ export const large: Benchmark = {
   --ttl            this checkout's keys have a TTL; measures memory and restarts only
   --keys N         number of keys (2000000)
   --seconds S      duration of each measurement of a rate (1.25)
-  --rounds N       number of rounds; a third of them for restarts (9)
-  --out DIR        directory whose README.md gets the table (.tmp/bench)`,
+  --rounds N       number of rounds; a third of them for restarts (9)`,
   async run(options, cleanup) {
     const keys = options.number("keys", 2_000_000);
     const forMs = 1000 * options.number("seconds", 1.25);
@@ -113,7 +106,7 @@ export const large: Benchmark = {
       scenes.push({ cluster, kv, randomKey, forMs });
     }
     const rows = [];
-    for (const { name, isLong, measure, ...bounds } of measurements) {
+    for (const { name, isLong, measure } of measurements) {
       const values: [number[], number[]] = [[], []];
       for (let round = 0; round < (isLong ? rounds / 3 : rounds); round++) {
         for (const at of rotated([0, 1] as const, round)) {
@@ -127,17 +120,14 @@ export const large: Benchmark = {
         "this checkout": report.median(values[0]),
         "the other": report.median(values[1]),
         "ratio": report.spreadText(ratios),
-        ...report.targetCells(ratios, bounds),
       });
     }
     const versions = [];
     for (const { cluster } of scenes) {
       versions.push(`dkv ${(await cluster.status("node1")).version}`);
     }
-    await report.publish(options.text("out") ?? ".tmp/bench", {
-      name: hasTtl ? "ttl" : "large",
-      notes: [`${versions.join(" against ")}, ${rounds} rounds.`],
-      tables: { [`${keys} keys with 100-byte values`]: rows },
-    });
+    await report.print({ [`${keys} keys with 100-byte values`]: rows }, [
+      `${versions.join(" against ")}, ${rounds} rounds.`,
+    ]);
   },
 };

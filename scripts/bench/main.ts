@@ -8,7 +8,6 @@ import { DkvError } from "../../base/errors.ts";
 import { subcommandOf } from "../task_arguments.ts";
 import { api } from "./api.ts";
 import { backup } from "./backup.ts";
-import { charts } from "./charts.ts";
 import { withCleanup } from "./cleanup.ts";
 import { compare, tls } from "./compare.ts";
 import { compaction } from "./compaction.ts";
@@ -21,11 +20,13 @@ import { BadOption, Options } from "./options.ts";
 import { queue } from "./queue.ts";
 import { shards } from "./shards.ts";
 import { stall } from "./stall.ts";
+import { summary } from "./summary.ts";
 import { thresholds } from "./thresholds.ts";
 import { transaction } from "./transaction.ts";
 
 const BENCHMARKS = new Map(
   Object.entries({
+    summary,
     compare,
     api,
     growth,
@@ -41,7 +42,6 @@ const BENCHMARKS = new Map(
     queue,
     transaction,
     indexes,
-    charts,
   }),
 );
 const USAGE = [

@@ -31,16 +31,7 @@ const RANGES = {
 } as const;
 
 /** With these options, a run doesn't measure everything. */
-const PARTIAL = [
-  "quick",
-  "headline",
-  "only",
-  "against",
-  "workloads",
-  "sizes",
-  "parts",
-  "slow",
-];
+const PARTIAL = ["quick", "only", "parts"];
 
 /**
  * The options that a user has given. The constructor and all methods throw {@linkcode BadOption}.
@@ -102,8 +93,8 @@ export class Options {
   }
 
   /**
-   * The output directory, relative to the checkout. Only a complete run replaces the published
-   * results.
+   * The directory whose README.md gets the tables, relative to the checkout. By default, only a
+   * complete run replaces the published tables.
    */
   get out(): string {
     const isPartial = PARTIAL.some((name) => this.#given[name]);

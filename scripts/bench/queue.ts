@@ -52,23 +52,23 @@ type Measure = () => Promise<number>;
 const ALONE = { jobs: 200, senders: 1, listeners: 1, concurrency: 1 };
 const MANY = { jobs: 6000, senders: 64, listeners: 8, concurrency: 16 };
 
-/** Each load has the least ratio to BullMQ's rate that is expected. */
-const LOADS: Readonly<Record<string, Load & report.Bounds>> = {
-  "1 sender, 1 handler": { ...ALONE, atLeast: 0.8 },
+/** The title of the table that README.md shows. */
+const RATES_TITLE = "Jobs per second";
+
+const LOADS: Readonly<Record<string, Load>> = {
+  "1 sender, 1 handler": ALONE,
   "64 senders, 1 handler with prefetch": {
     ...ALONE,
     jobs: 1500,
     senders: 64,
     prefetch: 128,
-    atLeast: 2,
   },
   "64 senders, 64 handlers": {
     ...MANY,
     listeners: 1,
     concurrency: 64,
-    atLeast: 2.5,
   },
-  "64 senders, 8 listeners of 16": { ...MANY, atLeast: 2.5 },
+  "64 senders, 8 listeners of 16": MANY,
 };
 
 const openDkv =
@@ -189,7 +189,7 @@ async function fill(kv: Client, jobs: number): Promise<void> {
 /** Measures both in turns, after a round to warm up. Returns the cells of a row. */
 export async function compared(
   measures: Readonly<Record<string, Measure>>,
-  { rounds, ...bounds }: report.Bounds & { rounds: number },
+  rounds: number,
 ): Promise<report.Cells> {
   const sides = Object.entries(measures).map(([name, measure]) => (
     { name, measure, figures: [] as number[] }
@@ -206,7 +206,6 @@ export async function compared(
       sides.map(({ name, figures }) => [name, report.median(figures)]),
     ),
     ratio: report.spreadText(ratios),
-    ...report.targetCells(ratios, bounds),
   };
 }
 
@@ -221,12 +220,12 @@ async function againstBullMq(
   valkeyAddress: string,
 ): Promise<report.Tables> {
   const rates = [];
-  for (const [name, { atLeast, ...full }] of Object.entries(LOADS)) {
+  for (const [name, full] of Object.entries(LOADS)) {
     const load = { ...full, jobs: full.jobs / divisor };
     const cells = await compared({
       dkv: () => jobsPerSecond(openDkv(cluster.addresses), load),
       BullMQ: () => jobsPerSecond(openBullMq(valkeyAddress), load),
-    }, { rounds, atLeast });
+    }, rounds);
     rates.push({ Load: name, ...cells });
   }
   const load = { ...ALONE, jobs: 1000 / divisor, senders: 8, listeners: 20 };
@@ -237,9 +236,9 @@ async function againstBullMq(
         servers: [valkeyAddress],
         load,
       }),
-  }, { rounds: 1, atMost: 1 });
+  }, 1);
   return {
-    "Jobs per second": rates,
+    [RATES_TITLE]: rates,
     "Bytes per job": [{ Load: "8 senders, 20 listeners of 1", ...traffic }],
   };
 }
@@ -248,12 +247,11 @@ async function underStrain(
   { cluster, rounds, divisor }: Setting,
 ): Promise<report.Tables> {
   const load = { ...MANY, jobs: MANY.jobs / divisor };
-  const bounds = { rounds, atLeast: 0.8 };
   const rateIn = (database: string, listeners = load.listeners) => () =>
     jobsPerSecond(openDkv(cluster.addresses, database), { ...load, listeners });
   const crowd = await compared(
     { with: rateIn("default", 100), without: rateIn("default") },
-    bounds,
+    rounds,
   );
   await using admin = await connectTo(cluster);
   for (const name of ["full", "empty"]) await admin.databases.create(name);
@@ -262,7 +260,7 @@ async function underStrain(
   await fill(full, jobs);
   const backlog = await compared(
     { with: rateIn("full"), without: rateIn("empty") },
-    bounds,
+    rounds,
   );
   return {
     "Jobs per second of dkv, with 64 senders and 8 listeners of 16": [
@@ -311,7 +309,6 @@ async function afterManyJobs(
         ) => [`after ${report.numberText(total)} jobs`, sizes[at]!]),
       ),
       ratio,
-      ...report.targetCells([ratio], { atMost: 1.1 }),
     };
   });
   return { "Resident memory in MiB": rows };
@@ -323,36 +320,33 @@ export const queue: Benchmark = {
   --rounds N       number of rounds, after one to warm up (9)
   --memory         instead, the memory of the nodes after 100,000 and a million jobs
   --quick          with few jobs, only to see that it works
-  --out DIR        directory whose README.md gets the tables (.tmp/bench)`,
+  --out DIR        directory whose README.md gets the table of rates (scripts/bench)`,
   async run(options, cleanup) {
-    const out = options.text("out") ?? ".tmp/bench";
     const setting = {
       cluster: await cleanup.own(() => TestCluster.start()),
       rounds: options.number("rounds", 9),
       divisor: options.flag("quick") ? QUICK_DIVISOR : 1,
     };
     if (options.flag("memory")) {
-      const tables = await afterManyJobs(setting);
-      return await report.publish(out, {
-        name: "queue memory",
-        notes: [],
-        tables,
-      });
+      await report.print(await afterManyJobs(setting));
+      return;
     }
     const valkey = await cleanup.own(async () => {
       const deployed = await deployValkey();
       if (deployed !== null) return deployed;
       throw new BadOption("This benchmark needs valkey-server");
     });
-    await report.publish(out, {
+    const tables = {
+      ...await againstBullMq(setting, `127.0.0.1:${valkey.port}`),
+      ...await underStrain(setting),
+    };
+    const conditions = await report.print(tables, [
+      `${BULLMQ.slice(4)} on ${valkey.version}, ${setting.rounds} rounds.`,
+    ]);
+    await report.saveSection(options.out, {
       name: "queue",
-      notes: [
-        `${BULLMQ.slice(4)} on ${valkey.version}, ${setting.rounds} rounds.`,
-      ],
-      tables: {
-        ...await againstBullMq(setting, `127.0.0.1:${valkey.port}`),
-        ...await underStrain(setting),
-      },
+      conditions,
+      tables: { [RATES_TITLE]: tables[RATES_TITLE]! },
     });
   },
 };

@@ -1,6 +1,6 @@
 /**
  * What the reports of all benchmarks share: statistics, tables, the description of the machine, and
- * files.
+ * the generated sections of README.md.
  *
  * @module
  */
@@ -53,21 +53,6 @@ export function spreadText(values: readonly number[]): string {
   return numberText(median(values)) + range;
 }
 
-/** Bounds on the median of a ratio. */
-export interface Bounds {
-  readonly atLeast?: number | undefined;
-  readonly atMost?: number;
-}
-
-/** The cells that compare the ratios of all rounds with their target. */
-export function targetCells(ratios: number[], { atLeast, atMost }: Bounds) {
-  if (!atLeast && !atMost) return { target: "-", met: "-" };
-  const ratio = median(ratios);
-  const isMet = ratio >= (atLeast ?? 0) && ratio <= (atMost ?? Infinity);
-  const target = atLeast ? `at least ${atLeast}` : `at most ${atMost}`;
-  return { target, met: isMet ? "yes" : "NO" };
-}
-
 export function printTables(tables: Tables): void {
   for (const { title, headings, rows } of textsOf(tables)) {
     console.log(
@@ -76,7 +61,7 @@ export function printTables(tables: Tables): void {
   }
 }
 
-export function markdownTables(tables: Tables): string[] {
+function markdownTables(tables: Tables): string[] {
   return textsOf(tables).map(({ title, headings, rows }) => {
     const rule = headings.map((_, at) => at === 0 ? "---" : "---:");
     const lines = [headings, rule, ...rows].map((row) => row.join(" | "));
@@ -116,47 +101,37 @@ export async function describeConditions(): Promise<string> {
     `(p99 ${numberText(p99Ms)} ms).`;
 }
 
-/** Writes and formats files, given as text by name. `out` is relative to the checkout. */
-export async function save(out: string, files: Record<string, string>) {
-  await Deno.mkdir(`${ROOT}${out}`, { recursive: true });
-  for (const [name, text] of Object.entries(files)) {
-    await Deno.writeTextFile(`${ROOT}${out}/${name}`, text);
-    await outcomeOf(["fmt", "--quiet", `${out}/${name}`]);
-    console.log(`written: ${out}/${name}`);
-  }
-}
-
-/** Prints tables with the conditions of the run, and saves them as a section of README.md. */
-export async function publish(
-  out: string,
-  { name, notes, tables }: {
-    name: string;
-    notes: readonly string[];
-    tables: Tables;
-  },
-): Promise<void> {
-  const text = [await describeConditions(), ...notes].join(" ");
-  console.log(text);
+/** Prints tables below the date, the machine and the `notes`, and returns that first line. */
+export async function print(
+  tables: Tables,
+  notes: readonly string[] = [],
+): Promise<string> {
+  const conditions = [await describeConditions(), ...notes].join(" ");
+  console.log(conditions);
   printTables(tables);
-  await saveSection(out, {
-    name,
-    paragraphs: [text, ...markdownTables(tables)],
-  });
+  return conditions;
 }
 
 /**
- * Replaces the text between `<!-- name -->` and `<!-- end of name -->`, if `out` has such a
- * README.md.
+ * Writes tables and the conditions of their run into README.md, between `<!-- name -->` and
+ * `<!-- end of name -->`. `out` is the directory of that file, relative to the checkout. Does
+ * nothing if the directory has no README.md.
  */
 export async function saveSection(
   out: string,
-  { name, paragraphs }: { name: string; paragraphs: readonly string[] },
+  { name, conditions, tables }: {
+    name: string;
+    conditions: string;
+    tables: Tables;
+  },
 ): Promise<void> {
-  const path = `${ROOT}${out}/README.md`;
-  if (!existsSync(path)) return;
-  const text = (await Deno.readTextFile(path)).replace(
+  const page = `${out}/README.md`;
+  if (!existsSync(ROOT + page)) return;
+  const text = (await Deno.readTextFile(ROOT + page)).replace(
     new RegExp(`(?<=<!-- ${name} -->).*(?=<!-- end of ${name} -->)`, "s"),
-    () => ["", ...paragraphs, ""].join("\n\n"),
+    () => ["", ...markdownTables(tables), conditions, ""].join("\n\n"),
   );
-  await save(out, { "README.md": text });
+  await Deno.writeTextFile(ROOT + page, text);
+  await outcomeOf(["fmt", "--quiet", page]);
+  console.log(`written: ${page}`);
 }

@@ -1,31 +1,21 @@
 /**
- * The results of a comparison, as in `results.json`, their tables, and the targets that dkv should
- * meet.
+ * The results of a comparison, and their tables.
  *
  * @module
  */
 
 import type { Sample } from "../../cli/load.ts";
 import {
-  type Bounds,
   median,
   numberText,
   pairRatios,
   spreadText,
   type Tables,
-  targetCells,
 } from "./report.ts";
 import { type SystemName, TITLES } from "./system.ts";
 
-/** Each metric with its name in tables. */
-const METRICS = {
-  perSecond: "rate",
-  p50Ms: "p50",
-  p99Ms: "p99",
-  maxMs: "max",
-  cpuUs: "CPU",
-};
-export type Metric = keyof typeof METRICS;
+const METRICS = ["perSecond", "p50Ms", "p99Ms", "maxMs", "cpuUs"] as const;
+type Metric = typeof METRICS[number];
 
 /**
  * The results of one system in one workload: for each metric a number per round, null if it failed.
@@ -41,7 +31,6 @@ export interface Row extends Partial<Record<Metric, (number | null)[]>> {
   error?: string;
 }
 
-/** The contents of `results.json`. */
 export interface Results {
   /** Sentences about the machine, the options and the systems. */
   readonly conditions: string[];
@@ -58,50 +47,15 @@ interface Ratio {
   readonly metric?: Metric;
 }
 
-/** The workloads in which dkv is compared with another checkout. */
-export const CHECKOUT_WORKLOADS = [1, 64, 256].flatMap((
-  inFlight,
-) => [`put ${inFlight}`, `get ${inFlight}`]);
-
-/** The ratios that `--headline` measures. */
-export const HEADLINES: readonly (Ratio & Bounds)[] = [
-  { workload: "cached get 256", other: "valkey", atLeast: 10 },
-  { workload: "cached zipf 95/5 256", other: "valkey", atLeast: 1 },
-  { workload: "update 64", other: "valkey", atLeast: 2 },
-  { workload: "update from 4 clients 64", other: "valkey", atLeast: 0.5 },
-  { workload: "zipf 95/5 256", other: "valkey", atLeast: 0.5 },
-  { workload: "zipf 95/5 256", other: "valkey", metric: "p99Ms", atMost: 1.3 },
-  { workload: "get 1", other: "valkey", atLeast: 0.3 },
-  { workload: "get 256", other: "valkey", atLeast: 0.9 },
-  { workload: "put 64", other: "valkey-wait", atLeast: 0.9 },
-  { workload: "h2load put 1", system: "dkv-etcd", atLeast: 1 },
-  { workload: "h2load get 1", system: "dkv-etcd", atLeast: 1 },
-  { workload: "h2load put 256", system: "dkv-etcd", atLeast: 2.5 },
-];
-
-const TARGETS: readonly (Ratio & Bounds)[] = [
-  ...HEADLINES,
-  { workload: "put 64", atLeast: 6 },
-  { workload: "put 256", atLeast: 8 },
-  { workload: "put 1024", atLeast: 10 },
-  { workload: "put 64", other: "etcd-txn", atLeast: 1.5 },
-  { workload: "put 256", other: "etcd-txn", atLeast: 1.5 },
-  { workload: "put 1024", other: "etcd-txn", atLeast: 1.5 },
-  { workload: "put 1", metric: "p50Ms", atMost: 0.9 },
-  { workload: "put 256", metric: "p99Ms", atMost: 1 },
-  { workload: "get 256", atLeast: 8 },
-  { workload: "put 64", system: "dkv-unary", atLeast: 1 },
-  { workload: "put 256", system: "dkv-unary", atLeast: 1 },
-  { workload: "get 64", system: "dkv-unary", atLeast: 1 },
-  { workload: "get 256", system: "dkv-unary", atLeast: 1 },
-  { workload: "put 256", other: "valkey", atLeast: 0.5 },
-  { workload: "put 256", system: "dkv-tls", other: "dkv" },
-  { workload: "put 256", system: "dkv-user", other: "dkv-tls" },
-  ...CHECKOUT_WORKLOADS.flatMap((workload): (Ratio & Bounds)[] => [
-    { workload, other: "other", atLeast: 0.97 },
-    { workload, system: "dkv-etcd", other: "other-etcd", atLeast: 0.97 },
-    { workload, system: "dkv-shards", other: "other-shards", atLeast: 0.97 },
-  ]),
+/** Systems that differ in one thing only, such as TLS or the checkout, and so are compared. */
+const PAIRS: readonly (readonly [SystemName, SystemName])[] = [
+  ["dkv-unary", "etcd"],
+  ["dkv-etcd", "etcd"],
+  ["dkv-tls", "dkv"],
+  ["dkv-user", "dkv-tls"],
+  ["dkv", "other"],
+  ["dkv-etcd", "other-etcd"],
+  ["dkv-shards", "other-shards"],
 ];
 
 /** Adds the next round of a row: a sample, or the text of an error. */
@@ -113,7 +67,7 @@ export function addRound(
   if (row === key) rows.push(row);
   const hasFailed = typeof outcome === "string";
   if (hasFailed) row.error = outcome;
-  for (const metric of Object.keys(METRICS) as Metric[]) {
+  for (const metric of METRICS) {
     // Four digits are more than the accuracy of any measurement.
     const value = hasFailed ? null : Number(outcome[metric]?.toPrecision(4));
     (row[metric] ??= []).push(value);
@@ -130,6 +84,14 @@ export function ratiosOf(rows: readonly Row[], ratio: Ratio): number[] {
   const { workload, other = "etcd", metric = "perSecond" } = ratio;
   const theirs = rowOf(rows, { workload, system: other });
   return pairRatios(rowOf(rows, ratio)?.[metric], theirs?.[metric]);
+}
+
+/** The ratio of the two rates that were measured before any warm-up; NaN if either is missing. */
+export function coldRatioOf(rows: readonly Row[], ratio: Ratio): number {
+  const { workload, other = "etcd" } = ratio;
+  const theirs = rowOf(rows, { workload, system: other });
+  return (rowOf(rows, ratio)?.cold?.perSecond ?? NaN) /
+    (theirs?.cold?.perSecond ?? NaN);
 }
 
 export function tablesOf(rows: readonly Row[]): Tables {
@@ -158,26 +120,28 @@ export function tablesOf(rows: readonly Row[]): Tables {
     ),
     [`Throughput ${divided}`]: ratios(unpaced, "perSecond"),
     [`p99 latency ${divided}`]: ratios(rows, "p99Ms"),
-    "Targets": TARGETS.flatMap((target) => {
-      const { system = "dkv", other = "etcd", metric = "perSecond" } = target;
-      const ratios = ratiosOf(rows, target);
-      const coldOf = (system: SystemName) =>
-        rowOf(rows, { ...target, system })?.cold?.[metric] ?? NaN;
-      const pair = `${TITLES[system]} / ${TITLES[other]}`;
-      return ratios.length === 0 ? [] : [{
-        Ratio: `${target.workload}, ${METRICS[metric]}: ${pair}`,
-        measured: spreadText(ratios),
-        cold: coldOf(system) / coldOf(other),
-        ...targetCells(ratios, target),
-      }];
-    }),
+    "Throughput of one system divided by another's": PAIRS.flatMap((
+      [system, other],
+    ) =>
+      unpaced.filter((row) => row.system === system).flatMap(({ workload }) => {
+        const ratios = ratiosOf(rows, { workload, system, other });
+        return ratios.length === 0 ? [] : [{
+          Ratio: `${workload}: ${TITLES[system]} / ${TITLES[other]}`,
+          warm: spreadText(ratios),
+          cold: coldRatioOf(rows, { workload, system, other }),
+        }];
+      })
+    ),
     "Failed rounds": rows.flatMap(({ workload, system, error }) =>
       error === undefined ? [] : [{ Workload: workload, system, error }]
     ),
   };
 }
 
-function rowOf(rows: readonly Row[], { workload, system = "dkv" }: Ratio) {
+export function rowOf(
+  rows: readonly Row[],
+  { workload, system = "dkv" }: Ratio,
+) {
   return rows.find((row) => row.workload === workload && row.system === system);
 }
 

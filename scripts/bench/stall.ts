@@ -87,7 +87,6 @@ function cellsOf(own: Series, all: readonly Series[]): report.Cells {
     "p99 ms": report.median(of("p99Ms")),
     "max ms": report.spreadText(of("maxMs")),
     "max / etcd or idle": report.spreadText(ratios),
-    ...report.targetCells(ratios, other ? { atMost: own.idle ? 4 : 3 } : {}),
   };
 }
 
@@ -192,7 +191,6 @@ async function memory(options: Options, cleanup: Cleanup): Promise<Series[]> {
       "System": system,
       "added MB": addedBytes / 1e6,
       "added / etcd": report.spreadText(ratios),
-      ...report.targetCells(ratios, ratios.length > 0 ? { atMost: 0.25 } : {}),
     };
   });
   report.printTables({ [`Peak resident memory of the leader, ${work}`]: rows });

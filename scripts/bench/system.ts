@@ -8,7 +8,7 @@
 import { outcomeOf } from "../../tests/harness/outcome.ts";
 import { missingProgram, type Program } from "../../tests/harness/programs.ts";
 
-/** Each store with each way to call it, and its name in tables and charts, in their order. */
+/** Each store with each way to call it, and its name in tables, in their order. */
 export const TITLES = {
   "dkv": "dkv, client library",
   "dkv-unary": "dkv, unary calls",
@@ -48,7 +48,7 @@ export interface System {
   prepare?(): Promise<unknown>;
   /** Costs little more than a call, so it shows the speed of the machine and of grpc-js. */
   status?(): Promise<unknown>;
-  /** README.md describes when each system acknowledges a put. */
+  /** Resolves when a majority has the value on disk. For Valkey, see `valkey.ts`. */
   put(key: string, value: Uint8Array): Promise<unknown>;
   /** Linearizable, except in Valkey. */
   get?(key: string): Promise<unknown>;

@@ -31,8 +31,7 @@ const asLoop: Step = async (kv, key) => {
 export const transaction: Benchmark = {
   usage: `kv.transaction next to a loop of get and atomic (about a minute)
   --seconds S      duration of each measurement (1)
-  --rounds N       number of rounds (9)
-  --out DIR        directory whose README.md gets the table (scripts/bench)`,
+  --rounds N       number of rounds (9)`,
   async run(options, cleanup) {
     const seconds = options.number("seconds", 1);
     const rounds = options.number("rounds", 9);
@@ -51,13 +50,11 @@ export const transaction: Benchmark = {
         return 1000 * count / (performance.now() - startMs);
       };
       const sides = { transaction: rateOf(asFunction), loop: rateOf(asLoop) };
-      const cells = await compared(sides, { rounds, atLeast: 0.9 });
+      const cells = await compared(sides, rounds);
       rows.push({ "in flight": `${callers}`, ...cells });
     }
-    await report.publish(options.out, {
-      name: "transaction",
-      notes: [`${rounds} rounds of ${seconds} s.`],
-      tables: { "Transactions per second": rows },
-    });
+    await report.print({ "Transactions per second": rows }, [
+      `${rounds} rounds of ${seconds} s.`,
+    ]);
   },
 };

@@ -1,6 +1,6 @@
 /**
  * The workloads: which operations run on which keys, with which value sizes, and how many are in
- * flight. README.md describes them.
+ * flight.
  *
  * @module
  */
@@ -78,6 +78,7 @@ const staleGets: Operation = (system, { keys }) => (n) =>
 
 const statuses: Operation = (system) => () => system.status();
 
+/** 95% gets and 5% puts. A few keys get most of them, by Zipf's distribution as in YCSB. */
 const mixed: Operation = (system, { keys, seed }) => {
   const random = randomOf(seed);
   const nextRank = zipfOf(keys, random);
@@ -87,6 +88,7 @@ const mixed: Operation = (system, { keys, seed }) => {
   };
 };
 
+/** Reads one of a few keys and replaces its value. Only successful updates are counted. */
 const updates = (clients: number): Operation => (system, { seed }) => {
   const random = randomOf(seed);
   return (n) => {
@@ -127,6 +129,7 @@ export const WORKLOADS: readonly Workload[] = [
   throughH2load("put", 1),
   throughH2load("put", 256),
   throughH2load("get", 1),
+  throughH2load("get", 256),
   closed("list 100 keys", { run: lists, needs: "list" })(16),
   ...[1, 10, 100].map(watches),
   openPuts("1000/s", () => 1000),
@@ -275,6 +278,7 @@ function throughH2load(name: "put" | "get", inFlight: number): Workload {
   };
 }
 
+/** Puts that are due at the rate from `rateOf`, regardless of earlier responses. */
 function openPuts(
   name: string,
   rateOf: (put: Issue, forMs: number) => Promise<number> | number,

@@ -3,14 +3,7 @@
  * behind.
  */
 
-import {
-  assert,
-  assertEquals,
-  assertMatch,
-  assertStringIncludes,
-} from "@std/assert";
-import { GROWTH_CHARTS } from "../../scripts/bench/charts.ts";
-import type { Results } from "../../scripts/bench/results.ts";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { WORKLOADS } from "../../scripts/bench/workloads.ts";
 import { ClusterTask } from "../harness/cluster_task.ts";
 import { usageOf } from "../harness/memory.ts";
@@ -18,22 +11,6 @@ import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 import { programTest } from "../harness/programs.ts";
 import { existsSync } from "node:fs";
-
-needs(
-  CLUSTER_NEEDS,
-  "bench: the charts of the saved results have no gaps",
-  async () => {
-    await using dir = await tempDir();
-    await succeeds("charts", "--out", dir.path.slice(ROOT.length));
-    const read = (file: string) => Deno.readTextFileSync(`${dir.path}/${file}`);
-    assertStringIncludes(read("chart.svg"), "× etcd");
-    for (
-      const file of ["chart.svg", ...GROWTH_CHARTS.map(({ file }) => file)]
-    ) {
-      assertEquals(read(file).match(/NaN|undefined|Infinity/g), null, file);
-    }
-  },
-);
 
 needs(
   ["read"],
@@ -51,7 +28,7 @@ needs(
       own.specifiers[name] !== bench.specifiers[name]
     );
     const names = more.map((name) => name.split(/[:@]/)[1]);
-    assertEquals(names, ["bullmq", "ioredis", "pg", "vega-lite", "vega"]);
+    assertEquals(names, ["bullmq", "ioredis", "pg"]);
     for (const name of Object.keys(own.npm)) {
       assertEquals(bench.npm[name]?.integrity, own.npm[name]?.integrity, name);
     }
@@ -61,16 +38,10 @@ needs(
 const SHORT = ["--only=dkv", "--seconds=0.1", "--keys=1024"];
 
 needs(CLUSTER_NEEDS, "bench: a run measures every workload", async () => {
-  await using dir = await tempDir();
-  const read = (file: string) => Deno.readTextFileSync(`${dir.path}/${file}`);
-  const readme = "a\n<!-- results -->\nstale\n<!-- end of results -->\nb\n";
-  Deno.writeTextFileSync(`${dir.path}/README.md`, readme);
-  await succeeds(...SHORT, "--rounds=1", "--out", dir.path.slice(ROOT.length));
-  assertMatch(read("README.md"), /^a\n(?!.*stale).*\| put 64 \|.*-->\nb\n$/s);
-  const { rows }: Results = JSON.parse(read("results.json"));
-  assertEquals(rows.filter(({ error }) => error !== undefined), []);
+  const output = await succeeds(...SHORT, "--rounds=1");
+  const measured = output.matchAll(/^1\/1 (.+), dkv: \d+\/s/gm);
   assertEquals(
-    new Set(rows.map(({ workload }) => workload)),
+    new Set(Array.from(measured, ([, workload]) => workload)),
     // Only the systems with unary calls have a status, or etcd's API.
     new Set(
       WORKLOADS.filter(({ needs }) =>
@@ -81,7 +52,7 @@ needs(CLUSTER_NEEDS, "bench: a run measures every workload", async () => {
 });
 
 needs(CLUSTER_NEEDS, "bench: an interrupted run cleans up", async () => {
-  await using run = bench(...SHORT, "--rounds=100", "--out=.tmp/never");
+  await using run = bench(...SHORT, "--rounds=100");
   const nodes = await nodesOf(run);
   run.kill("SIGINT");
   assertEquals(await run.code(), 130, run.output);
@@ -89,38 +60,57 @@ needs(CLUSTER_NEEDS, "bench: an interrupted run cleans up", async () => {
     assertEquals(await usageOf([Number(pid)]), []);
     assert(!existsSync(dir), dir);
   }
-  assert(!existsSync(`${ROOT}.tmp/never`));
 });
 
 for (
   const [line, expected] of Object.entries({
     "stall --parts=reads --megabytes=1": /(once +dkv( +[\d.,]+){6}[^]*){3}/,
     "compaction --keys=1024 --seconds=0.2":
-      /(( +[\d.,]+){3} +at (least|most)[^]*){2}/,
+      /operations\/s( +[\d.,]+){3}\s+longest wait, ms( +[\d.,]+){3}/,
     "shards --parts=rate --seconds=0.2":
       /256 in flight.*\n +perSecond: [1-9].*\n +syncsPerSecond: [1-9]/,
   })
 ) {
   needs(CLUSTER_NEEDS, `bench: ${line}`, async () => {
-    await using dir = await tempDir();
-    const out = line.startsWith("compaction")
-      ? ["--out", dir.path.slice(ROOT.length)]
-      : [];
     assertMatch(
-      await succeeds(...line.split(" "), "--rounds=1", ...out),
+      await succeeds(...line.split(" "), "--rounds=1"),
       expected,
     );
   });
 }
 
-programTest(["etcd", "h2load"], "bench: api writes its table", async () => {
-  await using dir = await tempDir();
-  const readme = `${dir.path}/README.md`;
-  await Deno.writeTextFile(readme, "<!-- api -->\n<!-- end of api -->\n");
+programTest(["etcd", "h2load"], "bench: api prints its table", async () => {
   const short = ["--seconds=0.1", "--rounds=1", "--workloads=put 1,get 64"];
-  await succeeds("api", ...short, "--out", dir.path.slice(ROOT.length));
-  assertMatch(await Deno.readTextFile(readme), /\| put 1 \|[^]*\| get 64 \|/);
+  assertMatch(
+    await succeeds("api", ...short),
+    /put 1( +[\d.,]+){3}[^]*get 64( +[\d.,]+){3}/,
+  );
 });
+
+programTest(
+  ["etcd", "h2load"],
+  "bench: summary rewrites its tables",
+  async () => {
+    await using dir = await tempDir();
+    const readme = `${dir.path}/README.md`;
+    await Deno.writeTextFile(
+      readme,
+      "a\n<!-- summary -->\nstale\n<!-- end of summary -->\nb\n",
+    );
+    const short = [
+      "--seconds=0.02",
+      "--rounds=1",
+      "--keys=1024",
+      "--only=dkv,dkv-etcd,etcd",
+    ];
+    await succeeds("summary", ...short, "--out", dir.path.slice(ROOT.length));
+    const page = await Deno.readTextFile(readme);
+    assertMatch(page, /^a\n(?!.*stale).*-->\nb\n$/s);
+    // The rate, the warm ratio and the cold ratio, for each of the two APIs.
+    assertEquals(page.match(/^\| get 1 +(\| +[\d.,]+ ){3}/gm)?.length, 2, page);
+    assertMatch(page, /^\| etcd +\| +[\d,]+ /m);
+  },
+);
 
 /** Returns the output. */
 async function succeeds(...args: string[]): Promise<string> {
