@@ -31,7 +31,7 @@ const RANGES = {
 } as const;
 
 /** With these options, a run doesn't measure everything. */
-const PARTIAL = ["quick", "only", "parts"];
+const PARTIAL = ["quick", "only", "workloads", "parts"];
 
 /**
  * The options that a user has given. The constructor and all methods throw {@linkcode BadOption}.

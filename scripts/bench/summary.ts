@@ -57,6 +57,7 @@ export const summary: Benchmark = {
   --rounds N       number of rounds (5)
   --keys N         number of keys (100000)
   --only A,B       only these systems, such as dkv,dkv-etcd,etcd
+  --workloads A,B  only these workloads, such as "get 1,h2load get 1"
   --quick          one short round with fewer keys, under 2 minutes
   --out DIR        directory whose README.md gets the tables (scripts/bench)`,
   async run(options, cleanup) {

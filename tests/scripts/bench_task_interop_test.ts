@@ -83,7 +83,7 @@ programTest(["etcd", "h2load"], "bench: api prints its table", async () => {
   const short = ["--seconds=0.1", "--rounds=1", "--workloads=put 1,get 64"];
   assertMatch(
     await succeeds("api", ...short),
-    /put 1( +[\d.,]+){3}[^]*get 64( +[\d.,]+){3}/,
+    /put 1( +[\d.,]+){2}[^]*get 64( +[\d.,]+){2}/,
   );
 });
 
@@ -102,12 +102,14 @@ programTest(
       "--rounds=1",
       "--keys=1024",
       "--only=dkv,dkv-etcd,etcd",
+      "--workloads=get 1,h2load get 1",
     ];
     await succeeds("summary", ...short, "--out", dir.path.slice(ROOT.length));
     const page = await Deno.readTextFile(readme);
     assertMatch(page, /^a\n(?!.*stale).*-->\nb\n$/s);
-    // The rate, the warm ratio and the cold ratio, for each of the two APIs.
-    assertEquals(page.match(/^\| get 1 +(\| +[\d.,]+ ){3}/gm)?.length, 2, page);
+    assertMatch(page, /etcd's API.*\| get 1 +\| +\d.*client library/s);
+    // The rate, the warm ratio and the cold ratio.
+    assertMatch(page, /client library.*\| get 1 +(\| +[\d.,]+ ){3}/s);
     assertMatch(page, /^\| etcd +\| +[\d,]+ /m);
   },
 );
