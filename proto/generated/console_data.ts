@@ -46,7 +46,10 @@ export const KEY_VALUE_COUNT: pb.ClientMethod<CountRequest, CountResponse, "unar
   readResponse: readCountResponse,
 };
 
-/** Watches keys and ranges. A stream can carry many watches. */
+/**
+ * Watches keys and ranges. A stream can carry many watches. They go on after the client has closed
+ * its half of the stream, and the stream then ends with its last watch.
+ */
 export const KEY_VALUE_WATCH: pb.ClientMethod<WatchRequest, WatchResponse, "duplex"> = {
   path: "/kvstore.v1.KeyValue/Watch",
   kind: "duplex",

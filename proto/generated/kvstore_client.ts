@@ -54,11 +54,26 @@ export const KEY_VALUE_COUNT: pb.ClientMethod<CountRequest, CountResponse, "unar
   readResponse: readCountResponse,
 };
 
-/** Watches keys and ranges. A stream can carry many watches. */
+/**
+ * Watches keys and ranges. A stream can carry many watches. They go on after the client has closed
+ * its half of the stream, and the stream then ends with its last watch.
+ */
 export const KEY_VALUE_WATCH: pb.ClientMethod<WatchRequest, WatchResponse, "duplex"> = {
   path: "/kvstore.v1.KeyValue/Watch",
   kind: "duplex",
   writeRequest: writeWatchRequest,
+  readResponse: readWatchResponse,
+};
+
+/**
+ * Like Watch with a single watch, for clients that can't send a stream, as in gRPC-Web. To stop the
+ * watch, cancel the call. If the node ends the watch, it sends a WatchCancelled, and the call then
+ * fails with the same error.
+ */
+export const KEY_VALUE_WATCH_KEYS: pb.ClientMethod<CreateWatch, WatchResponse, "stream"> = {
+  path: "/kvstore.v1.KeyValue/WatchKeys",
+  kind: "stream",
+  writeRequest: writeCreateWatch,
   readResponse: readWatchResponse,
 };
 
@@ -93,6 +108,17 @@ export const KEY_VALUE_REVOKE: pb.ClientMethod<RevokeRequest, RevokeResponse, "u
 export const KEY_VALUE_KEEP_ALIVE: pb.ClientMethod<KeepAliveRequest, KeepAliveResponse, "duplex"> = {
   path: "/kvstore.v1.KeyValue/KeepAlive",
   kind: "duplex",
+  writeRequest: writeKeepAliveRequest,
+  readResponse: readKeepAliveResponse,
+};
+
+/**
+ * Like KeepAlive with a single request, for clients that can't send a stream. The response never
+ * has `error`: the call fails instead, with LEASE_NOT_FOUND if the lease has ended.
+ */
+export const KEY_VALUE_KEEP_ALIVE_ONCE: pb.ClientMethod<KeepAliveRequest, KeepAliveResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/KeepAliveOnce",
+  kind: "unary",
   writeRequest: writeKeepAliveRequest,
   readResponse: readKeepAliveResponse,
 };
@@ -159,10 +185,12 @@ export const KEY_VALUE_METHODS: {
   readonly Transact: typeof KEY_VALUE_TRANSACT;
   readonly Count: typeof KEY_VALUE_COUNT;
   readonly Watch: typeof KEY_VALUE_WATCH;
+  readonly WatchKeys: typeof KEY_VALUE_WATCH_KEYS;
   readonly Pipeline: typeof KEY_VALUE_PIPELINE;
   readonly Grant: typeof KEY_VALUE_GRANT;
   readonly Revoke: typeof KEY_VALUE_REVOKE;
   readonly KeepAlive: typeof KEY_VALUE_KEEP_ALIVE;
+  readonly KeepAliveOnce: typeof KEY_VALUE_KEEP_ALIVE_ONCE;
   readonly TimeToLive: typeof KEY_VALUE_TIME_TO_LIVE;
   readonly Compact: typeof KEY_VALUE_COMPACT;
   readonly Restore: typeof KEY_VALUE_RESTORE;
@@ -177,10 +205,12 @@ export const KEY_VALUE_METHODS: {
   Transact: KEY_VALUE_TRANSACT,
   Count: KEY_VALUE_COUNT,
   Watch: KEY_VALUE_WATCH,
+  WatchKeys: KEY_VALUE_WATCH_KEYS,
   Pipeline: KEY_VALUE_PIPELINE,
   Grant: KEY_VALUE_GRANT,
   Revoke: KEY_VALUE_REVOKE,
   KeepAlive: KEY_VALUE_KEEP_ALIVE,
+  KeepAliveOnce: KEY_VALUE_KEEP_ALIVE_ONCE,
   TimeToLive: KEY_VALUE_TIME_TO_LIVE,
   Compact: KEY_VALUE_COMPACT,
   Restore: KEY_VALUE_RESTORE,

@@ -139,7 +139,7 @@ export const TARGETS: readonly Target[] = [
     ...FOR_BROWSERS,
     name: "console_data",
     methods:
-      /\.v1\.(History|Indexes|Queues\.(?!Listen|Watch)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch))/,
+      /\.v1\.(History|Indexes|Queues\.(?!Listen|Watch)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch$))/,
   },
   {
     name: "entry",

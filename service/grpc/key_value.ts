@@ -34,7 +34,7 @@ import {
   checkWriteId,
   sessionOf,
 } from "./requests.ts";
-import { serveWatch } from "./watch.ts";
+import { serveWatch, serveWatchKeys } from "./watch.ts";
 import { browse, findLocks, rangeBelow } from "../../store/reads/browse.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
 import type { LeaseInfo } from "../../store.ts";
@@ -96,6 +96,7 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
     ),
 
   Watch: serveWatch,
+  WatchKeys: { push: serveWatchKeys },
   Pipeline: servePipeline,
   Lock: serveLock,
 
@@ -124,6 +125,14 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
         }
       },
     });
+  },
+
+  async KeepAliveOnce({ lease }, { service }, options) {
+    const { ttlMs } = await service.write(
+      { type: "keepAlive", lease },
+      options,
+    );
+    return { lease, ttlMs, error: null };
   },
 
   async TimeToLive({ lease, key, withKeys }, { service }, options) {

@@ -1,5 +1,6 @@
 /**
- * Serves the `Watch` stream, on which a client can have any number of watches.
+ * Serves the `Watch` stream, on which a client can have any number of watches, and `WatchKeys`,
+ * which is the same stream with a single watch.
  *
  * @module
  */
@@ -31,7 +32,7 @@ import type { Caller } from "../../store/caller.ts";
 import type { Watch } from "../../store/watch.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 
-type Call = DuplexStream<WatchRequest, WatchResponse>;
+type Call<Request = unknown> = DuplexStream<Request, WatchResponse>;
 type WatchId = CreateWatch["watchId"];
 
 interface StreamWatch extends Pick<Watch, "stop"> {
@@ -42,9 +43,9 @@ interface StreamWatch extends Pick<Watch, "stop"> {
   confirm?(): Promise<void>;
 }
 
-/** Serves one stream. */
+/** Serves a call of `Watch`. */
 export function serveWatch(
-  call: Call,
+  call: Call<WatchRequest>,
   { context, caller }: { context: Context; caller: Caller },
 ): void {
   const stream = new WatchStream(call, context, caller);
@@ -56,12 +57,23 @@ export function serveWatch(
     else if (request.type === "confirm") stream.confirm(request.watchId);
     else stream.cancel(request.watchId);
   });
-  call.on("end", () => {
-    stream.stop();
-    call.end();
+  // The end of the requests doesn't stop the watches: grpcurl, browsers and proxies for gRPC-Web
+  // close their half of the stream as soon as they have sent their requests.
+  call.on("end", () => stream.afterLastWatch(() => call.end()));
+}
+
+/** Serves a call of `WatchKeys`. */
+export function serveWatchKeys(
+  request: CreateWatch,
+  { call, context, caller }: { call: Call; context: Context; caller: Caller },
+): void {
+  const stream = new WatchStream(call, context, caller);
+  stream.create(request);
+  // With the status OK, a program that only looks at events would miss that its watch has failed.
+  stream.afterLastWatch((cause) => {
+    if (cause === null) call.end();
+    else call.emit("error", toStatus(cause));
   });
-  call.on("cancelled", () => stream.stop());
-  call.on("error", () => stream.stop());
 }
 
 /** The watches of one stream, by the ids that the client has chosen. */
@@ -73,6 +85,8 @@ class WatchStream {
   readonly #begin: () => () => void;
   /** False if the client may be the library of dkv 0.2.0. */
   readonly #statesVersion: boolean;
+  /** Ends the call. Null as long as the client can create further watches. */
+  #onLastWatchEnded: ((cause: DkvError | null) => void) | null = null;
 
   constructor(call: Call, context: Context, caller: Caller) {
     this.#begin = limitInFlight(call);
@@ -84,6 +98,7 @@ class WatchStream {
       () => context.service.resumeWatches(),
       context.service.readQueue.resources.unsentBytes,
     );
+    call.on("close", () => this.stop());
   }
 
   create(request: CreateWatch): void {
@@ -171,6 +186,16 @@ class WatchStream {
     this.#sendCancelled(watchId, cause);
   }
 
+  /**
+   * Calls `onEnded` as soon as the stream has no watch left, with the error that has ended the last
+   * watch, if any. Use it once no more requests can come: a stream without watches would then stay
+   * open for nothing.
+   */
+  afterLastWatch(onEnded: (cause: DkvError | null) => void): void {
+    if (this.#watches.size === 0) onEnded(null);
+    else this.#onLastWatchEnded = onEnded;
+  }
+
   /** Ends all watches, because the stream has ended. */
   stop(): void {
     for (const watch of this.#watches.values()) watch.stop();
@@ -203,6 +228,7 @@ class WatchStream {
   ): void {
     const error = cause && fromError(cause);
     this.#write(watchId, { type: "cancelled", error, compactRevision });
+    if (this.#watches.size === 0) this.#onLastWatchEnded?.(cause);
   }
 
   #write(watchId: WatchId, response: WatchResponse["response"]): void {

@@ -35,9 +35,12 @@ export function webRoute(services: readonly protobuf.Service[]): Route {
     // site needs a CORS preflight for it. So other sites can't make calls unasked, even in a
     // browser that omits the header `Origin`.
     const type = request.header("content-type") ?? "";
-    return /^application\/grpc-web(\+proto)?$/.test(type)
-      ? { method, browser }
-      : textResponse(415, "Expected application/grpc-web+proto");
+    return /^application\/grpc-web(-text)?(\+proto)?$/.test(type)
+      ? { method, browser, isWebText: type.includes("-text") }
+      : textResponse(
+        415,
+        "Expected application/grpc-web or application/grpc-web-text",
+      );
   };
 }
 

@@ -145,11 +145,28 @@ export type DuplexHandler<Request, Response, C> = (
   options: { context: C; caller: Caller },
 ) => void;
 
+/**
+ * Serves a method with one request and a stream of responses by writing to the call itself. It is
+ * for responses that come from callbacks, where a generator would cost a promise for each response.
+ */
+export interface PushHandler<Request, Response, C> {
+  push(
+    request: Request,
+    options: {
+      call: DuplexStream<unknown, Response>;
+      context: C;
+      caller: Caller;
+    },
+  ): void;
+}
+
 /** The handler of a method, with the types of its `.proto` file. */
 export type Handler<Method, C> = Method extends
   ServerMethod<infer Request, infer Response, infer Kind extends MethodKind> ? {
     unary: UnaryHandler<Request, Response, C>;
-    stream: StreamHandler<Request, Response, C>;
+    stream:
+      | StreamHandler<Request, Response, C>
+      | PushHandler<Request, Response, C>;
     duplex: DuplexHandler<Request, Response, C>;
   }[Kind]
   : never;
@@ -328,8 +345,9 @@ function unaryHandler<Request, C extends UnaryContext>(
 
 function streamHandler<Request, C extends UnaryContext>(
   context: C,
-  respond: StreamHandler<Request, object, C>,
+  respond: StreamHandler<Request, object, C> | PushHandler<Request, object, C>,
 ): Served["run"] {
+  if ("push" in respond) return pushHandler(context, respond);
   return async (call) => {
     try {
       if (call.request instanceof InvalidRequest) throw call.request.error;
@@ -350,6 +368,24 @@ function streamHandler<Request, C extends UnaryContext>(
       call.end();
     } catch (error) {
       if (!call.cancelled) call.emit("error", context.toStatus(error));
+    }
+  };
+}
+
+function pushHandler<Request, C extends UnaryContext>(
+  context: C,
+  handler: PushHandler<Request, object, C>,
+): Served["run"] {
+  return (call) => {
+    try {
+      if (call.request instanceof InvalidRequest) throw call.request.error;
+      const own = contextOf(context, call);
+      checkLeader(own, call);
+      const caller = callerOf(call, own);
+      const options = { call, context: visibleTo(caller, own), caller };
+      handler.push(call.request as Request, options);
+    } catch (error) {
+      call.emit("error", context.toStatus(error));
     }
   };
 }

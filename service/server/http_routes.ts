@@ -83,6 +83,8 @@ export interface JsonMethod {
    * don't log.
    */
   readonly browser?: Browser;
+  /** True if the bodies of a call in gRPC-Web are in base64: see `web_text.ts`. */
+  readonly isWebText?: boolean;
 }
 
 type Decision = AcceptedRequest | JsonMethod | HttpResponse;

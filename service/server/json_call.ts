@@ -7,7 +7,8 @@
  * ```
  *
  * A route offers a method in this way by returning its definition: see `service/etcd/gateway.ts`.
- * Clients of gRPC-Web send and get the messages as they are, so their calls skip the translation.
+ * Clients of gRPC-Web send and get the messages as they are, or in base64, so their calls skip the
+ * translation.
  *
  * @see docs/decisions.md#the-gateway-translates-the-bytes-of-an-ordinary-call
  * @module
@@ -41,6 +42,7 @@ import {
   ServerCall,
   type ServerCallOptions,
 } from "./server_call.ts";
+import { WebTextDecoder } from "./web_text.ts";
 
 /** The bytes of the body that are split in one step. */
 const STEP_BYTES = 16 * 1024;
@@ -85,6 +87,8 @@ export class JsonCall extends ServerCall {
   readonly #response: JsonResponse;
   readonly #body = new ByteQueue();
   readonly #splitter = new JsonSplitter();
+  /** Null unless the call uses the text format of gRPC-Web. */
+  readonly #webText: WebTextDecoder | null;
   #cancelJob: Cancel | null = null;
   #hasStarted = false;
   #hasEnd = false;
@@ -100,6 +104,7 @@ export class JsonCall extends ServerCall {
     super(info, options, response);
     this.#options = options;
     this.#response = response;
+    this.#webText = options.isWebText ? new WebTextDecoder() : null;
   }
 
   override get requestBytes(): number {
@@ -165,10 +170,8 @@ export class JsonCall extends ServerCall {
   #split(data: Uint8Array): void {
     if (this.#options.browser) {
       this.#wantsRequests = !this.#hasEnd || this.#body.length > 0;
-      // A watch must not see the end of its requests, which would end the watch. A browser can't
-      // avoid ending them, because `fetch` can't keep a request open.
-      const isWatch = this.#options.method.name === "Watch";
-      return super.receive(data, !this.#wantsRequests && !isWatch);
+      const isEnd = !this.#wantsRequests;
+      return super.receive(this.#webText?.read(data, isEnd) ?? data, isEnd);
     }
     const isSingle = !this.#options.method.requestStream;
     for (const text of this.#splitter.read(data)) {

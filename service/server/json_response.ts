@@ -35,6 +35,7 @@ import {
   textResponse,
 } from "./http_routes.ts";
 import { JsonPrinter } from "./proto_json.ts";
+import { encodeWebText } from "./web_text.ts";
 import { VIOLATION_TRAILER } from "../../proto/formats/violation_trailer.ts";
 
 /** The HTTP status for each gRPC status code, as in grpc-gateway 1.16. Any other code gives 500. */
@@ -53,8 +54,6 @@ const HTTP_STATUS: Readonly<Record<number, number>> = {
   14: 503,
   16: 401,
 };
-
-const WEB_TYPE = "application/grpc-web+proto";
 
 /** The protobuf bytes that are printed in one step. */
 const STEP_BYTES = 32 * 1024;
@@ -194,6 +193,11 @@ export class JsonResponse implements Responder {
     if (isDue) this.#flush();
   }
 
+  /** Removes what has been printed so far, and returns it as the next piece of the HTTP body. */
+  #takePrinted(): Uint8Array {
+    return bodyOf(this.#options, joinBytes(this.#printed.splice(0)));
+  }
+
   #printJson(data: Uint8Array): void {
     for (let at = 0; at < data.length;) {
       if (this.#printer === null) {
@@ -218,16 +222,22 @@ export class JsonResponse implements Responder {
     if (text !== "") this.#printed.push(Buffer.from(text));
   }
 
-  #flush(status = 200, headers: Headers = []): void {
+  #flush(): void {
+    this.#send(this.#takePrinted());
+  }
+
+  /** Sends a piece of the body. The status and the headers only count for the first piece. */
+  #send(
+    body: Uint8Array,
+    { status = 200, headers = [] }: { status?: number; headers?: Headers } = {},
+  ): void {
     const { sender, stream, browser } = this.#options;
-    const type = browser ? WEB_TYPE : "application/json";
     if (!this.#hasSentHeaders) {
       this.#hasSentHeaders = true;
       const buffering = this.#isStream ? UNBUFFERED : [];
       const more = [...buffering, ...headers, ...browser?.headers ?? []];
-      sender.sendHeaders(stream, headOf(status, type, more));
+      sender.sendHeaders(stream, headOf(status, typeOf(this.#options), more));
     }
-    const body = joinBytes(this.#printed.splice(0));
     if (body.length > 0) sender.sendBody(stream, body);
   }
 
@@ -245,15 +255,17 @@ export class JsonResponse implements Responder {
         : [Buffer.from(`${JSON.stringify(error)}\n`)];
     }
     if (browser) this.#printed.push(trailersFrame(trailers));
+    const plain = this.#takePrinted();
     const isGzipped = browser?.acceptsGzip && !this.#hasSentHeaders &&
-      lengthOf(this.#printed) >= GZIPPED_BYTES_MIN;
-    if (isGzipped) this.#printed = [gzipSync(joinBytes(this.#printed))];
-    this.#flush(status, [
+      plain.length >= GZIPPED_BYTES_MIN;
+    const body = isGzipped ? gzipSync(plain) : plain;
+    const headers = [
       ...isGzipped ? ["content-encoding", "gzip"] : [],
-      ...this.#isStream ? [] : ["content-length", `${lengthOf(this.#printed)}`],
+      ...this.#isStream ? [] : ["content-length", `${body.length}`],
       ...ownCode === undefined ? [] : ["dkv-code", ownCode],
       ...violation === undefined ? [] : [VIOLATION_TRAILER, violation],
-    ]);
+    ];
+    this.#send(body, { status, headers });
     sender.end(stream);
     onEnd();
   }
@@ -266,6 +278,21 @@ export class JsonResponse implements Responder {
   }
 }
 
+/** The content type of the response to a call. */
+function typeOf({ browser, isWebText }: JsonMethod): string {
+  if (!browser) return "application/json";
+  return isWebText
+    ? "application/grpc-web-text+proto"
+    : "application/grpc-web+proto";
+}
+
+/**
+ * A piece of a response as the HTTP body carries it: in base64 if the client has asked for that.
+ */
+function bodyOf({ isWebText }: JsonMethod, piece: Uint8Array): Uint8Array {
+  return isWebText ? encodeWebText(piece) : piece;
+}
+
 /** True if the body of a gRPC response begins with an empty message. */
 function beginsWithHeartbeat(body: Uint8Array): boolean {
   return prefixOf(0).every((byte, at) => body[at] === byte);
@@ -273,12 +300,13 @@ function beginsWithHeartbeat(body: Uint8Array): boolean {
 
 /** The response to a call that the connection refuses, such as a call for another cluster. */
 export function refusalOf(
-  { browser }: JsonMethod,
+  call: JsonMethod,
   { variable = [] }: HeaderList,
 ): HttpResponse {
-  const body = trailersFrame(variable);
+  const { browser } = call;
+  const body = bodyOf(call, trailersFrame(variable));
   return browser
-    ? { status: 200, type: WEB_TYPE, body, headers: browser.headers }
+    ? { status: 200, type: typeOf(call), body, headers: browser.headers }
     : textResponse(503, statusIn(variable).message);
 }
 

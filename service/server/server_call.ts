@@ -93,8 +93,8 @@ type Status = Partial<grpc.StatusObject>;
 const RESPONSE_HEADERS: HeaderList = {
   constant: [":status", "200", "content-type", "application/grpc"],
 };
-/** Methods with one request whose responses never end. */
-const ENDLESS_REGEXP = /\/(Watch|Observe|Listen)$/;
+/** Methods with one request whose responses may never end. */
+const ENDLESS_REGEXP = /\/(Watch|WatchKeys|WatchMessage|Observe|Listen)$/;
 const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
 /**
  * When this many bytes of a call wait to be handled, its stream is paused. Flow control then stops

@@ -183,6 +183,7 @@ clusterTest(
           "KeyValue/Grant",
           "KeyValue/Revoke",
           "KeyValue/KeepAlive",
+          "KeyValue/KeepAliveOnce",
           "KeyValue/TimeToLive",
           "History/Locate",
           "Cluster/Status",

@@ -366,6 +366,56 @@ const WATCHES: Steps = {
       stream.cancel();
     },
 
+  "watches outlast the requests of their stream, which ends with its last watch":
+    async ({ rpcs: [rpc] }) => {
+      const stream = rpc.duplex<WatchResponse>("KeyValue.Watch");
+      stream.send({ create: { watchId: 1, key: bytes("half") } });
+      stream.send({ create: { watchId: 2, key: bytes("") } });
+      stream.end();
+      const opened = [await stream.expect(), await stream.expect()];
+      assertEquals(opened.filter(({ created }) => created).length, 1);
+      await put(rpc, "half");
+      assertEquals((await stream.expect()).events?.events.length, 1);
+      stream.cancel();
+
+      const refusedWatch = { create: { watchId: 1, key: bytes("") } };
+      const watch = { create: { watchId: 1, key: bytes("half") } };
+      const cancel = { cancel: { watchId: 1 } };
+      for (const requests of [[], [refusedWatch], [watch, cancel]]) {
+        const ending = rpc.duplex<WatchResponse>("KeyValue.Watch");
+        for (const request of requests) ending.send(request);
+        ending.end();
+        const cancelled = (await ending.all()).at(-1)?.cancelled;
+        assertEquals(cancelled !== undefined, requests.length > 0);
+      }
+    },
+
+  "the watches of a call without further requests stop when it is canceled":
+    async ({ rpcs: [rpc], cluster }) => {
+      const watchersAre = (count: number) =>
+        eventually(
+          `${count} watches`,
+          async () => await cluster.metric("node1", "dkv_watchers") === count,
+        );
+      await watchersAre(0);
+      const create = { key: bytes("single") };
+      const halfClosed = rpc.duplex<WatchResponse>("KeyValue.Watch");
+      halfClosed.send({ create });
+      halfClosed.end();
+      const streams = [
+        halfClosed,
+        rpc.list<WatchResponse>("KeyValue.WatchKeys", create),
+      ];
+      for (const stream of streams) assert((await stream.expect()).created);
+      await put(rpc, "single");
+      for (const stream of streams) {
+        assertEquals((await stream.expect()).events?.events.length, 1);
+      }
+      await watchersAre(2);
+      for (const stream of streams) stream.cancel();
+      await watchersAre(0);
+    },
+
   "a watch may start in the future, but not at a compacted revision": async (
     { rpcs: [rpc] },
   ) => {
@@ -403,6 +453,12 @@ const WATCHES: Steps = {
     assertEquals(cancelled?.error?.code, "REVISION_COMPACTED");
     assertEquals(cancelled?.compactRevision, revision);
     stream.cancel();
+
+    const single = rpc.list("KeyValue.WatchKeys", {
+      key: bytes("future"),
+      fromRevision: 1,
+    });
+    await assertRefused(single.all(), { code: "REVISION_COMPACTED" });
   },
 };
 
@@ -453,6 +509,20 @@ const PIPELINES: Steps = {
 };
 
 const LEASES: Steps = {
+  "a single call renews a lease, and fails once the lease has ended": async (
+    { rpcs: [rpc] },
+  ) => {
+    const { lease } = await rpc.call<LeaseResponse>("KeyValue.Grant", {
+      ttlMs: 60_000,
+    });
+    const renew = () =>
+      rpc.call<LeaseResponse>("KeyValue.KeepAliveOnce", { lease });
+    const renewed = await renew();
+    assertEquals([renewed.lease, renewed.ttlMs], [lease, "60000"]);
+    await rpc.call("KeyValue.Revoke", { lease });
+    await assertRefused(renew(), { code: "LEASE_NOT_FOUND" });
+  },
+
   "lease ids have 63 bits, whether the client or the server chooses them":
     async ({ rpcs }) => {
       const largest = "9223372036854775807";
