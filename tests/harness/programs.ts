@@ -11,12 +11,14 @@ import { type Outcome, outcomeOf, type OutcomeOptions } from "./outcome.ts";
 export type Program =
   | "curl"
   | "bash"
+  | "buf"
   | "chromium"
   | "docker-compose"
   | "etcd"
   | "etcdctl"
   | "etcdutl"
   | "git"
+  | "grpcurl"
   | "h2load"
   | "h2spec"
   | "kube-apiserver"
@@ -31,6 +33,9 @@ export type Program =
   | "valkey-server"
   | "strace"
   | "systemd-analyze"
+  | "traefik"
+  /** The compiler in Python's package grpcio-tools. The `python` beside it has that package. */
+  | "python-grpc-tools-protoc"
   /** Python with the library grpcio. `.ci/run` makes it from Debian's package of this name. */
   | "python3-grpcio";
 
@@ -42,6 +47,7 @@ const VERSION_ARGS: Partial<Record<Program, string[]>> = {
   haproxy: ["-v"],
   nginx: ["-v"],
   openssl: ["version"],
+  traefik: ["version"],
 };
 
 /** The reason why a program cannot be run; null if it can. */
