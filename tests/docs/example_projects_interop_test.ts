@@ -226,7 +226,8 @@ needs(
 needs(["read"], "examples: each one is tested, short and typed", () => {
   const folders = Array.from(Deno.readDirSync(EXAMPLES))
     .filter(({ isDirectory }) => isDirectory).map(({ name }) => name).sort();
-  assertEquals(folders, Object.keys(TESTS));
+  // The folder `python` is tested by python_example_interop_test.ts.
+  assertEquals(folders, [...Object.keys(TESTS), "python"].sort());
   for (const folder of folders) {
     let lines = 0;
     for (const { name } of Deno.readDirSync(`${EXAMPLES}/${folder}`)) {
