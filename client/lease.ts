@@ -195,11 +195,12 @@ export class Lease implements AsyncDisposable {
 }
 
 /**
- * A random positive id.
+ * A random positive id below 2^53. Other programs see the id in entries, and some generated clients
+ * throw on a number that JavaScript can't hold exactly.
  *
  * @internal
  */
 export function randomLeaseId(): bigint {
   const [bits = 0n] = crypto.getRandomValues(new BigUint64Array(1));
-  return (bits >> 1n) | 1n;
+  return (bits >> 11n) | 1n;
 }

@@ -44,9 +44,14 @@ function compareDeadlines(a: Lease, b: Lease): number {
 
 /** Numbers that tell the kinds of changes apart in the digest (`digest.ts`). */
 const DIGEST_KIND = { grant: 1, renew: 2, end: 3 } as const;
-const MASK_63 = (1n << 63n) - 1n;
 /**
- * Multiplying by this odd number turns consecutive log positions into lease ids that are far apart.
+ * The size of the lease ids that the store chooses. Larger ids don't fit into JavaScript's numbers,
+ * and some generated clients throw on them.
+ */
+const ID_BITS = 53;
+/**
+ * 2^64 divided by the golden ratio. The upper bits of its products with consecutive numbers are far
+ * apart (Fibonacci hashing).
  */
 const MULTIPLIER = 0x9e3779b97f4a7c15n;
 
@@ -260,16 +265,16 @@ export class Leases {
 
   /**
    * Chooses the id of a new lease: positive, unused, and computed from the position of the command
-   * in the log, so that all replicas choose the same one. The multiplier is odd, so different
-   * positions lead to different ids modulo 2^63.
+   * in the log, so that all replicas choose the same one. The position is hashed, so that a client
+   * with the id of a lease that has ended is very unlikely to find a later lease under that id.
    */
   #choose({ index, offset }: LogPosition): bigint {
     const seed = BigInt(index) << 20n | BigInt(offset);
-    let lease = (seed * MULTIPLIER) & MASK_63;
+    let lease = BigInt.asUintN(64, seed * MULTIPLIER) >> BigInt(64 - ID_BITS);
     // A client may have chosen this id for its own lease. The next attempt is far away, because a
     // client could also have taken any number of consecutive ids.
     while (lease === 0n || this.#index.byId.has(lease)) {
-      lease = (lease * MULTIPLIER + 1n) & MASK_63;
+      lease = BigInt.asUintN(ID_BITS, lease * MULTIPLIER + 1n);
     }
     return lease;
   }
