@@ -40,7 +40,7 @@ export function checkCompare(compare: Compare): void {
   if ((target ?? compare.count) !== undefined) return;
   throw new DkvError(
     "MALFORMED",
-    "A comparison has no target: expected version, create_revision, mod_revision, value, lease, count or queried",
+    "A comparison has no target: expected version, create_revision, mod_revision, value, lease, expires_at_ms, count or queried",
   );
 }
 

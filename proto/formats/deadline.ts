@@ -7,14 +7,20 @@
  *         marker    1    the position of a version              the id of a renewal
  * ```
  *
- * `store/renewals.ts` explains renewals. With this encoding, rows, snapshots, backups and all
- * protocols carry deadlines without a field of their own, and a write that keeps the lease of a key
- * also keeps its TTL. No lease can be granted with such an id. These ids are negative, and etcd and
- * dkv choose only positive ids.
+ * `store/renewals.ts` explains renewals. With this encoding, rows, snapshots, backups and etcd's
+ * API carry deadlines without a field of their own, and a write that keeps the lease of a key also
+ * keeps its TTL. No lease can be granted with such an id. These ids are negative, and etcd and dkv
+ * choose only positive ids.
+ *
+ * These ids are too large for JavaScript's numbers, so some generated clients would throw on them.
+ * The messages of dkv's own API therefore have a field `expires_at_ms` next to `lease`, and their
+ * codecs convert between the two fields and the one id.
  *
  * @see docs/decisions.md#keys-expire-by-the-clocks-of-a-majority
  * @module
  */
+
+import { DkvError } from "../../base/errors.ts";
 
 const NUMBERS = 2 ** 44;
 const FIRST_DEADLINE = BigInt.asIntN(64, 0xdead0n << 44n);
@@ -28,6 +34,32 @@ const END = FIRST_RENEWAL + BigInt(NUMBERS);
 export function leaseOfDeadline(deadlineMs: number): bigint {
   const wholeMs = Math.max(1, Math.min(Math.ceil(deadlineMs), NUMBERS - 1));
   return FIRST_DEADLINE + BigInt(wholeMs);
+}
+
+/**
+ * Joins the fields `lease` and `expires_at_ms` of a message into one id. The result is undefined
+ * only if both fields are absent.
+ *
+ * @throws {DkvError} LEASE_INVALID if the time is out of range, or comes with a lease
+ */
+export function joinExpiry<Lease extends bigint | undefined>(
+  lease: Lease,
+  expiresAtMs: number | undefined,
+): Lease | bigint {
+  if (expiresAtMs === undefined) return lease;
+  if (expiresAtMs === 0) return lease ?? 0n;
+  if (expiresAtMs < 0 || expiresAtMs >= NUMBERS) {
+    const text = `expires_at_ms must be 0 to ${
+      NUMBERS - 1
+    }, not ${expiresAtMs}`;
+    throw new DkvError("LEASE_INVALID", text);
+  }
+  if (lease) {
+    const text =
+      `A key can't have a TTL and a lease: expires_at_ms ${expiresAtMs} and lease ${lease}`;
+    throw new DkvError("LEASE_INVALID", text);
+  }
+  return leaseOfDeadline(expiresAtMs);
 }
 
 export function isDeadline(lease: bigint): boolean {

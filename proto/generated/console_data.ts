@@ -5,6 +5,7 @@
  */
 
 import * as pb from "../../base/protobuf.ts";
+import * as deadline from "../formats/deadline.ts";
 
 /** Reads one key, at the current or an older revision. */
 export const KEY_VALUE_GET: pb.ClientMethod<GetRequest, GetResponse, "unary"> = {
@@ -438,14 +439,14 @@ export interface Entry {
   /** The number of puts since the key was created: 1 for a new key. */
   readonly version: number;
   /**
-   * The lease that the key is attached to; 0 for none. For a key with a TTL, it is 0xDEAD0 << 44
-   * plus the deadline in Unix milliseconds. Writes take such a number, too, and then give the key
-   * that deadline.
+   * The lease that the key is attached to; 0 for none. This property also holds the field
+   * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
    */
   readonly lease: bigint;
 }
 
 export function readEntry(reader: pb.Reader): Entry {
+  let $expiresAtMs: number | undefined;
   let $key: Entry["key"] = "";
   let $value: Entry["value"] = "";
   let $createRevision: Entry["createRevision"] = 0;
@@ -478,10 +479,14 @@ export function readEntry(reader: pb.Reader): Entry {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: $lease };
+  return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: deadline.joinExpiry($lease, $expiresAtMs) };
 }
 
 /** A range of keys in byte order. */
@@ -504,7 +509,10 @@ export function writeRange(writer: pb.Writer, message: Range): void {
 export interface PutRequest {
   readonly key?: string | undefined;
   readonly value?: string | undefined;
-  /** The lease to attach the key to; 0 removes its lease or TTL. */
+  /**
+   * The lease to attach the key to; 0 removes its lease or TTL. This property also holds the field
+   * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
   readonly lease?: bigint | undefined;
   /** Return the entry that was replaced. */
   readonly returnPrevious?: boolean | undefined;
@@ -522,7 +530,11 @@ export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
     writer.latin1(2, message.value);
   }
   if (message.lease !== undefined) {
-    writer.bigint(3, message.lease);
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(7, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(3, message.lease);
+    }
   }
   if (message.returnPrevious !== undefined) {
     writer.boolean(4, message.returnPrevious);
@@ -835,6 +847,10 @@ export interface Compare {
   readonly createRevision?: number | undefined;
   readonly modRevision?: number | undefined;
   readonly value?: string | undefined;
+  /**
+   * A key with a TTL doesn't equal 0: that stands for a key with neither a lease nor a TTL. This
+   * property also holds the field `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
   readonly lease?: bigint | undefined;
   /**
    * Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are
@@ -873,7 +889,11 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
     writer.latin1(6, message.value);
   }
   if (message.lease !== undefined) {
-    writer.bigint(7, message.lease);
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(11, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(7, message.lease);
+    }
   }
   if (message.end !== undefined) {
     writer.latin1(8, message.end);
@@ -910,7 +930,10 @@ export interface ModifyRequest {
   readonly encoding?: ModifyRequestEncoding | undefined;
   /** A number in that encoding, any bytes for APPEND and SET, or empty for KEEP. */
   readonly operand?: string | undefined;
-  /** The lease to attach the key to; 0 removes its lease or TTL, absent keeps them. */
+  /**
+   * The lease to attach the key to; 0 removes its lease or TTL, absent keeps them. This property
+   * also holds the field `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
   readonly lease?: bigint | undefined;
   /** Return the entry that was replaced. */
   readonly returnPrevious?: boolean | undefined;
@@ -935,7 +958,11 @@ export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): v
     writer.latin1(4, message.operand);
   }
   if (message.lease !== undefined) {
-    writer.bigint(5, message.lease);
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(8, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(5, message.lease);
+    }
   }
   if (message.returnPrevious !== undefined) {
     writer.boolean(6, message.returnPrevious);
@@ -2292,11 +2319,15 @@ export interface TreeNode {
   readonly bytes: number;
   /** True if `bytes` is extrapolated from the first keys. */
   readonly isEstimate: boolean;
-  /** As in Entry; 0 for a folder. */
+  /**
+   * As in Entry; 0 for a folder. This property also holds the field `expires_at_ms`, as an id of
+   * `proto/formats/deadline.ts`.
+   */
   readonly lease: bigint;
 }
 
 export function readTreeNode(reader: pb.Reader): TreeNode {
+  let $expiresAtMs: number | undefined;
   let $key: TreeNode["key"] = "";
   let $isFolder: TreeNode["isFolder"] = false;
   let $keys: TreeNode["keys"] = 0;
@@ -2329,10 +2360,14 @@ export function readTreeNode(reader: pb.Reader): TreeNode {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { key: $key, isFolder: $isFolder, keys: $keys, bytes: $bytes, isEstimate: $isEstimate, lease: $lease };
+  return { key: $key, isFolder: $isFolder, keys: $keys, bytes: $bytes, isEstimate: $isEstimate, lease: deadline.joinExpiry($lease, $expiresAtMs) };
 }
 
 export interface ListLocksRequest {

@@ -5,6 +5,7 @@
  */
 
 import * as pb from "../../base/protobuf.ts";
+import * as deadline from "../formats/deadline.ts";
 import * as imported from "./kvstore.ts";
 
 /** The data of a log entry. */
@@ -423,6 +424,7 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
 }
 
 function readCommand_put(reader: pb.Reader) {
+  let $expiresAtMs: number | undefined;
   let $key: imported.PutRequest["key"] = "";
   let $value: imported.PutRequest["value"] = pb.NO_BYTES;
   let $lease: imported.PutRequest["lease"] = 0n;
@@ -457,10 +459,14 @@ function readCommand_put(reader: pb.Reader) {
         $ttlMs = reader.int64("ttlMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { type: "put" as const, key: $key, value: $value, lease: $lease, returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
+  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
 }
 
 function readCommand_delete(reader: pb.Reader) {

@@ -5,6 +5,7 @@
  */
 
 import * as pb from "../../base/protobuf.ts";
+import * as deadline from "../formats/deadline.ts";
 
 /** Stores a value under a key. */
 export const KEY_VALUE_PUT: pb.ClientMethod<PutRequest, PutResponse, "unary"> = {
@@ -987,14 +988,14 @@ export interface Entry {
   /** The number of puts since the key was created: 1 for a new key. */
   readonly version: number;
   /**
-   * The lease that the key is attached to; 0 for none. For a key with a TTL, it is 0xDEAD0 << 44
-   * plus the deadline in Unix milliseconds. Writes take such a number, too, and then give the key
-   * that deadline.
+   * The lease that the key is attached to; 0 for none. This property also holds the field
+   * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
    */
   readonly lease: bigint;
 }
 
 export function readEntry(reader: pb.Reader): Entry {
+  let $expiresAtMs: number | undefined;
   let $key: Entry["key"] = pb.NO_BYTES;
   let $value: Entry["value"] = pb.NO_BYTES;
   let $createRevision: Entry["createRevision"] = 0;
@@ -1027,10 +1028,14 @@ export function readEntry(reader: pb.Reader): Entry {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: $lease };
+  return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: deadline.joinExpiry($lease, $expiresAtMs) };
 }
 
 export function writeEntry(writer: pb.Writer, message: Entry): void {
@@ -1050,7 +1055,11 @@ export function writeEntry(writer: pb.Writer, message: Entry): void {
     writer.int64(5, message.version);
   }
   if (message.lease !== 0n) {
-    writer.bigint(6, message.lease);
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(7, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(6, message.lease);
+    }
   }
 }
 
@@ -1093,7 +1102,10 @@ export function writeRange(writer: pb.Writer, message: Range): void {
 export interface PutRequest {
   readonly key: string | Uint8Array;
   readonly value: string | Uint8Array;
-  /** The lease to attach the key to; 0 removes its lease or TTL. */
+  /**
+   * The lease to attach the key to; 0 removes its lease or TTL. This property also holds the field
+   * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
   readonly lease: bigint;
   /** Return the entry that was replaced. */
   readonly returnPrevious: boolean;
@@ -1104,6 +1116,7 @@ export interface PutRequest {
 }
 
 export function readPutRequest(reader: pb.Reader): PutRequest {
+  let $expiresAtMs: number | undefined;
   let $key: PutRequest["key"] = pb.NO_BYTES;
   let $value: PutRequest["value"] = pb.NO_BYTES;
   let $lease: PutRequest["lease"] = 0n;
@@ -1138,10 +1151,14 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
         $ttlMs = reader.int64("ttlMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { key: $key, value: $value, lease: $lease, returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
+  return { key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
 }
 
 export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
@@ -1152,7 +1169,11 @@ export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
     writer.textOrBytes(2, message.value);
   }
   if (message.lease !== 0n) {
-    writer.bigint(3, message.lease);
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(7, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(3, message.lease);
+    }
   }
   if (message.returnPrevious !== false) {
     writer.boolean(4, message.returnPrevious);
@@ -1719,6 +1740,10 @@ export interface Compare {
   readonly createRevision?: number | undefined;
   readonly modRevision?: number | undefined;
   readonly value?: string | Uint8Array | undefined;
+  /**
+   * A key with a TTL doesn't equal 0: that stands for a key with neither a lease nor a TTL. This
+   * property also holds the field `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
   readonly lease?: bigint | undefined;
   /**
    * Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are
@@ -1738,6 +1763,7 @@ export interface Compare {
 }
 
 export function readCompare(reader: pb.Reader): Compare {
+  let $expiresAtMs: number | undefined;
   let $key: Compare["key"] = pb.NO_BYTES;
   let $relation: Compare["relation"] = "equal";
   let $version: Compare["version"];
@@ -1764,6 +1790,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $modRevision = undefined;
         $value = undefined;
         $lease = undefined;
+        $expiresAtMs = undefined;
         $count = undefined;
         $queried = undefined;
         break;
@@ -1774,6 +1801,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $modRevision = undefined;
         $value = undefined;
         $lease = undefined;
+        $expiresAtMs = undefined;
         $count = undefined;
         $queried = undefined;
         break;
@@ -1784,6 +1812,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $createRevision = undefined;
         $value = undefined;
         $lease = undefined;
+        $expiresAtMs = undefined;
         $count = undefined;
         $queried = undefined;
         break;
@@ -1794,6 +1823,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $createRevision = undefined;
         $modRevision = undefined;
         $lease = undefined;
+        $expiresAtMs = undefined;
         $count = undefined;
         $queried = undefined;
         break;
@@ -1804,6 +1834,18 @@ export function readCompare(reader: pb.Reader): Compare {
         $createRevision = undefined;
         $modRevision = undefined;
         $value = undefined;
+        $expiresAtMs = undefined;
+        $count = undefined;
+        $queried = undefined;
+        break;
+      }
+      case 88: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        $version = undefined;
+        $createRevision = undefined;
+        $modRevision = undefined;
+        $value = undefined;
+        $lease = undefined;
         $count = undefined;
         $queried = undefined;
         break;
@@ -1815,6 +1857,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $modRevision = undefined;
         $value = undefined;
         $lease = undefined;
+        $expiresAtMs = undefined;
         $queried = undefined;
         break;
       }
@@ -1826,6 +1869,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $modRevision = undefined;
         $value = undefined;
         $lease = undefined;
+        $expiresAtMs = undefined;
         $count = undefined;
         reader.leave(outer);
         break;
@@ -1834,10 +1878,10 @@ export function readCompare(reader: pb.Reader): Compare {
         $end = reader.textOrBytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 10, 8]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 9, 10, 8]);
     }
   }
-  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease, end: $end, count: $count, queried: $queried };
+  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), end: $end, count: $count, queried: $queried };
 }
 
 export function writeCompare(writer: pb.Writer, message: Compare): void {
@@ -1860,7 +1904,11 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
     writer.textOrBytes(6, message.value);
   }
   if (message.lease !== undefined) {
-    writer.bigint(7, message.lease);
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(11, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(7, message.lease);
+    }
   }
   if (message.end !== undefined) {
     writer.textOrBytes(8, message.end);
@@ -1906,7 +1954,10 @@ export interface ModifyRequest {
   readonly encoding: ModifyRequestEncoding;
   /** A number in that encoding, any bytes for APPEND and SET, or empty for KEEP. */
   readonly operand: string | Uint8Array;
-  /** The lease to attach the key to; 0 removes its lease or TTL, absent keeps them. */
+  /**
+   * The lease to attach the key to; 0 removes its lease or TTL, absent keeps them. This property
+   * also holds the field `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
   readonly lease?: bigint | undefined;
   /** Return the entry that was replaced. */
   readonly returnPrevious: boolean;
@@ -1918,6 +1969,7 @@ export interface ModifyRequest {
 }
 
 export function readModifyRequest(reader: pb.Reader): ModifyRequest {
+  let $expiresAtMs: number | undefined;
   let $key: ModifyRequest["key"] = pb.NO_BYTES;
   let $function: ModifyRequest["function"] = "add";
   let $encoding: ModifyRequest["encoding"] = "decimal";
@@ -1955,10 +2007,14 @@ export function readModifyRequest(reader: pb.Reader): ModifyRequest {
         $ttlMs = reader.int64("ttlMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { key: $key, function: $function, encoding: $encoding, operand: $operand, lease: $lease, returnPrevious: $returnPrevious, ttlMs: $ttlMs };
+  return { key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs };
 }
 
 export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): void {
@@ -1975,7 +2031,11 @@ export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): v
     writer.textOrBytes(4, message.operand);
   }
   if (message.lease !== undefined) {
-    writer.bigint(5, message.lease);
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(8, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(5, message.lease);
+    }
   }
   if (message.returnPrevious !== false) {
     writer.boolean(6, message.returnPrevious);
@@ -2619,6 +2679,7 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
 }
 
 function readOperation_put(reader: pb.Reader) {
+  let $expiresAtMs: number | undefined;
   let $key: PutRequest["key"] = pb.NO_BYTES;
   let $value: PutRequest["value"] = pb.NO_BYTES;
   let $lease: PutRequest["lease"] = 0n;
@@ -2653,10 +2714,14 @@ function readOperation_put(reader: pb.Reader) {
         $ttlMs = reader.int64("ttlMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { type: "put" as const, key: $key, value: $value, lease: $lease, returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
+  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
 }
 
 function readOperation_get(reader: pb.Reader) {
@@ -2766,6 +2831,7 @@ function readOperation_list(reader: pb.Reader) {
 }
 
 function readOperation_modify(reader: pb.Reader) {
+  let $expiresAtMs: number | undefined;
   let $key: ModifyRequest["key"] = pb.NO_BYTES;
   let $function: ModifyRequest["function"] = "add";
   let $encoding: ModifyRequest["encoding"] = "decimal";
@@ -2803,10 +2869,14 @@ function readOperation_modify(reader: pb.Reader) {
         $ttlMs = reader.int64("ttlMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { type: "modify" as const, key: $key, function: $function, encoding: $encoding, operand: $operand, lease: $lease, returnPrevious: $returnPrevious, ttlMs: $ttlMs };
+  return { type: "modify" as const, key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs };
 }
 
 function readOperation_range(reader: pb.Reader) {
@@ -5117,6 +5187,7 @@ export function writePipelineOperation(writer: pb.Writer, message: PipelineOpera
 }
 
 function readPipelineOperation_put(reader: pb.Reader) {
+  let $expiresAtMs: number | undefined;
   let $key: PutRequest["key"] = pb.NO_BYTES;
   let $value: PutRequest["value"] = pb.NO_BYTES;
   let $lease: PutRequest["lease"] = 0n;
@@ -5151,10 +5222,14 @@ function readPipelineOperation_put(reader: pb.Reader) {
         $ttlMs = reader.int64("ttlMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { type: "put" as const, key: $key, value: $value, lease: $lease, returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
+  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
 }
 
 function readPipelineOperation_get(reader: pb.Reader) {
@@ -6429,7 +6504,10 @@ export function writeTimeToLiveRequest(writer: pb.Writer, message: TimeToLiveReq
 
 export interface TimeToLiveResponse {
   readonly header: Header | null;
-  /** 0 if the requested key doesn't expire. */
+  /**
+   * 0 if the requested key has no lease. This property also holds the field `expires_at_ms`, as an
+   * id of `proto/formats/deadline.ts`.
+   */
   readonly lease: bigint;
   /** The TTL that the lease was created with. */
   readonly grantedTtlMs: number;
@@ -6439,6 +6517,7 @@ export interface TimeToLiveResponse {
 }
 
 export function readTimeToLiveResponse(reader: pb.Reader): TimeToLiveResponse {
+  let $expiresAtMs: number | undefined;
   let $header: TimeToLiveResponse["header"] | null = null;
   let $lease: TimeToLiveResponse["lease"] = 0n;
   let $grantedTtlMs: TimeToLiveResponse["grantedTtlMs"] = 0;
@@ -6469,10 +6548,14 @@ export function readTimeToLiveResponse(reader: pb.Reader): TimeToLiveResponse {
         $keys.push(reader.copy());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { header: $header, lease: $lease, grantedTtlMs: $grantedTtlMs, remainingMs: $remainingMs, keys: $keys };
+  return { header: $header, lease: deadline.joinExpiry($lease, $expiresAtMs), grantedTtlMs: $grantedTtlMs, remainingMs: $remainingMs, keys: $keys };
 }
 
 export function writeTimeToLiveResponse(writer: pb.Writer, message: TimeToLiveResponse): void {
@@ -6482,7 +6565,11 @@ export function writeTimeToLiveResponse(writer: pb.Writer, message: TimeToLiveRe
     writer.close(opened);
   }
   if (message.lease !== 0n) {
-    writer.bigint(2, message.lease);
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(6, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(2, message.lease);
+    }
   }
   if (message.grantedTtlMs !== 0) {
     writer.int64(3, message.grantedTtlMs);
@@ -6750,11 +6837,15 @@ export interface TreeNode {
   readonly bytes: number;
   /** True if `bytes` is extrapolated from the first keys. */
   readonly isEstimate: boolean;
-  /** As in Entry; 0 for a folder. */
+  /**
+   * As in Entry; 0 for a folder. This property also holds the field `expires_at_ms`, as an id of
+   * `proto/formats/deadline.ts`.
+   */
   readonly lease: bigint;
 }
 
 export function readTreeNode(reader: pb.Reader): TreeNode {
+  let $expiresAtMs: number | undefined;
   let $key: TreeNode["key"] = pb.NO_BYTES;
   let $isFolder: TreeNode["isFolder"] = false;
   let $keys: TreeNode["keys"] = 0;
@@ -6787,10 +6878,14 @@ export function readTreeNode(reader: pb.Reader): TreeNode {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { key: $key, isFolder: $isFolder, keys: $keys, bytes: $bytes, isEstimate: $isEstimate, lease: $lease };
+  return { key: $key, isFolder: $isFolder, keys: $keys, bytes: $bytes, isEstimate: $isEstimate, lease: deadline.joinExpiry($lease, $expiresAtMs) };
 }
 
 export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {
@@ -6810,7 +6905,11 @@ export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {
     writer.boolean(5, message.isEstimate);
   }
   if (message.lease !== 0n) {
-    writer.bigint(6, message.lease);
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(7, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(6, message.lease);
+    }
   }
 }
 

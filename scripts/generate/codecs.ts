@@ -94,10 +94,14 @@ function readerBody(
   const properties = schema.propertiesOf(message);
   const union = schema.unionOf(message);
   const known = message.fieldsArray.map(({ id }) => id).join(", ");
+  const expiry = schema.expiryOf(message);
   const fields = properties.map((property) =>
-    `${property.name}: ${localOf(property)}`
+    expiry !== null && property.name === "lease"
+      ? `lease: deadline.joinExpiry(${localOf(property)}, ${localOf(expiry)})`
+      : `${property.name}: ${localOf(property)}`
   );
   return [
+    ...expiry === null ? [] : [`let ${localOf(expiry)}: number | undefined;`],
     ...properties.map((property) =>
       declaration(property, {
         schema,
@@ -234,8 +238,26 @@ function writeProperty(property: Property, source: Source): string[] {
     : defaultOf(kind) === SCALARS.bytes[1]
     ? `${value}.length !== 0`
     : `${value} !== ${defaultOf(kind)}`;
-  const write = property.repeated ? writeList : writeValue;
+  const write = property.repeated
+    ? writeList
+    : property.name === "lease"
+    ? writeLease
+    : writeValue;
   return [`if (${isPresent}) {`, ...write(property, source), "}"];
+}
+
+/** Writes an id that encodes a deadline as `expires_at_ms`, if the message has that field. */
+function writeLease(lease: protobuf.Field, source: Source): string[] {
+  const { schema, value } = source;
+  const expiry = schema.expiryOf(lease.parent as protobuf.Type);
+  if (expiry === null) return writeValue(lease, source);
+  return [
+    `if (deadline.isDeadline(${value})) {`,
+    ...writeValue(expiry, { schema, value: `deadline.deadlineOf(${value})` }),
+    "} else {",
+    ...writeValue(lease, source),
+    "}",
+  ];
 }
 
 function writeUnion(

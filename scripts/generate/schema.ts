@@ -109,10 +109,23 @@ export class Schema {
   }
 
   propertiesOf(message: protobuf.Type): Property[] {
-    const properties = message.fieldsArray.toSorted((a, b) => a.id - b.id).map((
-      field,
-    ) => field.partOf && this.#isUnion(field.partOf) ? field.partOf : field);
+    const expiry = this.expiryOf(message);
+    const properties = message.fieldsArray
+      .filter((field) => field !== expiry)
+      .sort((a, b) => a.id - b.id)
+      .map((field) =>
+        field.partOf && this.#isUnion(field.partOf) ? field.partOf : field
+      );
     return [...new Set(properties)];
+  }
+
+  /**
+   * The field `expires_at_ms` of a message that also has a field `lease`; null for other messages.
+   * Such a field gets no property, because the property `lease` holds both fields
+   * (`proto/formats/deadline.ts`).
+   */
+  expiryOf({ fields }: protobuf.Type): protobuf.Field | null {
+    return "lease" in fields ? fields.expiresAtMs ?? null : null;
   }
 
   /** The oneof of a message that has nothing else, or that is `flat`; null for other messages. */

@@ -6,6 +6,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { BOOKKEEPING, isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { isLockKey } from "../../proto/formats/lock_key.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
@@ -112,7 +113,11 @@ export function checkTtl(
   if (lease) {
     throw new DkvError(
       "LEASE_INVALID",
-      `A key can't have a TTL and a lease: ${ttlMs} ms and lease ${lease}`,
+      isDeadline(lease)
+        ? `A key can't have two TTLs: ${ttlMs} ms and expires_at_ms ${
+          deadlineOf(lease)
+        }`
+        : `A key can't have a TTL and a lease: ${ttlMs} ms and lease ${lease}`,
     );
   }
 }

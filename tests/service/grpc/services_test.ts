@@ -32,6 +32,7 @@ interface WireEntry {
   readonly modRevision: string;
   readonly version: string;
   readonly lease: string;
+  readonly expiresAtMs: string;
 }
 
 interface PutResponse {
@@ -523,7 +524,49 @@ const LEASES: Steps = {
     await assertRefused(renew(), { code: "LEASE_NOT_FOUND" });
   },
 
-  "lease ids have 63 bits, whether the client or the server chooses them":
+  "a TTL is `expires_at_ms` and no lease, in reads, writes and comparisons":
+    async ({ rpcs: [rpc] }) => {
+      const key = bytes("expiring");
+      const expiry = async () => {
+        const { entry } = await get(rpc, "expiring");
+        return [entry?.lease, entry?.expiresAtMs];
+      };
+      const holds = async (target: object) =>
+        (await rpc.call<{ succeeded: boolean }>("KeyValue.Transact", {
+          compares: [{ key, ...target }],
+        })).succeeded;
+      const keep = (fields: object) =>
+        rpc.call("KeyValue.Transact", {
+          then: [{ modify: { key, function: "KEEP", ...fields } }],
+        });
+      const expiresAtMs = Date.now() + 3_600_000;
+      await put(rpc, "expiring", { expiresAtMs });
+      assertEquals(await expiry(), ["0", `${expiresAtMs}`]);
+      assertEquals(await holds({ expiresAtMs }), true);
+      assertEquals(await holds({ expiresAtMs: expiresAtMs + 1 }), false);
+      assertEquals(await holds({ expiresAtMs: 0 }), false);
+      await keep({ expiresAtMs: expiresAtMs + 1 });
+      assertEquals(await expiry(), ["0", `${expiresAtMs + 1}`]);
+      await keep({ expiresAtMs: 0 });
+      assertEquals(await expiry(), ["0", "0"]);
+      assertEquals(await holds({ expiresAtMs: 0 }), true);
+
+      for (
+        const fields of [
+          { expiresAtMs, lease: 7 },
+          { expiresAtMs, ttlMs: 5000 },
+          { expiresAtMs: -1 },
+          { expiresAtMs: 2 ** 44 },
+        ]
+      ) {
+        await assertRefused(put(rpc, "expiring", fields), {
+          code: "LEASE_INVALID",
+          includes: [`${fields.expiresAtMs}`],
+        });
+      }
+    },
+
+  "a client may choose a lease id of 63 bits; the ids of the server are safe integers":
     async ({ rpcs }) => {
       const largest = "9223372036854775807";
       const given = await rpcs[0].call<LeaseResponse>("KeyValue.Grant", {
@@ -539,6 +582,7 @@ const LEASES: Steps = {
         ttlMs: 60_000,
       });
       assertGreater(BigInt(chosen.lease), 0n);
+      assertLess(BigInt(chosen.lease), 2n ** 53n);
       await put(rpcs[2]!, "leased/a", { lease: chosen.lease });
       await put(rpcs[0], "leased/b", { lease: largest });
       await put(rpcs[0], "leased/c", { lease: largest });
