@@ -214,7 +214,15 @@ export class QueueModel {
           .forEach(({ revision }) => this.#schedule.plan(revision));
       case "transact":
         return this.#transact(request.then, result);
+      case "enqueue":
+        assert(result.type === "enqueue", JSON.stringify(result));
+        this.#situation.count("enqueue command");
+        return this.#enqueue(request, result);
     }
+  }
+
+  #enqueue(request: api.EnqueueRequest, result: api.EnqueueResponse): void {
+    assertEquals(result.isNew, this.#messages.enqueue(request, result.id));
   }
 
   #transact(operations: readonly api.Operation[], result: Result): void {
@@ -239,7 +247,7 @@ export class QueueModel {
     for (const [at, operation] of operations.entries()) {
       const got = result.results[at]!;
       if (operation.type === "enqueue" && got.type === "enqueue") {
-        assertEquals(got.isNew, this.#messages.enqueue(operation, got.id));
+        this.#enqueue(operation, got);
       }
       const count = this.#operate(operation);
       if (count === null) continue;

@@ -69,6 +69,10 @@ export class QueueWorker {
       { length: random.below(2) + (works ? 0 : 1) },
       () => random.chance(700) ? this.#enqueue() : this.#change(),
     );
+    const [first] = others;
+    // Half of the single enqueues are commands of their own, and the others are transactions.
+    const isCommand = !works && others.length === 1 && kind % 2 === 0;
+    if (isCommand && first?.type === "enqueue") return first;
     return transact(...works ? this.#work() : [], ...others);
   }
 

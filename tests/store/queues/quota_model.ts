@@ -88,7 +88,7 @@ export class QuotaModel {
   admit(request: Request): (() => void) | null {
     const { quota, store, count } = this.#options;
     const { bytes, keys } = quota();
-    const operations = request.type === "transact" ? request.then : [];
+    const operations = operationsOf(request);
     const addedKeys = sum(operations, (operation) => this.#keysOf(operation));
     const usedKeys = store().quotaKeys + this.#reservedKeys;
     const lacksKeys = keys > 0 && addedKeys > 0 && usedKeys + addedKeys > keys;
@@ -169,6 +169,11 @@ export class QuotaModel {
       resultBytes + COMPLETION_BYTES_MAX <= held.bytes;
     assert(isAccepted || !isPaid, "Refused although the message pays");
   }
+}
+
+function operationsOf(request: Request): readonly api.Operation[] {
+  if (request.type === "transact") return request.then;
+  return request.type === "enqueue" ? [request] : [];
 }
 
 function isCompletion(
