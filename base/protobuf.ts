@@ -630,7 +630,8 @@ export class Reader {
       if (shift === 28) high = bits >>> 4;
       if (shift > 32) high |= bits << shift - 32;
       if (byte >= 128) continue;
-      return BigInt.asIntN(64, BigInt(high) << 32n | BigInt(low >>> 0));
+      // `high` is a signed 32-bit number, so it gives the result its sign.
+      return BigInt(high) << 32n | BigInt(low >>> 0);
     }
     throw this.malformed(`number at byte ${start} has no end`);
   }
