@@ -100,6 +100,13 @@ interface Commit {
 }
 
 /**
+ * The key of the function that returns a context's signal. With a private field instead, reading
+ * the signal through a proxy of the context, or through an object that inherits from the context,
+ * would throw.
+ */
+const READ_SIGNAL = Symbol("readSignal");
+
+/**
  * A handler's context, whose signal is created when the handler first reads it. All contexts share
  * one getter. An object literal with a getter of its own would be several times slower to create.
  */
@@ -109,7 +116,7 @@ class Context implements MessageContext {
     enumerable: true,
     configurable: true,
     get(this: Context) {
-      return this.#readSignal();
+      return this[READ_SIGNAL]();
     },
   };
   declare readonly signal: AbortSignal;
@@ -117,13 +124,13 @@ class Context implements MessageContext {
   readonly transaction: MessageContext["transaction"];
   readonly progress: MessageContext["progress"];
   readonly complete: MessageContext["complete"];
-  readonly #readSignal: () => AbortSignal;
+  readonly [READ_SIGNAL]: () => AbortSignal;
 
   constructor(
     readSignal: () => AbortSignal,
     functions: Omit<MessageContext, "signal">,
   ) {
-    this.#readSignal = readSignal;
+    this[READ_SIGNAL] = readSignal;
     this.atomic = functions.atomic;
     this.transaction = functions.transaction;
     this.progress = functions.progress;

@@ -2,6 +2,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";
+import type { MessageContext } from "../../../client/recipes/handler_run.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
 import { type FakeCall, serveFake, stopClock } from "../fake_node.ts";
@@ -192,6 +193,50 @@ needs(
     }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
     await eventually("the finishes", () => queue.completed.length === 2);
     assertEquals(runs, ["deaf", "attentive", "attentive"]);
+  },
+  OPTIONS,
+);
+
+needs(
+  NODE_NEEDS,
+  "listener: while several handlers run, a client still settles its writes before it has closed",
+  async () => {
+    const queue = new FakeQueue(["first", "second"]);
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address);
+    const [started, released] = [barrier(3), barrier(3)];
+    await using _ = await kv.queue("mail").listen(async () => {
+      await started();
+      await released();
+    }, { concurrency: 2 });
+    await started();
+    const other = await connect(node.address);
+    const events: string[] = [];
+    const write = other.atomic().put("key", "value").commit()
+      .then(() => events.push("written"));
+    await other.close();
+    events.push("closed");
+    await Promise.all([write, released()]);
+    assertEquals(events, ["written", "closed"]);
+  },
+  OPTIONS,
+);
+
+needs(
+  NODE_NEEDS,
+  "listener: a copy, an heir and a proxy of a handler's context have its signal",
+  async () => {
+    const queue = new FakeQueue(["first"]);
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address);
+    const given = Promise.withResolvers<MessageContext>();
+    await using _ = await kv.queue("mail")
+      .listen((_, context) => given.resolve(context));
+    const context = await given.promise;
+    const heir: MessageContext = Object.create(context);
+    for (const wrapper of [{ ...context }, heir, new Proxy(context, {})]) {
+      assert(wrapper.signal === context.signal);
+    }
   },
   OPTIONS,
 );
