@@ -57,7 +57,7 @@ def keep_alive(lease, stopped):
 
 def send_receipts(count):
     """Listens to the queue until this many messages are done."""
-    lease = 1 + secrets.randbits(62)
+    lease = 1 + secrets.randbits(52)
     stream = queues.Listen(
         pb.ListenRequest(queue=RECEIPTS, lease=lease, ttl_ms=LEASE_TTL_MS, concurrency=1)
     )
