@@ -51,6 +51,8 @@ export interface HistoryOptions {
   readonly withPrevious: boolean;
   readonly noPuts: boolean;
   readonly noDeletes: boolean;
+  /** Leave out all values. Default: false. */
+  readonly keysOnly?: boolean | undefined;
   /** The page ends when it reaches one of these limits. */
   readonly eventsMax: number;
   readonly bytesMax: number;
@@ -194,7 +196,7 @@ export class EventHistory {
         skip--;
         continue;
       }
-      const event = this.#eventOf(row, options.withPrevious);
+      const event = this.#eventOf(row, options);
       events.push(event);
       bytes += eventBytes(event);
     }
@@ -244,10 +246,15 @@ export class EventHistory {
     }
   }
 
-  #eventOf(row: VersionMeta, withPrevious: boolean): WatchEvent {
+  #eventOf(
+    row: VersionMeta,
+    { withPrevious, keysOnly }: HistoryOptions,
+  ): WatchEvent {
     const put = row.type === "put";
     const { key, createRevision, revision: modRevision, version, lease } = row;
-    const value = put ? this.#rows.readVersion(row.position).value : NO_BYTES;
+    const value = put && !keysOnly
+      ? this.#rows.readVersion(row.position).value
+      : NO_BYTES;
     // The previous entry counts as gone if its revision is compacted, even if its row is still
     // there. Otherwise the event would depend on how far this replica has got with removing rows.
     const record = this.#index.get(key);
@@ -255,6 +262,9 @@ export class EventHistory {
       record === undefined || modRevision - 1 < this.#state.compactRevision
         ? 0
         : this.#index.positionAt(record.id, modRevision - 1);
+    const previous = withPrevious && previousPosition !== 0
+      ? this.#mvcc.read(previousPosition)
+      : null;
     const event = {
       type: row.type,
       key,
@@ -264,13 +274,19 @@ export class EventHistory {
       version,
       lease,
       previousPosition,
-      previous: withPrevious && previousPosition !== 0
-        ? this.#mvcc.read(previousPosition)
-        : null,
+      previous: previous && keysOnly
+        ? { ...previous, value: NO_BYTES }
+        : previous,
     };
     const isExpired = !put && createRevision === EXPIRED;
     return isExpired ? { ...event, isExpired } : event;
   }
+}
+
+/** Copies an event, with empty values in the event and in its previous entry. */
+export function withoutValues(event: WatchEvent): WatchEvent {
+  const previous = event.previous && { ...event.previous, value: NO_BYTES };
+  return { ...event, value: NO_BYTES, previous };
 }
 
 /** The size of an event and its previous entry, in bytes, as size limits count it. */

@@ -31,7 +31,11 @@
 import type { Budget } from "../base/budget.ts";
 import type { Settings } from "../base/config.ts";
 import type { Caller } from "./caller.ts";
-import { eventBytes, type EventHistory } from "./event_history.ts";
+import {
+  eventBytes,
+  type EventHistory,
+  withoutValues,
+} from "./event_history.ts";
 import { endOf, type Key, type KeyRange, type StoredEntry } from "./range.ts";
 import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
@@ -54,6 +58,8 @@ export interface WatchOptions {
   readonly withPrevious: boolean;
   readonly noPuts: boolean;
   readonly noDeletes: boolean;
+  /** If true, the values of the events and of their previous entries are empty. Default: false. */
+  readonly keysOnly?: boolean | undefined;
   /**
    * If true, the watch stays open `PATIENCE_MS` longer while the node has no leader. It is for
    * clients that may not resume a watch that has ended. Default: false.
@@ -384,7 +390,8 @@ export class Watchers {
         const matching = candidates.filter((event) => matches(watcher, event));
         if (matching.length === 0) continue;
         const { options } = watcher;
-        const own = options.withPrevious ? withPrevious(matching) : matching;
+        const full = options.withPrevious ? withPrevious(matching) : matching;
+        const own = full && options.keysOnly ? full.map(withoutValues) : full;
         // A watcher with `skip` must read from the history, because only that path can leave out
         // the changes that an earlier watch has delivered.
         const isWhole = watcher.skip === 0 && own !== null && fits(own);
@@ -474,6 +481,7 @@ export class Watchers {
       withPrevious: options.withPrevious,
       noPuts: options.noPuts,
       noDeletes: options.noDeletes,
+      keysOnly: options.keysOnly,
       fromRevision: watcher.nextRevision,
       fromPosition: watcher.nextPosition,
       skip: watcher.skip,

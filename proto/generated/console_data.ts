@@ -520,6 +520,11 @@ export interface PutRequest {
   readonly writeId?: WriteId | undefined;
   /** Delete the key after this time, unless another write comes first. Not allowed with a lease. */
   readonly ttlMs?: number | undefined;
+  /**
+   * Return the revision that created the key. A client then knows the whole new entry, and can
+   * cache it without a read.
+   */
+  readonly returnCreateRevision?: boolean | undefined;
 }
 
 export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
@@ -547,6 +552,9 @@ export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
   if (message.ttlMs !== undefined) {
     writer.int64(6, message.ttlMs);
   }
+  if (message.returnCreateRevision !== undefined) {
+    writer.boolean(8, message.returnCreateRevision);
+  }
 }
 
 export interface PutResponse {
@@ -557,6 +565,8 @@ export interface PutResponse {
   readonly version: number;
   /** The replaced entry, if requested. */
   readonly previous: Entry | null;
+  /** The revision of the put that created the key, if requested. */
+  readonly createRevision?: number | undefined;
 }
 
 export interface GetRequest {
@@ -1353,6 +1363,7 @@ function readOperationResult_put(reader: pb.Reader) {
   let $revision: PutResponse["revision"] = 0;
   let $version: PutResponse["version"] = 0;
   let $previous: PutResponse["previous"] | null = null;
+  let $createRevision: PutResponse["createRevision"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1375,10 +1386,14 @@ function readOperationResult_put(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $createRevision = reader.int64("createRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous };
+  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
 }
 
 function readOperationResult_get(reader: pb.Reader) {
@@ -1920,6 +1935,8 @@ export interface CreateWatch {
    * ConfirmWatch. This is for gRPC-Web, whose clients can't send a second request on a stream.
    */
   readonly andConfirm?: boolean | undefined;
+  /** Deliver entries without their values. */
+  readonly keysOnly?: boolean | undefined;
 }
 
 export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void {
@@ -1951,6 +1968,9 @@ export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void 
   }
   if (message.andConfirm !== undefined) {
     writer.boolean(9, message.andConfirm);
+  }
+  if (message.keysOnly !== undefined) {
+    writer.boolean(10, message.keysOnly);
   }
 }
 

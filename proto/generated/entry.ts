@@ -431,6 +431,7 @@ function readCommand_put(reader: pb.Reader) {
   let $returnPrevious: imported.PutRequest["returnPrevious"] = false;
   let $writeId: imported.PutRequest["writeId"];
   let $ttlMs: imported.PutRequest["ttlMs"];
+  let $returnCreateRevision: imported.PutRequest["returnCreateRevision"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -463,10 +464,14 @@ function readCommand_put(reader: pb.Reader) {
         $expiresAtMs = reader.int64("expiresAtMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        $returnCreateRevision = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
+  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision };
 }
 
 function readCommand_delete(reader: pb.Reader) {
@@ -5931,6 +5936,7 @@ function readResult_put(reader: pb.Reader) {
   let $revision: imported.PutResponse["revision"] = 0;
   let $version: imported.PutResponse["version"] = 0;
   let $previous: imported.PutResponse["previous"] | null = null;
+  let $createRevision: imported.PutResponse["createRevision"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5953,10 +5959,14 @@ function readResult_put(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $createRevision = reader.revision("createRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous };
+  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
 }
 
 function readResult_delete(reader: pb.Reader) {

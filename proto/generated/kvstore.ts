@@ -1113,6 +1113,11 @@ export interface PutRequest {
   readonly writeId?: WriteId | undefined;
   /** Delete the key after this time, unless another write comes first. Not allowed with a lease. */
   readonly ttlMs?: number | undefined;
+  /**
+   * Return the revision that created the key. A client then knows the whole new entry, and can
+   * cache it without a read.
+   */
+  readonly returnCreateRevision?: boolean | undefined;
 }
 
 export function readPutRequest(reader: pb.Reader): PutRequest {
@@ -1123,6 +1128,7 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
   let $returnPrevious: PutRequest["returnPrevious"] = false;
   let $writeId: PutRequest["writeId"];
   let $ttlMs: PutRequest["ttlMs"];
+  let $returnCreateRevision: PutRequest["returnCreateRevision"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1155,10 +1161,14 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
         $expiresAtMs = reader.int64("expiresAtMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        $returnCreateRevision = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
+  return { key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision };
 }
 
 export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
@@ -1186,6 +1196,9 @@ export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
   if (message.ttlMs !== undefined) {
     writer.int64(6, message.ttlMs);
   }
+  if (message.returnCreateRevision !== undefined) {
+    writer.boolean(8, message.returnCreateRevision);
+  }
 }
 
 export interface PutResponse {
@@ -1196,6 +1209,8 @@ export interface PutResponse {
   readonly version: number;
   /** The replaced entry, if requested. */
   readonly previous: Entry | null;
+  /** The revision of the put that created the key, if requested. */
+  readonly createRevision?: number | undefined;
 }
 
 export function readPutResponse(reader: pb.Reader): PutResponse {
@@ -1203,6 +1218,7 @@ export function readPutResponse(reader: pb.Reader): PutResponse {
   let $revision: PutResponse["revision"] = 0;
   let $version: PutResponse["version"] = 0;
   let $previous: PutResponse["previous"] | null = null;
+  let $createRevision: PutResponse["createRevision"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1225,10 +1241,14 @@ export function readPutResponse(reader: pb.Reader): PutResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $createRevision = reader.revision("createRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { header: $header, revision: $revision, version: $version, previous: $previous };
+  return { header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
 }
 
 export function writePutResponse(writer: pb.Writer, message: PutResponse): void {
@@ -1247,6 +1267,9 @@ export function writePutResponse(writer: pb.Writer, message: PutResponse): void 
     const opened = writer.open(4, message.previous.key.length + 2 + message.previous.value.length + 2);
     writeEntry(writer, message.previous);
     writer.close(opened);
+  }
+  if (message.createRevision !== undefined) {
+    writer.int64(5, message.createRevision);
   }
 }
 
@@ -2688,6 +2711,7 @@ function readOperation_put(reader: pb.Reader) {
   let $returnPrevious: PutRequest["returnPrevious"] = false;
   let $writeId: PutRequest["writeId"];
   let $ttlMs: PutRequest["ttlMs"];
+  let $returnCreateRevision: PutRequest["returnCreateRevision"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2720,10 +2744,14 @@ function readOperation_put(reader: pb.Reader) {
         $expiresAtMs = reader.int64("expiresAtMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        $returnCreateRevision = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
+  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision };
 }
 
 function readOperation_get(reader: pb.Reader) {
@@ -3588,6 +3616,7 @@ function readOperationResult_put(reader: pb.Reader) {
   let $revision: PutResponse["revision"] = 0;
   let $version: PutResponse["version"] = 0;
   let $previous: PutResponse["previous"] | null = null;
+  let $createRevision: PutResponse["createRevision"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3610,10 +3639,14 @@ function readOperationResult_put(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $createRevision = reader.revision("createRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous };
+  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
 }
 
 function readOperationResult_get(reader: pb.Reader) {
@@ -4232,6 +4265,7 @@ function readWatchRequest_create(reader: pb.Reader) {
   let $noDeletes: CreateWatch["noDeletes"] = false;
   let $skipEvents: CreateWatch["skipEvents"] = 0;
   let $andConfirm: CreateWatch["andConfirm"];
+  let $keysOnly: CreateWatch["keysOnly"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4274,10 +4308,14 @@ function readWatchRequest_create(reader: pb.Reader) {
         $andConfirm = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      case 80: {
+        $keysOnly = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
     }
   }
-  return { type: "create" as const, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm };
+  return { type: "create" as const, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
 }
 
 function readWatchRequest_cancel(reader: pb.Reader) {
@@ -4328,6 +4366,8 @@ export interface CreateWatch {
    * ConfirmWatch. This is for gRPC-Web, whose clients can't send a second request on a stream.
    */
   readonly andConfirm?: boolean | undefined;
+  /** Deliver entries without their values. */
+  readonly keysOnly?: boolean | undefined;
 }
 
 export function readCreateWatch(reader: pb.Reader): CreateWatch {
@@ -4340,6 +4380,7 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
   let $noDeletes: CreateWatch["noDeletes"] = false;
   let $skipEvents: CreateWatch["skipEvents"] = 0;
   let $andConfirm: CreateWatch["andConfirm"];
+  let $keysOnly: CreateWatch["keysOnly"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4382,10 +4423,14 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
         $andConfirm = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      case 80: {
+        $keysOnly = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
     }
   }
-  return { watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm };
+  return { watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
 }
 
 export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void {
@@ -4417,6 +4462,9 @@ export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void 
   }
   if (message.andConfirm !== undefined) {
     writer.boolean(9, message.andConfirm);
+  }
+  if (message.keysOnly !== undefined) {
+    writer.boolean(10, message.keysOnly);
   }
 }
 
@@ -5196,6 +5244,7 @@ function readPipelineOperation_put(reader: pb.Reader) {
   let $returnPrevious: PutRequest["returnPrevious"] = false;
   let $writeId: PutRequest["writeId"];
   let $ttlMs: PutRequest["ttlMs"];
+  let $returnCreateRevision: PutRequest["returnCreateRevision"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5228,10 +5277,14 @@ function readPipelineOperation_put(reader: pb.Reader) {
         $expiresAtMs = reader.int64("expiresAtMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        $returnCreateRevision = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
+  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision };
 }
 
 function readPipelineOperation_get(reader: pb.Reader) {
@@ -5978,6 +6031,7 @@ function readPipelineResult_put(reader: pb.Reader) {
   let $revision: PutResponse["revision"] = 0;
   let $version: PutResponse["version"] = 0;
   let $previous: PutResponse["previous"] | null = null;
+  let $createRevision: PutResponse["createRevision"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6000,10 +6054,14 @@ function readPipelineResult_put(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $createRevision = reader.revision("createRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous };
+  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
 }
 
 function readPipelineResult_get(reader: pb.Reader) {

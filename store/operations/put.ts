@@ -35,10 +35,10 @@ export const PUT: OperationDefinition<PutRequest> = {
       const { entries, deferred } = readPrevious();
       const version = execution.put(request);
       const previous = entries[0] ?? null;
-      return withDeferred(
-        { type: "put", revision, version, previous },
-        deferred,
-      );
+      const result = { type: "put", revision, version, previous } as const;
+      if (!request.returnCreateRevision) return withDeferred(result, deferred);
+      const { createRevision } = execution.mvcc.record(request.key)!;
+      return withDeferred({ ...result, createRevision }, deferred);
     };
   },
 };

@@ -165,6 +165,25 @@ Deno.test("watch: previous entries are not read unless a watcher asks for them",
   assertEquals(test.rows.valuesRead, 0);
 });
 
+Deno.test("watch: keysOnly leaves out the values of new and past changes", () => {
+  const test = new TestStore();
+  const options = { keysOnly: true, withPrevious: true };
+  const live = new Consumer(test.watchers, options);
+  test.apply(put("a", "1"));
+  test.apply(put("a", "2"));
+  const late = new Consumer(test.watchers, { ...options, fromRevision: 1 });
+  test.deliverAllHistory();
+  for (const { seen, events } of [live, late]) {
+    assertEquals(seen, ["1 put a", "2 put a"]);
+    assertEquals(
+      events.map((
+        { value, previous },
+      ) => [value.length, previous?.value.length]),
+      [[0, undefined], [0, 0]],
+    );
+  }
+});
+
 Deno.test("watch: deliverHistory serves late watchers in turn and limits the number of pages", () => {
   const test = new TestStore(1);
   for (let i = 0; i < 10; i++) test.apply(put("a"));
