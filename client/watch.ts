@@ -296,6 +296,8 @@ export class Watch<Item = Change>
 interface ShardWatchOptions extends Omit<WatchOptions, "signal"> {
   readonly target: FullTarget;
   readonly prefix: Prefix;
+  /** True if the entries of the changes should arrive without their values. */
+  readonly keysOnly?: boolean;
   /** Called when `take` may have a change, and after the last of the current entries. */
   onReady(): void;
 }
@@ -591,6 +593,7 @@ export class ShardWatch {
       withPrevious: this.#options.withPrevious === true,
       noPuts: this.#options.noPuts === true,
       noDeletes: this.#options.noDeletes === true,
+      keysOnly: this.#options.keysOnly,
       ...fields,
     }));
     return call;

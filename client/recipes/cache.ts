@@ -1,14 +1,20 @@
 /**
- * A cache for the keys with a prefix. Reads fill it, and a feed (`feed.ts`) keeps it up to date.
+ * A cache for the keys with a prefix. Reads fill it, and a feed (`feed.ts`) tells it which keys
+ * have changed. The feed carries no values, so writes of other keys cost the cache only a few bytes
+ * each.
  *
  * The cache creates a key's slot before it reads the key, so that it also records a change that
- * arrives during the read. Responses and changes arrive in any order, and the higher revision wins.
- * An absent key has no revision to compare, so if a response and a change disagree on whether the
- * key exists, the cache drops the slot.
+ * arrives during the read. The response is kept only if it is at least as new as each such change.
+ *
+ * Callers that miss a key during its read wait for that read, instead of sending their own. A write
+ * of this client removes the slot of its key, so later callers don't find the read from before the
+ * write. A plain put of a cached key takes the place of the next read, because the cache can build
+ * the new entry from the put and its response.
  *
  * @module
  */
 
+import { fromLatin1 } from "../../base/latin1.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -16,9 +22,11 @@ import {
   checkOptions,
 } from "../arguments.ts";
 import { bytesOf, Feeds, type LocalOptions } from "./feed.ts";
-import { type Key, nameOf } from "../keys.ts";
+import { type Key, keyOf, nameOf, toBytes } from "../keys.ts";
 import type { Requests } from "../requests.ts";
-import type { Entry } from "../result.ts";
+import { Entry } from "../result.ts";
+import type { PlainPut } from "../transport/connections.ts";
+import { type Caller, SharedRead, timeLeftMs } from "./shared_read.ts";
 
 /** Options of {@linkcode Client.cache}. */
 export type CacheOptions = LocalOptions;
@@ -31,14 +39,18 @@ const BYTES_DEFAULT = 32 * 1024 * 1024;
  */
 const EVICTED_TO = 0.98;
 
+/** What the cache has of a key. Each read of the key from the cluster makes a new slot. */
 interface Slot {
-  /** The newest known entry; null if the key doesn't exist; undefined if nothing is known yet. */
+  /** The cached entry; null if the key doesn't exist; undefined until the read has returned. */
   entry: Entry | null | undefined;
-  /**
-   * True once a read that began after the slot was made has returned. Until then, `entry` may be
-   * old.
-   */
-  isFilled: boolean;
+  /** Resolved with `entry`. All hits return this promise, so that a hit allocates nothing. */
+  hit: Promise<Entry | null> | null;
+  /** The read that will fill the slot; null once it has returned. */
+  read: SharedRead | null;
+  /** The cache's epoch when the read began. */
+  readonly epoch: number;
+  /** The revision of the newest change that was reported since the read began; 0 if none. */
+  changedAt: number;
   /**
    * True if a read has used the slot since an eviction last looked at it. The next eviction then
    * spares the slot.
@@ -55,7 +67,7 @@ interface Slot {
 export class Cache implements Disposable {
   /** How many reads were answered from memory. */
   hits = 0;
-  /** How many reads went to the cluster. */
+  /** How many reads waited for the cluster. Concurrent misses of one key share one request. */
   misses = 0;
   readonly #requests: Requests;
   readonly #feeds: Feeds;
@@ -68,26 +80,33 @@ export class Cache implements Disposable {
    * cluster.
    */
   #wideWrites = 0;
+  /**
+   * Rises whenever a write without single keys begins or ends. A read from an earlier epoch may
+   * lack such a write, so no further caller may share that read.
+   */
+  #epoch = 0;
 
   /** @internal */
   constructor(requests: Requests, options: CacheOptions) {
     this.#requests = requests;
     this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
     this.#feeds = new Feeds(requests, {
+      keysOnly: true,
       load: () => this.#clear(),
       lose: () => this.#clear(),
       apply: (_, changes) => {
-        for (const { keyBytes, entry } of changes) {
-          this.#learn(nameOf(keyBytes), entry);
+        for (const { keyBytes, revision } of changes) {
+          this.#invalidate(nameOf(keyBytes), revision);
         }
       },
-      write: (write, { names, catchUp }) => {
-        // Forgets the written keys. Their next read then goes to the cluster, behind the write, and
-        // so sees it.
-        names?.forEach((name) => this.#drop(name));
-        if (names !== null) return write;
-        this.#wideWrites++;
-        write.then(catchUp, catchUp).then(() => this.#wideWrites--);
+      write: (write, { names, catchUp, put }) => {
+        if (names === null) this.#bypassDuring(write, catchUp);
+        else if (put && this.#isWorthKeeping(names[0]!)) {
+          this.#fillFromPut(names[0]!, put, write);
+        } else {
+          // The next read of a written key goes to the cluster, behind the write, and so sees it.
+          for (const name of names) this.#drop(name);
+        }
         return write;
       },
     }, { ...options, bytesMax: this.#bytesMax });
@@ -103,22 +122,27 @@ export class Cache implements Disposable {
    * don't change its bytes. While the cache is stale or closed, it reads from the cluster, with the
    * errors of `Client.get`.
    */
-  async get(key: Key, options?: CallOptions): Promise<Entry | null> {
-    checkBytes("key", key);
-    if (options !== undefined) checkOptions(options, CALL_OPTIONS);
-    options?.signal?.throwIfAborted();
+  get(key: Key, options?: CallOptions): Promise<Entry | null> {
+    // This method isn't `async`, because that would cost each hit a new promise.
+    try {
+      checkBytes("key", key);
+      if (options !== undefined) checkOptions(options, CALL_OPTIONS);
+      options?.signal?.throwIfAborted();
+    } catch (error) {
+      return Promise.reject(error);
+    }
     const name = nameOf(key);
     const slot = this.#slots.get(name);
-    if (slot?.isFilled && this.#isCurrent(slot.entry!)) {
+    const nowMs = performance.now();
+    if (slot?.entry !== undefined && this.#isCurrent(slot.entry, nowMs)) {
       this.hits++;
       slot.isUsed = true;
-      return slot.entry!;
+      return slot.hit ??= Promise.resolve(slot.entry);
     }
     this.misses++;
-    const own = slot ?? this.#add(name);
-    const entry = await this.#requests.get(key, options);
-    this.#learn(name, entry, own);
-    return entry;
+    const { timeoutMs = this.#requests.connections.timeoutMs, signal } =
+      options ?? {};
+    return this.#miss(name, { startMs: nowMs, timeoutMs, signal });
   }
 
   /** Ends the watch and frees the memory. Closing the client does that, too. */
@@ -131,36 +155,182 @@ export class Cache implements Disposable {
     this.close();
   }
 
-  #isCurrent(entry: Entry | null): boolean {
-    const nowMs = performance.now();
+  #isCurrent(entry: Entry | null, nowMs: number): boolean {
     return nowMs < this.#feeds.freshUntilMs && this.#wideWrites === 0 &&
-      (!entry?.lease || nowMs < this.#feeds.expiryOf(entry));
+      !this.#feeds.isExpired(entry, nowMs);
   }
 
-  #add(name: string): Slot {
-    const slot = { entry: undefined, isFilled: false, isUsed: false, bytes: 0 };
+  /**
+   * Gets a key from the cluster: with the read that is in flight if possible, or with a new read.
+   */
+  #miss(name: string, caller: Caller): Promise<Entry | null> {
+    const slot = this.#slots.get(name);
+    const nowMs = performance.now();
+    // A read can't be shared if it may be staler than allowed, or may lack a write of this client.
+    const mayShare = slot?.read &&
+      nowMs < slot.read.startMs + this.#feeds.staleMsMax &&
+      slot.epoch === this.#epoch && !this.#hasWaitingWrite(name);
+    if (!mayShare) return this.#read(name, caller, nowMs);
+    slot.isUsed = true;
+    return this.#share(slot.read!, { name, caller, changedAt: slot.changedAt });
+  }
+
+  /** True if a write of a key waits to be sent (`turns.ts`). The feeds don't know of it yet. */
+  #hasWaitingWrite(name: string): boolean {
+    const { prefix, shards } = this.#requests;
+    return shards.turns.isTaken([prefix.key(keyOf(name))]);
+  }
+
+  /**
+   * Waits for the read of another caller. Tries again if that read has no result for this caller,
+   * or if the result was already outdated when this caller began. `changedAt` is from that moment.
+   */
+  async #share(
+    read: SharedRead,
+    { name, caller, changedAt }: {
+      name: string;
+      caller: Caller;
+      changedAt: number;
+    },
+  ): Promise<Entry | null> {
+    const entry = await read.join(caller);
+    if (entry === undefined) return await this.#miss(name, caller);
+    const isOutdated = read.startMs <= caller.startMs &&
+      (revisionOf(entry) < changedAt ||
+        this.#feeds.isExpired(entry, caller.startMs));
+    return isOutdated ? await this.#miss(name, caller) : entry;
+  }
+
+  /** Reads a key from the cluster, and lets later callers share the read. */
+  #read(name: string, starter: Caller, startMs: number): Promise<Entry | null> {
+    const slot = this.#replaceSlot(name);
+    const limits = {
+      timeoutMs: timeLeftMs(starter, startMs),
+      signal: starter.signal,
+    };
+    const result = this.#fillFromRead(name, slot, limits);
+    slot.read = new SharedRead(result, { starter, startMs });
+    return result;
+  }
+
+  async #fillFromRead(
+    name: string,
+    slot: Slot,
+    limits: CallOptions,
+  ): Promise<Entry | null> {
+    try {
+      const entry = await this.#requests.get(keyOf(name), limits);
+      this.#fill(name, slot, entry);
+      return entry;
+    } catch (error) {
+      this.#abandon(name, slot);
+      throw error;
+    }
+  }
+
+  /**
+   * True if the cache should keep the value that this client puts. The program must have read the
+   * key, and the feeds must be fresh, which proves that the user is allowed to read the key.
+   */
+  #isWorthKeeping(name: string): boolean {
+    return this.#slots.has(name) &&
+      performance.now() < this.#feeds.freshUntilMs;
+  }
+
+  /** Lets a put of this client stand in for the read of its key. If the put fails, callers read. */
+  #fillFromPut(name: string, put: PlainPut, write: Promise<unknown>): void {
+    const slot = this.#replaceSlot(name);
+    const value = typeof put.value === "string"
+      ? toBytes(put.value)
+      : new Uint8Array(put.value);
+    const abandon = () => void this.#abandon(name, slot);
+    const result = write.then(() => {
+      const { createRevision, revision: modRevision, version } = put.response!;
+      // An older node doesn't send the create revision.
+      if (createRevision === undefined) return abandon();
+      const keyBytes = fromLatin1(name);
+      const entry = new Entry({
+        keyBytes,
+        value,
+        createRevision,
+        modRevision,
+        version,
+        lease: 0n,
+      });
+      this.#fill(name, slot, entry);
+      return entry;
+    }, abandon);
+    // A mirror can delay `write` beyond the put's timeout, so each caller needs its own deadline.
+    const startMs = performance.now();
+    const starter = { startMs, timeoutMs: Infinity, signal: undefined };
+    slot.read = new SharedRead(result, { starter, startMs });
+  }
+
+  /** Gives a key an empty slot. A closed cache doesn't keep the slot. */
+  #replaceSlot(name: string): Slot {
+    const slot: Slot = {
+      entry: undefined,
+      hit: null,
+      read: null,
+      epoch: this.#epoch,
+      changedAt: 0,
+      isUsed: false,
+      bytes: 0,
+    };
     if (this.#feeds.closing.signal.aborted) return slot;
+    const old = this.#slots.get(name);
+    if (old !== undefined) {
+      slot.isUsed = old.isUsed;
+      slot.bytes = old.bytes;
+    }
     this.#slots.set(name, slot);
     this.#resize(name, slot);
     return slot;
   }
 
-  /**
-   * Stores what a change or a read says about a key, unless the slot has something newer. For a
-   * read, `own` is the slot that the key had when the read began.
-   */
-  #learn(name: string, entry: Entry | null, own?: Slot): void {
-    const slot = this.#slots.get(name);
-    if (slot === undefined) return;
-    const known = slot.entry;
-    if (known !== undefined && !known !== !entry) return this.#drop(name);
-    slot.isFilled ||= slot === own;
-    // At the same revision, a read still replaces the entry, because renewing a TTL doesn't change
-    // `modRevision`.
-    const newerBy = known && entry ? entry.modRevision - known.modRevision : 1;
-    if (newerBy < 0 || newerBy === 0 && slot !== own) return;
+  /** Keeps the result of a slot's read, unless the key has changed again or has lost the slot. */
+  #fill(name: string, slot: Slot, entry: Entry | null): void {
+    slot.read = null;
+    if (this.#slots.get(name) !== slot) {
+      // A caller is about to see this result, so nobody may get an older one afterwards. An absent
+      // key has no revision, and may be newer than any entry.
+      return this.#invalidate(name, entry?.modRevision ?? Infinity);
+    }
+    if (revisionOf(entry) < slot.changedAt) return this.#drop(name);
     slot.entry = entry;
     this.#resize(name, slot);
+  }
+
+  /** Removes a slot whose read has failed. A newer slot of the key stays. */
+  #abandon(name: string, slot: Slot): void {
+    if (this.#slots.get(name) === slot) this.#drop(name);
+  }
+
+  /** Records that a key has changed at a revision, and forgets an older entry of the key. */
+  #invalidate(name: string, revision: number): void {
+    const slot = this.#slots.get(name);
+    if (slot === undefined) return;
+    slot.changedAt = Math.max(slot.changedAt, revision);
+    if (slot.entry !== undefined && revisionOf(slot.entry) < revision) {
+      this.#drop(name);
+    }
+  }
+
+  /** Sends all reads to the cluster until the feeds have delivered a write without single keys. */
+  async #bypassDuring(
+    write: Promise<unknown>,
+    catchUp: () => Promise<unknown>,
+  ): Promise<void> {
+    this.#wideWrites++;
+    this.#epoch++;
+    try {
+      await write;
+    } catch {
+      // The program gets the error. A write that has failed may still have taken effect.
+    }
+    this.#epoch++;
+    await catchUp();
+    this.#wideWrites--;
   }
 
   /** Counts the new size of a slot, and evicts slots until all fit. */
@@ -189,4 +359,9 @@ export class Cache implements Disposable {
     this.#slots.clear();
     this.#bytes = 0;
   }
+}
+
+/** The revision of a read's result. An absent key has none, and counts as older than any change. */
+function revisionOf(entry: Entry | null): number {
+  return entry?.modRevision ?? 0;
 }

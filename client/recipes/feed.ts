@@ -24,6 +24,7 @@ import type { OptionKinds } from "../arguments.ts";
 import {
   closedError,
   type Connections,
+  type PlainPut,
   type WriteScope,
 } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
@@ -57,6 +58,8 @@ export const LOCAL_OPTIONS = {
 
 /** What the feeds need of a cache or a mirror. @internal */
 export interface Copy {
+  /** True if the copy only needs to know which keys have changed. Changes then have no values. */
+  readonly keysOnly: boolean;
   /**
    * Called when a new watch has opened, which delivers the changes after `revision`. The copy must
    * drop or reload its keys. The feed applies no change until this has resolved.
@@ -79,7 +82,11 @@ export interface Copy {
    */
   write<Result>(
     write: Promise<Result>,
-    options: { names: readonly string[] | null; catchUp(): Promise<unknown> },
+    options: {
+      names: readonly string[] | null;
+      catchUp(): Promise<unknown>;
+      put: PlainPut | undefined;
+    },
   ): Promise<Result>;
 }
 
@@ -149,6 +156,16 @@ export class Feeds {
     return expiresAtMs === null ? Infinity : expiresAtMs - this.#clockOffsetMs;
   }
 
+  /**
+   * True if the TTL of an entry had ended at `atMs`, by `performance.now()`. Until a node has sent
+   * the time of the cluster, this program's clock decides.
+   */
+  isExpired(entry: Entry | null, atMs: number): boolean {
+    if (!entry?.lease) return false;
+    if (this.#clockOffsetMs > -Infinity) return this.expiryOf(entry) <= atMs;
+    return (entry.expiresAtMs ?? Infinity) <= Date.now();
+  }
+
   /** Call when the `freshUntilMs` of a feed has changed. */
   update(): void {
     this.freshUntilMs = Math.min(...this.all.map((feed) => feed.freshUntilMs));
@@ -178,7 +195,7 @@ export class Feeds {
     const endMs = performance.now() + timeoutMs;
     const catchUp = () =>
       Promise.all(feeds.map((feed) => feed.catchUp(endMs, scope.signal)));
-    return this.copy.write(write, { names, catchUp });
+    return this.copy.write(write, { names, catchUp, put: scope.put });
   }
 
   close(): void {
@@ -269,7 +286,8 @@ export class Feed {
     const { endpoints } = this.shard;
     // Until the copy is loaded, the changes wait in the watch, whose buffer is bounded.
     let forward = () => {};
-    const options = { target, prefix, onReady: () => forward() };
+    const { keysOnly } = copy;
+    const options = { target, prefix, keysOnly, onReady: () => forward() };
     const watch = this.#watch = new ShardWatch(endpoints, options);
     watch.signal.onabort = () => this.#endPause();
     const first = await new Deadline({}, endpoints.connections.timeoutMs)

@@ -68,6 +68,7 @@ export class Mirror implements Disposable {
   private constructor(requests: Requests, options: MirrorOptions) {
     this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
     this.#feeds = new Feeds(requests, {
+      keysOnly: false,
       load: (feed, revision) => this.#load(feed, revision),
       prepare: () => this.#renew(),
       lose: (feed, error) => this.#lose(feed, error, options),

@@ -125,6 +125,15 @@ export class NodeConnection {
 export interface WriteScope extends CallOptions {
   readonly endpoints?: object;
   readonly targets?: readonly FullTarget[];
+  readonly put?: PlainPut | undefined;
+}
+
+/** A single put without a TTL or a lease. Its value and its response make up the new entry. */
+export interface PlainPut {
+  /** The program may reuse this buffer as soon as its call has returned. */
+  readonly value: string | Uint8Array;
+  /** Null until the put has succeeded. */
+  response: api.PutResponse | null;
 }
 
 /** Learns of every write of a client, so that its caches and mirrors show its own writes. */

@@ -32,7 +32,7 @@ import {
   writePipelineRequest,
 } from "../../proto/generated/kvstore_client.ts";
 import { cannotReach, type ClientCall, noResponse } from "./channel.ts";
-import { closedError, type Connections } from "./connections.ts";
+import { closedError, type Connections, type PlainPut } from "./connections.ts";
 import { CHECK_INTERVAL_MS, watchDeadlines } from "./deadline_watcher.ts";
 import type { Endpoint, Endpoints } from "./endpoints.ts";
 import type { LogPosition } from "./log_positions.ts";
@@ -144,16 +144,47 @@ export class Pipeline {
     operation: Request,
     options: SubmitOptions<unknown, unknown>,
   ): Promise<unknown> {
-    const { tracing, feeds } = this.#connections;
-    let result = attend(
+    return options.write && this.#connections.feeds.size > 0
+      ? this.#submitTracked(operation, options)
+      : this.#submitTraced(operation, options);
+  }
+
+  /** Submits a write, and tells the client's caches and mirrors about the write. */
+  #submitTracked(
+    operation: Request,
+    options: SubmitOptions<Response, unknown>,
+  ): Promise<unknown> {
+    let { convert } = options;
+    let put: PlainPut | undefined;
+    if (
+      operation.type === "put" && operation.lease === 0n &&
+      operation.ttlMs === undefined
+    ) {
+      const plain: PlainPut = put = { value: operation.value, response: null };
+      operation = { ...operation, returnCreateRevision: true };
+      convert = (response) => {
+        if (response.type === "put") plain.response = response;
+        return options.convert(response);
+      };
+    }
+    let result = this.#submitTraced(operation, { ...options, convert });
+    const scope = { ...options, endpoints: this.#endpoints, put };
+    for (const tracker of this.#connections.feeds) {
+      result = tracker.track(result, scope);
+    }
+    return result;
+  }
+
+  #submitTraced(
+    operation: Request,
+    options: SubmitOptions<unknown, unknown>,
+  ): Promise<unknown> {
+    const { tracing } = this.#connections;
+    return attend(
       tracing
         ? tracing.submit(operation, (traced) => this.#begin(traced, options))
         : this.#begin(operation, options),
     );
-    if (!options.write || feeds.size === 0) return result;
-    const scope = { ...options, endpoints: this.#endpoints };
-    for (const tracker of feeds) result = tracker.track(result, scope);
-    return result;
   }
 
   #begin(

@@ -12,6 +12,7 @@ import { toRange } from "../../../client/keys.ts";
 import { Users } from "../../../client/users.ts";
 import { HISTORY_METHODS } from "../../../proto/generated/kvstore_client.ts";
 import { eventually } from "../../harness/cluster.ts";
+import { Proxy } from "../../harness/proxy.ts";
 import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
 
 /** Too long for a regular confirmation to hide a missing one. */
@@ -23,6 +24,16 @@ function cached(cache: Cache, key: string) {
     await cache.get(key);
     return cache.hits > hits;
   });
+}
+
+/** Counts the bytes that a proxy passes from the node to its clients. */
+function countReceived(proxy: Proxy): { bytes: number } {
+  const received = { bytes: 0 };
+  proxy.before("back", ({ length }) => {
+    received.bytes += length;
+    return Promise.resolve();
+  });
+  return received;
 }
 
 function refusalOf(mirror: Mirror): unknown {
@@ -57,6 +68,104 @@ clientSteps("local reads", {
     }
     const [, entry] = await Promise.all([own.put("k", "5"), cache.get("n/k")]);
     assertEquals([entry?.text(), mirror.isStale], ["5", false]);
+  }),
+
+  "concurrent misses share one read, and changes carry no values": (
+    kv,
+    cluster,
+  ) =>
+    inEachKind(
+      async (other, database) => {
+        const value = new Uint8Array(200_000);
+        await other.put("page/hot", value);
+        await using proxy = new Proxy(cluster.addresses[0]!);
+        await using kv = await database.connect({ addresses: [proxy.address] });
+        const received = countReceived(proxy);
+        using cache = kv.cache("page/", PATIENT);
+        const entries = await Promise.all(
+          Array.from({ length: 500 }, () => cache.get("hot")),
+        );
+        assert(entries.every((entry) => entry?.value.length === value.length));
+        // On a busy machine, the client may have to repeat the read.
+        assertLessOrEqual(value.length, received.bytes);
+        assertLessOrEqual(received.bytes, 10 * value.length);
+
+        await cached(cache, "small");
+        received.bytes = 0;
+        await other.put("page/unread", value);
+        await other.put("page/small", "new");
+        await eventually("the change arrives", () =>
+          cache.get("small").then(Boolean));
+        assertLessOrEqual(received.bytes, value.length / 2);
+      },
+    )(kv, cluster),
+
+  async "callers that share a read keep their own limits"(other, cluster) {
+    await other.put("c/a", "1");
+    await using proxy = new Proxy(cluster.addresses[0]!);
+    await using kv = await connect(proxy.address, { timeoutMs: 60_000 });
+    using cache = kv.cache("c/", PATIENT);
+    await cached(cache, "other");
+    proxy.pause("back");
+    const [starter, joiner] = [new AbortController(), new AbortController()];
+    const aborted = cache.get("a", { signal: starter.signal });
+    const hasty = cache.get("a", { timeoutMs: 20 });
+    const leaving = cache.get("a", { signal: joiner.signal });
+    const patient = cache.get("a");
+    const hastyStarter = cache.get("b", { timeoutMs: 20 });
+    const patientJoiner = cache.get("b");
+    joiner.abort(new Error("The joiner left"));
+    await Promise.all([
+      assertRejects(() => leaving, Error, "The joiner left"),
+      rejectsWith("DEADLINE_EXCEEDED", hasty),
+      rejectsWith("DEADLINE_EXCEEDED", hastyStarter),
+    ]);
+    starter.abort(new Error("The starter left"));
+    await assertRejects(() => aborted, Error, "The starter left");
+    proxy.resume();
+    assertEquals([(await patient)?.text(), await patientJoiner], ["1", null]);
+  },
+
+  async "a caller doesn't share a read from before a write"(kv) {
+    using cache = kv.cache("c/", PATIENT);
+    await cached(cache, "other");
+    const text = (key: string) => cache.get(key).then((entry) => entry?.text());
+    const [before, , between, , after] = await Promise.all([
+      text("a"),
+      kv.put("c/a", "1"),
+      text("a"),
+      kv.increment("c/a"),
+      text("a"),
+    ]);
+    assertEquals([before, between, after], [undefined, "1", "2"]);
+    const [, , afterRange] = await Promise.all([
+      text("b"),
+      kv.atomic().put("c/b", "1").delete({ prefix: "c/x" }).commit(),
+      text("b"),
+    ]);
+    assertEquals(afterRange, "1");
+  },
+
+  "a cache keeps the entry that its client puts": inEachKind(async (kv) => {
+    await kv.put("c/é", "old");
+    using cache = kv.cache("c/", PATIENT);
+    await cached(cache, "é");
+    const { misses } = cache;
+    const buffer = Uint8Array.of(1, 2);
+    const put = kv.put("c/é", buffer);
+    buffer.fill(0);
+    await put;
+    const stored = await kv.prefix("c/").get("é");
+    assertEquals((await cache.get("é"))?.toJSON(), stored!.toJSON());
+    assertEquals(cache.misses, misses);
+
+    const [, entry] = await Promise.all([
+      assertRejects(() => kv.put("c/é", new Uint8Array(9 * 1024 * 1024))),
+      cache.get("é"),
+    ]);
+    assertEquals(entry?.toJSON(), stored!.toJSON());
+    await kv.put("c/é", "", { ttlMs: 600_000 });
+    assert((await cache.get("é"))?.expiresAtMs);
   }),
 
   async "they see a revert, also after a compaction"(kv) {

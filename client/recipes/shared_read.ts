@@ -1,0 +1,81 @@
+/**
+ * A read of one key that several callers of a cache wait for. The read has the timeout and the
+ * signal of the caller that has started it, so a read that nobody joins costs no extra timer. The
+ * callers that join keep their own timeouts and signals, and read again if the first caller gives
+ * up.
+ *
+ * @module
+ */
+
+import type { Entry } from "../result.ts";
+import { withCaller } from "../transport/caller.ts";
+import { Deadline } from "../transport/deadline.ts";
+import { isOutage } from "../transport/retry.ts";
+import { attend } from "../transport/worker_requests.ts";
+
+/** A call that wants a key: when it began, by `performance.now()`, and its limits. @internal */
+export interface Caller {
+  readonly startMs: number;
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal | undefined;
+}
+
+/** @internal */
+export class SharedRead {
+  /** When the read began, by `performance.now()`. */
+  readonly startMs: number;
+  readonly #result: Promise<Entry | null | undefined>;
+  readonly #starter: Caller;
+
+  /** If `result` resolves with undefined, the callers that have joined must read the key again. */
+  constructor(
+    result: Promise<Entry | null | undefined>,
+    { starter, startMs }: { starter: Caller; startMs: number },
+  ) {
+    this.#result = result;
+    this.#starter = starter;
+    this.startMs = startMs;
+  }
+
+  /**
+   * Waits for the result on behalf of another caller. Resolves with undefined if the read has
+   * failed only because of the timeout or the signal of its starter.
+   *
+   * @throws {DkvError} the error of the read, DEADLINE_EXCEEDED, or the reason of the caller's
+   *   abort.
+   */
+  async join(caller: Caller): Promise<Entry | null | undefined> {
+    const { signal } = caller;
+    // A read that times out first needs no second deadline, and its error names the cause.
+    const timeoutMs = endOf(this.#starter) <= endOf(caller)
+      ? undefined
+      : timeLeftMs(caller, performance.now());
+    const outcome = this.#result.catch((error) => this.#excuse(error, caller));
+    try {
+      return await (timeoutMs === undefined && signal === undefined
+        ? attend(outcome)
+        : new Deadline({ timeoutMs, signal }).wait(
+          outcome,
+          "No response arrived",
+        ));
+    } catch (error) {
+      throw error === signal?.reason ? error : withCaller(error);
+    }
+  }
+
+  /** Throws the error of the read, unless a read of `caller` itself might still succeed. */
+  #excuse(error: unknown, caller: Caller): undefined {
+    if (this.#starter.signal?.aborted) return;
+    if (isOutage(error) && performance.now() < endOf(caller)) return;
+    throw error;
+  }
+}
+
+/** The milliseconds until a call times out; at least 1. @internal */
+export function timeLeftMs(caller: Caller, nowMs: number): number {
+  return Math.max(1, Math.ceil(endOf(caller) - nowMs));
+}
+
+function endOf({ startMs, timeoutMs }: Caller): number {
+  return startMs + timeoutMs;
+}
