@@ -9,6 +9,8 @@
  * @module
  */
 
+import { isBytes } from "../base/is_bytes.ts";
+
 /** Options of every operation. */
 export interface CallOptions {
   /**
@@ -42,7 +44,7 @@ const oneOf = (...words: string[]): KindCheck => [
 const KINDS = {
   bytes: [
     "text or a Uint8Array",
-    (value) => typeof value === "string" || value instanceof Uint8Array,
+    (value) => typeof value === "string" || isBytes(value),
   ],
   text: ["text", (value) => typeof value === "string"],
   name: [
@@ -157,7 +159,7 @@ export function checkBytes(
   value: unknown,
 ): asserts value is string | Uint8Array {
   // A shortcut for the usual case, because every put and get calls this function.
-  if (typeof value === "string" || value instanceof Uint8Array) return;
+  if (typeof value === "string" || isBytes(value)) return;
   checkArgument(name, { kind: "bytes", value });
 }
 

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { isBytes } from "../base/is_bytes.ts";
 import { encodeExtendedJson } from "../proto/formats/extended_json.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
@@ -182,5 +183,5 @@ function isFieldValue(value: unknown): boolean {
   if (value instanceof Date) return !Number.isNaN(value.getTime());
   return typeof value === "string" || typeof value === "boolean" ||
     typeof value === "bigint" || Number.isFinite(value) || value === null ||
-    value instanceof Uint8Array;
+    isBytes(value);
 }

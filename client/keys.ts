@@ -5,6 +5,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
+import { isBytes } from "../base/is_bytes.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { checkOptions, checkPresent, type Kinds } from "./arguments.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
@@ -100,7 +101,7 @@ export function checkKeys(options: object, kinds: Kinds): void {
 }
 
 export function isKey(target: Key | object): target is Key {
-  return typeof target === "string" || target instanceof Uint8Array;
+  return typeof target === "string" || isBytes(target);
 }
 
 const encoder = new TextEncoder();

@@ -6,6 +6,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
+import { isBytes } from "../base/is_bytes.ts";
 import { textOfKey } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { allWrites } from "../base/outcome.ts";
@@ -433,7 +434,7 @@ export class Requests {
  */
 function copyOf<Data>(data: Data): Data;
 function copyOf(data: unknown): unknown {
-  if (data instanceof Uint8Array) return new Uint8Array(data);
+  if (isBytes(data)) return new Uint8Array(data);
   if (Array.isArray(data)) return data.map(copyOf);
   if (typeof data !== "object" || data === null) return data;
   return Object.fromEntries(copyOf(Object.entries(data)));

@@ -16,6 +16,7 @@
  * @module
  */
 
+import { isBytes } from "../base/is_bytes.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
 import { type Key, nameOf, toBytes, type Value } from "./keys.ts";
 import type { Operation, Transaction } from "./operation.ts";
@@ -77,7 +78,7 @@ async function changed(
   let value = change(old?.value ?? null);
   // Only an asynchronous function is raced against the deadline. A synchronous function can't be
   // interrupted, and usually costs less than the race.
-  if (typeof value !== "string" && !(value instanceof Uint8Array)) {
+  if (typeof value !== "string" && !isBytes(value)) {
     value = await deadline.wait(Promise.resolve(value));
   }
   checkBytes("The result of change", value);

@@ -25,6 +25,7 @@ import type { Lease } from "../lease.ts";
 import { type Compare, withFullKey } from "../operation.ts";
 import { Prefix } from "../prefix.ts";
 import type { Requests } from "../requests.ts";
+import { anySignal, forwardAbort } from "../signals.ts";
 import { holderName } from "../transport/runtime.ts";
 import { promptsOf } from "../watch.ts";
 
@@ -119,20 +120,21 @@ export async function win(
   options: CandidateOptions,
 ): Promise<Candidate | null> {
   const { waitMs = Infinity, signal } = options;
-  const late = new AbortController();
+  const waiting = new AbortController();
+  const stopForwarding = forwardAbort(signal, waiting);
   const timer = after(waitMs, () => {
     const text = `${contest.name} was not free within ${waitMs} ms`;
-    late.abort(new DkvError("DEADLINE_EXCEEDED", text));
+    waiting.abort(new DkvError("DEADLINE_EXCEEDED", text));
   });
-  const either = signal ? AbortSignal.any([signal, late.signal]) : late.signal;
   try {
-    return await enter(contest, { ...options, signal: either });
+    return await enter(contest, { ...options, signal: waiting.signal });
   } catch (error) {
     if (error instanceof StillQueuedError && !signal?.aborted) throw error;
     // After an abort or a timeout, throws its reason, even if the grant of the lease has an unknown
     // outcome. Such a lease has no key in the queue, so it expires without affecting anyone.
-    throw either.aborted ? either.reason : error;
+    throw waiting.signal.aborted ? waiting.signal.reason : error;
   } finally {
+    stopForwarding();
     clearTimeout(timer);
   }
 }
@@ -144,7 +146,7 @@ async function enter(
 ): Promise<Candidate | null> {
   const { value = "", ttlMs = TTL_MS, signal, ifFree = false } = options;
   const lease = await contest.candidates.lease({ ttlMs, signal });
-  const either = AbortSignal.any([signal, lease.signal]);
+  const either = anySignal([signal, lease.signal]);
   const request = { lease: lease.id, holder: holderName(), value, ifFree };
   try {
     for (let revision = 0;;) {
@@ -209,7 +211,7 @@ export abstract class Holding implements AsyncDisposable {
     this.name = contest.name;
     this.token = token;
     this.lease = lease.id;
-    this.signal = AbortSignal.any([lease.signal, this.#deleted.signal]);
+    this.signal = anySignal([lease.signal, this.#deleted.signal]);
     this.guard = withFullKey(contest.prefix.add(key), token);
     void this.#watchOwnKey();
   }
@@ -228,7 +230,7 @@ export abstract class Holding implements AsyncDisposable {
 
   /** Aborts the signal at once when somebody revokes the lease, not only at its next renewal. */
   async #watchOwnKey(): Promise<void> {
-    const signal = AbortSignal.any([this.signal, this.#left.signal]);
+    const signal = anySignal([this.signal, this.#left.signal]);
     const { contest: { candidates }, key, token } = this.#candidate;
     const open = () => candidates.watch({ key, noPuts: true, signal });
     // The lease decides how long an outage may last, not the timeout of the client.

@@ -6,6 +6,7 @@
  */
 
 import { compareBytes } from "../../base/byte_order.ts";
+import { isBytes } from "../../base/is_bytes.ts";
 import { isPlainObject, type Path } from "../../proto/formats/extended_json.ts";
 
 /** A part in which two values differ. @internal */
@@ -68,7 +69,7 @@ export function typeOf(value: unknown): string {
   if (Array.isArray(value)) return "array";
   if (isPlainObject(value)) return "object";
   if (value instanceof Date) return "Date";
-  if (value instanceof Uint8Array) return "Uint8Array";
+  if (isBytes(value)) return "Uint8Array";
   return `instance of ${value.constructor?.name}`;
 }
 
@@ -134,6 +135,6 @@ function isSameDateOrBytes(old: unknown, next: unknown): boolean {
   if (old instanceof Date && next instanceof Date) {
     return old.getTime() === next.getTime();
   }
-  return old instanceof Uint8Array && next instanceof Uint8Array &&
+  return isBytes(old) && isBytes(next) &&
     compareBytes(old, next) === 0;
 }

@@ -266,9 +266,9 @@ async function deleteOldIndexKeys(
 ): Promise<void> {
   for (let start: Uint8Array = Uint8Array.of(OLD_INDEX_BYTE);;) {
     const scan = { range: { start }, keysOnly: true, limit: 1000, timeoutMs };
-    const entries = await Array.fromAsync(requests.list(scan));
-    if (entries.length === 0) return;
-    const keys = entries.map((entry) => entry.keyBytes);
+    const keys: Uint8Array[] = [];
+    for await (const { keyBytes } of requests.list(scan)) keys.push(keyBytes);
+    if (keys.length === 0) return;
     await Promise.all(
       keys.filter((key) => OLD_INDEX_KEY.test(toLatin1(key)))
         .map((key) => requests.run({ type: "delete", key, timeoutMs })),

@@ -6,6 +6,7 @@
  * @module
  */
 
+import { isBytes } from "../../base/is_bytes.ts";
 import {
   decodeExtendedJson,
   isPlainObject,
@@ -121,7 +122,7 @@ export function copyOfValue({ value }: OldRecord): unknown {
   const copy = (part: unknown): unknown => {
     if (Array.isArray(part)) return part.map(copy);
     if (part instanceof Date) return new Date(part);
-    if (part instanceof Uint8Array) return new Uint8Array(part);
+    if (isBytes(part)) return new Uint8Array(part);
     if (!isPlainObject(part)) return part;
     const fields = Object.entries(part);
     return Object.fromEntries(

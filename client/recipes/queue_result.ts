@@ -11,6 +11,7 @@ import { after } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_WATCH_MESSAGE } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../arguments.ts";
+import { forwardAbort } from "../signals.ts";
 import { cannotReach } from "../transport/channel.ts";
 import type { Endpoint, Endpoints } from "../transport/endpoints.ts";
 import { responseReader } from "../transport/messages.ts";
@@ -35,9 +36,8 @@ export async function awaitResult(
   const { request, timeoutMs = Infinity, onProgress } = options;
   const name = `The message ${JSON.stringify(request.id)}`;
   const ended = new AbortController();
-  const signal = options.signal
-    ? AbortSignal.any([options.signal, ended.signal])
-    : ended.signal;
+  const { signal } = ended;
+  const stopForwarding = forwardAbort(options.signal, ended);
   const timer = after(timeoutMs, () => {
     const text = `${name} was not completed within ${timeoutMs} ms`;
     ended.abort(new DkvError("DEADLINE_EXCEEDED", text));
@@ -56,7 +56,10 @@ export async function awaitResult(
   const last = await endpoints.retry(
     (endpoint) => watchUntilEnd(endpoint, { request, signal, onChange }),
     { timeoutMs: Infinity, signal },
-  ).finally(() => clearTimeout(timer));
+  ).finally(() => {
+    clearTimeout(timer);
+    stopForwarding();
+  });
   if (last === null) {
     const text =
       `${name} doesn't exist, was cancelled, or is too old or too large for the queue's setting keep`;

@@ -264,8 +264,7 @@ export class Endpoints {
   #searchPause: AbortController | undefined;
   /** The last error of a status query; null once a node with a leader was found. */
   #reason: DkvError | null = null;
-  /** Aborted when the client is closed. */
-  readonly #closing = new AbortController();
+  #isClosed = false;
   /** Position of the round-robin over `all`. */
   #readerAt = 0;
   /**
@@ -645,7 +644,7 @@ export class Endpoints {
 
   close(): void {
     this.connections.dependents.delete(this);
-    this.#closing.abort();
+    this.#isClosed = true;
     this.#searchPause?.abort();
     this.#current = null;
     clearInterval(this.#recheck);
@@ -659,13 +658,12 @@ export class Endpoints {
   }
 
   async #find(): Promise<Endpoint> {
-    const { signal } = this.#closing;
     const endMs = performance.now() + SHARED_WORK_MS_MAX;
     for (let rounds = 1;; rounds++) {
-      if (signal.aborted) throw closedError();
+      if (this.#isClosed) throw closedError();
       const isAnonymous = this.connections.mustLogIn;
       const found = await this.#probe();
-      if (signal.aborted) throw closedError();
+      if (this.#isClosed) throw closedError();
       if (found !== null && await this.#logIn(found)) {
         // The status was for an anonymous client. The user may have another default database, with
         // another leader, so the search queries the nodes again.
@@ -681,7 +679,7 @@ export class Endpoints {
       const isLast = rounds >= OUTNUMBERED_ROUNDS_MAX;
       if (isLast && this.connections.cluster.isOutnumbered) throw this.reason;
       if (performance.now() > endMs) throw this.reason;
-      if (signal.aborted) throw closedError();
+      if (this.#isClosed) throw closedError();
       const pause = this.#searchPause = new AbortController();
       await delay(backoffMs(rounds, { random: Math.random() }), pause.signal);
     }
@@ -813,7 +811,7 @@ export class Endpoints {
 
   #setServing(endpoint: Endpoint, { serving }: { serving: boolean }): void {
     endpoint.serving = serving;
-    if (serving || this.#closing.signal.aborted) return;
+    if (serving || this.#isClosed) return;
     this.#recheck ??= setInterval(() => this.#queryAvoided(), AVOID_MS);
   }
 

@@ -15,6 +15,8 @@
  * @module
  */
 
+import { isBytes } from "../../base/is_bytes.ts";
+
 /** One part of a Deno KV key. */
 export type KeyPart = Uint8Array | string | bigint | number | boolean;
 
@@ -38,7 +40,7 @@ export function keyText(parts: readonly KeyPart[]): string {
 }
 
 function partText(part: KeyPart): string {
-  if (part instanceof Uint8Array) return `Uint8Array [${part.join(", ")}]`;
+  if (isBytes(part)) return `Uint8Array [${part.join(", ")}]`;
   if (typeof part === "string") return JSON.stringify(part);
   if (typeof part === "bigint") return `${part}n`;
   return Object.is(part, -0) ? "-0" : String(part);
@@ -150,7 +152,7 @@ export function encodeKey(parts: readonly KeyPart[]): Uint8Array {
 }
 
 function encodePart(part: KeyPart): number[] {
-  if (part instanceof Uint8Array) return [TAG.bytes, ...escaped(part), 0];
+  if (isBytes(part)) return [TAG.bytes, ...escaped(part), 0];
   switch (typeof part) {
     case "string":
       return [TAG.text, ...escaped(new TextEncoder().encode(part)), 0];

@@ -16,6 +16,8 @@
  * @module
  */
 
+import { isBytes } from "../../base/is_bytes.ts";
+
 /** The names of fields and the positions in arrays that lead to a part of a value. */
 export type Path = readonly (string | number)[];
 
@@ -165,7 +167,7 @@ function writeLeaf(value: unknown): string | undefined {
       ? `{"$date":"${new Date(ms).toISOString()}"}`
       : `{"$date":{"$numberLong":"${ms}"}}`;
   }
-  if (value instanceof Uint8Array) {
+  if (isBytes(value)) {
     return `{"$binary":{"base64":"${base64Of(value)}","subType":"00"}}`;
   }
   return undefined;
