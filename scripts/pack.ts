@@ -55,6 +55,15 @@ const PEERS = {
 };
 /** The client over `fetch`. */
 const WEB = { types: "./client.d.ts", default: "./web.js" };
+/**
+ * Jest with jsdom also has the condition `browser`, but neither `fetch` nor ECMAScript modules, so
+ * its `require` gets the build for Node. Bundlers have the condition `module`, also for `require`.
+ */
+const BROWSER = {
+  module: WEB,
+  require: { types: "./client.d.cts", default: "./client.cjs" },
+  default: WEB.default,
+};
 /** The permission sets of `deno.json` that the programs of `dkv` use. */
 const PERMISSION_SETS: readonly string[] = [
   "cluster",
@@ -201,7 +210,7 @@ function clientManifest({ license }: Project): object {
       ".": {
         workerd: WEB,
         "edge-light": WEB,
-        browser: WEB,
+        browser: BROWSER,
         ...conditionsOf("client"),
       },
       "./web": conditionsOf("web"),

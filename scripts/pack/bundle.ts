@@ -13,6 +13,7 @@ import typescript from "typescript";
 import { assert } from "../../base/errors.ts";
 import { CLIENT_ENTRIES } from "../client_entries.ts";
 import config from "./deno.json" with { type: "json" };
+import { FALLBACKS } from "./fallback_options.ts";
 import { webBundle } from "./web_bundle.ts";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
@@ -62,8 +63,8 @@ const OPTIONS = {
 const LIBRARY_OPTIONS = {
   ...OPTIONS,
   target: NODE_TARGET,
-  define: { "Promise.withResolvers": "withResolvers" },
-  inject: ["scripts/pack/with_resolvers.ts"],
+  define: FALLBACKS.define,
+  inject: [...FALLBACKS.inject, "scripts/pack/node_globals.ts"],
 } as const satisfies esbuild.BuildOptions;
 
 /**
@@ -99,7 +100,7 @@ async function main(): Promise<void> {
   const [clientDir, dkvDir] = Deno.args;
   assert(clientDir !== undefined && dkvDir !== undefined, "Missing arguments");
   await bundleClient(clientDir);
-  await writeBothFormats(`${clientDir}/web.js`, await webBundle());
+  await bundleWeb(clientDir);
   await bundleBin(dkvDir);
   await bundleDkv(dkvDir);
   await bundleChildNode(dkvDir);
@@ -159,6 +160,15 @@ async function writeBothFormats(path: string, text: string): Promise<void> {
     path.replace(/js$/, "cjs"),
     code.replace(/(require\("\.\/[\w-]+\.)js"/g, '$1cjs"'),
   );
+}
+
+/** Writes the client over `fetch` in both formats, with source maps. */
+async function bundleWeb(dir: string): Promise<void> {
+  for (const files of await Promise.all([webBundle("esm"), webBundle("cjs")])) {
+    for (const [name, text] of Object.entries(files)) {
+      Deno.writeTextFileSync(`${dir}/${name}`, text);
+    }
+  }
 }
 
 /** Writes what Node and Bun import from `dkv`. */

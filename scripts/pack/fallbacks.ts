@@ -1,0 +1,30 @@
+/**
+ * Replacements for the parts of JavaScript that the client uses and that some supported runtimes
+ * lack. The bundler puts them in place of the originals (`fallback_options.ts`), so no global
+ * changes.
+ *
+ * @module
+ */
+
+/** `Promise.withResolvers`, which Node 20 and Safari 16 lack. */
+export function withResolvers<T>(): PromiseWithResolvers<T> {
+  let resolve!: PromiseWithResolvers<T>["resolve"];
+  let reject!: PromiseWithResolvers<T>["reject"];
+  const promise = new Promise<T>((onValue, onError) => {
+    resolve = onValue;
+    reject = onError;
+  });
+  return { promise, resolve, reject };
+}
+
+/**
+ * A symbol that `using` looks for. Where the runtime lacks it, as Safari and jsdom do, this is the
+ * symbol that esbuild and Babel look for when they translate `using`. Otherwise, the methods that
+ * dispose would all have the name "undefined".
+ */
+function symbolOf(name: "dispose" | "asyncDispose"): symbol {
+  return Symbol[name] ?? Symbol.for(`Symbol.${name}`);
+}
+
+export const disposeSymbol = /* @__PURE__ */ symbolOf("dispose");
+export const asyncDisposeSymbol = /* @__PURE__ */ symbolOf("asyncDispose");

@@ -1,0 +1,9 @@
+/**
+ * The globals of Node that Jest hides from tests with jsdom. The bundles for Node import them from
+ * Node's modules, because they couldn't be loaded in such a test otherwise.
+ *
+ * @module
+ */
+
+export { ReadableStream } from "node:stream/web";
+export { TextDecoder, TextEncoder } from "node:util";
