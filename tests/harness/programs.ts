@@ -27,6 +27,8 @@ export type Program =
   | "haproxy"
   | "nghttp"
   | "nginx"
+  /** The oldest version of Node that the packages support. */
+  | "node-oldest"
   | "openssl"
   | "prometheus"
   | "promtool"

@@ -7,7 +7,7 @@ import { programTest } from "../../harness/programs.ts";
 for (
   const [subcommand, name] of Object.entries({
     test: "console: people can do their work in Chromium",
-    client: "client: it works over fetch in Chromium and workerd",
+    client: "client: it works over fetch in Chromium",
   })
 ) {
   programTest(

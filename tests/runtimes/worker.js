@@ -1,9 +1,11 @@
-/** A Cloudflare Worker whose requests share one client. `client.ts` runs it in workerd. */
+/** A Cloudflare Worker whose requests share one client. */
 
-import { connect } from "./web.js";
+import { connect } from "@dkv/client";
 import ADDRESSES from "./addresses";
+import { useEveryFeature } from "./features.js";
 
 const kv = await connect(ADDRESSES, { lazy: true, timeoutMs: 30_000 });
+const view = kv.json("worker/");
 
 const PAGES = {
   async increment() {
@@ -15,7 +17,7 @@ const PAGES = {
     let body;
     const change = async (count) =>
       (count ?? 0) + await (body ??= request.json());
-    return kv.json("worker/").update("json", change);
+    return view.update("json", change);
   },
   async lock() {
     const lock = await kv.lock("worker/lock");
@@ -23,21 +25,7 @@ const PAGES = {
     await kv.put("worker/locked", `${count + 1}`);
     await lock.release();
   },
-  async watch() {
-    const watch = kv.watch({ key: "worker/watched" });
-    await watch.started();
-    await kv.put("worker/watched", "changed");
-    for await (const { entry } of watch) return entry.text();
-  },
-  async queue() {
-    const queue = kv.queue("jobs");
-    const { promise, resolve } = Promise.withResolvers();
-    const listener = await queue.listen(() => resolve("done"));
-    await queue.enqueue("job");
-    await promise;
-    await listener[Symbol.asyncDispose]();
-    return promise;
-  },
+  features: () => useEveryFeature(kv),
 };
 
 export default {
