@@ -14,6 +14,7 @@
  * @module
  */
 
+import * as streams from "node:stream/web";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import {
@@ -291,7 +292,8 @@ export class Kv implements Disposable, AsyncDisposable {
     const stop = new AbortController();
     const encoded = keys.map(toKey);
     const states = this.#states<T>(keys, { encoded, signal: stop.signal });
-    return new ReadableStream({
+    // Jest with jsdom has no global `ReadableStream`.
+    return new (streams.ReadableStream as typeof ReadableStream)({
       pull: async (controller) => {
         const next = await states.next().catch((error) => {
           if (this.#closed === null && !stop.signal.aborted) throw error;

@@ -87,7 +87,7 @@ export class FetchChannel extends Channel<FetchCall> {
   async #post(
     method: Method,
     settings: CallSettings,
-    request: { body: Blob; signal: AbortSignal },
+    request: { body: Uint8Array<ArrayBuffer>; signal: AbortSignal },
   ): Promise<Response> {
     const metadata = metadataOf(method, settings, this.#connecting);
     const all = [...WEB_HEADERS, ...metadata.constant, ...metadata.variable];
@@ -111,7 +111,7 @@ interface CallContext {
   readonly limits: ServerLimits;
   /** True if the call has a stream of requests. It then goes on after each POST, until `end`. */
   readonly isDuplex: boolean;
-  post(body: Blob, signal: AbortSignal): Promise<Response>;
+  post(body: Uint8Array<ArrayBuffer>, signal: AbortSignal): Promise<Response>;
   onClose(): void;
 }
 
@@ -205,9 +205,9 @@ class FetchCall extends ClientCall {
       ? AbortSignal.timeout(TICK_MS)
       : controller.signal;
     this.sentMessages = parts.length / 2;
-    const body = new Blob(parts as Uint8Array<ArrayBuffer>[]);
+    const body = bodyOf(parts);
     this.silence.restart();
-    this.silence.sent(body.size);
+    this.silence.sent(body.length);
     const error = await this.#context.post(body, signal)
       .then((response) => this.#read(response))
       .catch((error) => fetchError(this.channel.address, error));
@@ -259,6 +259,19 @@ class FetchCall extends ClientCall {
       trailers ? linesOf(trailers) : [...headers].flat(),
     );
   }
+}
+
+/** Joins the parts of a request. The `fetch` of Node 20.5 can't send a `Blob` of several parts. */
+function bodyOf(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
+  const body = new Uint8Array(
+    parts.reduce((sum, { length }) => sum + length, 0),
+  );
+  let at = 0;
+  for (const part of parts) {
+    body.set(part, at);
+    at += part.length;
+  }
+  return body;
 }
 
 function linesOf(trailers: Uint8Array): Headers {

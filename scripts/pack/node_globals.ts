@@ -5,5 +5,4 @@
  * @module
  */
 
-export { ReadableStream } from "node:stream/web";
 export { TextDecoder, TextEncoder } from "node:util";
