@@ -17,13 +17,13 @@ const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
 /**
  * The globals and members outside of ECMAScript that the client uses. Before you add a name, look
  * up in MDN whether the browsers in docs/runtimes.md have it, and use it in
- * `tests/runtimes/features.js`, which runs on the other runtimes.
+ * `tests/runtimes/project/features.js`, which runs on the other runtimes.
  */
 const WEB_APIS = `
   AbortController AbortController.abort AbortController.signal
   AbortSignal AbortSignal.aborted AbortSignal.reason AbortSignal.throwIfAborted AbortSignal.timeout
   AbortSignal.addEventListener AbortSignal.removeEventListener AbortSignal.onabort
-  Blob Blob.size DOMException DOMException.message DOMException.name
+  DOMException DOMException.message DOMException.name
   fetch Body.body Body.text Response.headers Response.status Headers.get
   ReadableStream ReadableStream.getReader ReadableStreamDefaultReader.read
   ReadableStreamReadValueResult.done ReadableStreamReadValueResult.value

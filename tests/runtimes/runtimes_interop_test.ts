@@ -10,7 +10,7 @@ import { PackedProject } from "../harness/packed.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { programTest } from "../harness/programs.ts";
 
-const SOURCE = `${ROOT}tests/runtimes`;
+const SOURCE = `${ROOT}tests/runtimes/project`;
 /** `web.js`, gzipped. docs/decisions.md says why a bundler can drop nothing of it. */
 const WEB_BYTES_MAX = 80_000;
 const CONCURRENT_REQUESTS = 20;
@@ -32,7 +32,6 @@ async function install(project: PackedProject): Promise<void> {
   const { name: client } = Array.from(Deno.readDirSync(project.path))
     .find(({ name }) => name.startsWith("dkv-client"))!;
   for (const { name } of Deno.readDirSync(SOURCE)) {
-    if (name.endsWith(".ts")) continue;
     Deno.copyFileSync(`${SOURCE}/${name}`, `${project.path}/${name}`);
   }
   await project.run("npm", "install", "--ignore-scripts", `./${client}`);
