@@ -77,12 +77,27 @@ function mayBeMissing(symbol: typescript.Symbol): boolean {
     !ALLOWED.has(nameOf(symbol));
 }
 
+/** True if the code calls a global that only some runtimes declare, or reads a member of one. */
+function isUnknownGlobal(node: typescript.Identifier): boolean {
+  const { parent } = node;
+  const isUsed = typescript.isCallOrNewExpression(parent) ||
+    typescript.isPropertyAccessExpression(parent);
+  return isUsed && parent.expression === node && symbolAt(node) === undefined;
+}
+
+/** The name of the built-in that an identifier refers to, if a supported runtime may lack it. */
+function missingAt(node: typescript.Identifier): string | null {
+  if (isUnknownGlobal(node)) return node.text;
+  const symbol = symbolAt(node);
+  return symbol !== undefined && mayBeMissing(symbol) ? nameOf(symbol) : null;
+}
+
 function report(node: typescript.Node): void {
   if (typescript.isPartOfTypeNode(node)) return;
-  const symbol = typescript.isIdentifier(node) ? symbolAt(node) : undefined;
-  if (symbol !== undefined && mayBeMissing(symbol)) {
+  const missing = typescript.isIdentifier(node) ? missingAt(node) : null;
+  if (missing !== null) {
     const path = node.getSourceFile().fileName.slice(ROOT.length);
-    console.log(`${path}: ${nameOf(symbol)}`);
+    console.log(`${path}: ${missing}`);
     Deno.exitCode = 1;
   }
   typescript.forEachChild(node, report);
