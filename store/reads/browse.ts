@@ -25,6 +25,7 @@ import type {
 } from "../../proto/generated/kvstore.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { folderOf, folderRange } from "../../proto/formats/folder.ts";
+import type { ScanPart } from "../mvcc.ts";
 import {
   type EntryMeta,
   isWithin,
@@ -66,6 +67,8 @@ export interface TreePage {
 
 const PAGE_NODES = 200;
 const SAMPLE_KEYS = 64;
+/** The search for a folder's sample ends after it has skipped this many deleted or expired keys. */
+const SKIPPED_KEYS_MAX = 10_000;
 /**
  * A search looks at only this many bytes of each key. In the worst case, it compares each of them
  * with each byte of the searched text.
@@ -116,9 +119,14 @@ export function* browse(
       work += text.length * (search.length || DECODING_COST) / BYTES_PER_VISIT;
       const folder = search === "" ? folderOf(meta.key, prefix) : null;
       if (text.includes(search)) {
-        nodes.push(
-          folder === null ? keyNode(meta) : yield* folderNode(view, folder),
-        );
+        if (folder === null) nodes.push(keyNode(meta));
+        else {
+          const { node, skipped } = yield* measureFolder(view, folder, {
+            firstKey: meta.key,
+          });
+          nodes.push(node);
+          work += skipped;
+        }
         bytes += (folder ?? meta.key).length;
       }
       if (folder === null && !isFull() && work < stepEnd + KEYS_PER_STEP) {
@@ -140,14 +148,36 @@ function keyNode({ key, valueBytes: bytes, lease }: EntryMeta): TreeNode {
   return { key, isFolder: false, keys: 1, bytes, isEstimate: false, lease };
 }
 
-function* folderNode(view: View, key: Key): Steps<TreeNode> {
+/**
+ * Counts the keys of a folder, and extrapolates its size from the first keys that exist. A scan
+ * also visits deleted and expired keys, which `skipped` counts. The sample begins with `firstKey`,
+ * which exists, so it is never empty, however many keys were deleted.
+ */
+function* measureFolder(
+  view: View,
+  key: Key,
+  { firstKey }: { firstKey: Key },
+): Steps<{ node: TreeNode; skipped: number }> {
   const range = rangeBelow(key);
   const keys = yield* view.count(range);
-  const { metas } = view.scan(range, { at: view.point, keysMax: SAMPLE_KEYS });
-  const sum = metas.reduce((sum, { valueBytes }) => sum + valueBytes, 0);
-  const bytes = Math.round(sum * keys / Math.max(1, metas.length));
-  const isEstimate = metas.length < keys;
-  return { key, isFolder: true, keys, bytes, isEstimate, lease: 0n };
+  const wanted = Math.min(keys, SAMPLE_KEYS);
+  let rest: KeyRange | null = { ...range, start: firstKey };
+  let sampled = 0;
+  let sum = 0;
+  let skipped = 0;
+  while (rest !== null && sampled < wanted && skipped < SKIPPED_KEYS_MAX) {
+    if (skipped >= KEYS_PER_STEP) yield;
+    const keysMax = Math.min(SAMPLE_KEYS + skipped, KEYS_PER_STEP);
+    const part: ScanPart = view.scan(rest, { at: view.point, keysMax });
+    for (const { valueBytes } of part.metas) sum += valueBytes;
+    sampled += part.count;
+    skipped += part.visited - part.count;
+    rest = part.rest;
+  }
+  const bytes = Math.round(sum * keys / sampled);
+  const isEstimate = sampled < keys;
+  const node = { key, isFolder: true, keys, bytes, isEstimate, lease: 0n };
+  return { node, skipped };
 }
 
 // ------------------------------------------------------------------ locks
