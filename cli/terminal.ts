@@ -22,6 +22,9 @@ const RATE_MS = 3000;
 
 const encoder = new TextEncoder();
 
+/** Moves the cursor to the top left corner of the terminal, and erases the screen. */
+export const CLEAR_SCREEN: Uint8Array = encoder.encode("\x1b[H\x1b[J");
+
 /**
  * A random text that replaces the escape character in dkv's own colors until they are printed. So
  * {@linkcode forTerminal} can neutralize all real escape characters, which may come from stored
@@ -121,6 +124,15 @@ export function terminalColumns(): number {
     return Deno.consoleSize().columns || 80;
   } catch {
     return 80;
+  }
+}
+
+/** The height of the terminal; 24 lines if it is unknown. */
+export function terminalRows(): number {
+  try {
+    return Deno.consoleSize().rows || 24;
+  } catch {
+    return 24;
   }
 }
 

@@ -40,6 +40,7 @@ import {
   STATUS_TIMEOUT_MS,
 } from "../monitor.ts";
 import {
+  CLEAR_SCREEN,
   dim,
   green,
   isDumbTerminal,
@@ -55,7 +56,6 @@ import { indexWarningsOf, leaderlessOf, overviewOf } from "./databases.ts";
 const INTERVAL_MS = 1000;
 const WAIT_INTERVAL_MS = 250;
 const INTERVAL_MS_MIN = 100;
-const CLEAR_SCREEN = new TextEncoder().encode("\x1b[H\x1b[J");
 
 const STATUS_FLAGS = {
   watch: toggle("refresh the table until Ctrl-C"),

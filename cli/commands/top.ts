@@ -9,42 +9,107 @@ import {
   type BusyKey,
   CLUSTER_METHODS,
   type SlowOperation,
+  type TopResponse,
 } from "../../proto/generated/kvstore_client.ts";
 import { bytesField } from "../../client/result.ts";
+import { isOutage } from "../../client/transport/retry.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect } from "../connection.ts";
 import { shownKey } from "../denokv_text.ts";
-import { note, table } from "../terminal.ts";
+import { toggle } from "../flags.ts";
+import {
+  CLEAR_SCREEN,
+  dim,
+  isDumbTerminal,
+  note,
+  oneLine,
+  type Output,
+  red,
+  StopSignals,
+  table,
+  terminalRows,
+  yellow,
+} from "../terminal.ts";
+
+const REFRESH_MS = 1000;
+/**
+ * The lines of the screen that aren't rows of its three tables: the time, three headings, two empty
+ * lines, and the line of the cursor.
+ */
+const OTHER_LINES = 7;
 
 export const top = command({
-  about: "print the busiest keys and the slowest requests",
+  about: "show the busiest keys and the slowest requests",
   details: [
     "It covers the last 20 seconds of all nodes and databases, as far as you may read the keys. Under load, the numbers are estimated from samples.",
+    "In a terminal, it refreshes every second until Ctrl-C. In a pipe, or with --json, it prints once.",
   ],
-  examples: ["dkv top"],
-  flags: CLIENT_FLAGS,
+  examples: ["dkv top --once"],
+  flags: { once: toggle("print once, also in a terminal"), ...CLIENT_FLAGS },
   async run(cli) {
     await using client = await connect(cli);
-    const { keys, prefixes, slowest, missingNodes } = await client.request(
-      CLUSTER_METHODS.Top,
-      { onlyThisNode: false },
-    );
-    if (missingNodes.length > 0) {
-      note(`dkv: The requests of ${listed(missingNodes)} are missing`);
+    const query = (signal?: AbortSignal) =>
+      client.request(CLUSTER_METHODS.Top, { onlyThisNode: false }, { signal });
+    const hasScreen = cli.out.isTerminal && !isDumbTerminal();
+    if (hasScreen && !cli.flags.once && !cli.isJson) {
+      return await refresh(cli.out, query);
     }
-    const tables = [
-      table(["READS", "WRITES", "DATABASE", "KEY"], keys.map(busyRow)),
-      table(["READS", "WRITES", "DATABASE", "PREFIX"], prefixes.map(busyRow)),
-      table(["SLOWEST", "REQUEST", "DATABASE", "KEY"], slowest.map(slowRow)),
-    ];
+    const response = await query();
+    const { keys, prefixes, slowest, missingNodes } = response;
+    if (missingNodes.length > 0) note(`dkv: ${missingText(missingNodes)}`);
     await cli.print({
       keys: keys.map(jsonOf),
       prefixes: prefixes.map(jsonOf),
       slowest: slowest.map(jsonOf),
       missingNodes,
-    }, tables.map((lines) => lines.join("\n")).join("\n\n"));
+    }, tablesOf(response, Infinity));
   },
 });
+
+/** Redraws the screen until Ctrl-C. During an outage, it shows the error and goes on. */
+async function refresh(
+  out: Output,
+  query: (signal: AbortSignal) => Promise<TopResponse>,
+): Promise<void> {
+  using stop = new StopSignals();
+  while (stop.received === null) {
+    const screen = await query(stop.abortSignal).then(screenOf, (error) => {
+      if (stop.received !== null) return null;
+      if (!isOutage(error)) throw error;
+      return red(oneLine(error.message));
+    });
+    if (screen === null) return;
+    await out.write(CLEAR_SCREEN);
+    await out.line(`${dim(new Date().toTimeString().slice(0, 8))}  ${screen}`);
+    await out.flush();
+    await stop.sleep(REFRESH_MS);
+  }
+}
+
+/** Cuts the tables to the height of the terminal, or the busiest keys would scroll out of sight. */
+function screenOf(response: TopResponse): string {
+  const { missingNodes } = response;
+  const warning = missingNodes.length > 0
+    ? yellow(missingText(missingNodes))
+    : "";
+  const rowsMax = Math.max(1, Math.floor((terminalRows() - OTHER_LINES) / 3));
+  return `${warning}\n${tablesOf(response, rowsMax)}`;
+}
+
+function missingText(nodeIds: readonly string[]): string {
+  return `The requests of ${listed(nodeIds)} are missing`;
+}
+
+function tablesOf(
+  { keys, prefixes, slowest }: TopResponse,
+  rowsMax: number,
+): string {
+  return [
+    table(["READS", "WRITES", "DATABASE", "KEY"], keys.map(busyRow)),
+    table(["READS", "WRITES", "DATABASE", "PREFIX"], prefixes.map(busyRow)),
+    table(["SLOWEST", "REQUEST", "DATABASE", "KEY"], slowest.map(slowRow)),
+  ].map((lines) => lines.slice(0, 1 + rowsMax).join("\n")).join("\n\n");
+}
 
 function busyRow({ reads, writes, database, key }: BusyKey): string[] {
   return [formatCount(reads), formatCount(writes), database, shownKey(key)];

@@ -199,11 +199,11 @@ async function interruptNode(cluster: TestCluster): Promise<void> {
 // deno-lint-ignore no-control-regex -- bold on and off
 const BOLD_REGEXP = /\x1b\[(1|22)m/g;
 
-/** Runs `dkv status --watch` until it has cleared the screen twice. */
-async function watchStatus(
+/** Runs a command until it has cleared the screen twice. */
+async function watchScreen(
   cluster: TestCluster,
+  line: string,
 ): Promise<{ code: number; screen: string }> {
-  const line = "dkv status --watch --interval 100ms";
   const terminal = openTerminal(cluster, line);
   await terminal.screen.until(/\[H.\[J[^]*\[H.\[J/);
   await terminal.interrupt();
@@ -227,9 +227,10 @@ async function checkFormatting(cluster: TestCluster): Promise<void> {
     `long\t${"x".repeat(31)}…\n`,
   );
   assertEquals((await runOn(cluster, "list", "long")).out, `long\t${long}\n`);
-  const [colored, live, ...plain] = await Promise.all([
+  const [colored, live, top, ...plain] = await Promise.all([
     show("dkv status"),
-    watchStatus(cluster),
+    watchScreen(cluster, "dkv status --watch --interval 100ms"),
+    watchScreen(cluster, "stty rows 10; exec dkv top"),
     show("export NO_COLOR=1; dkv status"),
     show("export TERM=dumb; dkv status"),
   ]);
@@ -240,6 +241,11 @@ async function checkFormatting(cluster: TestCluster): Promise<void> {
   }
   // Each refresh clears the screen.
   assert(live.screen.split("\x1b[H\x1b[J").length >= 3, live.screen);
+  // A screen of `dkv top` fits the terminal, with the cursor in the last line.
+  const [, firstScreen = ""] = top.screen.split("\x1b[H\x1b[J");
+  assertStringIncludes(firstScreen, "SLOWEST");
+  assert(firstScreen.split("\n").length <= 10, firstScreen);
+  assertEquals(top.code, 0, top.screen);
 
   // The progress bar is erased at the end.
   const records = Array.from(
