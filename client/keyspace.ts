@@ -248,4 +248,14 @@ export class Keyspace extends KeyValue {
   election(name: string): Election {
     return new Election(contestOf(this.#requests, name));
   }
+
+  /**
+   * True if the client has found no node that serves a key, so that a call would have to wait.
+   *
+   * @internal
+   */
+  seemsDown(key: Key): boolean {
+    const requests = this.#requests;
+    return requests.shardOf(requests.prefix.add(key)).endpoints.seemsDown;
+  }
 }

@@ -74,13 +74,15 @@ export function checkDuration(name: string, value: unknown = 0): void {
  */
 export async function putFor(
   keys: Keyspace,
-  { key, value, ttlMs }: {
+  { key, value, ttlMs, signal }: {
     key: string;
     value: string;
     ttlMs: number | undefined;
+    signal?: AbortSignal | undefined;
   },
 ): Promise<void> {
-  if (ttlMs === undefined || ttlMs === Infinity) await keys.put(key, value);
-  else if (ttlMs <= 0) await keys.delete(key);
-  else await keys.put(key, value, { ttlMs: Math.ceil(ttlMs) });
+  if (ttlMs === undefined || ttlMs === Infinity) {
+    await keys.put(key, value, { signal });
+  } else if (ttlMs <= 0) await keys.delete(key, { signal });
+  else await keys.put(key, value, { ttlMs: Math.ceil(ttlMs), signal });
 }

@@ -29,7 +29,18 @@ export type RateLimiterDkvOptions =
     "storeClient" | "storeType" | "dbName" | "tableName" | "tableCreated"
   >
   & Pick<AdapterOptions, "prefix">
-  & { readonly storeClient: AdapterOptions["client"] };
+  & {
+    readonly storeClient: AdapterOptions["client"];
+    /**
+     * While the client isn't connected, or finds no node with a leader, calls go to the
+     * `insuranceLimiter` at once, or reject if there is none. By default, each call waits for the
+     * store until the client's timeout. `RateLimiterRedis` has the same option.
+     */
+    readonly rejectIfRedisNotReady?: boolean;
+  };
+
+/** With `rejectIfRedisNotReady`, a pending call checks this often whether the store is down. */
+const READY_CHECK_MS = 100;
 
 /** The library's options that apply to every store. */
 const OPTIONS = (
@@ -40,33 +51,42 @@ const OPTIONS = (
 /** Counts the points of each key. The library calls the methods that begin with `_`. */
 export class RateLimiterDkv extends Base {
   readonly #keys: () => Promise<Keyspace>;
+  readonly #rejectsIfNotReady: boolean;
 
   /** @throws {TypeError} without a client, or for an empty prefix or an unknown option. */
   constructor(options: RateLimiterDkvOptions) {
     super(options);
-    checkNames(options, ...OPTIONS);
+    checkNames(options, "rejectIfRedisNotReady", ...OPTIONS);
+    this.#rejectsIfNotReady = Boolean(options.rejectIfRedisNotReady);
     this.#keys = keysOf(options.storeClient, options.prefix ?? "rlf:");
   }
 
   /** @internal */
-  async _upsert(
+  _upsert(
     ...[key, points, windowMs, isOverwrite]: [string, number, number, boolean]
   ): Promise<Hits> {
-    const keys = await this.#keys();
-    if (!isOverwrite) return await addHits(keys, { key, by: points, windowMs });
-    const ttlMs = windowMs > 0 ? windowMs : undefined;
-    await putFor(keys, { key, value: String(points), ttlMs });
-    return { count: points, endMs: ttlMs ? Date.now() + ttlMs : null };
+    return this.#call(key, async (keys, signal) => {
+      if (!isOverwrite) {
+        return await addHits(keys, { key, by: points, windowMs, signal });
+      }
+      const ttlMs = windowMs > 0 ? windowMs : undefined;
+      await putFor(keys, { key, value: String(points), ttlMs, signal });
+      return { count: points, endMs: ttlMs ? Date.now() + ttlMs : null };
+    });
   }
 
   /** @internal */
-  async _get(key: string): Promise<Hits | null> {
-    return await readHits(await this.#keys(), key);
+  _get(key: string): Promise<Hits | null> {
+    return this.#call(key, (keys, signal) => readHits(keys, key, { signal }));
   }
 
   /** @internal */
   async _delete(key: string): Promise<boolean> {
-    return (await (await this.#keys()).delete(key)).deleted > 0;
+    const { deleted } = await this.#call(
+      key,
+      (keys, signal) => keys.delete(key, { signal }),
+    );
+    return deleted > 0;
   }
 
   /** @internal */
@@ -81,5 +101,37 @@ export class RateLimiterDkv extends Base {
       count,
       count === changedPoints,
     );
+  }
+
+  /**
+   * Makes a call on a key. With `rejectIfRedisNotReady`, it rejects as soon as the store is known
+   * to be down, and aborts the call. Otherwise, the client would send the call when the store is
+   * back, and count points that the insurance has counted already.
+   */
+  async #call<Value>(
+    key: string,
+    call: (keys: Keyspace, signal?: AbortSignal) => Promise<Value>,
+  ): Promise<Value> {
+    if (!this.#rejectsIfNotReady) return await call(await this.#keys());
+    const abort = new AbortController();
+    const notReady = Promise.withResolvers<never>();
+    let keys: Keyspace | undefined;
+    const check = () => {
+      if (keys !== undefined && !keys.seemsDown(key)) return;
+      abort.abort(new Error("The connection to dkv is not ready"));
+      notReady.reject(abort.signal.reason);
+    };
+    const timer = setInterval(check, READY_CHECK_MS);
+    const result = this.#keys().then((connected) => {
+      keys = connected;
+      check();
+      abort.signal.throwIfAborted();
+      return call(keys, abort.signal);
+    });
+    try {
+      return await Promise.race([result, notReady.promise]);
+    } finally {
+      clearInterval(timer);
+    }
   }
 }

@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Entry, Keyspace } from "../client.ts";
+import type { CallOptions, Entry, Keyspace } from "../client.ts";
 
 /** The hits of the current window. */
 export interface Hits {
@@ -20,11 +20,15 @@ export interface Hits {
  */
 export async function addHits(
   keys: Keyspace,
-  { key, by, windowMs }: { key: string; by: number; windowMs: number },
+  { key, by, windowMs, signal }:
+    & { key: string; by: number; windowMs: number }
+    & Pick<CallOptions, "signal">,
 ): Promise<Hits> {
   const ttl = windowMs > 0 ? { ttlMs: Math.ceil(windowMs) } : {};
   const { results: [, read] } = await keys.atomic()
-    .increment(key, { by, ...ttl }).add({ type: "get", key }).commit();
+    .increment(key, { by, ...ttl }).add({ type: "get", key }).commit({
+      signal,
+    });
   const entry = read?.type === "get" ? read.entry : null;
   return entry === null ? { count: by, endMs: Date.now() } : hitsOf(entry);
 }
@@ -33,8 +37,9 @@ export async function addHits(
 export async function readHits(
   keys: Keyspace,
   key: string,
+  options?: CallOptions,
 ): Promise<Hits | null> {
-  const entry = await keys.get(key);
+  const entry = await keys.get(key, options);
   return entry && hitsOf(entry);
 }
 

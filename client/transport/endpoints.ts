@@ -179,6 +179,12 @@ export class Endpoint {
     return this.serving && !this.proxies;
   }
 
+  /** True if the node isn't serving, and not merely because its first status is still to come. */
+  get hasFailed(): boolean {
+    return !this.serving &&
+      (this.lastStatus !== null || this.avoidedMs > -Infinity);
+  }
+
   /** Starts a call, which can take any number of messages in both directions. */
   open(
     method: Method,
@@ -383,6 +389,11 @@ export class Endpoints {
     if (!endpoint?.serving) return;
     this.#current = endpoint;
     endpoint.isWitness = false;
+  }
+
+  /** True if a search has failed, and no node has served since. It sends nothing. */
+  get seemsDown(): boolean {
+    return this.#reason !== null && this.all.every((node) => node.hasFailed);
   }
 
   /** Why no node was found. */
