@@ -337,7 +337,10 @@ export class KeyValue extends KeyReader {
     checkBytes("key", key);
     checkArgument("change", { kind: "callback", value: change });
     checkOptions(options, CALL_OPTIONS);
-    return await update(this.#requests, key, { ...options, change });
+    const requests = this.#requests, job = { ...options, change };
+    const { tracing } = requests.connections;
+    return await (tracing?.parent("update", () => update(requests, key, job)) ??
+      update(requests, key, job));
   }
 
   /**

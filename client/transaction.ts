@@ -300,7 +300,17 @@ interface TransactionOptions extends CallOptions {
  *
  * @internal
  */
-export async function transaction<Result>(
+export function transaction<Result>(
+  requests: Requests,
+  body: TxFunction<Result>,
+  options: TransactionOptions,
+): Promise<Result> {
+  return requests.connections.tracing
+    ?.parent("transaction", () => runUntilCommitted(requests, body, options)) ??
+    runUntilCommitted(requests, body, options);
+}
+
+async function runUntilCommitted<Result>(
   requests: Requests,
   body: TxFunction<Result>,
   { commit, deadline, ...options }: TransactionOptions,

@@ -32,6 +32,7 @@ import {
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
 import type { Deadline } from "../transport/deadline.ts";
+import type { Tracing } from "../transport/tracing.ts";
 import type { DeclaredIndexes } from "./json_index.ts";
 import type {
   IndexEquals,
@@ -133,6 +134,8 @@ export interface Source {
   readonly indexes: IndexSource;
   /** Missing in a transaction, whose own deadline limits all its steps. */
   deadline?(limits: CallOptions): Deadline;
+  /** Missing in a transaction, whose own span is the parent of all its requests. */
+  readonly tracing?: Tracing | null;
 }
 
 const FILTER = { equals: "any", range: "object" } as const;
@@ -239,7 +242,7 @@ export class JsonReader<
       checkOptions(options, { ...FILTER, ...kinds, ...this.#readKinds });
       return queryOf(index, options);
     };
-    return {
+    const reads: UncheckedIndex<Output> = {
       get: async (equals, options = {}) => {
         checkOptions(options, this.#readKinds);
         const entry = await source.first(
@@ -253,6 +256,11 @@ export class JsonReader<
         await this.#pageOfIndex(checked(PAGE, options), options.limit),
       count: async (options = {}) => await source.count(checked({}, options)),
     };
+    this.#source.tracing?.instrument(reads, {
+      kind: "view.by",
+      methods: ["get", "list", "page", "count"],
+    });
+    return reads;
   }
 
   async *#listIndex(

@@ -93,6 +93,21 @@ export interface JsonMirror<Value>
   list(): JsonRecord<Value>[];
 }
 
+/** The calls of a view that get a span. Watches and mirrors have none, because they don't end. */
+const TRACED_METHODS = [
+  "get",
+  "getMany",
+  "list",
+  "page",
+  "count",
+  "put",
+  "putIfAbsent",
+  "update",
+  "migrate",
+  "delete",
+  "expire",
+] as const;
+
 /** The reads of a view outside of a transaction. */
 function sourceOf(requests: Requests, indexes: DeclaredIndexes): Source {
   return {
@@ -102,6 +117,7 @@ function sourceOf(requests: Requests, indexes: DeclaredIndexes): Source {
     count: (options) => requests.count(options),
     indexes: new ClientIndexSource(requests, indexes),
     deadline: (limits) => requests.deadline(limits),
+    tracing: requests.connections.tracing,
   };
 }
 
@@ -135,6 +151,10 @@ export class JsonView<Input, Output = Input, Declared = never>
     this.keys = new KeyValue(requests);
     this.#requests = requests;
     this.#definition = definition;
+    requests.connections.tracing?.instrument(this, {
+      kind: "view",
+      methods: TRACED_METHODS,
+    });
   }
 
   /**

@@ -70,6 +70,51 @@ export class Tracing {
   }
 
   /**
+   * Runs a call that may make several requests, such as a transaction, in a span that becomes the
+   * parent of their spans.
+   */
+  parent<T>(name: string, run: () => Promise<T>): Promise<T> {
+    return this.#within(this.#startParent(name), run);
+  }
+
+  /**
+   * Replaces methods of one object, so that each of their calls runs in a parent span named
+   * `KIND.METHOD`. A program that doesn't trace so pays nothing for a call. `list` must return an
+   * asynchronous generator, and the other methods a promise.
+   */
+  instrument<Name extends string>(
+    target: Record<NoInfer<Name>, (...args: never[]) => unknown>,
+    { kind, methods }: { kind: string; methods: readonly Name[] },
+  ): void {
+    for (const method of methods) {
+      const name = `${kind}.${method}`;
+      const original = target[method].bind(target);
+      target[method] = (...args) =>
+        method === "list"
+          ? this.#iterate(name, original(...args) as AsyncGenerator)
+          : this.parent(name, () => original(...args) as Promise<unknown>);
+    }
+  }
+
+  /**
+   * Yields the items in a parent span that lasts until the loop ends. The span is active only while
+   * an item is fetched, so the calls in the body of the program's loop don't become its children.
+   */
+  async *#iterate(name: string, items: AsyncGenerator): AsyncGenerator {
+    const span = this.#startParent(name);
+    try {
+      while (true) {
+        const { done, value } = await this.#activate(span, () => items.next());
+        if (done) return;
+        yield value;
+      }
+    } finally {
+      span.end();
+      await items.return(undefined);
+    }
+  }
+
+  /**
    * Runs an operation of the pipeline in a span. Each message that the operation enqueues gets a
    * span of its own, and carries the id of that span, so that the message's handler can link to it.
    */
@@ -127,6 +172,14 @@ export class Tracing {
     return this.#within(span, run);
   }
 
+  /** The kind is INTERNAL, or tools would count the span as a request besides its children. */
+  #startParent(name: string): otel.Span {
+    const { database } = this.#options;
+    return this.#start(`${name} ${database}`, {
+      attributes: { "db.system.name": "dkv", "db.namespace": database },
+    });
+  }
+
   #startMessage(
     operation: "send" | "process",
     queue: Key,
@@ -158,7 +211,17 @@ export class Tracing {
     });
   }
 
+  /** Like `#activate`, and ends the span afterwards. */
   async #within<T>(span: otel.Span, run: () => T | Promise<T>): Promise<T> {
+    try {
+      return await this.#activate(span, run);
+    } finally {
+      span.end();
+    }
+  }
+
+  /** Makes a span the parent of the spans that `run` starts, and marks it if `run` fails. */
+  async #activate<T>(span: otel.Span, run: () => T | Promise<T>): Promise<T> {
     const { context, trace, SpanStatusCode } = this.#api;
     try {
       return await context.with(trace.setSpan(context.active(), span), run);
@@ -170,8 +233,6 @@ export class Tracing {
       );
       span.setStatus({ code: SpanStatusCode.ERROR });
       throw error;
-    } finally {
-      span.end();
     }
   }
 }

@@ -4,8 +4,10 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { connect } from "../../../client/client.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
 
+type User = { age: number };
+
 clusterTest(
-  "tracing: calls make spans without keys, and a job links to its enqueue",
+  "tracing: calls make nested spans without keys, and a job links to its enqueue",
   ONE_NODE,
   async ({ addresses }) => {
     const { context, SpanKind, trace } = await import("@opentelemetry/api");
@@ -88,6 +90,52 @@ clusterTest(
       { name, attributes, status, events },
     ) => [name, attributes, status, events]);
     assert(!JSON.stringify(all).includes("secret"));
+
+    // The calls run at once, and the updates of one key conflict and wait for each other.
+    const indexes = { age: {} };
+    const users = kv.json<User, User, typeof indexes>("secret:", undefined, {
+      indexes,
+    });
+    await users.put("ann", { age: 1 });
+    await users.by("age").get(1);
+    const calls = [
+      () => kv.update("n", () => "1"),
+      () => kv.update("n", () => "2"),
+      () => kv.transaction(async (tx) => tx.put("m", `${await tx.get("m")}`)),
+      () => users.update("bob", () => ({ age: 2 })),
+      () => users.by("age").get(1),
+      async () => {
+        for await (const _ of users.list()) return await kv.get("in the loop");
+      },
+    ];
+    exporter.reset();
+    const roots = await Promise.all(
+      calls.map((call) =>
+        trace.getTracer("test").startActiveSpan("root", async (span) => {
+          await call();
+          return span.spanContext().spanId;
+        })
+      ),
+    );
+    /** The distinct paths from a span to the spans without children below it. */
+    const pathsBelow = (id: string): string[] => {
+      const paths = exporter.getFinishedSpans()
+        .filter((span) => span.parentSpanContext?.spanId === id)
+        .flatMap((span) => {
+          const name = span.name.replace(" default", "");
+          const below = pathsBelow(span.spanContext().spanId);
+          return below.length ? below.map((path) => `${name} > ${path}`) : name;
+        });
+      return [...new Set(paths)].sort();
+    };
+    assertEquals(roots.map(pathsBelow), [
+      ["update > get", "update > transact"],
+      ["update > get", "update > transact"],
+      ["transaction > get", "transaction > transact"],
+      ["view.update > get", "view.update > transact"],
+      ["view.by.get > query"],
+      ["get", "view.list > list"],
+    ]);
 
     await using verbose = await connect(addresses, { traceKeys: true });
     await verbose.get("shown");
