@@ -22,6 +22,7 @@ import { handlers, renewLateLeases } from "../transport/busy_handlers.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { GiveUpError, RetryAfterError } from "./handler_errors.ts";
 import { HandlerRun, type MessageContext } from "./handler_run.ts";
+import { runIsolated } from "./isolation.ts";
 import { type Finish, Finishes } from "./listener_finishes.ts";
 import type { ListenerLease } from "./listener_lease.ts";
 import { failuresOf, QueueMessage } from "./queue_message.ts";
@@ -119,6 +120,11 @@ export class ListenerSession {
     return this.#waiting.length > 0 && !this.closed.signal.aborted;
   }
 
+  /** True if the message that {@linkcode startNext} would start is a suspect (`isolation.ts`). */
+  get isNextSuspect(): boolean {
+    return this.#waiting[0]?.message.crashes !== undefined;
+  }
+
   get heldIds(): string[] {
     return Array.from(this.#held.values(), ({ message }) => message.id);
   }
@@ -171,7 +177,7 @@ export class ListenerSession {
   async #handle(held: Held, nowMs: number): Promise<void> {
     const { queue, handler, onHandlerEnd, onHandlerError } = this.#options;
     const delivered = held.message;
-    const { id, delivery, timeoutMs } = delivered;
+    const { id, delivery, timeoutMs, crashes } = delivered;
     const lease = this.leaseId;
     const name = { queue, lease, id, delivery };
     const run = new HandlerRun(this.#requests, { name, holder: this });
@@ -183,7 +189,11 @@ export class ListenerSession {
       if (timeoutMs && nowMs - held.arrivedMs > LIMITED_WAIT_MS_MAX) {
         throw new RetryAfterError(0, { cause: "No handler was free" });
       }
-      await run.execute((context) => handler(message, context), timeoutMs);
+      const handle = (context: MessageContext) => handler(message, context);
+      if (crashes === undefined) return await run.execute(handle, timeoutMs);
+      await runIsolated(crashes, async () => {
+        if (!this.isLost) await run.execute(handle, timeoutMs);
+      });
     };
     let thrown: { error: unknown } | null = null;
     held.run = run;

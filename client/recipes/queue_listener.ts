@@ -33,6 +33,7 @@ import { responseReader } from "../transport/messages.ts";
 import type { Requests } from "../requests.ts";
 import { Condition } from "../condition.ts";
 import type { MessageContext } from "./handler_run.ts";
+import { isolation } from "./isolation.ts";
 import {
   grantedTtlMs,
   LEASE_TTL_MS_MAX,
@@ -216,6 +217,7 @@ export class QueueListener implements AsyncDisposable {
   async #run(): Promise<void> {
     const { signal } = this.#stopping;
     const { concurrency, leaseTtlMs } = this.#options;
+    isolation.listeners++;
     while (!signal.aborted) {
       const session = this.#session;
       const idleTimer = setInterval(() => {
@@ -224,13 +226,19 @@ export class QueueListener implements AsyncDisposable {
       }, Math.min(leaseTtlMs / 2, TIMER_MS_MAX));
       await this.#listen(session);
       clearInterval(idleTimer);
+      const reserved = session.isNextSuspect && isolation.reserved;
       await this.#leave(session);
       this.#session = this.#newSession();
+      // If the listener returned now, it would get the suspect again that it has just given back.
+      if (reserved) {
+        await new Deadline({ signal }).wait(reserved).catch(() => {});
+      }
       await this.#state.until(() =>
         this.#handlers < concurrency || signal.aborted
       );
       await this.#listen(null);
     }
+    isolation.listeners--;
     await this.#state.until(() => this.#handlers === 0 || this.#isOverdue);
   }
 
@@ -392,6 +400,10 @@ export class QueueListener implements AsyncDisposable {
   readonly #dispatch = (): void => {
     const session = this.#session;
     while (this.#handlers < this.#options.concurrency && session.hasWaiting) {
+      // Closing the session gives the suspect back to the store (`isolation.ts`).
+      if (isolation.reserved && session.isNextSuspect) {
+        return session.closed.abort();
+      }
       const nowMs = performance.now();
       if (!session.lease?.allowsStart(nowMs)) return;
       if (!claimTurn(nowMs, this.#dispatch)) return;

@@ -3750,6 +3750,13 @@ export interface QueueMessage {
   readonly timeoutMs?: number | undefined;
   /** Only for a running or completed message: when its last delivery began. */
   readonly deliveredAtMs?: number | undefined;
+  /**
+   * Only in a ListenResponse, for a message that runs alone because its listeners were lost
+   * repeatedly: how many crashes count against it. If this listener is lost, that is one more. So a
+   * process with several listeners should run only one such message at a time, and give the others
+   * back with a StopListeningRequest.
+   */
+  readonly crashes?: number | undefined;
 }
 
 export function readQueueMessage(reader: pb.Reader): QueueMessage {
@@ -3770,6 +3777,7 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
   let $traceParent: QueueMessage["traceParent"];
   let $timeoutMs: QueueMessage["timeoutMs"];
   let $deliveredAtMs: QueueMessage["deliveredAtMs"];
+  let $crashes: QueueMessage["crashes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3843,10 +3851,14 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
         $deliveredAtMs = reader.int64("deliveredAtMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17]);
+      case 144: {
+        $crashes = reader.int64("crashes");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18]);
     }
   }
-  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderKey: $orderKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs };
+  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderKey: $orderKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs, crashes: $crashes };
 }
 
 /** Where a message is. */

@@ -46,6 +46,7 @@ import base_errors_ts from "../../base/errors.ts" with { type: "text" };
 import base_http2_byte_buffer_ts from "../../base/http2/byte_buffer.ts" with { type: "text" };
 import base_http2_headers_ts from "../../base/http2/headers.ts" with { type: "text" };
 import base_http2_message_reader_ts from "../../base/http2/message_reader.ts" with { type: "text" };
+import base_is_bytes_ts from "../../base/is_bytes.ts" with { type: "text" };
 import base_latin1_ts from "../../base/latin1.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
 import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "text" };
@@ -108,6 +109,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/http2/byte_buffer.ts": base_http2_byte_buffer_ts,
   "base/http2/headers.ts": base_http2_headers_ts,
   "base/http2/message_reader.ts": base_http2_message_reader_ts,
+  "base/is_bytes.ts": base_is_bytes_ts,
   "base/latin1.ts": base_latin1_ts,
   "base/protobuf.ts": base_protobuf_ts,
   "base/refused_writes.ts": base_refused_writes_ts,

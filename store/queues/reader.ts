@@ -229,7 +229,10 @@ export class QueueReader {
     for (const head of heads) {
       bytes += responseBytesOf(head);
       if (bytes > bytesMax && messages.length > 0) break;
-      messages.push(this.#read(head, ""));
+      const message = this.#read(head, "");
+      messages.push(
+        head.isAlone ? { ...message, crashes: head.crashes } : message,
+      );
     }
     return { messages, hasMore: messages.length < heads.length };
   }
