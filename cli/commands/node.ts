@@ -8,13 +8,13 @@ import { withoutSecrets } from "../../base/text.ts";
 import { Logger } from "../../base/log.ts";
 import { command } from "../command.ts";
 import { UsageError } from "../exit.ts";
-import { defined, number, text, toggle, type ValuesOf } from "../flags.ts";
+import { number, text, toggle, type ValuesOf, variableOf } from "../flags.ts";
 import { certificatesBeside, mayRunDeno } from "../installation.ts";
 import type { Invocation } from "../invocation.ts";
 import type { NodeSpec } from "../launch/launcher.ts";
 import { NODE_VARIABLES } from "../launch/node_flags.ts";
-import { NODE_FLAGS } from "../launch/node_options.ts";
-import { StopSignals } from "../terminal.ts";
+import { NODE_FLAGS, SHARED_FLAGS } from "../launch/node_options.ts";
+import { readVariable, StopSignals } from "../terminal.ts";
 
 const FLAGS = {
   ...NODE_FLAGS,
@@ -58,6 +58,10 @@ export const node = command({
       extraArgs: cli.flagWords(["id", "config", "data"]),
     };
     nodeOf(spec.config, id);
+    if (cli.flags.data === undefined) {
+      const { hideFromGit } = await import("../launch/git_ignore.ts");
+      hideFromGit("data", spec.config);
+    }
     // The permission `ffi` shows that the user has run `deno run -A`, because no task grants it.
     // Such a user has chosen the flags of this process, so the node runs in it.
     const isUnrestricted =
@@ -116,11 +120,19 @@ function certificatesOf(
   );
 }
 
+/** The flags of `dkv cluster` that environment variables can replace. */
+const CLUSTER_VARIABLES = {
+  config: NODE_FLAGS.config,
+  data: text("DIR", "directory for the data of all nodes; default data"),
+  ...SHARED_FLAGS,
+};
+
 export const cluster = command({
   usage: ["[--nodes N] [--config FILE] [--data DIR]"],
   about: "run three nodes on this machine",
   details: [
     "Runs the nodes of the configuration file until Ctrl-C, each as a process. With --nodes, new nodes join on free ports.",
+    "Environment variables can replace all options except --nodes: DKV_HTTP_ORIGINS, DKV_SETTINGS and so on. The other variables of dkv node, such as DKV_LISTEN, are refused.",
   ],
   permissions: ["run", "write"],
   flags: {
@@ -128,15 +140,38 @@ export const cluster = command({
       ...number("number of nodes; default: as many as last time"),
       placeholder: "NODES",
     },
-    config: NODE_FLAGS.config,
-    data: text("DIR", "directory for the data of all nodes; default data"),
+    ...CLUSTER_VARIABLES,
   },
+  variables: CLUSTER_VARIABLES,
   async run(cli) {
     cli.expect();
+    refuseOtherVariables();
     const { runCluster } = await import("../launch/cluster.ts");
-    return await runCluster(defined(cli.flags));
+    return await runCluster({
+      count: cli.flags.nodes ?? null,
+      data: cli.flags.data,
+      given: new Map([...cli.given].filter(([name]) => name !== "nodes")),
+      nodeArgs: cli.flagWords().filter((word) =>
+        Object.keys(SHARED_FLAGS).some((name) => word.startsWith(`--${name}=`))
+      ),
+    });
   },
 });
+
+/**
+ * Refuses the variables of `dkv node` that `dkv cluster` can't pass on, such as an address that
+ * only one node can have. The user would otherwise believe that they have an effect.
+ */
+function refuseOtherVariables(): void {
+  const refused = Object.keys(NODE_FLAGS)
+    .filter((name) => !Object.hasOwn(CLUSTER_VARIABLES, name))
+    .map(variableOf).filter((variable) => readVariable(variable));
+  if (refused.length === 0) return;
+  const names = refused.join(", ");
+  throw new UsageError(
+    `cluster cannot pass ${names} on to its nodes. Unset ${names}, or start each node with dkv node`,
+  );
+}
 
 export const demo = command({
   usage: ["[--private]", "--endpoints HOST:PORT,…"],

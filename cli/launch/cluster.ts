@@ -6,10 +6,12 @@
  */
 
 import * as colors from "@std/fmt/colors";
-import { type Config, readConfig } from "../../base/config.ts";
+import type { Config } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
+import type { GivenFlags } from "../arguments.ts";
 import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
+import { hideFromGit } from "./git_ignore.ts";
 import {
   BECAME_LEADER,
   ClusterLauncher,
@@ -19,6 +21,7 @@ import {
   onStop,
 } from "./launcher.ts";
 import { localConfig } from "./local_cluster.ts";
+import { configOf } from "./node_config.ts";
 
 const DEFAULT_DATA = "data";
 
@@ -35,16 +38,29 @@ const SAME_SIGNAL_MS = 1000;
 const LINE_REGEXP =
   /^(?<time>\d{4}-\d\d-\d\dT[\d:.]+Z) (?<level>[a-z]+) +\S+ (?<rest>.*)$/s;
 
-/** `dkv cluster`, with the values of its flags. Returns the exit code. */
-export async function runCluster(
-  flags: { nodes?: number; config?: string; data?: string },
-): Promise<number> {
-  const { data = DEFAULT_DATA, nodes: count = null } = flags;
-  const file = readConfig(flags.config ?? defaultConfig());
+/** What the user has chosen with the flags and the variables of `dkv cluster`. */
+export interface ClusterOptions {
+  /** The number of nodes; null for as many as last time. */
+  readonly count: number | null;
+  /** The directory with the data of all nodes. Default: `data`. */
+  readonly data: string | undefined;
+  /** The flags that name the configuration file, or replace its fields. */
+  readonly given: GivenFlags;
+  /** The arguments of `dkv node` that every node gets. */
+  readonly nodeArgs: readonly string[];
+}
+
+/** Runs `dkv cluster`, and returns its exit code. */
+export async function runCluster(options: ClusterOptions): Promise<number> {
+  const { data = DEFAULT_DATA, count, given, nodeArgs } = options;
+  const file = configOf({ given });
   lockDirectory(data);
-  const config = localConfig(file, { data, count, isFree });
+  // With `--nodes`, the nodes read another file, which lists the added nodes.
+  const { path } = localConfig(file, { data, count, isFree });
+  const config = configOf({ given: new Map(given).set("config", [path]) });
+  hideFromGit(data, config);
   checkCertificates(config, data);
-  return await run(config, data);
+  return await run(config, { data, nodeArgs });
 }
 
 /**
@@ -99,12 +115,20 @@ function checkCertificates({ nodes }: Config, data: string): void {
 }
 
 /** Runs the nodes until a signal arrives or all have exited. Returns the exit code. */
-async function run(config: Config, data: string): Promise<number> {
+async function run(
+  config: Config,
+  { data, nodeArgs }: { data: string; nodeArgs: readonly string[] },
+): Promise<number> {
   for (const notice of config.notices) print(notice);
   print(
     `starting ${config.nodes.length} nodes with data in ${data}/; press Ctrl-C to stop`,
   );
-  const specOf = (id: string) => ({ config, id, dataDir: `${data}/${id}` });
+  const specOf = (id: string) => ({
+    config,
+    id,
+    dataDir: `${data}/${id}`,
+    extraArgs: nodeArgs,
+  });
   const launcher = new ClusterLauncher(specOf);
   const nodes = config.nodes.map(({ id }) => launcher.launch(id));
   const announce = createAnnouncer(config, data);
@@ -233,11 +257,17 @@ function exitNotice(
 }
 
 /** The options with which `dkv node` starts the same node. */
-function nodeOptions({ spec: { id, config, dataDir } }: NodeProcess): string {
+function nodeOptions({ spec }: NodeProcess): string {
+  const { id, config, dataDir, extraArgs = [] } = spec;
   const options = [`--id ${id}`];
   if (config.path !== defaultConfig()) options.push(`--config ${config.path}`);
   if (dataDir !== `${DEFAULT_DATA}/${id}`) options.push(`--data ${dataDir}`);
-  return options.join(" ");
+  return [...options, ...extraArgs.map(quoteForShell)].join(" ");
+}
+
+function quoteForShell(word: string): string {
+  if (/^[\w=:,./-]+$/.test(word)) return word;
+  return `'${word.replaceAll("'", "'\\''")}'`;
 }
 
 function print(text: string): void {

@@ -67,6 +67,23 @@ export const NODE_FLAGS = {
   "log-format": choice("FORMAT", "text or json; default text", LOG_FORMATS),
 };
 
+/** The flags that `dkv cluster` passes on to all of its nodes. Variables can replace them, too. */
+export const SHARED_FLAGS = {
+  cluster: NODE_FLAGS.cluster,
+  "http-hosts": NODE_FLAGS["http-hosts"],
+  "http-origins": NODE_FLAGS["http-origins"],
+  "allowed-peers": NODE_FLAGS["allowed-peers"],
+  settings: NODE_FLAGS.settings,
+  insecure: NODE_FLAGS.insecure,
+  zoneinfo: NODE_FLAGS.zoneinfo,
+  // No higher levels: `dkv cluster` learns from lines of the level info which node listens or
+  // leads.
+  "log-level": choice("LEVEL", "debug or info; default info", [
+    "debug",
+    "info",
+  ]),
+};
+
 function itemsOf(text: string, name: string): string[] {
   // Long lists in YAML files and systemd units have line breaks.
   return nonEmpty(text, name).split(/[\s,]+/).filter((item) => item !== "");

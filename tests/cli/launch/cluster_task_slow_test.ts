@@ -3,14 +3,20 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { readConfig } from "../../../base/config.ts";
 import { eventually } from "../../harness/cluster.ts";
-import { clusterTask, freeNodes } from "../../harness/cluster_task.ts";
+import {
+  ClusterTask,
+  clusterTask,
+  freeNodes,
+} from "../../harness/cluster_task.ts";
 import {
   CLUSTER_NEEDS,
   needs,
+  ROOT,
   type TempDir,
   tempDir,
 } from "../../harness/needs.ts";
 import { outcomeOf } from "../../harness/outcome.ts";
+import { freeAddresses } from "../../harness/ports.ts";
 
 function writeConfig(dir: TempDir, nodes: readonly object[]): string {
   const path = `${dir.path}/nodes.json`;
@@ -161,5 +167,41 @@ needs(
     const typo = await task({}, "--dta", `${dir.path}/data`);
     assertEquals([typo.code, typo.stdout], [2, ""]);
     assertMatch(typo.stderr, /no option --dta; did you mean --data/);
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "cluster task: each variable of a node reaches the nodes, or is refused",
+  async () => {
+    await using dir = await tempDir();
+    const [address, http] = freeAddresses(2);
+    const origin = "http://localhost:3000";
+    const env = {
+      DKV_CONFIG: writeConfig(dir, [{ id: "node1", address, http }]),
+      DKV_DATA: `${dir.path}/data`,
+      DKV_HTTP_ORIGINS: origin,
+      DKV_SETTINGS: "tickMs=20",
+    };
+    const args = ["task", "-q", "cluster", "--", "--nodes", "1"];
+    const refused = await outcomeOf(args, {
+      env: { ...env, DKV_ZONE: "a", DKV_LISTEN: "127.0.0.1:1" },
+    });
+    assertEquals(refused.code, 2);
+    assertMatch(refused.stderr, /cannot pass DKV_LISTEN, DKV_ZONE on/);
+
+    await using task = new ClusterTask("deno", { args, cwd: ROOT, env });
+    await task.printed(" is the leader");
+    const preflight = await fetch(`http://${http}/kvstore.KeyValue/Get`, {
+      method: "OPTIONS",
+      headers: { origin, "access-control-request-method": "POST" },
+    });
+    await preflight.body?.cancel();
+    assertEquals(preflight.headers.get("access-control-allow-origin"), origin);
+    assertMatch(Deno.readTextFileSync(`${env.DKV_DATA}/.gitignore`), /^\*$/m);
+
+    const [, pid] = task.output.match(/\(process (\d+)\)/)!;
+    await outcomeOf(["eval", `Deno.kill(${pid}, "SIGKILL")`]);
+    await task.printed(` --http-origins=${origin} --settings=tickMs=20\n`);
   },
 );
