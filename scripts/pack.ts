@@ -269,10 +269,13 @@ function dkvManifest({ license }: Project): object {
     },
     files: ["bin", "lib", "config", "deno.json", "index.*", "settings.*"],
     dependencies: {
-      "@dkv/client": RELEASE,
       deno: DENO_VERSION,
       ...Object.fromEntries(versions),
     },
+    // `dkv` needs the client, which users install from its file. Package managers look up
+    // dependencies and required peers in the registry, where anyone could register that name.
+    peerDependencies: { "@dkv/client": RELEASE },
+    peerDependenciesMeta: { "@dkv/client": { optional: true } },
   };
 }
 

@@ -13,6 +13,7 @@
  */
 
 import { readFileSync } from "node:fs";
+import { createRequire } from "node:module";
 import { constants } from "node:os";
 import { delimiter, dirname } from "node:path";
 import process from "node:process";
@@ -95,7 +96,23 @@ function canReadCertificates(): boolean {
   }
 }
 
+/** False if `dkv` was installed without `@dkv/client`, which its programs on Deno import. */
+function hasClient(): boolean {
+  try {
+    createRequire(PACKAGE_ROOT).resolve("@dkv/client/package.json");
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 async function runOnDeno(args: readonly string[]): Promise<void> {
+  if (!hasClient()) {
+    console.error(
+      "dkv: The package @dkv/client is missing. Install its file, dkv-client-*.tgz, too",
+    );
+    process.exit(1);
+  }
   const { spawn } = await import("node:child_process");
   const launcher = LAUNCHERS.get(args[0] ?? "");
   const deno = findDeno(PACKAGE_ROOT);

@@ -1,0 +1,65 @@
+/**
+ * Follows README.md with pnpm. The names of dkv's packages are unclaimed, so a package manager that
+ * looked them up in the registry would install whatever a stranger has published there.
+ */
+
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
+import { outcomeOf, outputOf } from "../harness/outcome.ts";
+import { PackedProject } from "../harness/packed.ts";
+import { followReadme, installCommandOf } from "./readme_steps.ts";
+
+const PNPM = "pnpm@12.31.0";
+
+/** A registry that notes the paths of requests, and redirects them to npm's registry. */
+async function startRegistry() {
+  const real = await outputOf(["config", "get", "registry"], {
+    command: "npm",
+  });
+  const paths: string[] = [];
+  const address = { hostname: "127.0.0.1", port: 0, onListen() {} };
+  const server = Deno.serve(address, ({ url }) => {
+    const path = new URL(url).pathname.slice(1);
+    paths.push(path);
+    if (path.includes("dkv")) return new Response(null, { status: 404 });
+    return Response.redirect(real.trim().replace(/\/?$/, "/") + path, 307);
+  });
+  return {
+    url: `http://127.0.0.1:${server.addr.port}/`,
+    paths,
+    [Symbol.asyncDispose]: () => server.shutdown(),
+  };
+}
+
+needs(
+  [...CLUSTER_NEEDS, "node", "npm"],
+  "readme: works with pnpm, which never looks up dkv's names",
+  async (t) => {
+    await using dir = await tempDir();
+    const project = await PackedProject.create(t, dir);
+    if (project === null) return;
+    const tools = `${dir.path}/tools`;
+    await project.run("npm", "install", "--no-audit", "--prefix", tools, PNPM);
+    await using registry = await startRegistry();
+    const pnpm = (line: string) =>
+      project.run(
+        "bash",
+        "-c",
+        `${tools}/node_modules/.bin/${line} --registry=${registry.url}`,
+      );
+
+    const install = installCommandOf("pnpm");
+    await pnpm(install.replace("*.tgz", "dkv-[0-9]*.tgz"));
+    const alone = await outcomeOf(["--no-install", "dkv", "status"], {
+      command: "npx",
+      cwd: project.path,
+    });
+    assertMatch(alone.stderr, /The package @dkv\/client is missing/);
+
+    await project.run("bash", "-c", "rm -r node_modules package.json pnpm-*");
+    await pnpm(install);
+    assert(registry.paths.includes("deno"), "pnpm has used another registry");
+    assertEquals(registry.paths.filter((path) => path.includes("dkv")), []);
+    await followReadme(project);
+  },
+);
