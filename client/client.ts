@@ -45,6 +45,7 @@ import {
 import { giveInTurn, resultsTakeTurns } from "./transport/busy_handlers.ts";
 import { Connections } from "./transport/connections.ts";
 import type { CallLimits } from "./transport/channel.ts";
+import { clearDatabase } from "./clear.ts";
 import { Databases } from "./databases.ts";
 import {
   type Endpoint,
@@ -389,6 +390,34 @@ export class Client extends Keyspace implements AsyncDisposable {
   /** The databases of the cluster, to create, list, limit and delete them. */
   get databases(): Databases {
     return new Databases(this.#endpoints);
+  }
+
+  /**
+   * Empties the client's database, for example between tests. It removes all keys, leases, locks,
+   * elections and indexes, and the messages, schedules and settings of all queues. Users, quotas
+   * and the history stay. Clients, watches, caches and listeners go on working.
+   *
+   * It takes several writes, each with the timeout of `options`. So what programs write meanwhile
+   * may stay.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using admin = await connect("127.0.0.1:50051");
+   * await admin.databases.create("scratch");
+   * await using kv = await connect("127.0.0.1:50051", { database: "scratch" });
+   * await kv.queue("mail").enqueue("to ann");
+   * await kv.clear();
+   * console.log((await kv.queue("mail").status()).ready); // 0
+   * ```
+   *
+   * @throws {DkvError} PERMISSION_DENIED, and changes nothing, unless the user may read and write
+   *   all keys.
+   * @throws {OutcomeUnknownError} if it fails after a part has been removed. Call it again then.
+   */
+  async clear(options: CallOptions = {}): Promise<void> {
+    checkOptions(options, CALL_OPTIONS);
+    await clearDatabase(this.#requests, options);
   }
 
   /**

@@ -1,5 +1,5 @@
 /**
- * The command `database`: creates, lists, limits and deletes databases.
+ * The command `database`: creates, lists, limits, empties and deletes databases.
  *
  * @module
  */
@@ -41,7 +41,7 @@ const FLAGS = {
     "create, quota: limit per second and node; 0 for none",
   ),
   at: text("PLACE", "leaders: the node or zone for them; default: anywhere"),
-  yes: toggle("del: really delete all keys and messages"),
+  yes: toggle("clear, del: really delete all keys and messages"),
   ...CLIENT_FLAGS,
   timeout: timeoutFlag(TIMEOUT_MS),
 };
@@ -64,6 +64,18 @@ const ACTIONS: Actions<Action> = {
   },
   "leaders NAME [--at PLACE]": ({ databases }, name, { flags }) =>
     databases.placeLeaders(name, flags.at ?? null),
+  "clear NAME --yes": async (_, name, cli) => {
+    if (!cli.flags.yes) {
+      throw new UsageError(
+        `This deletes all keys, queues, indexes and locks of the database ${name}. Add --yes if you mean it`,
+      );
+    }
+    await using client = await connect(cli, {
+      shard: name,
+      timeoutMs: TIMEOUT_MS,
+    });
+    await client.clear();
+  },
   "del NAME --yes": ({ databases }, name, { flags }) => {
     if (flags.yes) return databases.delete(name);
     throw new UsageError(
@@ -82,6 +94,7 @@ export const database = command({
     "dkv database create orders --max-keys 1000000",
     "dkv put 17 '1 pear' --database orders",
     "dkv database",
+    "dkv database clear orders --yes",
     "dkv database del orders --yes",
   ],
   synonyms: ["databases"],

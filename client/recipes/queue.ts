@@ -8,6 +8,7 @@
 import { compareBytes } from "../../base/byte_order.ts";
 import { hasCode, OutcomeUnknownError } from "../../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { afterChange } from "../../base/outcome.ts";
 import { type ClientMethod, NO_BYTES } from "../../base/protobuf.ts";
 import { decodeUtf8 } from "../../base/text.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
@@ -417,6 +418,33 @@ export class Queue<Input = Value, Output = Uint8Array>
    */
   retry(which: MessageChoice, options: CallOptions = {}): Promise<number> {
     return this.#change("retry", which, options);
+  }
+
+  /**
+   * Empties the queue: removes its schedules, its messages in every state, the ids that it keeps,
+   * and its settings. Listeners go on listening. A handler that is running isn't stopped, but can
+   * no longer complete its message. It takes several writes, each with the timeout of `options`.
+   *
+   * @throws {OutcomeUnknownError} if it fails after a part has been removed. Call it again then.
+   */
+  async clear(options: CallOptions = {}): Promise<void> {
+    const all = { all: true } as const;
+    const schedules = await this.schedules(options);
+    // The first write. If it is refused, as it is without the permission, nothing has changed.
+    await this.#change("clear", all, options);
+    const rest = async () => {
+      for (let left = schedules; left.length > 0;) {
+        await Promise.all(
+          left.map(({ name }) => this.unschedule(name, options)),
+        );
+        left = await this.schedules(options);
+      }
+      // The schedules may have enqueued messages since the first write.
+      if (schedules.length > 0) await this.#change("clear", all, options);
+      const none = changesOf({ rateLimit: null, defaults: null, keep: null });
+      await this.#configure({ ...none, isPaused: false }, options);
+    };
+    await afterChange(rest(), `A part of the queue ${this.name} was cleared`);
   }
 
   async #change(

@@ -58,6 +58,17 @@ export const KEY_VALUE_WATCH: pb.ClientMethod<WatchRequest, WatchResponse, "dupl
   readResponse: readWatchResponse,
 };
 
+/**
+ * Returns the leases, except for the leases of queues' listeners. The user must be allowed to read
+ * all keys.
+ */
+export const KEY_VALUE_LIST_LEASES: pb.ClientMethod<ListLeasesRequest, ListLeasesResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/ListLeases",
+  kind: "unary",
+  writeRequest: writeListLeasesRequest,
+  readResponse: readListLeasesResponse,
+};
+
 /** Returns the keys and folders directly below a prefix, or searches below it. */
 export const KEY_VALUE_BROWSE: pb.ClientMethod<BrowseRequest, BrowseResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/Browse",
@@ -82,6 +93,7 @@ export const KEY_VALUE_METHODS: {
   readonly Transact: typeof KEY_VALUE_TRANSACT;
   readonly Count: typeof KEY_VALUE_COUNT;
   readonly Watch: typeof KEY_VALUE_WATCH;
+  readonly ListLeases: typeof KEY_VALUE_LIST_LEASES;
   readonly Browse: typeof KEY_VALUE_BROWSE;
   readonly ListLocks: typeof KEY_VALUE_LIST_LOCKS;
 } = {
@@ -91,6 +103,7 @@ export const KEY_VALUE_METHODS: {
   Transact: KEY_VALUE_TRANSACT,
   Count: KEY_VALUE_COUNT,
   Watch: KEY_VALUE_WATCH,
+  ListLeases: KEY_VALUE_LIST_LEASES,
   Browse: KEY_VALUE_BROWSE,
   ListLocks: KEY_VALUE_LIST_LOCKS,
 };
@@ -2261,6 +2274,62 @@ export function readError(reader: pb.Reader): Error {
   return { code: $code, message: $message, violation: $violation };
 }
 
+export interface ListLeasesRequest {
+}
+
+export function writeListLeasesRequest(_writer: pb.Writer, _message: ListLeasesRequest): void {
+}
+
+export interface ListLeasesResponse {
+  readonly header: Header | null;
+  /** The lease that expires next comes first. */
+  readonly leases: readonly (ListedLease)[];
+}
+
+export function readListLeasesResponse(reader: pb.Reader): ListLeasesResponse {
+  let $header: ListLeasesResponse["header"] | null = null;
+  const $leases: ListLeasesResponse["leases"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($leases);
+        $leases.push(readListedLease(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { header: $header, leases: $leases };
+}
+
+/** A lease in a ListLeasesResponse. */
+export interface ListedLease {
+  /** Its id. */
+  readonly lease: bigint;
+}
+
+export function readListedLease(reader: pb.Reader): ListedLease {
+  let $lease: ListedLease["lease"] = 0n;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $lease = reader.bigint();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { lease: $lease };
+}
+
 export interface BrowseRequest {
   /** Empty for the top level. */
   readonly prefix?: string | undefined;
@@ -3557,8 +3626,8 @@ export interface ChangeMessagesRequest {
   readonly id?: string | undefined;
   /**
    * The `sequence` of a GetQueueResponse. Changes many messages instead of the message `id`:
-   * cancels the messages that existed at the time of that response, or drops or retries the
-   * messages that were dead then.
+   * cancels or clears the messages that existed at the time of that response, or drops or retries
+   * the messages that were dead then.
    */
   readonly allThrough?: number | undefined;
   /**
@@ -3587,13 +3656,14 @@ export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMes
 }
 
 /** What to do. */
-export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule";
+export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule" | "clear";
 
 export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestAction): number {
   if (name === "cancel") return 0;
   if (name === "drop") return 1;
   if (name === "retry") return 2;
   if (name === "runSchedule") return 3;
+  if (name === "clear") return 4;
   throw new RangeError(`Unknown action: ${name}`);
 }
 

@@ -132,6 +132,17 @@ export const KEY_VALUE_TIME_TO_LIVE: pb.ClientMethod<TimeToLiveRequest, TimeToLi
   readResponse: readTimeToLiveResponse,
 };
 
+/**
+ * Returns the leases, except for the leases of queues' listeners. The user must be allowed to read
+ * all keys.
+ */
+export const KEY_VALUE_LIST_LEASES: pb.ClientMethod<ListLeasesRequest, ListLeasesResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/ListLeases",
+  kind: "unary",
+  writeRequest: writeListLeasesRequest,
+  readResponse: readListLeasesResponse,
+};
+
 /** Deletes the history before a revision. Current values stay. */
 export const KEY_VALUE_COMPACT: pb.ClientMethod<CompactRequest, CompactResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/Compact",
@@ -193,6 +204,7 @@ export const KEY_VALUE_METHODS: {
   readonly KeepAlive: typeof KEY_VALUE_KEEP_ALIVE;
   readonly KeepAliveOnce: typeof KEY_VALUE_KEEP_ALIVE_ONCE;
   readonly TimeToLive: typeof KEY_VALUE_TIME_TO_LIVE;
+  readonly ListLeases: typeof KEY_VALUE_LIST_LEASES;
   readonly Compact: typeof KEY_VALUE_COMPACT;
   readonly Restore: typeof KEY_VALUE_RESTORE;
   readonly Browse: typeof KEY_VALUE_BROWSE;
@@ -213,6 +225,7 @@ export const KEY_VALUE_METHODS: {
   KeepAlive: KEY_VALUE_KEEP_ALIVE,
   KeepAliveOnce: KEY_VALUE_KEEP_ALIVE_ONCE,
   TimeToLive: KEY_VALUE_TIME_TO_LIVE,
+  ListLeases: KEY_VALUE_LIST_LEASES,
   Compact: KEY_VALUE_COMPACT,
   Restore: KEY_VALUE_RESTORE,
   Browse: KEY_VALUE_BROWSE,
@@ -6640,6 +6653,90 @@ export function writeTimeToLiveResponse(writer: pb.Writer, message: TimeToLiveRe
   }
 }
 
+export interface ListLeasesRequest {
+}
+
+export function readListLeasesRequest(reader: pb.Reader): ListLeasesRequest {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return {  };
+}
+
+export function writeListLeasesRequest(_writer: pb.Writer, _message: ListLeasesRequest): void {
+}
+
+export interface ListLeasesResponse {
+  readonly header: Header | null;
+  /** The lease that expires next comes first. */
+  readonly leases: readonly (ListedLease)[];
+}
+
+export function readListLeasesResponse(reader: pb.Reader): ListLeasesResponse {
+  let $header: ListLeasesResponse["header"] | null = null;
+  const $leases: ListLeasesResponse["leases"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($leases);
+        $leases.push(readListedLease(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { header: $header, leases: $leases };
+}
+
+export function writeListLeasesResponse(writer: pb.Writer, message: ListLeasesResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.leases) {
+    const opened = writer.open(2);
+    writeListedLease(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** A lease in a ListLeasesResponse. */
+export interface ListedLease {
+  /** Its id. */
+  readonly lease: bigint;
+}
+
+export function readListedLease(reader: pb.Reader): ListedLease {
+  let $lease: ListedLease["lease"] = 0n;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $lease = reader.bigint();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { lease: $lease };
+}
+
+export function writeListedLease(writer: pb.Writer, message: ListedLease): void {
+  if (message.lease !== 0n) {
+    writer.bigint(1, message.lease);
+  }
+}
+
 export interface CompactRequest {
   /** The first revision that can still be read and watched. */
   readonly revision: number;
@@ -8926,8 +9023,8 @@ export interface ChangeMessagesRequest {
   readonly id: string;
   /**
    * The `sequence` of a GetQueueResponse. Changes many messages instead of the message `id`:
-   * cancels the messages that existed at the time of that response, or drops or retries the
-   * messages that were dead then.
+   * cancels or clears the messages that existed at the time of that response, or drops or retries
+   * the messages that were dead then.
    */
   readonly allThrough: number;
   /**
@@ -8990,7 +9087,7 @@ export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMes
 }
 
 /** What to do. */
-export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule";
+export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule" | "clear";
 
 export function readChangeMessagesRequestAction(reader: pb.Reader): ChangeMessagesRequestAction {
   const number = reader.int64();
@@ -8998,6 +9095,7 @@ export function readChangeMessagesRequestAction(reader: pb.Reader): ChangeMessag
   if (number === 1) return "drop";
   if (number === 2) return "retry";
   if (number === 3) return "runSchedule";
+  if (number === 4) return "clear";
   throw reader.malformed(`unknown action ${number}`);
 }
 
@@ -9006,6 +9104,7 @@ export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestA
   if (name === "drop") return 1;
   if (name === "retry") return 2;
   if (name === "runSchedule") return 3;
+  if (name === "clear") return 4;
   throw new RangeError(`Unknown action: ${name}`);
 }
 

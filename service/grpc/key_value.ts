@@ -154,6 +154,15 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
     return leaseResponse(info, []);
   },
 
+  ListLeases: (_request, { service }, options) =>
+    service.reads.readNow(
+      { type: "read", range: rangeBelow("") },
+      options,
+      ({ leases }) => ({
+        leases: leases.idsWithoutListeners().map((lease) => ({ lease })),
+      }),
+    ),
+
   Compact: (request, { service }, options) =>
     service.maintenance.compact(request, options),
 

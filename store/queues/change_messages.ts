@@ -1,6 +1,6 @@
 /**
- * Chooses the messages that a request cancels, drops or retries: one message, or one page of the
- * messages that existed when the client began.
+ * Chooses the messages that a request cancels, drops, retries or clears: one message, or one page
+ * of the messages that existed when the client began.
  *
  * @module
  */
@@ -20,18 +20,27 @@ const PAGE_MESSAGES = 256;
  */
 const WAITING = ["blocked", "delayed", "ready"] as const;
 const DEAD = ["dead"] as const;
+/** What a clear searches. `bareIds` are the completed messages of which only the id is kept. */
+const EVERYTHING = [
+  "running",
+  ...WAITING,
+  "dead",
+  "completed",
+  "bareIds",
+] as const;
 
-/** Cancels waiting messages, or drops or retries dead messages. */
+/** Cancels waiting messages, drops or retries dead messages, or clears messages in any state. */
 export function changeMessages(
   request: ChangeMessagesRequest,
   queue: QueueIndex,
-  messages: Pick<Messages, "remove" | "retry">,
+  messages: Pick<Messages, "remove" | "retry" | "clear">,
 ): QueueChangeResponse {
   const { heads, next } = request.id === ""
     ? choosePage(request, queue)
     : chooseById(request, queue);
   for (const head of heads) {
     if (request.action === "retry") messages.retry(queue, head);
+    else if (request.action === "clear") messages.clear(queue, head);
     else messages.remove(queue, head);
   }
   const count = heads.length;
@@ -50,6 +59,7 @@ function chooseById(
 ): Choice {
   const head = queue.successorOf(id) ?? queue.find(id);
   if (head === undefined) return { heads: [] };
+  if (action === "clear") return { heads: [head] };
   const fits = action === "cancel" ? isWaiting(head) : head.state === "dead";
   return { heads: fits ? [head] : [] };
 }
@@ -65,13 +75,23 @@ function choosePage(
   const heads: Head[] = [];
   const firstState = Number.parseInt(start.charAt(0)) || 0;
   let left = PAGE_MESSAGES;
-  for (const [at, state] of (action === "cancel" ? WAITING : DEAD).entries()) {
+  const isClear = action === "clear";
+  const states = isClear ? EVERYTHING : action === "cancel" ? WAITING : DEAD;
+  for (const [at, state] of states.entries()) {
     if (at < firstState) continue;
     const cursor = at === firstState ? start.slice(1) : "";
-    for (const head of queue.inOrder(state, cursor)) {
-      if (left-- === 0) return { heads, next: at + queue.cursorOf(head) };
+    const candidates = state === "bareIds"
+      ? queue.bareIds(cursor)
+      : queue.inOrder(state, cursor);
+    for (const head of candidates) {
+      if (left-- === 0) {
+        // Between two pages, a ready message may start to run, and so move to a state that was
+        // searched already. A clear therefore begins again after each page that has found messages.
+        const beginsAgain = isClear && heads.length > 0;
+        return { heads, next: beginsAgain ? "0" : at + queue.cursorOf(head) };
+      }
       // A message gets its number at the enqueue, and a dead message got its turn when it died.
-      const since = state === "dead" ? head.turn : head.number;
+      const since = state === "dead" && !isClear ? head.turn : head.number;
       if (since <= allThrough) heads.push(head);
     }
   }

@@ -208,6 +208,17 @@ export class Messages {
     this.#unblock(queue, head.orderKey);
   }
 
+  /**
+   * Removes a message in any state. If the message is running and has a successor, the successor
+   * takes its place: it would otherwise wait for ever.
+   */
+  clear(queue: QueueIndex, head: Head): void {
+    if (head.state === "running" && this.#giveWayToSuccessor(queue, head)) {
+      return;
+    }
+    this.remove(queue, head);
+  }
+
   /** Enqueues a dead message again, with all its retries. */
   retry(queue: QueueIndex, head: Head): void {
     const turn = this.#index.nextSequence();

@@ -51,6 +51,8 @@ export class QueueIndex {
   };
   /** The ready suspects. They are apart, so that a hand-out can skip any number of them at once. */
   readonly #suspects = newSortedSet<Head>(ORDER.ready);
+  /** The "bare ids": completed messages of which only the id is kept. */
+  readonly #bareIds = newSortedSet<Head>(ORDER.turn);
   /** The ready, delayed and running messages that have an order key. */
   readonly #orderKeyOwners = newSortedSet<Head>(ORDER.orderKey);
   /** The running messages, by the name of their listener. */
@@ -130,6 +132,14 @@ export class QueueIndex {
     for (const [head] of this.#byState[state].entriesReversed(start)) {
       yield head;
     }
+  }
+
+  /**
+   * Yields the completed messages of which only the id is kept, oldest first, beginning at `cursor`
+   * as in {@linkcode inOrder}. The queue must not change meanwhile.
+   */
+  bareIds(cursor: string): IterableIterator<Head> {
+    return this.#bareIds.keys(headAtCursor(cursor) ?? undefined);
   }
 
   /** The first ready message whose priority is below the given one. */
@@ -221,7 +231,9 @@ export class QueueIndex {
   file(head: Head): void {
     const { state } = head;
     if (state === "completed") {
-      if (head.keptUntilMs === 0) return;
+      if (head.keptUntilMs === 0) {
+        return void this.#bareIds.set(head, undefined);
+      }
       this.#keptBytes += keptBytesOf(head);
     } else this.#countOccurrence(head.id, 1);
     this.#setOf(head).set(head, undefined);
@@ -238,7 +250,7 @@ export class QueueIndex {
   unfile(head: Head): void {
     const { state } = head;
     if (state === "completed") {
-      if (head.keptUntilMs === 0) return;
+      if (head.keptUntilMs === 0) return void this.#bareIds.delete(head);
       this.#keptBytes -= keptBytesOf(head);
     } else this.#countOccurrence(head.id, -1);
     const wasFiled = this.#setOf(head).delete(head);

@@ -86,7 +86,7 @@ export class Queues {
     return queue !== undefined && !this.#isUnused(queue);
   }
 
-  /** Cancels, drops or retries messages, or lets a schedule occur now. */
+  /** Cancels, drops, retries or clears messages, or lets a schedule occur now. */
   change(request: ChangeMessagesRequest): QueueChangeResponse {
     const queue = this.#index.queue(request.queue);
     if (queue === undefined) return { count: 0 };

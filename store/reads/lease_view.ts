@@ -10,6 +10,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import type { LeaseInfo, Store } from "../../store.ts";
 import type { Access } from "../footprint.ts";
+import { isQueueKey } from "../queues/keys.ts";
 import { printable } from "../operations/validate.ts";
 import type { Key } from "../range.ts";
 import { KEYS_PER_STEP } from "./range_read.ts";
@@ -99,6 +100,17 @@ export class LeaseView {
     const keys = ids.values().flatMap((lease) => store.leaseKeys(lease));
     yield* this.#checkReadable(keys);
     return ids;
+  }
+
+  /**
+   * The ids of the leases that no listener of a queue has, the next one to expire first. It checks
+   * no permissions, so the caller must be allowed to read all keys.
+   */
+  idsWithoutListeners(): bigint[] {
+    const store = this.#source();
+    return store.leaseIds().filter((lease) =>
+      !store.leaseKeys(lease).some(isQueueKey)
+    );
   }
 
   *#checkReadable(leased: Iterable<Key>): Steps<void> {

@@ -177,6 +177,7 @@ const READS: Record<string, Read> = {
     lease: 1,
     withKeys: true,
   }),
+  "all leases": linearizable("KeyValue.ListLeases", {}),
   "locks": linearizable("KeyValue.ListLocks", { prefix: range.start }),
   "versions": linearizable(
     "History.Versions",

@@ -32,6 +32,11 @@ async function allDatabases(dkv: CommandLine): Promise<void> {
   await dkv.exits(`queue resume ${sms}`, 1, /isn't paused/);
   // The user has forgotten the prefix and the database.
   assertMatch((await dkv.run("queue pause sms")).err, /Check its name/);
+  await dkv.exits("database clear events", 2, /Add --yes/);
+  await dkv.prints("database clear events --yes");
+  await dkv.exits("queue list --database events", 1, /No queue is in use/);
+  await dkv.prints("queue list", /^mail +1 /m);
+  await dkv.prints(`queue add ${sms} hello`);
 }
 
 async function settings(dkv: CommandLine, kv: Client): Promise<void> {

@@ -267,6 +267,7 @@ export class MessageModel {
   /** Cancels, drops or retries. A request for all messages must name a future sequence. */
   change({ action, id }: api.ChangeMessagesRequest): number {
     const named = this.find(id, { isSuccessor: true }) ?? this.find(id);
+    if (action === "clear") return this.#clear(named);
     const chosen = (action === "cancel" ? WAITING : ["dead"] as const)
       .flatMap((state) => this.inState(state))
       .filter((message) => id === "" || message === named)
@@ -281,6 +282,14 @@ export class MessageModel {
       this.#unblock(message.orderKey);
     }
     return chosen.length;
+  }
+
+  /** Removes one message, whatever its state is. `clear_test.ts` clears whole queues. */
+  #clear(message: Message | undefined): number {
+    if (message === undefined) return 0;
+    this.#delete(message);
+    this.#unblock(message.orderKey);
+    return 1;
   }
 
   #retry(message: Message): void {

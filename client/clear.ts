@@ -1,0 +1,76 @@
+/**
+ * Empties a database, for `Client.clear`. It uses only ordinary writes. So each step is applied
+ * once, the store checks the user's permissions, and watches, caches and mirrors see the deletes.
+ *
+ * @see docs/decisions.md#a-database-is-emptied-with-ordinary-writes
+ * @module
+ */
+
+import { hasCode } from "../base/errors.ts";
+import { afterChange } from "../base/outcome.ts";
+import {
+  KEY_VALUE_LIST_LEASES,
+  KEY_VALUE_REVOKE,
+} from "../proto/generated/kvstore_client.ts";
+import type { CallOptions } from "./arguments.ts";
+import { Indexes } from "./indexes.ts";
+import { queuesOf } from "./recipes/queue.ts";
+import type { Requests } from "./requests.ts";
+
+/** How many leases, queues or indexes are removed at the same time. */
+const CONCURRENCY = 32;
+
+/** Removes the keys, leases, locks, queues and indexes of all shards. `requests` has no prefix. */
+export async function clearDatabase(
+  requests: Requests,
+  options: CallOptions,
+): Promise<void> {
+  const deleteKeys = () =>
+    requests.run({ type: "delete", prefix: "", ...options });
+  // These two steps need the permissions to read and to write all keys. They come first, so that a
+  // user with fewer permissions changes nothing.
+  const leases = await listLeases(requests, options);
+  await deleteKeys();
+  const rest = async () => {
+    const queues = [];
+    for await (const queue of queuesOf(requests, options)) queues.push(queue);
+    await removeEach(queues, (queue) => queue.clear(options));
+    // Locks and elections end with the leases of their candidates.
+    await removeEach(
+      leases,
+      ({ endpoints, lease }) =>
+        endpoints.write(KEY_VALUE_REVOKE, { lease }, options),
+    );
+    const indexes = new Indexes(requests);
+    await removeEach(
+      await indexes.list(options),
+      (index) => indexes.drop(index, options),
+    );
+    // Until now, handlers of messages and holders of locks could still write keys.
+    await deleteKeys();
+  };
+  await afterChange(rest(), "A part of the database was cleared");
+}
+
+/** The leases of all shards, except for the leases of listeners, which go on listening. */
+async function listLeases(requests: Requests, options: CallOptions) {
+  const lists = requests.shards.all.map(async ({ endpoints }) => {
+    const { leases } = await endpoints.call(KEY_VALUE_LIST_LEASES, {}, options);
+    return leases.map(({ lease }) => ({ endpoints, lease }));
+  });
+  return (await Promise.all(lists)).flat();
+}
+
+/** Calls `remove` for each item. A lease or an index that is gone by then is no error. */
+async function removeEach<Item>(
+  items: readonly Item[],
+  remove: (item: Item) => Promise<unknown>,
+): Promise<void> {
+  const ignoreMissing = (error: unknown) => {
+    if (!hasCode(error, "LEASE_NOT_FOUND", "INDEX_NOT_FOUND")) throw error;
+  };
+  for (let at = 0; at < items.length; at += CONCURRENCY) {
+    const batch = items.slice(at, at + CONCURRENCY);
+    await Promise.all(batch.map((item) => remove(item).catch(ignoreMissing)));
+  }
+}
