@@ -9,6 +9,8 @@ import { existsSync } from "node:fs";
 
 /** Files that a node or a build creates, and names in examples. */
 const NOT_IN_CHECKOUT: readonly string[] = [
+  "instrumentation.ts",
+  "lib/kv.ts",
   "identity.json",
   "peers.json",
   "package.json",

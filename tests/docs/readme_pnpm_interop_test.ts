@@ -58,8 +58,9 @@ needs(
 
     await project.run("bash", "-c", "rm -r node_modules package.json pnpm-*");
     await pnpm(install);
-    assert(registry.paths.includes("deno"), "pnpm has used another registry");
-    assertEquals(registry.paths.filter((path) => path.includes("dkv")), []);
+    const { paths } = registry;
+    assert(paths.includes("deno"), "pnpm has used another registry");
+    assertEquals(paths.filter((path) => path.includes("dkv")), []);
     await followReadme(project);
   },
 );

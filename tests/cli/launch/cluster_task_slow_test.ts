@@ -192,7 +192,7 @@ needs(
 
     await using task = new ClusterTask("deno", { args, cwd: ROOT, env });
     await task.printed(" is the leader");
-    const preflight = await fetch(`http://${http}/kvstore.KeyValue/Get`, {
+    const preflight = await fetch(`http://${http}/kvstore.v1.KeyValue/Get`, {
       method: "OPTIONS",
       headers: { origin, "access-control-request-method": "POST" },
     });
