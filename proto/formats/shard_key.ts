@@ -17,8 +17,12 @@
  * @module
  */
 
-import { toLatin1 } from "../../base/latin1.ts";
-import { pathOfBytes } from "./bookkeeping.ts";
+import { type Key, toLatin1 } from "../../base/latin1.ts";
+import {
+  BOOKKEEPING_HEAD_BYTES,
+  isBookkeeping,
+  pathOfBytes,
+} from "./bookkeeping.ts";
 
 const SLASH = 0x2f;
 const OPEN = 0x7b;
@@ -64,27 +68,58 @@ export function shardKeyOfRange(
   return endText > toLatin1(after) ? null : shardKey;
 }
 
-/** The number of the shard with a key, from 0. Text counts as its UTF-8 bytes. */
+/**
+ * The number of the shard with a key, from 0, in a database that was created with `shards` shards
+ * and never split. For any database, see `ownerOf` in `shard_layout.ts`.
+ */
 export function shardOf(key: string | Uint8Array, shards: number): number {
+  return shardHashOf(key) % shards;
+}
+
+/** The hash of a key's shard key, below 2^32. Text counts as its UTF-8 bytes. */
+export function shardHashOf(key: string | Uint8Array): number {
   // This runs for every operation, so it has a fast path for the usual key: ASCII without braces.
   // Hashing such a key directly takes a tenth of the time of encoding it first.
   let hash = HASH_START;
   for (let at = 0; at < key.length; at++) {
     const byte = typeof key === "string" ? key.charCodeAt(at) : key[at]!;
     if (byte === SLASH) break;
-    if (byte === OPEN || byte >= 0x80) return shardOfAny(key, shards);
+    if (byte === OPEN || byte >= 0x80) return shardHashOfAny(key);
     hash = Math.imul(hash ^ byte, HASH_PRIME);
   }
-  return spread(hash) % shards;
+  return spread(hash);
 }
 
-function shardOfAny(key: string | Uint8Array, shards: number): number {
+function shardHashOfAny(key: string | Uint8Array): number {
   const bytes = typeof key === "string" ? encoder.encode(key) : key;
   let hash = HASH_START;
   for (const byte of shardKeyOf(bytes)) {
     hash = Math.imul(hash ^ byte, HASH_PRIME);
   }
-  return spread(hash) % shards;
+  return spread(hash);
+}
+
+/** Like {@linkcode shardHashOf}, for a key as the store keeps it. Allocates nothing. */
+export function shardHashOfLatin1(key: Key): number {
+  let start = isBookkeeping(key) ? BOOKKEEPING_HEAD_BYTES : 0;
+  let end = start;
+  let open = -1;
+  let close = -1;
+  for (; end < key.length; end++) {
+    const byte = key.charCodeAt(end);
+    if (byte === SLASH) break;
+    if (byte === OPEN && open < 0) open = end;
+    else if (byte === CLOSE && open >= 0 && close < 0) close = end;
+  }
+  if (close > open + 1) {
+    start = open + 1;
+    end = close;
+  }
+  let hash = HASH_START;
+  for (let at = start; at < end; at++) {
+    hash = Math.imul(hash ^ key.charCodeAt(at), HASH_PRIME);
+  }
+  return spread(hash);
 }
 
 /** Spreads the hashes of similar keys over all bits. */
