@@ -26,6 +26,7 @@ import { Keys } from "./store/keys.ts";
 import { Leases } from "./store/leases.ts";
 import { Mvcc, type WatchEvent } from "./store/mvcc.ts";
 import { commandOf } from "./store/operations/table.ts";
+import { type InitialShard, Ownership } from "./store/ownership.ts";
 import { isSteps, Pace, type Work } from "./store/pace.ts";
 import type { StoreParts } from "./store/parts.ts";
 import type { StoreLimits } from "./store/limits.ts";
@@ -117,6 +118,15 @@ export interface StoreMetrics {
   readonly leases: number;
 }
 
+export interface StoreOptions {
+  /** The state that was committed with the rows. */
+  readonly state: StoreState;
+  readonly limits: StoreLimits;
+  readonly loader?: KeyLoader | undefined;
+  /** Absent in a database without shards. Ignored once the state has a `shard`. */
+  readonly initialShard?: InitialShard | undefined;
+}
+
 export class Store {
   /** Tells when keys have changed. */
   readonly keyHistory: KeyHistory;
@@ -126,6 +136,8 @@ export class Store {
   readonly indexes: IndexReader;
   /** Reads the queues. */
   readonly queues: QueueReader;
+  /** Tells which keys belong to this shard. */
+  readonly ownership: Ownership;
   readonly #parts: StoreParts;
   readonly #index: KeyIndex;
   readonly #mvcc: Mvcc;
@@ -141,14 +153,7 @@ export class Store {
   }
 
   /** Like {@linkcode Store.load}, with a `loader` that may have read some of the rows already. */
-  constructor(
-    rows: Rows,
-    options: {
-      state: StoreState;
-      limits: StoreLimits;
-      loader?: KeyLoader | undefined;
-    },
-  ) {
+  constructor(rows: Rows, options: StoreOptions) {
     const { limits, loader = new KeyLoader() } = options;
     const state = this.#state = { ...options.state };
     const base = { rows, limits, state, digest: new Digest(state.hash) };
@@ -173,6 +178,7 @@ export class Store {
     const users = new Users(base);
     const catalogue = new Catalogue(base);
     const pace = new Pace();
+    this.ownership = new Ownership(state, options.initialShard);
     const parts = {
       ...base,
       ...loadIndexes({ ...base, mvcc, pace }),

@@ -7,8 +7,10 @@
 import type {
   MessageChange,
   MessageHead,
+  Replica,
   UserRow,
 } from "../proto/generated/entry.ts";
+import type { ShardRange } from "../proto/formats/shard_layout.ts";
 import type { Key } from "./range.ts";
 import type { KeyView } from "./index/key_arena.ts";
 import type { TimeOfDay } from "./eras.ts";
@@ -266,6 +268,55 @@ export interface StoreState extends TimeOfDay {
   readonly stampCount: number;
   /** Absent unless a restore has loaded keys into this group. */
   readonly restore?: RestoreState;
+  /** Absent until a split or a restore changes what the group owned at its creation. */
+  readonly shard?: ShardState;
+}
+
+/**
+ * What a shard owns, and how far it is with deleting ("trimming") the state that another shard has
+ * owned since a split. A change replaces the whole object.
+ */
+export interface ShardState {
+  /** The hash positions of the keys that the shard owns. */
+  readonly range: ShardRange;
+  /** A client that knows fewer shards has missed a split, and is wrong about `range`. */
+  readonly shardsMin: number;
+  /** The splits of this group, oldest first. Empty in a new shard. */
+  readonly splits: readonly PastSplit[];
+  /** Set from a split until the first step of trimming. */
+  readonly handover: Handover | null;
+  /** Where trimming continues; null if there is nothing to trim. A split sets it to "". */
+  readonly trimCursor: Key | null;
+  /** The revision at which trimming last ended. Earlier revisions have keys of other shards. */
+  readonly trimmedRevision: number;
+  /** The width of the hash range whose rows the shard may still hold. Quotas depend on it. */
+  readonly heldWidth: number;
+}
+
+/** A split in which a shard gave the hash positions from `cut` to `end` to a new shard. */
+export interface PastSplit {
+  /** The number of the new shard. */
+  readonly child: number;
+  /** The id of the new shard's group. */
+  readonly group: string;
+  readonly cut: number;
+  readonly end: number;
+  /** The log index of the split. */
+  readonly index: number;
+  /** The revision after that log entry: the last revision that both shards share. */
+  readonly revision: number;
+}
+
+/** A new shard that the replicas of its parent must create, as a copy of their state at `index`. */
+export interface Handover {
+  /** The number of the new shard. */
+  readonly child: number;
+  /** The id of the new shard's group. */
+  readonly group: string;
+  /** The first members of that group. */
+  readonly founders: readonly Replica[];
+  /** The log index of the split. */
+  readonly index: number;
 }
 
 /** The last restore that loaded keys into a group. */

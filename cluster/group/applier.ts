@@ -18,6 +18,7 @@ import type { Input } from "../../replicate/effect.ts";
 import type { Entry, SnapshotMeta, Term } from "../../replicate/message.ts";
 import { type AppliedResult, Store } from "../../store.ts";
 import type { KeyLoader } from "../../store/index/key_loader.ts";
+import type { InitialShard } from "../../store/ownership.ts";
 import { STEP_LIMITS, type StepLimits } from "../../store/pace.ts";
 import { Watchers } from "../../store/watch.ts";
 import { toAppliedEntry } from "../disk/applied_entry.ts";
@@ -37,6 +38,7 @@ export interface ApplierOptions {
   readonly origin: number;
   readonly settings: Settings;
   readonly stepLimits?: StepLimits | undefined;
+  readonly initialShard?: InitialShard | undefined;
   readonly budgets: Pick<GroupBudgets, "watches">;
   readonly disk: Pick<
     ReplicaStorage,
@@ -84,11 +86,11 @@ export class Applier {
    * would keep those keys in memory after a snapshot has replaced them.
    */
   constructor(options: ApplierOptions, loader: KeyLoader | undefined) {
-    const { disk: { rows, storeState: state }, settings, budgets } = options;
+    const { disk, settings, budgets } = options;
     this.#options = options;
     this.#stepLimits = options.stepLimits ?? STEP_LIMITS;
-    this.#store = new Store(rows, { state, limits: LIMITS, loader });
-    this.#appliedTerm = state.appliedTerm;
+    this.#store = this.#loadStore(loader);
+    this.#appliedTerm = disk.storeState.appliedTerm;
     const limits = { ...LIMITS, ...settings };
     this.watchers = new Watchers(this.#store, limits, budgets.watches);
   }
@@ -159,10 +161,8 @@ export class Applier {
     const { disk, outputs, logClock, proposals } = this.#options;
     const { index, term } = meta;
     outputs.log("info", "installing a snapshot", { index, term });
-    const loader = outputs.installSnapshot(meta);
-    const { rows, storeState: state } = disk;
-    this.#store = new Store(rows, { state, limits: LIMITS, loader });
-    const { appliedIndex } = state;
+    this.#store = this.#loadStore(outputs.installSnapshot(meta));
+    const { appliedIndex } = this.#store;
     assert(appliedIndex === index, `Snapshot at ${appliedIndex}, not ${index}`);
     this.#committed = [];
     this.#paused = null;
@@ -174,6 +174,11 @@ export class Applier {
     this.queueSignals.publishAll();
     outputs.usersChanged();
     proposals.settleSubmittedUnknown();
+  }
+
+  #loadStore(loader: KeyLoader | undefined): Store {
+    const { disk: { rows, storeState: state }, initialShard } = this.#options;
+    return new Store(rows, { state, limits: LIMITS, loader, initialShard });
   }
 
   /**

@@ -22,6 +22,7 @@ import type {
   Term,
 } from "../../replicate/message.ts";
 import type { KeyLoader } from "../../store/index/key_loader.ts";
+import type { InitialShard } from "../../store/ownership.ts";
 import type { StepLimits } from "../../store/pace.ts";
 
 /** How a group reaches the network, the clocks and the rest of its node. */
@@ -118,6 +119,8 @@ export interface GroupOptions {
   outputs: GroupOutputs;
   /** The keys on the disk, if the node has read them already. Otherwise, the store reads them. */
   loader?: KeyLoader | undefined;
+  /** What the group owned when it was created. Absent in a database without shards. */
+  initialShard?: InitialShard | undefined;
   /**
    * If false, the leader sends no message just to tell a follower the commit index, unless the
    * follower's clients are waiting or it has much to apply. The follower learns the index from the
