@@ -351,10 +351,12 @@ function writeDatabaseContents(
 
 function writeStore(
   text: MetricsText,
-  { main, memory }: NodeFigures,
+  { main, others, memory }: NodeFigures,
   mayCount: boolean,
 ): void {
-  const { sessions, keys, leases, watchers } = main.counts;
+  const { sessions, keys, leases } = main.counts;
+  const watchers = [main, ...others]
+    .reduce((sum, { counts }) => sum + counts.watchers, 0);
   text.add({
     dkv_index_bytes: [
       "Memory for the keys of all databases and their history.",
@@ -365,7 +367,7 @@ function writeStore(
       memory.indexBytesMax,
     ],
     dkv_sessions: ["Clients whose writes are recognized.", sessions],
-    dkv_watchers: ["Watches on this node.", watchers],
+    dkv_watchers: ["Watches on this node, in all databases.", watchers],
     ...mayCount && {
       dkv_keys: [
         "The keys of the database default, without the bookkeeping of queues, locks and indexes.",
