@@ -693,5 +693,6 @@ function weightOf({ range: { start, end } }: WatchOptions): number {
 }
 
 function shuttingDown(): DkvError {
-  return new DkvError("SHUTTING_DOWN", "Node is shutting down");
+  const text = "The node is stopping, or no longer has this database";
+  return new DkvError("SHUTTING_DOWN", text);
 }

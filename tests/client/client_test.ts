@@ -9,6 +9,8 @@ import {
   assertLess,
   assertRejects,
 } from "@std/assert";
+import { Buffer } from "node:buffer";
+import { on, once } from "node:events";
 import { z } from "zod";
 import {
   type Client,
@@ -19,6 +21,7 @@ import {
 import { EtcdClient } from "../service/etcd/client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
+import { GrpcClient } from "../harness/grpc_client.ts";
 import {
   clientSteps,
   create,
@@ -127,6 +130,39 @@ clientSteps("client", {
       }
     });
     assert(["DATABASE_NOT_FOUND", "OUTCOME_UNKNOWN"].includes(error.code));
+  },
+
+  "the watches of a database are counted, and end with the database": async (
+    kv,
+    cluster,
+  ) => {
+    await kv.databases.create("prices");
+    using rpc = await GrpcClient.open(cluster.address("node1"));
+    const metadata = { "dkv-database": "prices" };
+    const key = Buffer.from("a");
+    await eventually(
+      "the node serves the database",
+      () => rpc.unary("KeyValue.Put", { key }, { metadata }).catch(() => false),
+    );
+    const stream = rpc.duplex("KeyValue.Watch", metadata);
+    stream.write({ create: { key } });
+    await once(stream, "data");
+    await eventually("a node counts the watch", async () => {
+      const counts = cluster.ids.map((id) =>
+        cluster.metric(id, "dkv_watchers")
+      );
+      return (await Promise.all(counts)).includes(1);
+    });
+
+    const responses = on(stream, "data");
+    await kv.databases.delete("prices");
+    for await (const [{ cancelled }] of responses) {
+      if (!cancelled) continue;
+      assertEquals(cancelled.error.code, "DATABASE_NOT_FOUND");
+      assertEquals(cancelled.error.message, "Database prices was deleted");
+      break;
+    }
+    stream.end();
   },
 
   "the port for HTTP is named as the mistake, if there is no other node":
