@@ -230,7 +230,7 @@ async function checkFormatting(cluster: TestCluster): Promise<void> {
   const [colored, live, top, ...plain] = await Promise.all([
     show("dkv status"),
     watchScreen(cluster, "dkv status --watch --interval 100ms"),
-    watchScreen(cluster, "stty rows 10; exec dkv top"),
+    watchScreen(cluster, `sh -c 'stty rows 10; exec dkv top'`),
     show("export NO_COLOR=1; dkv status"),
     show("export TERM=dumb; dkv status"),
   ]);
