@@ -39,6 +39,7 @@ export const ERROR_TABLE = {
   INDEX_LIMIT: { grpc: 9, http: 409 },
   INDEX_VALUE_INVALID: { grpc: 9, http: 409 },
   CROSS_SHARD: { grpc: 3, http: 400 },
+  WRONG_SHARD: { grpc: 9, http: 421 },
   SEQUENCE_STALE: { grpc: 9, http: 409 },
   SESSION_EXPIRED: { grpc: 9, http: 409 },
   OUT_OF_ORDER: { grpc: 10, http: 409 },

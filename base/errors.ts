@@ -68,6 +68,8 @@ export const ERROR_ADVICE = {
   INDEX_VALUE_INVALID:
     "change the field that the message names, or drop the index",
   CROSS_SHARD: "use keys with the same first part, or one operation for each",
+  WRONG_SHARD:
+    "send the call to the shard that the message names, as the client library does",
   SEQUENCE_STALE:
     "check whether the write was applied, and use a new number for each write",
   SESSION_EXPIRED:

@@ -523,6 +523,9 @@ export class AdminService {
           }
           refuse(`The cluster has no node or zone ${printable(place)}`);
         });
+      case "split":
+      case "setShardsMax":
+        throw new DkvError("DATABASE_INVALID", "Splits are not available yet");
       case "drain": {
         const { isDraining } = request;
         return await change(isDraining ? "drain node" : "use node", () => {

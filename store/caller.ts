@@ -13,6 +13,14 @@ export const ANONYMOUS: Caller = { type: "anonymous" };
 export const TRUSTED: Caller = { type: "trusted" };
 
 /**
+ * How many shards the caller's client believes its database to have. Undefined if the client has
+ * stated no number, and for a trusted caller.
+ */
+export function knownShardsOf(caller: Caller): number | undefined {
+  return caller.type === "trusted" ? undefined : caller.knownShards;
+}
+
+/**
  * True if the caller has shown a client certificate for the user root; credential 0 means a
  * certificate. While authentication is enabled, such a caller may do everything.
  */

@@ -232,6 +232,10 @@ export class Catalogue {
         return this.#settle(change);
       case "drainNode":
         return this.#mark("drainingNode", change.node, change.isDraining);
+      case "beginSplit":
+      case "advanceSplit":
+      case "setShardsMax":
+        return invalid("Splits are not available yet");
     }
   }
 

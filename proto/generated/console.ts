@@ -305,6 +305,41 @@ export function writeRange(writer: pb.Writer, message: Range): void {
   }
 }
 
+/** An error of one operation in a stream that continues. */
+export interface Error {
+  /** One of the codes in docs/errors.md. */
+  readonly code: string;
+  readonly message: string;
+  /** Set for UNIQUE_VIOLATION and INDEX_VALUE_INVALID. */
+  readonly violation?: IndexViolation | undefined;
+}
+
+export function readError(reader: pb.Reader): Error {
+  let $code: Error["code"] = "";
+  let $message: Error["message"] = "";
+  let $violation: Error["violation"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $code = reader.string();
+        break;
+      }
+      case 18: {
+        $message = reader.string();
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $violation = readIndexViolation(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { code: $code, message: $message, violation: $violation };
+}
+
 /** The number of indexes in each state, and their size. */
 export interface IndexCounts {
   /** The indexes that can be queried. */
@@ -344,6 +379,40 @@ export function readIndexCounts(reader: pb.Reader): IndexCounts {
     }
   }
   return { ready: $ready, building: $building, failed: $failed, entries: $entries };
+}
+
+/** The record that an index has refused. */
+export interface IndexViolation {
+  /** The name of the index. */
+  readonly index: string;
+  /** The key of the record. */
+  readonly key: string;
+  /** The key of the record that has the same unique values, if the caller may read that key. */
+  readonly otherKey?: string | undefined;
+}
+
+export function readIndexViolation(reader: pb.Reader): IndexViolation {
+  let $index: IndexViolation["index"] = "";
+  let $key: IndexViolation["key"] = "";
+  let $otherKey: IndexViolation["otherKey"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $index = reader.string();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        break;
+      }
+      case 26: {
+        $otherKey = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { index: $index, key: $key, otherKey: $otherKey };
 }
 
 export interface TopRequest {
@@ -757,6 +826,11 @@ export interface StatusResponse {
   readonly timeZoneVersion: string;
   /** Absent if there are no indexes, and unless the user may read all keys. */
   readonly indexes?: IndexCounts | undefined;
+  /**
+   * Where the shards of the client's database were split, as in `Database.cuts`. The database was
+   * created with `shards` minus the number of cuts.
+   */
+  readonly cuts: readonly (number)[];
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -799,6 +873,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $messages: StatusResponse["messages"] = 0;
   let $timeZoneVersion: StatusResponse["timeZoneVersion"] = "";
   let $indexes: StatusResponse["indexes"];
+  const $cuts: StatusResponse["cuts"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -964,11 +1039,25 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $defaultAppliedIndex = reader.int64("defaultAppliedIndex");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54]);
+      case 800: {
+        reader.countElement($cuts);
+        $cuts.push(reader.int64("cuts"));
+        break;
+      }
+      case 802: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($cuts);
+          $cuts.push(reader.int64("cuts"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts };
 }
 
 export interface ChangeMembersRequest {
@@ -1715,6 +1804,19 @@ export interface Database {
   readonly messages: number;
   /** The indexes in all shards, counted like `keys`. Absent if there are none. */
   readonly indexes?: IndexCounts | undefined;
+  /**
+   * The positions at which shards were split, oldest first. Each cut has divided the range of one
+   * shard, whose upper part has become the shard with the next number.
+   */
+  readonly cuts: readonly (number)[];
+  /** The number of the shard that is being split. Absent if no split is running. */
+  readonly splittingShard?: number | undefined;
+  /** Why the last split was given up. Absent if it wasn't. */
+  readonly splitError?: Error | undefined;
+  /**
+   * The cluster splits large or busy shards by itself, up to this number of shards. Absent: never.
+   */
+  readonly shardsMax?: number | undefined;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -1726,6 +1828,10 @@ export function readDatabase(reader: pb.Reader): Database {
   let $keys: Database["keys"] = 0;
   let $messages: Database["messages"] = 0;
   let $indexes: Database["indexes"];
+  const $cuts: Database["cuts"][number][] = [];
+  let $splittingShard: Database["splittingShard"];
+  let $splitError: Database["splitError"];
+  let $shardsMax: Database["shardsMax"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1767,11 +1873,39 @@ export function readDatabase(reader: pb.Reader): Database {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13]);
+      case 160: {
+        reader.countElement($cuts);
+        $cuts.push(reader.int64("cuts"));
+        break;
+      }
+      case 162: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($cuts);
+          $cuts.push(reader.int64("cuts"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      case 168: {
+        $splittingShard = reader.int64("splittingShard");
+        break;
+      }
+      case 178: {
+        const outer = reader.enter();
+        $splitError = readError(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 184: {
+        $shardsMax = reader.int64("shardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23]);
     }
   }
   $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes };
+  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax };
 }
 
 /** A shard of a database, or all of a database that isn't sharded. */
@@ -1794,6 +1928,13 @@ export interface Shard {
   readonly unavailable: readonly (string)[];
   /** Too few replicas are available to read and write. */
   readonly lacksMajority: boolean;
+  /** Says why the shard should be split, or why a split wouldn't help. Usually absent. */
+  readonly splitAdvice?: string | undefined;
+  /**
+   * The shard key that causes most of the load of a busy shard. Absent if there is none, and unless
+   * the user may read its keys.
+   */
+  readonly hotShardKey?: string | undefined;
 }
 
 export function readShard(reader: pb.Reader): Shard {
@@ -1806,6 +1947,8 @@ export function readShard(reader: pb.Reader): Shard {
   const $leaving: Shard["leaving"][number][] = [];
   const $unavailable: Shard["unavailable"][number][] = [];
   let $lacksMajority: Shard["lacksMajority"] = false;
+  let $splitAdvice: Shard["splitAdvice"];
+  let $hotShardKey: Shard["hotShardKey"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1847,14 +1990,22 @@ export function readShard(reader: pb.Reader): Shard {
         $lacksMajority = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 12, 13]);
+      case 162: {
+        $splitAdvice = reader.string();
+        break;
+      }
+      case 170: {
+        $hotShardKey = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 12, 13, 20, 21]);
     }
   }
-  return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, unavailable: $unavailable, lacksMajority: $lacksMajority };
+  return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, unavailable: $unavailable, lacksMajority: $lacksMajority, splitAdvice: $splitAdvice, hotShardKey: $hotShardKey };
 }
 
 /** Exactly one field is set. */
-export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders;
+export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax;
 
 export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDatabasesRequest): void {
   switch (message?.type) {
@@ -1883,6 +2034,18 @@ export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDa
     case "placeLeaders": {
       const opened = writer.open(5);
       writePlaceLeaders(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "split": {
+      const opened = writer.open(6);
+      writeSplitShard(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setShardsMax": {
+      const opened = writer.open(7);
+      writeSetShardsMax(writer, message);
       writer.close(opened);
       break;
     }
@@ -1935,6 +2098,43 @@ export function writeCreateDatabase(writer: pb.Writer, message: CreateDatabase):
     const opened = writer.open(4);
     writeQuota(writer, message.quota);
     writer.close(opened);
+  }
+}
+
+/**
+ * Begins to split a shard; `Database.splitting_shard` tells when the split is over. It has no
+ * effect if that cut has been made or is being made.
+ */
+export interface SplitShard {
+  /** The name of a sharded database. */
+  readonly name: string;
+  /** The first position of the new shard. The shard whose range contains this position is split. */
+  readonly cut: number;
+}
+
+export function writeSplitShard(writer: pb.Writer, message: SplitShard): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.cut !== 0) {
+    writer.int64(2, message.cut);
+  }
+}
+
+/** Lets the cluster split the shards of a database that stay too large or too busy. */
+export interface SetShardsMax {
+  /** The name of a sharded database. */
+  readonly name: string;
+  /** Automatic splits stop at this number of shards; 0 turns them off. */
+  readonly shardsMax: number;
+}
+
+export function writeSetShardsMax(writer: pb.Writer, message: SetShardsMax): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.shardsMax !== 0) {
+    writer.int64(2, message.shardsMax);
   }
 }
 

@@ -115,7 +115,7 @@ export interface Command {
    */
   readonly deferReads?: boolean | undefined;
   /** The change to make. store/operations/ has a module for each. */
-  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes;
+  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes | { readonly type: "split" } & Split | { readonly type: "trimShard" } & TrimShard | { readonly type: "revert" } & Revert;
 }
 
 export function readCommand(reader: pb.Reader): Command {
@@ -271,7 +271,25 @@ export function readCommand(reader: pb.Reader): Command {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42]);
+      case 402: {
+        const outer = reader.enter();
+        $request = readCommand_split(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 410: {
+        const outer = reader.enter();
+        $request = readCommand_trimShard(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 418: {
+        const outer = reader.enter();
+        $request = readCommand_revert(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42, 50, 51, 52]);
     }
   }
   $caller ??= reader.absent(readCaller);
@@ -420,6 +438,24 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
       writer.close(opened);
       break;
     }
+    case "split": {
+      const opened = writer.open(50);
+      writeSplit(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "trimShard": {
+      const opened = writer.open(51);
+      writeTrimShard(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "revert": {
+      const opened = writer.open(52);
+      writeRevert(writer, message.request);
+      writer.close(opened);
+      break;
+    }
   }
 }
 
@@ -557,6 +593,7 @@ function readCommand_transact(reader: pb.Reader) {
 function readCommand_grant(reader: pb.Reader) {
   let $ttlMs: imported.GrantRequest["ttlMs"] = 0;
   let $lease: imported.GrantRequest["lease"] = 0n;
+  let $key: imported.GrantRequest["key"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -567,10 +604,14 @@ function readCommand_grant(reader: pb.Reader) {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 26: {
+        $key = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "grant" as const, ttlMs: $ttlMs, lease: $lease };
+  return { type: "grant" as const, ttlMs: $ttlMs, lease: $lease, key: $key };
 }
 
 function readCommand_revoke(reader: pb.Reader) {
@@ -933,8 +974,198 @@ function readCommand_advanceIndexes(reader: pb.Reader) {
   return { type: "advanceIndexes" as const,  };
 }
 
+function readCommand_split(reader: pb.Reader) {
+  let $cut: Split["cut"] = 0;
+  let $child: Split["child"] = 0;
+  let $group: Split["group"] = "";
+  const $founders: Split["founders"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $cut = reader.int64("cut");
+        break;
+      }
+      case 16: {
+        $child = reader.int64("child");
+        break;
+      }
+      case 26: {
+        $group = reader.string();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($founders);
+        $founders.push(readReplica(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type: "split" as const, cut: $cut, child: $child, group: $group, founders: $founders };
+}
+
+function readCommand_trimShard(reader: pb.Reader) {
+  let $shardsMin: TrimShard["shardsMin"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $shardsMin = reader.int64("shardsMin");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "trimShard" as const, shardsMin: $shardsMin };
+}
+
+function readCommand_revert(reader: pb.Reader) {
+  let $transaction: Revert["transaction"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $transaction = imported.readTransactRequest(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $transaction ??= reader.absent(imported.readTransactRequest);
+  return { type: "revert" as const, transaction: $transaction };
+}
+
+/**
+ * One page of a revert. Unlike the transaction of a client, it may change the keys of many shard
+ * keys, because each key is reverted independently of the others.
+ */
+export interface Revert {
+  /** Changes each key, unless the key has been written again meanwhile. */
+  readonly transaction: imported.TransactRequest;
+}
+
+export function readRevert(reader: pb.Reader): Revert {
+  let $transaction: Revert["transaction"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $transaction = imported.readTransactRequest(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $transaction ??= reader.absent(imported.readTransactRequest);
+  return { transaction: $transaction };
+}
+
+export function writeRevert(writer: pb.Writer, message: Revert): void {
+  if (message.transaction !== null) {
+    const opened = writer.open(1);
+    imported.writeTransactRequest(writer, message.transaction);
+    writer.close(opened);
+  }
+}
+
+/**
+ * Splits a shard, the parent, in two. The parent keeps the lower part of its range. The new shard,
+ * the child, begins as a copy of the parent at the end of the log entry with this command.
+ */
+export interface Split {
+  /** The first position of the child's range. */
+  readonly cut: number;
+  /** The number of the child among the shards of the database. */
+  readonly child: number;
+  /** The id of the child's group. */
+  readonly group: string;
+  /** The first replicas of the child, on the hosts of the parent. */
+  readonly founders: readonly (Replica)[];
+}
+
+export function readSplit(reader: pb.Reader): Split {
+  let $cut: Split["cut"] = 0;
+  let $child: Split["child"] = 0;
+  let $group: Split["group"] = "";
+  const $founders: Split["founders"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $cut = reader.int64("cut");
+        break;
+      }
+      case 16: {
+        $child = reader.int64("child");
+        break;
+      }
+      case 26: {
+        $group = reader.string();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($founders);
+        $founders.push(readReplica(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { cut: $cut, child: $child, group: $group, founders: $founders };
+}
+
+export function writeSplit(writer: pb.Writer, message: Split): void {
+  if (message.cut !== 0) {
+    writer.int64(1, message.cut);
+  }
+  if (message.child !== 0) {
+    writer.int64(2, message.child);
+  }
+  if (message.group !== "") {
+    writer.string(3, message.group);
+  }
+  for (const element of message.founders) {
+    const opened = writer.open(4);
+    writeReplica(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** One step of deleting the keys, queues and indexes that a shard no longer owns. */
+export interface TrimShard {
+  /**
+   * The step has no effect unless the shard has the same `shardsMin`, which each split raises. So a
+   * late step can't begin to delete what a newer split has yet to hand over.
+   */
+  readonly shardsMin: number;
+}
+
+export function readTrimShard(reader: pb.Reader): TrimShard {
+  let $shardsMin: TrimShard["shardsMin"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $shardsMin = reader.int64("shardsMin");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { shardsMin: $shardsMin };
+}
+
+export function writeTrimShard(writer: pb.Writer, message: TrimShard): void {
+  if (message.shardsMin !== 0) {
+    writer.int64(1, message.shardsMin);
+  }
+}
+
 /** Who sent a request. */
-export type Caller = { readonly type: "anonymous" } & Nothing | { readonly type: "user" } & Login | { readonly type: "trusted" } & Nothing;
+export type Caller = { readonly type: "anonymous" } & Anonymous | { readonly type: "user" } & Login | { readonly type: "trusted" } & Nothing;
 
 export function readCaller(reader: pb.Reader): Caller {
   let $caller: pb.Mutable<Caller> | null = null;
@@ -969,7 +1200,7 @@ export function writeCaller(writer: pb.Writer, message: Caller): void {
   switch (message?.type) {
     case "anonymous": {
       const opened = writer.open(1);
-      writeNothing(writer, message);
+      writeAnonymous(writer, message);
       writer.close(opened);
       break;
     }
@@ -989,17 +1220,23 @@ export function writeCaller(writer: pb.Writer, message: Caller): void {
 }
 
 function readCaller_anonymous(reader: pb.Reader) {
+  let $knownShards: Anonymous["knownShards"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      case 8: {
+        $knownShards = reader.int64("knownShards");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { type: "anonymous" as const,  };
+  return { type: "anonymous" as const, knownShards: $knownShards };
 }
 
 function readCaller_user(reader: pb.Reader) {
   let $name: Login["name"] = "";
   let $credential: Login["credential"] = 0;
+  let $knownShards: Login["knownShards"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1010,10 +1247,14 @@ function readCaller_user(reader: pb.Reader) {
         $credential = reader.int64("credential");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $knownShards = reader.int64("knownShards");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "user" as const, name: $name, credential: $credential };
+  return { type: "user" as const, name: $name, credential: $credential, knownShards: $knownShards };
 }
 
 function readCaller_trusted(reader: pb.Reader) {
@@ -1023,6 +1264,35 @@ function readCaller_trusted(reader: pb.Reader) {
     }
   }
   return { type: "trusted" as const,  };
+}
+
+/** A client that hasn't logged in. */
+export interface Anonymous {
+  /**
+   * How many shards the client believes its database to have. A shard that has split since refuses
+   * the request. Absent if the client has stated no number.
+   */
+  readonly knownShards?: number | undefined;
+}
+
+export function readAnonymous(reader: pb.Reader): Anonymous {
+  let $knownShards: Anonymous["knownShards"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $knownShards = reader.int64("knownShards");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { knownShards: $knownShards };
+}
+
+export function writeAnonymous(writer: pb.Writer, message: Anonymous): void {
+  if (message.knownShards !== undefined) {
+    writer.int64(1, message.knownShards);
+  }
 }
 
 /** A member of a oneof that needs no fields. */
@@ -1050,11 +1320,14 @@ export interface Login {
    * logins; 0 for a login with a client certificate.
    */
   readonly credential: number;
+  /** As in `Anonymous`. */
+  readonly knownShards?: number | undefined;
 }
 
 export function readLogin(reader: pb.Reader): Login {
   let $name: Login["name"] = "";
   let $credential: Login["credential"] = 0;
+  let $knownShards: Login["knownShards"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1065,10 +1338,14 @@ export function readLogin(reader: pb.Reader): Login {
         $credential = reader.int64("credential");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $knownShards = reader.int64("knownShards");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { name: $name, credential: $credential };
+  return { name: $name, credential: $credential, knownShards: $knownShards };
 }
 
 export function writeLogin(writer: pb.Writer, message: Login): void {
@@ -1077,6 +1354,9 @@ export function writeLogin(writer: pb.Writer, message: Login): void {
   }
   if (message.credential !== 0) {
     writer.int64(2, message.credential);
+  }
+  if (message.knownShards !== undefined) {
+    writer.int64(3, message.knownShards);
   }
 }
 
@@ -2617,7 +2897,7 @@ export function writeChangeCatalogue(writer: pb.Writer, message: ChangeCatalogue
 }
 
 /** A change of the catalogue: databases, and the groups that hold their data. */
-export type CatalogueChange = { readonly type: "createDatabase" } & NewDatabase | { readonly type: "deleteDatabase" } & DatabaseName | { readonly type: "setQuota" } & imported.SetQuota | { readonly type: "drainNode" } & imported.DrainNode | { readonly type: "placeGroup" } & PlaceGroup | { readonly type: "settleGroup" } & SettleGroup | { readonly type: "setAlarm" } & SetAlarm | { readonly type: "placeLeaders" } & imported.PlaceLeaders;
+export type CatalogueChange = { readonly type: "createDatabase" } & NewDatabase | { readonly type: "deleteDatabase" } & DatabaseName | { readonly type: "setQuota" } & imported.SetQuota | { readonly type: "drainNode" } & imported.DrainNode | { readonly type: "placeGroup" } & PlaceGroup | { readonly type: "settleGroup" } & SettleGroup | { readonly type: "setAlarm" } & SetAlarm | { readonly type: "placeLeaders" } & imported.PlaceLeaders | { readonly type: "beginSplit" } & imported.SplitShard | { readonly type: "advanceSplit" } & SplitStep | { readonly type: "setShardsMax" } & imported.SetShardsMax;
 
 export function readCatalogueChange(reader: pb.Reader): CatalogueChange {
   let $change: pb.Mutable<CatalogueChange> | null = null;
@@ -2671,7 +2951,25 @@ export function readCatalogueChange(reader: pb.Reader): CatalogueChange {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 74: {
+        const outer = reader.enter();
+        $change = readCatalogueChange_beginSplit(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 82: {
+        const outer = reader.enter();
+        $change = readCatalogueChange_advanceSplit(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 90: {
+        const outer = reader.enter();
+        $change = readCatalogueChange_setShardsMax(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
     }
   }
   if ($change === null) throw reader.malformed("CatalogueChange is empty, or has an unknown change");
@@ -2728,6 +3026,24 @@ export function writeCatalogueChange(writer: pb.Writer, message: CatalogueChange
       writer.close(opened);
       break;
     }
+    case "beginSplit": {
+      const opened = writer.open(9);
+      imported.writeSplitShard(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "advanceSplit": {
+      const opened = writer.open(10);
+      writeSplitStep(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setShardsMax": {
+      const opened = writer.open(11);
+      imported.writeSetShardsMax(writer, message);
+      writer.close(opened);
+      break;
+    }
   }
 }
 
@@ -2737,6 +3053,7 @@ function readCatalogueChange_createDatabase(reader: pb.Reader) {
   let $replicas: NewDatabase["replicas"] = 0;
   let $quota: NewDatabase["quota"] | null = null;
   const $shards: NewDatabase["shards"][number][] = [];
+  let $cuts: NonNullable<NewDatabase["cuts"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2764,11 +3081,25 @@ function readCatalogueChange_createDatabase(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        reader.countElement($cuts ??= []);
+        $cuts.push(reader.int64("cuts"));
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($cuts ??= []);
+          $cuts.push(reader.int64("cuts"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
   $quota ??= reader.absent(imported.readQuota);
-  return { type: "createDatabase" as const, name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards };
+  return { type: "createDatabase" as const, name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards, cuts: $cuts };
 }
 
 function readCatalogueChange_deleteDatabase(reader: pb.Reader) {
@@ -2914,6 +3245,295 @@ function readCatalogueChange_placeLeaders(reader: pb.Reader) {
   return { type: "placeLeaders" as const, name: $name, place: $place };
 }
 
+function readCatalogueChange_beginSplit(reader: pb.Reader) {
+  let $name: imported.SplitShard["name"] = "";
+  let $cut: imported.SplitShard["cut"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $cut = reader.int64("cut");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "beginSplit" as const, name: $name, cut: $cut };
+}
+
+function readCatalogueChange_advanceSplit(reader: pb.Reader) {
+  let $database: SplitStep["database"] = "";
+  let $group: SplitStep["group"] = "";
+  let $step: SplitStep["step"] = "ready";
+  let $host: SplitStep["host"];
+  let $index: SplitStep["index"];
+  let $error: SplitStep["error"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $group = reader.string();
+        break;
+      }
+      case 24: {
+        $step = readSplitStepStep(reader);
+        break;
+      }
+      case 34: {
+        $host = reader.string();
+        break;
+      }
+      case 40: {
+        $index = reader.int64("index");
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        $error = imported.readError(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { type: "advanceSplit" as const, database: $database, group: $group, step: $step, host: $host, index: $index, error: $error };
+}
+
+function readCatalogueChange_setShardsMax(reader: pb.Reader) {
+  let $name: imported.SetShardsMax["name"] = "";
+  let $shardsMax: imported.SetShardsMax["shardsMax"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $shardsMax = reader.int64("shardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "setShardsMax" as const, name: $name, shardsMax: $shardsMax };
+}
+
+/** A step of a split. store/catalogue_splits.ts describes their order. */
+export interface SplitStep {
+  /** The name of the database. */
+  readonly database: string;
+  /** The group of the new shard. It tells this split from earlier and later splits. */
+  readonly group: string;
+  /** What has happened. */
+  readonly step: SplitStepStep;
+  /** For READY: the host that is ready. */
+  readonly host?: string | undefined;
+  /** For COMMIT: the index of the entry with the command `Split` in the old shard's log. */
+  readonly index?: number | undefined;
+  /** For ABORT: the reason. */
+  readonly error?: imported.Error | undefined;
+}
+
+export function readSplitStep(reader: pb.Reader): SplitStep {
+  let $database: SplitStep["database"] = "";
+  let $group: SplitStep["group"] = "";
+  let $step: SplitStep["step"] = "ready";
+  let $host: SplitStep["host"];
+  let $index: SplitStep["index"];
+  let $error: SplitStep["error"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $group = reader.string();
+        break;
+      }
+      case 24: {
+        $step = readSplitStepStep(reader);
+        break;
+      }
+      case 34: {
+        $host = reader.string();
+        break;
+      }
+      case 40: {
+        $index = reader.int64("index");
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        $error = imported.readError(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { database: $database, group: $group, step: $step, host: $host, index: $index, error: $error };
+}
+
+export function writeSplitStep(writer: pb.Writer, message: SplitStep): void {
+  if (message.database !== "") {
+    writer.string(1, message.database);
+  }
+  if (message.group !== "") {
+    writer.string(2, message.group);
+  }
+  if (message.step !== "ready") {
+    writer.int64(3, numberOfSplitStepStep(message.step));
+  }
+  if (message.host !== undefined) {
+    writer.string(4, message.host);
+  }
+  if (message.index !== undefined) {
+    writer.int64(5, message.index);
+  }
+  if (message.error !== undefined) {
+    const opened = writer.open(6);
+    imported.writeError(writer, message.error);
+    writer.close(opened);
+  }
+}
+
+/** What has happened. */
+export type SplitStepStep = "ready" | "abort" | "decide" | "commit" | "finish";
+
+export function readSplitStepStep(reader: pb.Reader): SplitStepStep {
+  const number = reader.int64();
+  if (number === 0) return "ready";
+  if (number === 1) return "abort";
+  if (number === 2) return "decide";
+  if (number === 3) return "commit";
+  if (number === 4) return "finish";
+  throw reader.malformed(`unknown step ${number}`);
+}
+
+export function numberOfSplitStepStep(name: SplitStepStep): number {
+  if (name === "ready") return 0;
+  if (name === "abort") return 1;
+  if (name === "decide") return 2;
+  if (name === "commit") return 3;
+  if (name === "finish") return 4;
+  throw new RangeError(`Unknown step: ${name}`);
+}
+
+/** A split that has begun, and is neither finished nor given up. */
+export interface Splitting {
+  /** The command for the log of the old shard. */
+  readonly split: Split;
+  /** The group of the old shard. */
+  readonly parent: string;
+  /** The hosts that have reported READY. */
+  readonly ready: readonly (string)[];
+  /** True once the split can no longer be given up. */
+  readonly isDecided: boolean;
+}
+
+export function readSplitting(reader: pb.Reader): Splitting {
+  let $split: Splitting["split"] | null = null;
+  let $parent: Splitting["parent"] = "";
+  const $ready: Splitting["ready"][number][] = [];
+  let $isDecided: Splitting["isDecided"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $split = readSplit(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        $parent = reader.string();
+        break;
+      }
+      case 26: {
+        reader.countElement($ready);
+        $ready.push(reader.string());
+        break;
+      }
+      case 32: {
+        $isDecided = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  $split ??= reader.absent(readSplit);
+  return { split: $split, parent: $parent, ready: $ready, isDecided: $isDecided };
+}
+
+export function writeSplitting(writer: pb.Writer, message: Splitting): void {
+  if (message.split !== null) {
+    const opened = writer.open(1);
+    writeSplit(writer, message.split);
+    writer.close(opened);
+  }
+  if (message.parent !== "") {
+    writer.string(2, message.parent);
+  }
+  for (const element of message.ready) {
+    writer.string(3, element);
+  }
+  if (message.isDecided !== false) {
+    writer.boolean(4, message.isDecided);
+  }
+}
+
+/** The positions of shard keys that a shard owns: see proto/formats/shard_layout.ts. */
+export interface ShardRange {
+  /** The number of shards with which the database was created. Positions depend on it. */
+  readonly base: number;
+  /** The first position in the range. */
+  readonly start: number;
+  /** The first position after the range. */
+  readonly end: number;
+}
+
+export function readShardRange(reader: pb.Reader): ShardRange {
+  let $base: ShardRange["base"] = 0;
+  let $start: ShardRange["start"] = 0;
+  let $end: ShardRange["end"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $base = reader.int64("base");
+        break;
+      }
+      case 16: {
+        $start = reader.int64("start");
+        break;
+      }
+      case 24: {
+        $end = reader.int64("end");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { base: $base, start: $start, end: $end };
+}
+
+export function writeShardRange(writer: pb.Writer, message: ShardRange): void {
+  if (message.base !== 0) {
+    writer.int64(1, message.base);
+  }
+  if (message.start !== 0) {
+    writer.int64(2, message.start);
+  }
+  if (message.end !== 0) {
+    writer.int64(3, message.end);
+  }
+}
+
 /** A database to create, with the hosts that the proposing node has chosen. */
 export interface NewDatabase {
   /** Its name in this cluster. */
@@ -2926,6 +3546,8 @@ export interface NewDatabase {
   readonly quota: imported.Quota;
   /** For each shard, the hosts of its initial replicas. */
   readonly shards: readonly (Hosts)[];
+  /** For a restore: where the shards of the database had been split. */
+  readonly cuts?: readonly (number)[] | undefined;
 }
 
 export function readNewDatabase(reader: pb.Reader): NewDatabase {
@@ -2934,6 +3556,7 @@ export function readNewDatabase(reader: pb.Reader): NewDatabase {
   let $replicas: NewDatabase["replicas"] = 0;
   let $quota: NewDatabase["quota"] | null = null;
   const $shards: NewDatabase["shards"][number][] = [];
+  let $cuts: NonNullable<NewDatabase["cuts"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2961,11 +3584,25 @@ export function readNewDatabase(reader: pb.Reader): NewDatabase {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        reader.countElement($cuts ??= []);
+        $cuts.push(reader.int64("cuts"));
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($cuts ??= []);
+          $cuts.push(reader.int64("cuts"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
   $quota ??= reader.absent(imported.readQuota);
-  return { name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards };
+  return { name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards, cuts: $cuts };
 }
 
 export function writeNewDatabase(writer: pb.Writer, message: NewDatabase): void {
@@ -2987,6 +3624,15 @@ export function writeNewDatabase(writer: pb.Writer, message: NewDatabase): void 
     const opened = writer.open(5);
     writeHosts(writer, element);
     writer.close(opened);
+  }
+  if (message.cuts !== undefined) {
+    if (message.cuts.length !== 0) {
+      const opened = writer.open(6);
+      for (const element of message.cuts) {
+        writer.packedInt64(element);
+      }
+      writer.close(opened);
+    }
   }
 }
 
@@ -5425,6 +6071,14 @@ export interface Database {
   readonly isRestoring?: boolean | undefined;
   /** The node or zone where its leaders should be. */
   readonly leaderPlace?: string | undefined;
+  /** The positions at which shards were split, oldest first. Each cut has added one group. */
+  readonly cuts?: readonly (number)[] | undefined;
+  /** The split that is running. A database has one split at a time. */
+  readonly splitting?: Splitting | undefined;
+  /** Why the last split was given up. The next split clears it. */
+  readonly splitError?: imported.Error | undefined;
+  /** Automatic splits stop at this number of shards. Absent: there are no automatic splits. */
+  readonly shardsMax?: number | undefined;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -5435,6 +6089,10 @@ export function readDatabase(reader: pb.Reader): Database {
   let $restoreId: Database["restoreId"];
   let $isRestoring: Database["isRestoring"];
   let $leaderPlace: Database["leaderPlace"];
+  let $cuts: NonNullable<Database["cuts"]>[number][] | undefined;
+  let $splitting: Database["splitting"];
+  let $splitError: Database["splitError"];
+  let $shardsMax: Database["shardsMax"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5468,11 +6126,41 @@ export function readDatabase(reader: pb.Reader): Database {
         $leaderPlace = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        reader.countElement($cuts ??= []);
+        $cuts.push(reader.int64("cuts"));
+        break;
+      }
+      case 66: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($cuts ??= []);
+          $cuts.push(reader.int64("cuts"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      case 74: {
+        const outer = reader.enter();
+        $splitting = readSplitting(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 82: {
+        const outer = reader.enter();
+        $splitError = imported.readError(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 88: {
+        $shardsMax = reader.int64("shardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
     }
   }
   $quota ??= reader.absent(imported.readQuota);
-  return { groups: $groups, isSharded: $isSharded, quota: $quota, replicas: $replicas, restoreId: $restoreId, isRestoring: $isRestoring, leaderPlace: $leaderPlace };
+  return { groups: $groups, isSharded: $isSharded, quota: $quota, replicas: $replicas, restoreId: $restoreId, isRestoring: $isRestoring, leaderPlace: $leaderPlace, cuts: $cuts, splitting: $splitting, splitError: $splitError, shardsMax: $shardsMax };
 }
 
 export function writeDatabase(writer: pb.Writer, message: Database): void {
@@ -5498,6 +6186,28 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
   }
   if (message.leaderPlace !== undefined) {
     writer.string(7, message.leaderPlace);
+  }
+  if (message.cuts !== undefined) {
+    if (message.cuts.length !== 0) {
+      const opened = writer.open(8);
+      for (const element of message.cuts) {
+        writer.packedInt64(element);
+      }
+      writer.close(opened);
+    }
+  }
+  if (message.splitting !== undefined) {
+    const opened = writer.open(9);
+    writeSplitting(writer, message.splitting);
+    writer.close(opened);
+  }
+  if (message.splitError !== undefined) {
+    const opened = writer.open(10);
+    imported.writeError(writer, message.splitError);
+    writer.close(opened);
+  }
+  if (message.shardsMax !== undefined) {
+    writer.int64(11, message.shardsMax);
   }
 }
 
@@ -5529,6 +6239,17 @@ export interface GroupPlacement {
    * cleared when the group gets a new replica.
    */
   readonly vacated?: string | undefined;
+  /**
+   * The range with which the shard was created. Later splits don't change this field. Absent if the
+   * database isn't sharded.
+   */
+  readonly range?: ShardRange | undefined;
+  /** The group from which this group was split off. */
+  readonly parent?: string | undefined;
+  /** The index of that split in the log of `parent`. This group's log continues from there. */
+  readonly splitIndex?: number | undefined;
+  /** How many shards a client must know to use this shard, as of the shard's creation. */
+  readonly shardsMin?: number | undefined;
 }
 
 export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
@@ -5539,6 +6260,10 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
   let $epoch: GroupPlacement["epoch"] = 0;
   let $incoming: GroupPlacement["incoming"] = "";
   let $vacated: GroupPlacement["vacated"];
+  let $range: GroupPlacement["range"];
+  let $parent: GroupPlacement["parent"];
+  let $splitIndex: GroupPlacement["splitIndex"];
+  let $shardsMin: GroupPlacement["shardsMin"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5578,10 +6303,28 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
         $vacated = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 66: {
+        const outer = reader.enter();
+        $range = readShardRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 74: {
+        $parent = reader.string();
+        break;
+      }
+      case 80: {
+        $splitIndex = reader.int64("splitIndex");
+        break;
+      }
+      case 88: {
+        $shardsMin = reader.int64("shardsMin");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
     }
   }
-  return { database: $database, founders: $founders, replicas: $replicas, former: $former, epoch: $epoch, incoming: $incoming, vacated: $vacated };
+  return { database: $database, founders: $founders, replicas: $replicas, former: $former, epoch: $epoch, incoming: $incoming, vacated: $vacated, range: $range, parent: $parent, splitIndex: $splitIndex, shardsMin: $shardsMin };
 }
 
 export function writeGroupPlacement(writer: pb.Writer, message: GroupPlacement): void {
@@ -5611,6 +6354,20 @@ export function writeGroupPlacement(writer: pb.Writer, message: GroupPlacement):
   }
   if (message.vacated !== undefined) {
     writer.string(7, message.vacated);
+  }
+  if (message.range !== undefined) {
+    const opened = writer.open(8);
+    writeShardRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.parent !== undefined) {
+    writer.string(9, message.parent);
+  }
+  if (message.splitIndex !== undefined) {
+    writer.int64(10, message.splitIndex);
+  }
+  if (message.shardsMin !== undefined) {
+    writer.int64(11, message.shardsMin);
   }
 }
 

@@ -6306,11 +6306,17 @@ export interface GrantRequest {
   readonly ttlMs: number;
   /** The id of the lease; 0 lets the store choose one. */
   readonly lease: bigint;
+  /**
+   * In a sharded database: any key with the shard key of the keys that the lease will have. When
+   * the shard splits, the lease stays with that shard key. Absent: the first attached key decides.
+   */
+  readonly key?: string | undefined;
 }
 
 export function readGrantRequest(reader: pb.Reader): GrantRequest {
   let $ttlMs: GrantRequest["ttlMs"] = 0;
   let $lease: GrantRequest["lease"] = 0n;
+  let $key: GrantRequest["key"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -6321,10 +6327,14 @@ export function readGrantRequest(reader: pb.Reader): GrantRequest {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 26: {
+        $key = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { ttlMs: $ttlMs, lease: $lease };
+  return { ttlMs: $ttlMs, lease: $lease, key: $key };
 }
 
 export function writeGrantRequest(writer: pb.Writer, message: GrantRequest): void {
@@ -6333,6 +6343,9 @@ export function writeGrantRequest(writer: pb.Writer, message: GrantRequest): voi
   }
   if (message.lease !== 0n) {
     writer.bigint(2, message.lease);
+  }
+  if (message.key !== undefined) {
+    writer.latin1(3, message.key);
   }
 }
 
@@ -11728,6 +11741,11 @@ export interface StatusResponse {
   readonly timeZoneVersion: string;
   /** Absent if there are no indexes, and unless the user may read all keys. */
   readonly indexes?: IndexCounts | undefined;
+  /**
+   * Where the shards of the client's database were split, as in `Database.cuts`. The database was
+   * created with `shards` minus the number of cuts.
+   */
+  readonly cuts?: readonly (number)[] | undefined;
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -11770,6 +11788,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $messages: StatusResponse["messages"] = 0;
   let $timeZoneVersion: StatusResponse["timeZoneVersion"] = "";
   let $indexes: StatusResponse["indexes"];
+  let $cuts: NonNullable<StatusResponse["cuts"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -11935,10 +11954,24 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $defaultAppliedIndex = reader.int64("defaultAppliedIndex");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54]);
+      case 800: {
+        reader.countElement($cuts ??= []);
+        $cuts.push(reader.int64("cuts"));
+        break;
+      }
+      case 802: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($cuts ??= []);
+          $cuts.push(reader.int64("cuts"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
     }
   }
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -12064,6 +12097,15 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
     const opened = writer.open(90);
     writeIndexCounts(writer, message.indexes);
     writer.close(opened);
+  }
+  if (message.cuts !== undefined) {
+    if (message.cuts.length !== 0) {
+      const opened = writer.open(100);
+      for (const element of message.cuts) {
+        writer.packedInt64(element);
+      }
+      writer.close(opened);
+    }
   }
 }
 
@@ -13414,6 +13456,19 @@ export interface Database {
   readonly messages: number;
   /** The indexes in all shards, counted like `keys`. Absent if there are none. */
   readonly indexes?: IndexCounts | undefined;
+  /**
+   * The positions at which shards were split, oldest first. Each cut has divided the range of one
+   * shard, whose upper part has become the shard with the next number.
+   */
+  readonly cuts?: readonly (number)[] | undefined;
+  /** The number of the shard that is being split. Absent if no split is running. */
+  readonly splittingShard?: number | undefined;
+  /** Why the last split was given up. Absent if it wasn't. */
+  readonly splitError?: Error | undefined;
+  /**
+   * The cluster splits large or busy shards by itself, up to this number of shards. Absent: never.
+   */
+  readonly shardsMax?: number | undefined;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -13425,6 +13480,10 @@ export function readDatabase(reader: pb.Reader): Database {
   let $keys: Database["keys"] = 0;
   let $messages: Database["messages"] = 0;
   let $indexes: Database["indexes"];
+  let $cuts: NonNullable<Database["cuts"]>[number][] | undefined;
+  let $splittingShard: Database["splittingShard"];
+  let $splitError: Database["splitError"];
+  let $shardsMax: Database["shardsMax"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -13466,11 +13525,39 @@ export function readDatabase(reader: pb.Reader): Database {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13]);
+      case 160: {
+        reader.countElement($cuts ??= []);
+        $cuts.push(reader.int64("cuts"));
+        break;
+      }
+      case 162: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($cuts ??= []);
+          $cuts.push(reader.int64("cuts"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      case 168: {
+        $splittingShard = reader.int64("splittingShard");
+        break;
+      }
+      case 178: {
+        const outer = reader.enter();
+        $splitError = readError(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 184: {
+        $shardsMax = reader.int64("shardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23]);
     }
   }
   $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes };
+  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax };
 }
 
 export function writeDatabase(writer: pb.Writer, message: Database): void {
@@ -13504,6 +13591,26 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
     writeIndexCounts(writer, message.indexes);
     writer.close(opened);
   }
+  if (message.cuts !== undefined) {
+    if (message.cuts.length !== 0) {
+      const opened = writer.open(20);
+      for (const element of message.cuts) {
+        writer.packedInt64(element);
+      }
+      writer.close(opened);
+    }
+  }
+  if (message.splittingShard !== undefined) {
+    writer.int64(21, message.splittingShard);
+  }
+  if (message.splitError !== undefined) {
+    const opened = writer.open(22);
+    writeError(writer, message.splitError);
+    writer.close(opened);
+  }
+  if (message.shardsMax !== undefined) {
+    writer.int64(23, message.shardsMax);
+  }
 }
 
 /** A shard of a database, or all of a database that isn't sharded. */
@@ -13526,6 +13633,13 @@ export interface Shard {
   readonly unavailable: readonly (string)[];
   /** Too few replicas are available to read and write. */
   readonly lacksMajority: boolean;
+  /** Says why the shard should be split, or why a split wouldn't help. Usually absent. */
+  readonly splitAdvice?: string | undefined;
+  /**
+   * The shard key that causes most of the load of a busy shard. Absent if there is none, and unless
+   * the user may read its keys.
+   */
+  readonly hotShardKey?: string | undefined;
 }
 
 export function readShard(reader: pb.Reader): Shard {
@@ -13538,6 +13652,8 @@ export function readShard(reader: pb.Reader): Shard {
   const $leaving: Shard["leaving"][number][] = [];
   const $unavailable: Shard["unavailable"][number][] = [];
   let $lacksMajority: Shard["lacksMajority"] = false;
+  let $splitAdvice: Shard["splitAdvice"];
+  let $hotShardKey: Shard["hotShardKey"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -13579,10 +13695,18 @@ export function readShard(reader: pb.Reader): Shard {
         $lacksMajority = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 12, 13]);
+      case 162: {
+        $splitAdvice = reader.string();
+        break;
+      }
+      case 170: {
+        $hotShardKey = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 12, 13, 20, 21]);
     }
   }
-  return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, unavailable: $unavailable, lacksMajority: $lacksMajority };
+  return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, unavailable: $unavailable, lacksMajority: $lacksMajority, splitAdvice: $splitAdvice, hotShardKey: $hotShardKey };
 }
 
 export function writeShard(writer: pb.Writer, message: Shard): void {
@@ -13613,10 +13737,16 @@ export function writeShard(writer: pb.Writer, message: Shard): void {
   if (message.lacksMajority !== false) {
     writer.boolean(13, message.lacksMajority);
   }
+  if (message.splitAdvice !== undefined) {
+    writer.string(20, message.splitAdvice);
+  }
+  if (message.hotShardKey !== undefined) {
+    writer.string(21, message.hotShardKey);
+  }
 }
 
 /** Exactly one field is set. */
-export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders;
+export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax;
 
 export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRequest {
   let $change: pb.Mutable<ChangeDatabasesRequest> | null = null;
@@ -13650,7 +13780,19 @@ export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRe
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 50: {
+        const outer = reader.enter();
+        $change = readChangeDatabasesRequest_split(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 58: {
+        const outer = reader.enter();
+        $change = readChangeDatabasesRequest_setShardsMax(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
   if ($change === null) throw reader.malformed("ChangeDatabasesRequest is empty, or has an unknown change");
@@ -13684,6 +13826,18 @@ export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDa
     case "placeLeaders": {
       const opened = writer.open(5);
       writePlaceLeaders(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "split": {
+      const opened = writer.open(6);
+      writeSplitShard(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setShardsMax": {
+      const opened = writer.open(7);
+      writeSetShardsMax(writer, message);
       writer.close(opened);
       break;
     }
@@ -13782,6 +13936,44 @@ function readChangeDatabasesRequest_placeLeaders(reader: pb.Reader) {
   return { type: "placeLeaders" as const, name: $name, place: $place };
 }
 
+function readChangeDatabasesRequest_split(reader: pb.Reader) {
+  let $name: SplitShard["name"] = "";
+  let $cut: SplitShard["cut"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $cut = reader.int64("cut");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "split" as const, name: $name, cut: $cut };
+}
+
+function readChangeDatabasesRequest_setShardsMax(reader: pb.Reader) {
+  let $name: SetShardsMax["name"] = "";
+  let $shardsMax: SetShardsMax["shardsMax"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $shardsMax = reader.int64("shardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "setShardsMax" as const, name: $name, shardsMax: $shardsMax };
+}
+
 export interface ChangeDatabasesResponse {
   /** As in all responses. */
   readonly header?: Header | undefined;
@@ -13868,6 +14060,81 @@ export function writeCreateDatabase(writer: pb.Writer, message: CreateDatabase):
     const opened = writer.open(4);
     writeQuota(writer, message.quota);
     writer.close(opened);
+  }
+}
+
+/**
+ * Begins to split a shard; `Database.splitting_shard` tells when the split is over. It has no
+ * effect if that cut has been made or is being made.
+ */
+export interface SplitShard {
+  /** The name of a sharded database. */
+  readonly name: string;
+  /** The first position of the new shard. The shard whose range contains this position is split. */
+  readonly cut: number;
+}
+
+export function readSplitShard(reader: pb.Reader): SplitShard {
+  let $name: SplitShard["name"] = "";
+  let $cut: SplitShard["cut"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $cut = reader.int64("cut");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { name: $name, cut: $cut };
+}
+
+export function writeSplitShard(writer: pb.Writer, message: SplitShard): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.cut !== 0) {
+    writer.int64(2, message.cut);
+  }
+}
+
+/** Lets the cluster split the shards of a database that stay too large or too busy. */
+export interface SetShardsMax {
+  /** The name of a sharded database. */
+  readonly name: string;
+  /** Automatic splits stop at this number of shards; 0 turns them off. */
+  readonly shardsMax: number;
+}
+
+export function readSetShardsMax(reader: pb.Reader): SetShardsMax {
+  let $name: SetShardsMax["name"] = "";
+  let $shardsMax: SetShardsMax["shardsMax"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $shardsMax = reader.int64("shardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { name: $name, shardsMax: $shardsMax };
+}
+
+export function writeSetShardsMax(writer: pb.Writer, message: SetShardsMax): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.shardsMax !== 0) {
+    writer.int64(2, message.shardsMax);
   }
 }
 

@@ -2564,6 +2564,13 @@ export interface GroupLoad {
   readonly messages: number;
   /** Absent if the group has no secondary indexes. */
   readonly indexes?: GroupIndexes | undefined;
+  /**
+   * The shard key with the most calls among those that the node has sampled. Absent without
+   * samples.
+   */
+  readonly hotShardKey?: Uint8Array | undefined;
+  /** The share of `hot_shard_key` in the samples. */
+  readonly hotPercent?: number | undefined;
 }
 
 export function readGroupLoad(reader: pb.Reader): GroupLoad {
@@ -2575,6 +2582,8 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
   let $keys: GroupLoad["keys"] = 0;
   let $messages: GroupLoad["messages"] = 0;
   let $indexes: GroupLoad["indexes"];
+  let $hotShardKey: GroupLoad["hotShardKey"];
+  let $hotPercent: GroupLoad["hotPercent"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2612,10 +2621,18 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13]);
+      case 162: {
+        $hotShardKey = reader.bytes();
+        break;
+      }
+      case 168: {
+        $hotPercent = reader.uint64("hotPercent");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21]);
     }
   }
-  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, keys: $keys, messages: $messages, indexes: $indexes };
+  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, keys: $keys, messages: $messages, indexes: $indexes, hotShardKey: $hotShardKey, hotPercent: $hotPercent };
 }
 
 export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
@@ -2644,6 +2661,12 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
     const opened = writer.open(13);
     writeGroupIndexes(writer, message.indexes);
     writer.close(opened);
+  }
+  if (message.hotShardKey !== undefined) {
+    writer.bytes(20, message.hotShardKey);
+  }
+  if (message.hotPercent !== undefined) {
+    writer.uint64(21, message.hotPercent);
   }
 }
 

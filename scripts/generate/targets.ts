@@ -81,7 +81,7 @@ const KVSTORE: Target = {
   ],
   required:
     /^DropIndexRequest\.index$|^(?!Delete|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$|^Index(Info|Range)\.index$/,
-  optional: /\.(header|writeId|enqueues)$/,
+  optional: /\.(header|writeId|enqueues|cuts)$/,
 };
 
 const PEER: Target = {
@@ -128,7 +128,7 @@ export const TARGETS: readonly Target[] = [
     ],
     required:
       /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest|QueryRequest|QueriedRange)\.range|GetQueueResponse\.status|Index(Info|Range)\.index)$/,
-    optional: /\.(writeId|enqueues)$|^RevertRequest\.keys$/,
+    optional: /\.(writeId|enqueues|cuts)$|^RevertRequest\.keys$/,
   },
   {
     ...FOR_BROWSERS,
@@ -154,8 +154,8 @@ export const TARGETS: readonly Target[] = [
       ],
     ],
     required:
-      /^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access|Listen\.request|StoredIndex\.index|MessageRow\.head)$/,
-    optional: /\.enqueues$/,
+      /^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access|Listen\.request|StoredIndex\.index|MessageRow\.head|Revert\.transaction|Splitting\.split)$/,
+    optional: /\.(enqueues|cuts)$/,
   },
   PEER,
   {

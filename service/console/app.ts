@@ -78,6 +78,7 @@ async function loadPage(page: string): Promise<FunctionComponent<PageProps>> {
 }
 
 const DEFAULT: Database = {
+  cuts: [],
   name: "default",
   isSharded: false,
   quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },

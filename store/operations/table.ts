@@ -46,7 +46,9 @@ import * as queue from "./queue.ts";
 import { RANGE } from "./range.ts";
 import { RENAME } from "./rename.ts";
 import { RESTORE } from "./restore.ts";
+import { defineRevert } from "./revert.ts";
 import { REVOKE } from "./revoke.ts";
+import { SPLIT, TRIM_SHARD } from "./split.ts";
 import { atRevision, defineTransact } from "./transact.ts";
 import { printable } from "./validate.ts";
 
@@ -92,8 +94,11 @@ const COMMANDS = {
   planSchedules: queue.PLAN_SCHEDULES,
   put: asCommand("put"),
   restore: RESTORE,
+  revert: defineRevert(asCommand("transact")),
   revoke: REVOKE,
+  split: SPLIT,
   transact: asCommand("transact"),
+  trimShard: TRIM_SHARD,
 } satisfies {
   [Kind in Request as Kind["type"]]: CommandDefinition<Kind, Result["type"]>;
 };

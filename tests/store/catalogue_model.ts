@@ -172,6 +172,10 @@ export class CatalogueModel {
         return this.#databases.has(change.name) ? null : "DATABASE_NOT_FOUND";
       case "drainNode":
         return this.#drain(change);
+      case "beginSplit":
+      case "advanceSplit":
+      case "setShardsMax":
+        return "DATABASE_INVALID";
     }
   }
 

@@ -247,6 +247,22 @@ const index = constantFrom(
 /** The compiler rejects a command that has no line here. */
 const COMMANDS: Kinds<Request> = {
   advanceIndexes: constant({ type: "advanceIndexes" }),
+  split: constant({
+    type: "split",
+    cut: 1,
+    child: 1,
+    group: "g2",
+    founders: [],
+  }),
+  trimShard: constant({ type: "trimShard", shardsMin: 2 }),
+  revert: record({
+    type: constant("revert"),
+    transaction: record({
+      compares: constant([]),
+      then: fc.array(put, { maxLength: 1 }),
+      else: constant([]),
+    }),
+  }),
   createIndexes: record({
     type: constant("createIndexes"),
     indexes: fc.array(index, { minLength: 1, maxLength: 2 }),

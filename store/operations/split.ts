@@ -1,0 +1,23 @@
+/**
+ * `split` gives the upper part of a shard's range to a new shard, and `trimShard` deletes what a
+ * shard no longer owns.
+ *
+ * @module
+ */
+
+import type { Split, TrimShard } from "../../proto/generated/entry.ts";
+import type { CommandDefinition } from "./definition.ts";
+
+export const SPLIT: CommandDefinition<Split, "done"> = {
+  result: "done",
+  check() {},
+  footprint: () => ({ type: "administer", action: "split a shard" }),
+  apply: () => ({ type: "done" }),
+};
+
+export const TRIM_SHARD: CommandDefinition<TrimShard, "done"> = {
+  result: "done",
+  check() {},
+  footprint: () => ({ type: "administer", action: "split a shard" }),
+  apply: () => ({ type: "done" }),
+};
