@@ -37,20 +37,21 @@ import type { Peers } from "./peer/peers.ts";
 /** The pause before the next attempt, if either node had no disk space for a snapshot. */
 const SPACE_RETRY_MS = 5000;
 /**
- * For at most this time, the keys of a received snapshot are loaded in the background, because the
- * sender waits only a minute for the response. Any remaining keys are loaded in one step when the
- * snapshot is installed.
- */
-const LOAD_MS_MAX = 30_000;
-/**
  * These errors are problems of the receiving node, not of the snapshot. Any other error while a
  * snapshot is checked is reported to the sender as an unusable snapshot.
  */
-const OWN_FAILURES: readonly ErrorCode[] = ["DISK_FULL", "SHUTTING_DOWN"];
+const OWN_FAILURES: readonly ErrorCode[] = [
+  "DISK_FULL",
+  "OVERLOADED",
+  "SHUTTING_DOWN",
+];
 
 /** The replica whose snapshots are sent and received. */
 export interface SnapshotReplica {
-  readonly group: Pick<Group, "id" | "snapshotMessage" | "snapshotSent">;
+  readonly group: Pick<
+    Group,
+    "id" | "snapshotMessage" | "snapshotSent" | "hasSnapshotInInbox"
+  >;
   /** The current term of the group. */
   readonly term: Term;
   readonly disk: Pick<ReplicaStorage, "path" | "installSnapshot"> & {
@@ -80,12 +81,9 @@ export interface SnapshotsOptions {
 /** A snapshot file that has been received and verified. */
 interface Arrived {
   readonly path: string;
-  readonly index: Index;
-  /**
-   * The keys that have been loaded from the file. To save memory, only the newest file keeps them;
-   * for older files, this is null.
-   */
-  loader: KeyLoader | null;
+  readonly meta: SnapshotMeta;
+  /** All keys of the file, so that the installation needn't load any. */
+  readonly loader: KeyLoader;
 }
 
 export class Snapshots implements SnapshotTransfers {
@@ -93,8 +91,13 @@ export class Snapshots implements SnapshotTransfers {
   readonly #options: SnapshotsOptions;
   /** Members whose snapshot waits for its slot, or is being sent. */
   readonly #sending = new Set<MemberId>();
-  /** Complete incoming files that haven't been installed yet, by term and index. */
-  readonly #arrived = new Map<string, Arrived>();
+  /** The complete incoming file that hasn't been installed yet; null if there is none. */
+  #arrived: Arrived | null = null;
+  /**
+   * The path of the incoming file that was completed last. The loading of any other file stops, so
+   * that two snapshots don't fill the memory with their keys at the same time.
+   */
+  #newestPath = "";
 
   constructor(replica: SnapshotReplica, options: SnapshotsOptions) {
     this.#replica = replica;
@@ -168,6 +171,7 @@ export class Snapshots implements SnapshotTransfers {
     return {
       write: (bytes) => writeAll(file, bytes),
       finish: async () => {
+        this.#newestPath = path;
         // The file stays open until it has been verified. Closing any descriptor of a file releases
         // all locks of the process on that file, including SQLite's locks.
         const [synced, loaded] = await Promise.allSettled([
@@ -183,18 +187,44 @@ export class Snapshots implements SnapshotTransfers {
           const text = `The snapshot is unusable: ${reason.message}`;
           throw new DkvError("MALFORMED", text);
         }
-        for (const older of this.#arrived.values()) older.loader = null;
-        const before = this.#arrived.get(nameOf(meta));
-        const arrived = { path, index: meta.index, loader: loaded.value };
-        this.#arrived.set(nameOf(meta), arrived);
-        this.discardObsolete();
-        if (before !== undefined) await removeSnapshot(before.path);
+        this.#keep({ path, meta, loader: loaded.value });
       },
       abort: async () => {
         file[Symbol.dispose](); // It may be closed already.
         await removeSnapshot(path);
       },
     };
+  }
+
+  /**
+   * Keeps a loaded file for its installation, in place of an earlier file that Raft has ignored.
+   *
+   * @throws {DkvError} OVERLOADED if Raft may still install the earlier file
+   */
+  #keep(arrived: Arrived): void {
+    this.#checkWanted(arrived.path);
+    if (this.#arrived !== null && this.#replica.group.hasSnapshotInInbox) {
+      throw new DkvError("OVERLOADED", "Another snapshot is being installed");
+    }
+    this.#discard();
+    this.#arrived = arrived;
+    this.discardObsolete();
+  }
+
+  /** Throws if the incoming file at `path` is no longer worth loading. */
+  #checkWanted(path: string): void {
+    if (this.#replica.isHalted) {
+      throw new DkvError("SHUTTING_DOWN", "The replica has stopped");
+    }
+    if (path !== this.#newestPath) {
+      throw new DkvError("OVERLOADED", "A later snapshot is being loaded");
+    }
+  }
+
+  *#loadKeys(path: string, rows: SqliteRows): Generator<void, KeyLoader> {
+    const loader = new KeyLoader();
+    for (; loader.step(rows); yield) this.#checkWanted(path);
+    return loader;
   }
 
   /**
@@ -209,7 +239,9 @@ export class Snapshots implements SnapshotTransfers {
       if (found !== nameOf(meta)) {
         throw new Error(`it contains ${found}, not ${nameOf(meta)}`);
       }
-      const loading = scheduler.complete(loadKeys(rows), { priority: "bulk" });
+      const loading = scheduler.complete(this.#loadKeys(path, rows), {
+        priority: "bulk",
+      });
       const verifying = workers.verify(path);
       await Promise.allSettled([loading, verifying]);
       await verifying;
@@ -220,31 +252,28 @@ export class Snapshots implements SnapshotTransfers {
   }
 
   install(meta: SnapshotMeta): KeyLoader {
-    const arrived = this.#arrived.get(nameOf(meta));
+    const arrived = this.#arrived;
     assert(
-      arrived !== undefined,
+      arrived !== null && nameOf(arrived.meta) === nameOf(meta),
       `No snapshot arrived for index ${meta.index}`,
     );
-    this.#arrived.delete(nameOf(meta));
+    this.#arrived = null;
     this.#replica.disk.installSnapshot({ path: arrived.path }, meta);
-    return arrived.loader ?? new KeyLoader();
+    return arrived.loader;
   }
 
   discardObsolete(): void {
+    if (this.#arrived === null) return;
     const { isHalted, disk } = this.#replica;
-    for (const [name, { path, index }] of this.#arrived) {
-      if (!isHalted && index > disk.storeState.appliedIndex) continue;
-      this.#arrived.delete(name);
-      void removeSnapshot(path);
+    if (isHalted || this.#arrived.meta.index <= disk.storeState.appliedIndex) {
+      this.#discard();
     }
   }
-}
 
-function* loadKeys(rows: SqliteRows): Generator<void, KeyLoader> {
-  const loader = new KeyLoader();
-  const endMs = performance.now() + LOAD_MS_MAX;
-  while (loader.step(rows) && performance.now() < endMs) yield;
-  return loader;
+  #discard(): void {
+    if (this.#arrived !== null) void removeSnapshot(this.#arrived.path);
+    this.#arrived = null;
+  }
 }
 
 function nameOf({ index, term }: SnapshotMeta): string {

@@ -33,6 +33,7 @@ import { NodeDamageError, translateErrors } from "./errors.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 import { Journal } from "./journal.ts";
 import { SegmentFiles } from "./journal_segments.ts";
+import { freeInBackground } from "./obsolete_files.ts";
 import {
   ReplicaStorage,
   type ReplicaStorageOptions,
@@ -301,6 +302,7 @@ export class DataDirectory implements ReplicaFiles {
 
 function removeSqliteFile(path: string): void {
   for (const suffix of ["", "-wal", "-shm"]) {
-    rmSync(path + suffix, { force: true });
+    const file = path + suffix;
+    freeInBackground(file, () => rmSync(file, { force: true }));
   }
 }

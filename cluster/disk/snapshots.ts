@@ -7,15 +7,19 @@
 import { rm } from "node:fs/promises";
 import { DkvError } from "../../base/errors.ts";
 import { dirname } from "node:path";
-import { LIMITS } from "../../base/limits.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
+import { freeInBackground } from "./obsolete_files.ts";
 import { randomHex } from "../../base/random.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import type { WorkerRequest, WorkerResult } from "./snapshot_worker.ts";
 
-const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
-/** After this time, the worker is considered hung: it copies a gigabyte in a few seconds. */
-const COPY_TIMEOUT_MS = 10 * 60_000;
+const FILE_REGEXP = /^(outgoing|incoming|obsolete)-[0-9a-f]+\.db/;
+/**
+ * A worker is considered hung after this time for each gibibyte of its file. It copies or verifies
+ * a gibibyte in seconds.
+ */
+const WORKER_MINUTES_PER_GIB = 10;
 /**
  * Starting a worker takes longer than copying a small shard, so an idle worker waits this long for
  * more work.
@@ -26,10 +30,12 @@ const STOPPING = {
   message: "The node is stopping",
 } as const;
 
-/** Deletes the snapshots of an earlier process, which must have exited. */
+/** Deletes the snapshots and obsolete files of an earlier process, which must have exited. */
 export function removeOldSnapshots(directory: string): void {
-  for (const { name } of Deno.readDirSync(directory)) {
-    if (FILE_REGEXP.test(name)) Deno.removeSync(`${directory}/${name}`);
+  for (const { name } of [...Deno.readDirSync(directory)]) {
+    if (!FILE_REGEXP.test(name)) continue;
+    const path = `${directory}/${name}`;
+    freeInBackground(path, () => Deno.removeSync(path));
   }
 }
 
@@ -93,10 +99,15 @@ export class SnapshotWorkers {
       const message = `The snapshot worker failed: ${reason}`;
       resolve({ code: "INTERNAL", message });
     };
+    const bytes = fileBytes(
+      typeof request === "string" ? request : request.source,
+    );
+    const minutes = WORKER_MINUTES_PER_GIB *
+      (1 + Math.floor(bytes / (1024 * MIB)));
     const timer = setTimeout(
       fail,
-      COPY_TIMEOUT_MS,
-      "it did not finish within 10 minutes",
+      minutes * 60_000,
+      `it did not finish within ${minutes} minutes`,
     );
     worker.onmessage = ({ data }: MessageEvent<WorkerResult>) => resolve(data);
     worker.onerror = (event) => {

@@ -57,6 +57,7 @@ import type { OnDurable } from "./journal.ts";
 import { MessageLog, type MessageLogBlock } from "./message_log.ts";
 import { SqliteMessageRows } from "./message_rows.ts";
 import { MessageTable } from "./message_table.ts";
+import { freeInBackground } from "./obsolete_files.ts";
 import { RedoLog, type WriteStatement } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
 import {
@@ -536,7 +537,10 @@ export class SqliteRows implements Rows {
       if (image !== undefined) return;
       rmSync(`${this.#path}-wal`, { force: true });
       rmSync(`${this.#path}-shm`, { force: true });
-      Deno.renameSync(other.#path, this.#path);
+      freeInBackground(
+        this.#path,
+        () => Deno.renameSync(other.#path, this.#path),
+      );
       syncDirectory(dirname(this.#path));
     });
     this.#open(image);

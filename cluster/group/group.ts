@@ -327,6 +327,13 @@ export class Group {
     this.#input({ type: "snapshotSent", member, ok, index });
   }
 
+  /** True if a snapshot's message waits for the next cycle, which may install that snapshot. */
+  get hasSnapshotInInbox(): boolean {
+    return this.#inbox.some((input) =>
+      input.type === "message" && input.message.type === "snapshot"
+    );
+  }
+
   /** Lets a connected node join, if this replica leads and the node is expected. */
   join(request: JoinRequest): void {
     this.#parts.changes.join(request);

@@ -17,9 +17,10 @@
 import { LIMITS } from "../../base/limits.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Index, MemberId } from "../../replicate/message.ts";
+import type { MemberProgress } from "../../replicate/status.ts";
 
 /**
- * The leader keeps entries for a member for at most this many ticks after its snapshot was made.
+ * The leader keeps entries for a member for at most this many ticks after its snapshot has arrived.
  * Otherwise, a member that never catches up would make the log fill the disk.
  */
 const HOLD_TICKS_MAX = 1200;
@@ -41,11 +42,8 @@ export function journalBytesMax(isTight: boolean): number {
   return isTight ? TIGHT_BYTES : LIMITS.logBytesMax;
 }
 
-/** What a leader knows about a follower: its last entry, and whether it responds. */
-interface FollowerProgress {
-  readonly match: Index;
-  readonly isActive: boolean;
-}
+/** What a leader knows about a follower. */
+type FollowerProgress = Pick<MemberProgress, "match" | "isActive" | "state">;
 
 /** The last entry that no responding follower needs, unless that follower lags too far. */
 function beforeLagging(
@@ -75,6 +73,16 @@ export class LogRetention {
     this.#held.set(member, { index, untilTick: tick + HOLD_TICKS_MAX });
   }
 
+  /**
+   * Restarts the time limit of each member whose snapshot is still being copied, sent or loaded.
+   * That takes longer the larger the replica is, and a transfer that stalls fails by itself.
+   */
+  prolong(awaitsSnapshot: (member: MemberId) => boolean, tick: number): void {
+    for (const [member, held] of this.#held) {
+      if (awaitsSnapshot(member)) held.untilTick = tick + HOLD_TICKS_MAX;
+    }
+  }
+
   /** Call when the role changes. */
   clear(): void {
     this.#held.clear();
@@ -91,6 +99,7 @@ export class LogRetention {
       tick: number;
     },
   ): Index {
+    this.prolong((member) => progress.get(member)?.state === "snapshot", tick);
     const spaceBytes = isTight ? TIGHT_BYTES : Infinity;
     const bytesMax = Math.min(LIMITS.catchUpBytesMax, spaceBytes);
     const target = this.limit(disk.beforeNewest({ entriesMax, bytesMax }), {

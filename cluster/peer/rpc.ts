@@ -64,7 +64,10 @@ export const PEER_LIMITS = {
   snapshotUnackedBytesMax: 4 * MIB,
   /** A transfer ends after this time without progress. */
   snapshotStallMsMax: 10_000,
-  /** The maximum time from the last byte until the receiver has stored the snapshot. */
+  /**
+   * After the last byte, the receiver verifies and loads the snapshot, and sends signs of life
+   * meanwhile. The transfer ends after this time without such a sign.
+   */
   snapshotFinishMsMax: 60_000,
 };
 

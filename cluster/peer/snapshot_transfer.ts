@@ -8,6 +8,7 @@
  * data at 0, data at 256 KiB, … ────────►  sink.write
  *                                     ◄── written bytes    (at most 4 MiB are in flight)
  * sha256 ───────────────────────────────►  verify, sink.finish, deliver the message
+ *                                     ◄── written bytes    (repeated, as a sign of life)
  *                                     ◄── done
  * ```
  *
@@ -45,6 +46,9 @@ import {
 
 /** How much larger the encoded chunks in flight can be than their data. */
 const HEADERS_BYTES_MAX = 64 * 1024;
+
+/** How many signs of life a receiver sends within `snapshotFinishMsMax`. */
+const SIGNS_OF_LIFE = 12;
 
 /** A snapshot to send. */
 export interface SnapshotSource {
@@ -216,7 +220,7 @@ export class SnapshotReceiver extends AcceptedCall {
   #receivedBytes = 0;
   /**
    * True while the sink verifies and stores the complete snapshot. The receiver sets no time limit
-   * for that step; the sender has `snapshotFinishMsMax`.
+   * for that step, which takes longer the larger the snapshot is.
    */
   #finishing = false;
 
@@ -306,13 +310,30 @@ export class SnapshotReceiver extends AcceptedCall {
       const text = `The snapshot of ${bytes} bytes fails its checksum`;
       throw new DkvError("DATA_CORRUPT", text);
     }
-    this.#finishing = true;
-    await this.#sink?.finish();
-    this.#sink = null;
+    await this.#finish();
     const envelopes = [{ group, message }];
     this.options.onMessages(hello, { envelopes, position: 0 });
     this.#write({ type: "written", bytes: this.#receivedBytes, done: true });
     if (this.close(null)) this.call.end();
+  }
+
+  /**
+   * Lets the sink verify and store the snapshot. Millions of keys take minutes to load. Without
+   * signs of life, the sender would give up meanwhile, and send the whole snapshot again.
+   */
+  async #finish(): Promise<void> {
+    this.#finishing = true;
+    const bytes = this.#receivedBytes;
+    const timer = setInterval(
+      () => this.#write({ type: "written", bytes, done: false }),
+      this.options.limits.snapshotFinishMsMax / SIGNS_OF_LIFE,
+    );
+    try {
+      await this.#sink?.finish();
+    } finally {
+      clearInterval(timer);
+    }
+    this.#sink = null;
   }
 
   #write(reply: SnapshotReply): void {

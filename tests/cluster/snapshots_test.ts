@@ -1,4 +1,4 @@
-import { assertEquals, fail } from "@std/assert";
+import { assertEquals, assertRejects, fail } from "@std/assert";
 import { SYSTEM_CLOCK } from "../../base/clock.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
@@ -41,7 +41,12 @@ directoryTest(
     const caughtUp = { disk: diskAt(5) };
     for (const change of [caughtUp, { isHalted: true }]) {
       const replica = {
-        group: { id: "g1", snapshotMessage: unused, snapshotSent: unused },
+        group: {
+          id: "g1",
+          snapshotMessage: unused,
+          snapshotSent: unused,
+          hasSnapshotInInbox: false,
+        },
         term: 1,
         disk: diskAt(4),
         isHalted: false,
@@ -56,6 +61,24 @@ directoryTest(
       await sink.write(Deno.readFileSync(`${path}/source.db`));
       await sink.finish();
       assertEquals(incoming().length, 1);
+      // A second file replaces the first, unless Raft may still install the first.
+      const receiveAgain = async () => {
+        const next = snapshots.receive({
+          index: 5,
+          term: 1,
+          configuration: bootstrap,
+        });
+        await next.write(Deno.readFileSync(`${path}/source.db`));
+        await next.finish().catch(async (error) => {
+          await next.abort();
+          throw error;
+        });
+      };
+      replica.group.hasSnapshotInInbox = true;
+      await assertRejects(receiveAgain, Error, "is being installed");
+      replica.group.hasSnapshotInInbox = false;
+      await receiveAgain();
+      await eventually("one file is left", () => incoming().length === 1);
       Object.assign(replica, change);
       snapshots.discardObsolete();
       await eventually("the file is removed", () => incoming().length === 0);

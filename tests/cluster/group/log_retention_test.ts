@@ -35,3 +35,12 @@ Deno.test("log retention: gives up on a member after a while, and on all of them
   retention.clear();
   assertEquals(limit(21), 200);
 });
+
+Deno.test("log retention: the time limit doesn't run while the snapshot is under way", () => {
+  const retention = new LogRetention();
+  retention.hold("slow", { index: 50, tick: 0 });
+  retention.hold("failed", { index: 45, tick: 0 });
+  retention.prolong((member) => member === "slow", 100_000);
+  assertEquals(retention.limit(200, { matchOf: () => 40, tick: 100_001 }), 50);
+  assertEquals(retention.limit(200, { matchOf: () => 40, tick: 200_000 }), 200);
+});

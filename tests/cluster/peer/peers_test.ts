@@ -561,6 +561,22 @@ check(
   },
 );
 
+check(
+  "peers: a snapshot may take longer to load than its sender waits in silence",
+  async () => {
+    const gate = Promise.withResolvers<void>();
+    const snapshotFinishMsMax = 1200;
+    await using nodes = await transfer({ finish: gate.promise }, {
+      snapshotFinishMsMax,
+    });
+    const sending = nodes.send();
+    await until(() => nodes.sink.finishing);
+    setTimeout(gate.resolve, 1.25 * snapshotFinishMsMax);
+    await sending;
+    assertEquals(nodes.sink.end, "finished");
+  },
+);
+
 check("peers: the bytes of a snapshot in flight are limited", async () => {
   const gate = Promise.withResolvers<void>();
   await using nodes = await transfer({ write: gate.promise });
