@@ -661,8 +661,7 @@ export class Replicas {
     const isStored = this.#storeCatalogue();
     const slot = this.#slots.get(id);
     this.#slots.delete(id);
-    const isDeleted = this.#catalogue.group(id) === null;
-    if (slot?.replica && isDeleted) {
+    if (slot?.replica && !this.#catalogue.database(slot.spec.database)) {
       // Stopping the replica would end its watches with an error that tells their clients to try
       // another node, but no node has the database any more.
       const text = `Database ${slot.spec.database} was deleted`;
@@ -670,7 +669,7 @@ export class Replicas {
       slot.replica.group.watchers.cancelAll(error);
     }
     if (slot !== undefined) this.#stop(slot);
-    if (slot?.damage && !isDeleted) {
+    if (slot?.damage && this.#catalogue.group(id) !== null) {
       this.#files.setAside(id);
       slot.spec.logger.info(
         `the group has a majority without the damaged replica, and no longer needs ${id}.db.damaged`,
