@@ -9,6 +9,7 @@
 import { compareBytes } from "../base/byte_order.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
+import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import { positionsOf } from "../proto/formats/index_entry.ts";
 import type { Compare, QueriedRange } from "../proto/generated/kvstore.ts";
 import type { Access } from "./footprint.ts";
@@ -37,7 +38,7 @@ export function checkCompare(compare: Compare): void {
   const { key, version, createRevision, modRevision, value, lease } = compare;
   checkKey(key);
   const target = version ?? createRevision ?? modRevision ?? value ?? lease;
-  if ((target ?? compare.count) !== undefined) return;
+  if ((target ?? compare.expiresAtMs ?? compare.count) !== undefined) return;
   throw new DkvError(
     "MALFORMED",
     "A comparison has no target: expected version, create_revision, mod_revision, value, lease, expires_at_ms, count or queried",
@@ -136,12 +137,16 @@ function hasRelation({ relation }: Compare, order: number): boolean {
 }
 
 /**
- * Compares the key's lease, version or revision with the number in the comparison: negative if the
- * key's number is less, 0 if they are equal, otherwise positive.
+ * Compares the key's lease, deadline, version or revision with the number in the comparison:
+ * negative if the key's number is less, 0 if they are equal, otherwise positive.
  */
 function orderOf(compare: Compare, record?: Compared): number {
   const { version, createRevision, modRevision = 0, lease } = compare;
   if (lease !== undefined) return Number((record?.lease ?? 0n) - lease);
+  if (compare.expiresAtMs !== undefined) {
+    const id = record?.lease ?? 0n;
+    return (isDeadline(id) ? deadlineOf(id) : 0) - compare.expiresAtMs;
+  }
   if (version !== undefined) return (record?.version ?? 0) - version;
   return createRevision !== undefined
     ? (record?.createRevision ?? 0) - createRevision

@@ -870,10 +870,7 @@ export interface Compare {
   readonly createRevision?: number | undefined;
   readonly modRevision?: number | undefined;
   readonly value?: string | undefined;
-  /**
-   * A key with a TTL doesn't equal 0: that stands for a key with neither a lease nor a TTL. This
-   * property also holds the field `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
-   */
+  /** A key with a TTL doesn't equal 0: that stands for a key with neither a lease nor a TTL. */
   readonly lease?: bigint | undefined;
   /**
    * Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are
@@ -890,6 +887,8 @@ export interface Compare {
    * not be set.
    */
   readonly queried?: QueriedRange | undefined;
+  /** The end of the key's TTL, as in Entry: 0 for a key without a TTL, and for an absent key. */
+  readonly expiresAtMs?: number | undefined;
 }
 
 export function writeCompare(writer: pb.Writer, message: Compare): void {
@@ -912,11 +911,7 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
     writer.latin1(6, message.value);
   }
   if (message.lease !== undefined) {
-    if (deadline.isDeadline(message.lease)) {
-      writer.int64(11, deadline.deadlineOf(message.lease));
-    } else {
-      writer.bigint(7, message.lease);
-    }
+    writer.bigint(7, message.lease);
   }
   if (message.end !== undefined) {
     writer.latin1(8, message.end);
@@ -928,6 +923,9 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
     const opened = writer.open(10, message.queried.cursor.length + 2 + message.queried.last.length + 2);
     writeQueriedRange(writer, message.queried);
     writer.close(opened);
+  }
+  if (message.expiresAtMs !== undefined) {
+    writer.int64(11, message.expiresAtMs);
   }
 }
 

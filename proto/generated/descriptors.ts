@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "7ec4d14b022502f4f0ba3794664fb3ac95658e05acb10a2c9b26ccd885ab0729";
+export const SOURCES_HASH: string = "9ab90fd240deca495284ac4123cd7b2f651bf3025a1cc024d5c0c043521e7448";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

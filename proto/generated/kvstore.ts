@@ -1777,10 +1777,7 @@ export interface Compare {
   readonly createRevision?: number | undefined;
   readonly modRevision?: number | undefined;
   readonly value?: Uint8Array | undefined;
-  /**
-   * A key with a TTL doesn't equal 0: that stands for a key with neither a lease nor a TTL. This
-   * property also holds the field `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
-   */
+  /** A key with a TTL doesn't equal 0: that stands for a key with neither a lease nor a TTL. */
   readonly lease?: bigint | undefined;
   /**
    * Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are
@@ -1797,10 +1794,11 @@ export interface Compare {
    * not be set.
    */
   readonly queried?: QueriedRange | undefined;
+  /** The end of the key's TTL, as in Entry: 0 for a key without a TTL, and for an absent key. */
+  readonly expiresAtMs?: number | undefined;
 }
 
 export function readCompare(reader: pb.Reader): Compare {
-  let $expiresAtMs: number | undefined;
   let $key: Compare["key"] = "";
   let $relation: Compare["relation"] = "equal";
   let $version: Compare["version"];
@@ -1811,6 +1809,7 @@ export function readCompare(reader: pb.Reader): Compare {
   let $end: Compare["end"];
   let $count: Compare["count"];
   let $queried: Compare["queried"];
+  let $expiresAtMs: Compare["expiresAtMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1918,7 +1917,7 @@ export function readCompare(reader: pb.Reader): Compare {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 9, 10, 8]);
     }
   }
-  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), end: $end, count: $count, queried: $queried };
+  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease, end: $end, count: $count, queried: $queried, expiresAtMs: $expiresAtMs };
 }
 
 export function writeCompare(writer: pb.Writer, message: Compare): void {
@@ -1941,11 +1940,7 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
     writer.bytes(6, message.value);
   }
   if (message.lease !== undefined) {
-    if (deadline.isDeadline(message.lease)) {
-      writer.int64(11, deadline.deadlineOf(message.lease));
-    } else {
-      writer.bigint(7, message.lease);
-    }
+    writer.bigint(7, message.lease);
   }
   if (message.end !== undefined) {
     writer.upperBound(8, message.end);
@@ -1957,6 +1952,9 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
     const opened = writer.open(10, message.queried.cursor.length + 2 + message.queried.last.length + 2);
     writeQueriedRange(writer, message.queried);
     writer.close(opened);
+  }
+  if (message.expiresAtMs !== undefined) {
+    writer.int64(11, message.expiresAtMs);
   }
 }
 

@@ -123,9 +123,17 @@ export class Schema {
    * The field `expires_at_ms` of a message that also has a field `lease`; null for other messages.
    * Such a field gets no property, because the property `lease` holds both fields
    * (`proto/formats/deadline.ts`).
+   *
+   * Two fields of the same oneof stay apart. They are the targets of a comparison, and one id
+   * couldn't tell which of them is compared with 0.
    */
-  expiryOf({ fields }: protobuf.Type): protobuf.Field | null {
-    return "lease" in fields ? fields.expiresAtMs ?? null : null;
+  expiryOf(
+    { fields: { lease, expiresAtMs } }: protobuf.Type,
+  ): protobuf.Field | null {
+    if (lease === undefined || expiresAtMs === undefined) return null;
+    const isChoice = lease.partOf !== null &&
+      lease.partOf === expiresAtMs.partOf;
+    return isChoice ? null : expiresAtMs;
   }
 
   /** The oneof of a message that has nothing else, or that is `flat`; null for other messages. */

@@ -545,11 +545,14 @@ const LEASES: Steps = {
       assertEquals(await holds({ expiresAtMs }), true);
       assertEquals(await holds({ expiresAtMs: expiresAtMs + 1 }), false);
       assertEquals(await holds({ expiresAtMs: 0 }), false);
+      assertEquals(await holds({ relation: "GREATER", expiresAtMs: 0 }), true);
+      assertEquals(await holds({ relation: "LESS", expiresAtMs: 0 }), false);
       await keep({ expiresAtMs: expiresAtMs + 1 });
       assertEquals(await expiry(), ["0", `${expiresAtMs + 1}`]);
       await keep({ expiresAtMs: 0 });
       assertEquals(await expiry(), ["0", "0"]);
       assertEquals(await holds({ expiresAtMs: 0 }), true);
+      assertEquals(await holds({ relation: "GREATER", expiresAtMs }), false);
 
       for (
         const fields of [
