@@ -16,7 +16,10 @@ import {
   type ReadGateOptions,
   type WaitingReader,
 } from "../cluster/group/read_gate.ts";
+import { layoutOf, rangeOfShard } from "../proto/formats/shard_layout.ts";
+import type { Database } from "../proto/generated/entry.ts";
 import { TRUSTED } from "../store/caller.ts";
+import type { CatalogueReader } from "../store/catalogue.ts";
 import type { Footprint } from "../store/footprint.ts";
 
 /** Clients wait a second for the status of a node. */
@@ -29,14 +32,45 @@ export type ReadableReplica = GatedReplica & ParallelReader & {
 
 export function gateOf(
   group: ReadableReplica,
-  options: Pick<ReadGateOptions, "database" | "admission" | "countRead">,
+  options: Pick<ReadGateOptions, "database" | "admission" | "countRead"> & {
+    /** May be absent for a database without shards. */
+    readonly catalogue?: () => CatalogueReader;
+  },
 ): ReadGate {
+  const { database, catalogue } = options;
   return new ReadGate(group, {
     ...options,
+    isBehindSplit: splitCheckOf(group, () => catalogue?.().database(database)),
     unverified: group.budgets.unverified,
     hasLeader: () => group.core.leader !== null,
     confirmingStatements: () => confirmingStatements(group),
   });
+}
+
+/**
+ * Makes the gate's `isBehindSplit`. Every serializable read calls it, so it works out the shard's
+ * range only when the catalogue has replaced the record of the database.
+ */
+function splitCheckOf(
+  group: ReadableReplica,
+  findDatabase: () => Database | null | undefined,
+): () => boolean {
+  let seen: Database | null | undefined;
+  let listedEnd = Infinity;
+  return () => {
+    const { shard } = group.store.ownership;
+    if (shard === null) return false;
+    const database = findDatabase();
+    if (database !== seen) {
+      seen = database;
+      const { groups = [], cuts = [] } = database ?? {};
+      const number = groups.indexOf(group.id);
+      listedEnd = number < 0
+        ? Infinity
+        : rangeOfShard(layoutOf(groups.length, cuts), number).end;
+    }
+    return listedEnd < shard.range.end;
+  };
 }
 
 /** {@linkcode ReadGate.wait} as a promise. */

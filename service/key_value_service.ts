@@ -187,7 +187,11 @@ export class KeyValueService {
     const { admission } = this;
     const { readQueue: queue, sample, audit } = options;
     const countRead = () => this.quota.checkRead();
-    const gate = this.gate = gateOf(group, { database, admission, countRead });
+    const gate = this.gate = gateOf(group, {
+      ...options,
+      admission,
+      countRead,
+    });
     this.catchUp = sharedCatchUp(gate);
     this.readQueue = queue;
     this.reads = new ReadService(gate, { queue, sample });

@@ -293,19 +293,14 @@ export class ReadService {
     const { hiddenUntilMs } = views.keys;
     let rest = range;
     let left = options.limit || Infinity;
-    const read = () => {
-      views.check({ type: "read", range: rest });
-      const limit = Math.min(left, LIMITS.listPageEntries);
-      const bytesMax = LIMITS.listPageBytes;
-      return views.keys.page(rest, { limit, keysOnly, reverse, bytesMax });
-    };
+    const bytesMax = LIMITS.listPageBytes;
+    const check = () => views.check({ type: "read", range: rest });
     while (true) {
-      const page = await this.#queue.run(read, {
-        kind: rest === range ? "range" : "nextPage",
-        reader: options.reader,
-        timeoutMs: Infinity,
-        bytesOf: ({ entries }) => sumBytes(entries),
-      });
+      const limit = Math.min(left, LIMITS.listPageEntries);
+      const page = await this.#readPage(
+        views.keys.page(rest, { limit, keysOnly, reverse, bytesMax }),
+        { reader: options.reader, isFirst: rest === range, check },
+      );
       left -= page.entries.length;
       if (!page.more || left === 0) {
         end?.();
@@ -313,6 +308,26 @@ export class ReadService {
       }
       yield { ...page, more: false, hiddenUntilMs };
       rest = rangeAfter(rest, { entries: page.entries, reverse });
+    }
+  }
+
+  /** Runs the steps of one page of a list in the queue, and calls `check` before each step. */
+  async #readPage(
+    steps: Steps<ListPage>,
+    { reader, isFirst, check }: Pick<CallOptions, "reader"> & {
+      isFirst: boolean;
+      check: () => void;
+    },
+  ): Promise<ListPage> {
+    const advance = () => (check(), steps.next());
+    for (let isFirstStep = isFirst;; isFirstStep = false) {
+      const step = await this.#queue.run(advance, {
+        kind: isFirstStep ? "range" : "nextPage",
+        reader,
+        timeoutMs: Infinity,
+        bytesOf: ({ value: page }) => page ? sumBytes(page.entries) : 0,
+      });
+      if (step.done) return step.value;
     }
   }
 

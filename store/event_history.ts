@@ -9,6 +9,7 @@ import { NO_BYTES } from "../base/protobuf.ts";
 import type { KeyIndex } from "./index/key_index.ts";
 import type { KeyHistory } from "./key_history.ts";
 import { compactedError, type Mvcc, type WatchEvent } from "./mvcc.ts";
+import type { KeyFilter } from "./ownership.ts";
 import { isOneKey, isWithin, type KeyRange } from "./range.ts";
 import { mayHaveDelete } from "./removed_deletes.ts";
 import { entryBytes } from "./result.ts";
@@ -47,7 +48,11 @@ export interface HistoryOptions {
   readonly skip?: number;
   /** End the page before the changes of later revisions. Default: false. */
   readonly isOneRevision?: boolean;
+  /** The last revision to read, at least `fromRevision`. Default: the newest. */
+  readonly lastRevision?: number;
   readonly range: KeyRange;
+  /** Only the changes of the keys that pass count as matching, also for `skip`. */
+  readonly filter?: KeyFilter | null;
   readonly withPrevious: boolean;
   readonly noPuts: boolean;
   readonly noDeletes: boolean;
@@ -141,9 +146,11 @@ export class EventHistory {
    */
   page(options: HistoryOptions): HistoryPage {
     const { fromRevision, eventsMax, bytesMax, rowsMax } = options;
+    const { filter, lastRevision = Infinity } = options;
+    const isCutOff = lastRevision < this.#mvcc.revision;
     const atEnd = {
-      throughRevision: this.#mvcc.revision,
-      nextPosition: this.#mvcc.nextPosition,
+      throughRevision: isCutOff ? lastRevision : this.#mvcc.revision,
+      nextPosition: isCutOff ? 0 : this.#mvcc.nextPosition,
       skip: 0,
     };
     if (fromRevision > this.#mvcc.revision) {
@@ -192,6 +199,7 @@ export class EventHistory {
       if (!isWithin(options.range, row.key)) continue;
       rowsInRange++;
       if (row.type === "put" ? options.noPuts : options.noDeletes) continue;
+      if (filter && !filter(row.key)) continue;
       if (skip > 0 && revision === fromRevision) {
         skip--;
         continue;

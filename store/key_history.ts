@@ -8,6 +8,7 @@
 import { deadlineOf } from "../proto/formats/deadline.ts";
 import type { KeyIndex } from "./index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
+import type { KeyFilter } from "./ownership.ts";
 import { type Key, type KeyRange, rangeOf, type StoredEntry } from "./range.ts";
 import type { Renewals } from "./renewals.ts";
 import type { Rows } from "./rows.ts";
@@ -27,6 +28,14 @@ export interface KeyHistoryNeeds {
   readonly rows: Pick<Rows, "scanVersions">;
   readonly renewals: Pick<Renewals, "deadlineMsOf">;
   readonly mvcc: Pick<Mvcc, "pointOf">;
+}
+
+/** The bounds of one search for changed keys. */
+interface Search {
+  /** How many keys the search examines at most. */
+  readonly keysMax: number;
+  /** A key that doesn't pass is examined, but counts as unchanged. */
+  readonly filter?: KeyFilter | null;
 }
 
 export class KeyHistory {
@@ -59,7 +68,7 @@ export class KeyHistory {
    */
   visitChanged(
     range: KeyRange,
-    { after, keysMax }: { after: number; keysMax: number },
+    { after, keysMax, filter }: Search & { after: number },
     visit: (revisionAt: (revision: number) => number, id: number) => void,
   ): KeyRange | null {
     const { order, records } = this.#index;
@@ -68,7 +77,9 @@ export class KeyHistory {
     order.visit(range, (id) => {
       if (visited++ === keysMax) {
         rest = { ...range, start: records.keys.key(id) };
-      } else visit((revision) => records.revisionAt(id, revision), id);
+      } else if (!filter || filter(records.keys.key(id))) {
+        visit((revision) => records.revisionAt(id, revision), id);
+      }
       return rest === null;
     }, { changedFrom: after + 1 });
     return rest;
@@ -81,7 +92,7 @@ export class KeyHistory {
    */
   lastChange(
     range: KeyRange,
-    options: Record<"after" | "through" | "keysMax", number>,
+    options: Search & { after: number; through: number },
   ): { revision: number; rest: KeyRange | null } {
     let revision = options.after;
     const rest = this.visitChanged(range, options, (revisionAt) => {
@@ -96,13 +107,13 @@ export class KeyHistory {
    */
   changedKeys(
     range: KeyRange,
-    { revisions, keysMax }: { revisions: [number, number]; keysMax: number },
+    { revisions, ...search }: Search & { revisions: [number, number] },
   ): { keys: Key[]; rest: KeyRange | null } {
     const index = this.#index;
     const [a, b] = revisions;
     const after = this.#mvcc.pointOf(Math.min(a, b)).revision;
     const keys: Key[] = [];
-    const rest = this.visitChanged(range, { after, keysMax }, (_, id) => {
+    const rest = this.visitChanged(range, { ...search, after }, (_, id) => {
       if (index.positionAt(id, a) === index.positionAt(id, b)) return;
       keys.push(index.records.keys.key(id));
     });

@@ -15,6 +15,7 @@ import type { Steps } from "../base/scheduler.ts";
 import { isDeadline, leaseOfDeadline } from "../proto/formats/deadline.ts";
 import type { DeadlineHeap } from "./index/deadline_heap.ts";
 import type { KeyIndex, KeyRecord } from "./index/key_index.ts";
+import type { KeyFilter } from "./ownership.ts";
 import type { Pace } from "./pace.ts";
 import {
   endOf,
@@ -53,6 +54,9 @@ export interface WatchEvent extends StoredEntry {
   readonly previous: StoredEntry | null;
 }
 
+/** A page ends after its filter has left out this many keys, so that reading it stays short. */
+const FILTERED_KEYS_MAX = 4000;
+
 export interface ListOptions {
   /** The revision at which to read; 0 for the current revision. */
   readonly revision: number;
@@ -68,6 +72,11 @@ export interface ListOptions {
    * page, as long as the rows haven't been removed.
    */
   readonly isPinned?: boolean;
+  /**
+   * Only the keys that pass are listed. The page may then end early, with `more` set although no
+   * further key passes.
+   */
+  readonly filter?: KeyFilter | null;
 }
 
 /** One page of a range. The next page begins after its last key and must use its revision. */
@@ -88,6 +97,8 @@ export interface ScanOptions {
   readonly keysMax: number;
   readonly reverse?: boolean;
   readonly countOnly?: boolean;
+  /** A key that doesn't pass counts as visited, but not as found. */
+  readonly filter?: KeyFilter | null;
 }
 
 /**
@@ -420,7 +431,7 @@ export class Mvcc {
 
   /** Reads one page of a range. */
   list(range: KeyRange, options: ListOptions): ListPage {
-    const { limit, keysOnly, reverse, bytesMax } = options;
+    const { limit, keysOnly, reverse, bytesMax, filter } = options;
     const revision = options.isPinned
       ? options.revision
       : this.#readable(options.revision);
@@ -433,9 +444,14 @@ export class Mvcc {
     const unread: { at: number; position: number }[] = [];
     let bytes = 0;
     let more = false;
+    let filtered = 0;
     const visit = (id: number): boolean => {
       const position = this.#index.positionAt(id, revision);
       if (position === 0) return true;
+      if (filter && !filter(this.#index.records.keys.key(id))) {
+        more = ++filtered > FILTERED_KEYS_MAX;
+        return !more;
+      }
       more = limit > 0 && entries.length >= limit || bytes >= bytesMax;
       if (more) return false;
       // The size of the page must be known now, but the index has no sizes for older versions. So
@@ -477,7 +493,7 @@ export class Mvcc {
    * removed.
    */
   scan(range: KeyRange, options: ScanOptions): ScanPart {
-    const { at, keysMax, reverse = false, countOnly = false } = options;
+    const { at, keysMax, reverse = false, countOnly = false, filter } = options;
     this.#checkKept(at);
     const metas: EntryMeta[] = [];
     let count = 0;
@@ -494,6 +510,7 @@ export class Mvcc {
       visited++;
       const position = this.#index.positionIn(id, at);
       if (position === 0) return true;
+      if (filter && !filter(this.#index.records.keys.key(id))) return true;
       count++;
       if (!countOnly) metas.push(this.#metaOf(id, position));
       return true;

@@ -24,13 +24,16 @@
  * buffered here: when a slow consumer has room again, it gets the changes that it missed from
  * history.
  *
+ * When its shard splits, a watcher becomes late for good. It gets the changes up to the split, and
+ * is then canceled with WRONG_SHARD, so that its client continues in both new shards.
+ *
  * @see docs/decisions.md#watches-have-no-size-at-which-they-change-their-algorithm
  * @see docs/decisions.md#a-watch-gets-a-large-revision-in-parts
  * @module
  */
 import type { Budget } from "../base/budget.ts";
 import type { Settings } from "../base/config.ts";
-import type { Caller } from "./caller.ts";
+import { type Caller, knownShardsOf } from "./caller.ts";
 import {
   eventBytes,
   type EventHistory,
@@ -43,6 +46,7 @@ import { assert, DkvError } from "../base/errors.ts";
 import type { Footprint } from "./footprint.ts";
 import type { StoreLimits } from "./limits.ts";
 import type { WatchEvent } from "./mvcc.ts";
+import type { Ownership, WatchScope } from "./ownership.ts";
 import type { ErrorResult } from "./result.ts";
 import type { StoreState } from "./rows.ts";
 
@@ -91,7 +95,7 @@ export interface WatchOptions {
   /**
    * Called when the watch ends with an error: REVISION_COMPACTED if the history that it needs is
    * gone, NO_LEADER if the node has had no leader for too long, SHUTTING_DOWN if the node stops,
-   * PERMISSION_DENIED and others if the caller has lost its permission.
+   * PERMISSION_DENIED and others if the caller has lost its permission, WRONG_SHARD after a split.
    * `compactRevision` is the oldest revision from which a new watch can start.
    */
   cancel(error: DkvError, compactRevision: number): void;
@@ -122,6 +126,7 @@ export interface WatchedStore {
   readonly isRestoring: boolean;
   readonly state: Pick<StoreState, "removedDeletes" | "position">;
   readonly eventHistory: Pick<EventHistory, "hasChangesFrom" | "page">;
+  readonly ownership: Pick<Ownership, "shard" | "filterFor" | "watchScope">;
   previousOf(event: WatchEvent): StoredEntry | null;
   refusalOf(
     footprint: Footprint,
@@ -175,8 +180,17 @@ const PROGRESS_PARTS = 10;
 /** At most this many watchers are told their progress in one tick, so that the tick stays short. */
 const REPORTS_PER_TICK_MAX = 500;
 
+/** The scope of a watcher that sees all keys, and that no split ends. */
+const EVERYTHING: WatchScope = { filter: null, lastRevision: Infinity };
+
 interface Watcher {
   readonly options: WatchOptions;
+  /**
+   * How many shards the client knows, or else how many this shard knew when the watch began. Null
+   * for the node's own watchers, and in a database without shards.
+   */
+  readonly knownShards: number | null;
+  scope: WatchScope;
   /**
    * All changes before this revision have been delivered. For a live watcher,
    * changes up to the last published revision have been delivered as well.
@@ -239,6 +253,8 @@ export class Watchers {
   #reportedDeletes: StoreState["removedDeletes"];
   /** The revision with which `checkpoint` was last called on all live watchers. */
   #checkpointed = 0;
+  /** The store's `shardsMin` when the watchers got their scopes. Each split raises it. */
+  #shardsMin: number | undefined;
 
   constructor(store: WatchedStore, limits: WatchLimits, budget: Budget) {
     this.#budget = budget;
@@ -247,6 +263,7 @@ export class Watchers {
     this.#published = store.revision;
     this.#reported = { revision: store.revision, ticks: 0 };
     this.#reportedDeletes = store.state.removedDeletes;
+    this.#shardsMin = store.ownership.shard?.shardsMin;
   }
 
   get size(): number {
@@ -260,11 +277,11 @@ export class Watchers {
 
   /**
    * Registers a watcher. Nothing is delivered before this method returns, and no past changes
-   * before the next `deliverHistory`. Throws `DkvError` REVISION_INVALID, OVERLOADED or
-   * SHUTTING_DOWN.
+   * before the next `deliverHistory`. Throws `DkvError` REVISION_INVALID, OVERLOADED,
+   * WRONG_SHARD or SHUTTING_DOWN.
    */
   add(options: WatchOptions): Watch {
-    const { fromRevision } = options;
+    const { fromRevision, range, caller } = options;
     if (!Number.isSafeInteger(fromRevision) || fromRevision < 0) {
       throw new DkvError(
         "REVISION_INVALID",
@@ -272,12 +289,21 @@ export class Watchers {
       );
     }
     if (this.#isClosed) throw shuttingDown();
+    const { ownership } = this.#store;
+    ownership.filterFor({ type: "read", range }, caller, fromRevision);
+    const knownShards = ownership.shard === null || caller.type === "trusted"
+      ? null
+      : knownShardsOf(caller) ?? ownership.shard.shardsMin;
     this.#budget.check(weightOf(options), "watches");
     const nextRevision = fromRevision === 0
       ? this.#store.revision + 1
       : fromRevision;
     const watcher: Watcher = {
       options,
+      knownShards,
+      scope: knownShards === null
+        ? EVERYTHING
+        : ownership.watchScope(knownShards),
       nextRevision,
       nextPosition: 0,
       state: "ended",
@@ -301,6 +327,7 @@ export class Watchers {
    * are discarded, and the watchers read them from the history later.
    */
   publish(changes: readonly WatchEvent[], heldMax = Infinity): void {
+    this.#followSplits();
     const { revision } = this.#store;
     if (this.#unkept !== null && this.#unkept.revision <= revision) {
       this.#sendToHistory(this.#unkept);
@@ -333,6 +360,21 @@ export class Watchers {
     for (const { state, options } of this.#all()) {
       if (state !== "live" || !options.hasRoom()) continue;
       options.checkpoint?.(this.#published);
+    }
+  }
+
+  /**
+   * After a split, tells each watcher its last revision. Live watchers read the rest from the
+   * history, because only that path can end at a revision.
+   */
+  #followSplits(): void {
+    const { ownership } = this.#store;
+    if (ownership.shard?.shardsMin === this.#shardsMin) return;
+    this.#shardsMin = ownership.shard?.shardsMin;
+    for (const watcher of this.#all()) {
+      if (watcher.knownShards === null) continue;
+      watcher.scope = ownership.watchScope(watcher.knownShards);
+      this.#makeLate(watcher, this.#published + 1);
     }
   }
 
@@ -451,6 +493,7 @@ export class Watchers {
     let moved = false;
     for (const watcher of this.#late) {
       if (turns-- === 0) break;
+      if (this.#endAtSplit(watcher)) continue;
       const { compactRevision, eventHistory } = this.#store;
       if (
         !eventHistory.hasChangesFrom(
@@ -473,11 +516,25 @@ export class Watchers {
     return moved && this.#late.size > 0;
   }
 
+  /**
+   * Ends the watch, and returns true, if it has all changes before a split that it doesn't know.
+   */
+  #endAtSplit(watcher: Watcher): boolean {
+    const { lastRevision } = watcher.scope;
+    if (watcher.nextRevision <= lastRevision) return false;
+    watcher.options.progressed?.(lastRevision);
+    const text = `This shard was split after revision ${lastRevision}`;
+    this.#cancel(watcher, new DkvError("WRONG_SHARD", text));
+    return true;
+  }
+
   /** Delivers a page of history, unless the consumer has no room for it. */
   #deliverPage(watcher: Watcher): { isTaken: boolean; rows: number } {
     const { options } = watcher;
     const page = this.#store.eventHistory.page({
       range: options.range,
+      filter: watcher.scope.filter,
+      lastRevision: watcher.scope.lastRevision,
       withPrevious: options.withPrevious,
       noPuts: options.noPuts,
       noDeletes: options.noDeletes,
@@ -545,6 +602,7 @@ export class Watchers {
     this.#unkept = null;
     this.#published = store.revision;
     for (const watcher of all) this.#enlist(watcher);
+    this.#followSplits();
     this.checkPermissions();
   }
 
@@ -630,11 +688,12 @@ export class Watchers {
   }
 
   /**
-   * Adds a watcher to the late watchers if it needs past changes, and otherwise to the live
-   * watchers.
+   * Adds a watcher to the late watchers if it needs past changes or must end at a split, and
+   * otherwise to the live watchers.
    */
   #enlist(watcher: Watcher): void {
-    if (watcher.nextRevision <= this.#store.revision) {
+    const mustEnd = watcher.scope.lastRevision !== Infinity;
+    if (mustEnd || watcher.nextRevision <= this.#store.revision) {
       watcher.state = "late";
       this.#late.add(watcher);
       return;
@@ -673,15 +732,16 @@ function fits(events: readonly WatchEvent[]): boolean {
 }
 
 /**
- * True if a watcher wants an event, going by its revision and its type. The caller has checked that
- * the key is in the watcher's range.
+ * True if a watcher wants an event, going by its revision, its type and its shard. The caller has
+ * checked that the key is in the watcher's range.
  */
 function matches(
-  { options, nextRevision }: Watcher,
+  { options, nextRevision, scope: { filter } }: Watcher,
   event: WatchEvent,
 ): boolean {
   return event.modRevision >= nextRevision &&
-    !(event.type === "put" ? options.noPuts : options.noDeletes);
+    !(event.type === "put" ? options.noPuts : options.noDeletes) &&
+    (filter === null || filter(event.key));
 }
 
 /**

@@ -4,8 +4,9 @@
  *
  * 1. `wait` waits until the replica is current, and has deleted the expired keys. If the caller
  *    seems to lack permission, the node first refreshes its users, since the permission may be new.
- * 2. `get` and `open` check the permission and the quota, and hide expired keys. `get` returns one
- *    entry. `open` returns views (`views.ts`), which keep their rows until they are closed.
+ * 2. `get` and `open` check the permission, the shard and the quota, and hide expired keys and the
+ *    keys of other shards. `get` returns one entry. `open` returns views (`views.ts`), which keep
+ *    their rows until they are closed.
  *
  * No read sees a key after its TTL. A linearizable read waits until the log has deleted the key, so
  * the key can't come back for a later read. A serializable read must work without a majority, so
@@ -24,6 +25,7 @@ import {
   type Footprint,
   rangeOfAccess,
 } from "../../store/footprint.ts";
+import type { KeyFilter } from "../../store/ownership.ts";
 import {
   isOneKey,
   type Key,
@@ -69,6 +71,8 @@ export interface ReadGateOptions {
   /** Counts one read against the quota of the database. @throws {DkvError} QUOTA_EXCEEDED */
   readonly countRead: () => void;
   readonly hasLeader: () => boolean;
+  /** True if the catalogue lists a split of this shard that the replica hasn't applied yet. */
+  readonly isBehindSplit: () => boolean;
   /** See `confirmingStatements` in `parallel_read.ts`. */
   readonly confirmingStatements: () => string[];
 }
@@ -167,7 +171,7 @@ export class ReadGate {
       const { timeoutMs, target, request: { serializable } } = batched;
       const access = readAccess(target);
       const mayBeUnfit = serializable &&
-        (!this.#replica.isFilled ||
+        (!this.#replica.isFilled || this.#options.isBehindSplit() ||
           typeof target !== "string" && this.#replica.hasExpired());
       if (mayBeUnfit || !this.#admission.isAllowed(access, caller)) {
         const reader = { caller, timeoutMs, serializable };
@@ -228,15 +232,17 @@ export class ReadGate {
   }
 
   /**
-   * A serializable read waits in only two cases. A new replica would report that the database is
-   * empty. And if more keys have expired than the gate can hide, a leader can delete them.
+   * A serializable read waits in only three cases. A new replica would report that the database is
+   * empty. A replica that has missed a split would show keys that the new shard shows, too. And if
+   * more keys have expired than the gate can hide, a leader can delete them.
    */
   #waitIfUnfit(
     access: Footprint,
     reader: WaitingReader,
     done: ReadCallback,
   ): void {
-    if (!this.#replica.isFilled && usesData(access)) {
+    const lacksData = !this.#replica.isFilled || this.#options.isBehindSplit();
+    if (lacksData && usesData(access)) {
       const explain: ReadCallback = (error) =>
         done(error?.code === "NO_LEADER" ? this.#notFilled(error) : error);
       return this.#catchUp(undefined, reader, explain);
@@ -289,13 +295,22 @@ export class ReadGate {
    * The views for a read that has waited. Close them when the read has ended.
    *
    * @throws {DkvError} PERMISSION_DENIED and the other errors of the admission; QUOTA_EXCEEDED;
-   *   REVISION_COMPACTED, REVISION_FUTURE; NO_LEADER if too many keys have expired
+   *   REVISION_COMPACTED, REVISION_FUTURE; WRONG_SHARD; NO_LEADER if too many keys have expired
    */
   open(access: Footprint, reader: Reader): Views {
+    const { caller, revision = 0 } = reader;
     const expired = this.#enter(access, reader);
-    const { caller, revision } = reader;
-    const permissions = this.#admission;
-    return new Views(this.#replica, { permissions, caller, revision, expired });
+    const filterAt = (at: number) => this.#filterFor(access, caller, at);
+    const filter = this.#replica.store.ownership.shard &&
+      filterAt(revision || oldestRevisionIn(access));
+    return new Views(this.#replica, {
+      permissions: this.#admission,
+      caller,
+      revision,
+      expired,
+      filter,
+      filterAt,
+    });
   }
 
   /**
@@ -311,10 +326,15 @@ export class ReadGate {
 
   /**
    * Views for a request that is admitted and counted by other means: a write, for the entries in
-   * its result, or a stream, for its later responses. They hide no keys.
+   * its result, or a stream, for its later responses. They hide no keys. With `access`, the views
+   * of queues and leases throw WRONG_SHARD once the shard can't serve that read.
    */
-  openForAdmitted(caller: Caller): Views {
-    return new Views(this.#replica, { permissions: this.#admission, caller });
+  openForAdmitted(caller: Caller, access?: Footprint): Views {
+    return new Views(this.#replica, {
+      permissions: this.#admission,
+      caller,
+      filterAt: (at) => access ? this.#filterFor(access, caller, at) : null,
+    });
   }
 
   /**
@@ -325,9 +345,10 @@ export class ReadGate {
     return this.#replica.store.isPaused ? null : new BackupView(this.#replica);
   }
 
-  /** Checks the permission and the quota of a read, and returns the keys that it must not see. */
+  /** Checks the permission, the shard and the quota, and returns the expired keys to hide. */
   #enter(access: Footprint, reader: Reader): Expired | null {
     this.#admission.check(access, reader.caller);
+    this.#filterFor(access, reader.caller, reader.revision ?? 0);
     // The node's own reads are exempt: it must be able to clean up after a client that has used up
     // the quota.
     if (reader.caller.type !== "trusted") this.#options.countRead();
@@ -336,6 +357,15 @@ export class ReadGate {
     const text =
       `More than ${LIMITS.expiredKeysSkippedMax} expired keys wait for a leader to delete them`;
     throw new DkvError("NO_LEADER", text);
+  }
+
+  /** See `Ownership.filterFor`. @throws {DkvError} WRONG_SHARD */
+  #filterFor(
+    access: Footprint,
+    caller: Caller,
+    revision: number,
+  ): KeyFilter | null {
+    return this.#replica.store.ownership.filterFor(access, caller, revision);
   }
 
   /** The expired keys that a read could meet in the store; null if there are none. */
@@ -366,6 +396,21 @@ function targetsOf(footprint: Footprint): Targets {
     .flatMap((access) => rangeOfAccess(access) ?? []);
   if (ranges.length === 0 && usesData(footprint)) return undefined;
   return ranges.map(targetOf);
+}
+
+/**
+ * The oldest revision that an operation of a transaction names; 0 if none does. That revision may
+ * have keys of other shards, even if the newest revision has none left.
+ */
+function oldestRevisionIn(footprint: Footprint): number {
+  if (footprint.type === "read") return 0;
+  let oldest = 0;
+  for (const access of accessesOf(footprint)) {
+    if (access.type !== "return" || !("revision" in access.selection)) continue;
+    const { revision } = access.selection;
+    if (revision > 0) oldest = Math.min(oldest || revision, revision);
+  }
+  return oldest;
 }
 
 /** The store can look up whether a single key has expired, but must search for a range. */

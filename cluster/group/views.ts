@@ -9,7 +9,9 @@ import { DkvError } from "../../base/errors.ts";
 import type { Store, StoreState } from "../../store.ts";
 import type { Caller } from "../../store/caller.ts";
 import type { Footprint } from "../../store/footprint.ts";
+import type { KeyFilter } from "../../store/ownership.ts";
 import type { QueueReader } from "../../store/queues/reader.ts";
+import type { Key } from "../../store/range.ts";
 import { HistoryView } from "../../store/reads/history.ts";
 import { LeaseView } from "../../store/reads/lease_view.ts";
 import { View, type ViewOptions } from "../../store/reads/view.ts";
@@ -50,12 +52,22 @@ export interface TimelineView {
 export interface ViewsOptions extends ViewOptions {
   readonly permissions: Permissions;
   readonly caller: Caller;
+  /**
+   * Checks that the shard can serve the read now, at a revision, 0 for the newest. Returns the
+   * filter for the keys that the read may see there, or null if it may see all.
+   *
+   * @throws {DkvError} WRONG_SHARD
+   */
+  readonly filterAt: (revision: number) => KeyFilter | null;
 }
 
 /**
  * Until {@linkcode close}, the replica keeps the rows of all revisions that are readable now, even
  * if they are compacted meanwhile. The methods of all views throw `DkvError` SHUTTING_DOWN once the
  * replica is closed, and NO_LEADER once it is known to have wrong data.
+ *
+ * Only `keys` stays at one revision. The other views read the newest state, so they throw
+ * WRONG_SHARD if the shard has split since the views were opened.
  */
 export class Views implements Disposable {
   readonly keys: View;
@@ -72,17 +84,25 @@ export class Views implements Disposable {
   }
 
   get history(): HistoryView {
-    return new HistoryView(this.#store);
+    return new HistoryView(this.#store, (revision) => {
+      this.#options.filterAt(0);
+      return this.#options.filterAt(revision);
+    });
   }
 
   get leases(): LeaseView {
     const options = { clocks: this.#replica, permissions: this };
-    return new LeaseView(this.#store, options);
+    return new LeaseView(this.#newestStore, options);
   }
 
   /** Valid only during the current step of the read. */
   get queues(): QueueReader {
-    return this.#store().queues;
+    return this.#newestStore().queues;
+  }
+
+  /** False for a queue that this shard still holds after a split, but that another shard owns. */
+  ownsQueue(queue: Key): boolean {
+    return this.#options.filterAt(0)?.(queue) ?? true;
   }
 
   get timeline(): TimelineView {
@@ -106,6 +126,13 @@ export class Views implements Disposable {
   [Symbol.dispose](): void {
     this.close();
   }
+
+  /** The store, for a view of its newest state. */
+  readonly #newestStore = (): Store => {
+    const store = this.#store();
+    this.#options.filterAt(0);
+    return store;
+  };
 
   /** A function, because a snapshot may replace the store between two steps of a read. */
   readonly #store = (): Store => {

@@ -200,7 +200,8 @@ class QueueChanges implements Disposable {
 
   /**
    * Watches one of the queue's keys, given without the queue's base. Each stream needs a watch: the
-   * watch ends the stream if the user loses the permission, or if the replica stops or is cut off.
+   * watch ends the stream if the user loses the permission, if the replica stops or is cut off, or
+   * if the shard splits.
    */
   watch(key: Key, onChange: () => void): void {
     const { service, queue, call } = this.#target;
@@ -208,8 +209,14 @@ class QueueChanges implements Disposable {
       caller: call.caller,
       range: rangeOf(baseOf(queue) + key),
       fromRevision: 0,
-      deliver() {
-        onChange();
+      deliver: () => {
+        try {
+          onChange();
+        } catch (error) {
+          // After a split, the watch still gets the changes before it, but the views refuse reads.
+          if (!hasCode(error, "WRONG_SHARD")) throw error;
+          this.end(error);
+        }
         return true;
       },
       cancel: (error) =>
@@ -264,10 +271,13 @@ class QueueChanges implements Disposable {
     });
   }
 
-  /** Opens views of the store without checking permissions: they were checked at the beginning. */
+  /**
+   * Opens views of the store without checking permissions: they were checked at the beginning. The
+   * views throw WRONG_SHARD after a split, so a stream never sends a message of another shard.
+   */
   openViews(): Views {
-    const { service, call } = this.#target;
-    return service.gate.openForAdmitted(call.caller);
+    const { service, queue, call } = this.#target;
+    return service.gate.openForAdmitted(call.caller, readQueue(queue));
   }
 
   [Symbol.dispose](): void {

@@ -48,7 +48,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
           // Each step searches anew, because a snapshot may have replaced the store meanwhile.
           const [queue] = views.queues.names({ prefix, start });
           if (queue === undefined) break;
-          if (views.isAllowed(readQueue(queue))) {
+          if (views.ownsQueue(queue) && views.isAllowed(readQueue(queue))) {
             bytes += queue.length + STATUS_BYTES;
             const isFull = queues.length === QUEUES_PER_PAGE_MAX ||
               bytes > LIMITS.queuePageBytesMax;

@@ -15,6 +15,7 @@ import {
 import type { Steps } from "../../base/scheduler.ts";
 import type { Store } from "../../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
+import type { KeyFilter } from "../ownership.ts";
 import type { Key, KeyRange, StoredEntry } from "../range.ts";
 import { KEYS_PER_STEP, PAGE_BYTES } from "./range_read.ts";
 import { entryBytes } from "../result.ts";
@@ -68,14 +69,27 @@ export type HistorySource = Pick<
 >;
 
 /**
+ * Returns the filter for the keys that the shard owns now, for a read that looks at the revisions
+ * from `revision` on. Null if these revisions have no keys of other shards.
+ *
+ * @throws {DkvError} WRONG_SHARD
+ */
+export type FilterSince = (revision: number) => KeyFilter | null;
+
+/**
  * The past revisions of a store. The revision 0 means the newest one when a method begins. All
  * methods throw `DkvError` REVISION_COMPACTED and REVISION_FUTURE for a revision that they get.
+ *
+ * A shard shows the same keys at every revision, also before a split. Otherwise, the keys that it
+ * has given away would seem deleted, and a revert would try to bring them back.
  */
 export class HistoryView {
   readonly #store: () => HistorySource;
+  readonly #filterSince: FilterSince;
 
   /** `store` returns the current store: a snapshot may replace the store between two steps. */
-  constructor(store: () => HistorySource) {
+  constructor(store: () => HistorySource, filterSince: FilterSince) {
+    this.#filterSince = filterSince;
     this.#store = store;
   }
 
@@ -84,6 +98,7 @@ export class HistoryView {
     { key, revision }: { key: Key; revision: number },
   ): Generator<Version> {
     let at = this.#store().ranges.pointOf(revision).revision;
+    if (this.#filterSince(at)?.(key) === false) return;
     while (at >= Math.max(1, this.#store().compactRevision)) {
       const revision = this.#store().keyHistory.revisionAt(key, at);
       const entry = this.#store().get(key, at);
@@ -110,6 +125,7 @@ export class HistoryView {
   ): Steps<number> {
     const through = this.#store().ranges.pointOf(revision).revision;
     const oldest = Math.max(1, this.#store().compactRevision);
+    const filter = this.#filterSince(oldest);
     // The result is at least `low` and at most `high`. If `low` stays `oldest`, there is none.
     let [low, high] = [oldest, through];
     while (low < high) {
@@ -122,6 +138,7 @@ export class HistoryView {
         part = this.#store().keyHistory.lastChange(part.rest, {
           after,
           through,
+          filter,
           keysMax: KEYS_PER_STEP,
         });
         yield;
@@ -141,8 +158,9 @@ export class HistoryView {
     { range, bounds }: { range: KeyRange; bounds: readonly number[] },
   ): Steps<number[]> {
     const counts = bounds.slice(1).fill(0);
+    const filter = this.#filterSince(Math.max(1, bounds[0]!));
     // A step visits fewer keys than usual: a key that changes often takes one search per period.
-    const options = { after: bounds[0]!, keysMax: KEYS_PER_STEP / 4 };
+    const options = { after: bounds[0]!, keysMax: KEYS_PER_STEP / 4, filter };
     for (let rest: KeyRange | null = range; rest; yield) {
       rest = this.#store().keyHistory.visitChanged(
         rest,
@@ -169,6 +187,7 @@ export class HistoryView {
   *diff(query: DiffQuery): Steps<DiffPage> {
     const [from = 0, toRevision = 0] = [query.fromRevision, query.toRevision]
       .map((revision) => this.#store().ranges.pointOf(revision).revision);
+    const filter = this.#filterSince(Math.min(from, toRevision));
     const differences: Difference[] = [];
     const counts = { created: 0, changed: 0, deleted: 0 };
     const page = (next: Key) => ({ differences, counts, toRevision, next });
@@ -179,6 +198,7 @@ export class HistoryView {
       if (steps >= STEPS_MAX) return page(rest.start);
       const part = this.#store().keyHistory.changedKeys(rest, {
         revisions: [from, toRevision],
+        filter,
         keysMax: KEYS_PER_STEP,
       });
       for (const key of part.keys) {
@@ -226,10 +246,12 @@ export class HistoryView {
   ): Steps<Omit<DiffPage, "counts">> {
     const [from = 0, toRevision = 0] = [query.fromRevision, query.toRevision]
       .map((revision) => this.#store().ranges.pointOf(revision).revision);
+    const filter = this.#filterSince(Math.min(from, toRevision));
     const differences: Difference[] = [];
     let totalBytes = 0;
     let stepBytes = 0;
     for (const key of new Set(query.keys)) {
+      if (filter !== null && !filter(key)) continue;
       const difference = {
         key,
         from: this.#entryAt(key, from),

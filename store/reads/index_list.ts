@@ -22,7 +22,7 @@ import type { View } from "./view.ts";
 const DEFINITIONS_PER_STEP = 100;
 
 export interface IndexListOptions {
-  readonly view: Pick<View, "page" | "indexInfo">;
+  readonly view: Pick<View, "page" | "owns" | "indexInfo">;
   readonly permissions: {
     isAllowed(access: Footprint): boolean;
     check(access: Footprint): void;
@@ -42,7 +42,7 @@ export function* listIndexes(
   const indexes: IndexInfo[] = [];
   let bytes = 0;
   for (;; yield) {
-    const { entries, more } = view.page(rest, {
+    const { entries, more } = yield* view.page(rest, {
       limit: DEFINITIONS_PER_STEP,
       bytesMax: LIMITS.listPageBytes,
       keysOnly: false,
@@ -50,6 +50,7 @@ export function* listIndexes(
     });
     for (const { key, value } of entries) {
       const stored = decodeDefinition(value);
+      if (!view.owns(stored.index.prefix)) continue;
       if (!permissions.isAllowed(recordsAccess(stored.index))) continue;
       if (bytes >= LIMITS.listPageBytes) return { indexes, cursor: key };
       indexes.push(view.indexInfo(stored));

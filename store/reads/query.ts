@@ -104,7 +104,7 @@ class SnapshotQuery implements Query {
     let left = limit || Infinity;
     while (true) {
       yield* this.#pace();
-      const { entries, more } = this.#options.view.page(range, {
+      const { entries, more } = yield* this.#options.view.page(range, {
         limit: Math.min(left, KEYS_PER_STEP),
         bytesMax: BYTES_PER_STEP,
         keysOnly,

@@ -4,10 +4,12 @@
  *
  * A view stays the same while the store goes on: it shows no later write, no part of a command that
  * has paused between two steps, and none of the expired keys that it was told to hide.
+ * After a split, it also hides the foreign keys, which belong to another shard now.
  *
  * @module
  */
 
+import { fromLatin1 } from "../../base/latin1.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { KeyHistory } from "../key_history.ts";
 import {
@@ -17,6 +19,7 @@ import {
   type ScanOptions,
   type ScanPart,
 } from "../mvcc.ts";
+import type { KeyFilter } from "../ownership.ts";
 import {
   type EntryMeta,
   entryWith,
@@ -29,12 +32,14 @@ import {
   type StoredEntry,
 } from "../range.ts";
 import type { IndexReader } from "../secondary/index_reader.ts";
+import { isIndexKey } from "../secondary/layout.ts";
 import type { IndexSource } from "./index_query.ts";
 import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
 import type { VisibleKeys } from "./visible_keys.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
+import { shardKeyOfRange } from "../../proto/formats/shard_key.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
 
@@ -55,6 +60,8 @@ export interface ViewOptions {
   readonly revision?: number | undefined;
   /** Default: the view hides no key. */
   readonly expired?: Expired | null;
+  /** Passes the keys that the shard owns, at all revisions. Default: no key is foreign. */
+  readonly filter?: KeyFilter | null;
 }
 
 /** What a view hides: the keys whose TTL had ended by a time, but that its revision still has. */
@@ -83,6 +90,7 @@ export class View implements RangeSource, IndexSource {
   readonly point: ReadPoint;
   readonly #source: () => ViewSource;
   readonly #expired: Expired | null;
+  readonly #filter: KeyFilter | null;
 
   /**
    * `source` returns the current store: a snapshot may replace the store between two steps.
@@ -91,11 +99,12 @@ export class View implements RangeSource, IndexSource {
    */
   constructor(
     source: () => ViewSource,
-    { revision = 0, expired = null }: ViewOptions = {},
+    { revision = 0, expired = null, filter = null }: ViewOptions = {},
   ) {
     this.point = source().ranges.pointOf(revision);
     this.#source = source;
     this.#expired = expired;
+    this.#filter = filter;
   }
 
   get revision(): number {
@@ -105,6 +114,11 @@ export class View implements RangeSource, IndexSource {
   /** The time by which the hidden keys had expired; undefined if the view hides none. */
   get hiddenUntilMs(): number | undefined {
     return this.#expired?.untilMs;
+  }
+
+  /** False if a key, or an index with this prefix, belongs to another shard. */
+  owns(key: Key): boolean {
+    return this.#filter?.(key) ?? true;
   }
 
   /** Everything about a key but its value, which is on disk. Null if the key doesn't exist. */
@@ -120,12 +134,17 @@ export class View implements RangeSource, IndexSource {
 
   /**
    * The first entries of a range. A page may be shorter than its limits allow, but it is empty only
-   * if the range is. The next page begins after the last entry: see {@linkcode rangeAfter}.
+   * if the range is. The next page begins after the last entry: see {@linkcode rangeAfter}. It
+   * takes more than one step only to skip a long run of foreign keys.
    */
-  page(range: KeyRange, options: PageOptions): ListPage {
+  *page(range: KeyRange, options: PageOptions): Steps<ListPage> {
     const { limit, keysOnly, reverse, bytesMax } = options;
     const { revision } = this;
-    const shown = this.#fromFirstShown(range, reverse);
+    const filter = this.#filterIn(range);
+    const hidesKeys = this.#expired !== null || filter !== null;
+    const shown = hidesKeys
+      ? yield* this.#fromFirstShown(range, reverse)
+      : range;
     if (shown === null) return { entries: [], more: false, revision };
     const page = this.#source().ranges.list(shown, {
       revision,
@@ -134,28 +153,32 @@ export class View implements RangeSource, IndexSource {
       reverse,
       bytesMax,
       isPinned: true,
+      filter,
     });
-    if (this.#expired === null) return page;
+    if (!hidesKeys) return page;
     const entries = page.entries.filter((entry) => !this.#isHidden(entry));
     const rest = rangeAfter(shown, { entries: page.entries, reverse });
-    const more = page.more && this.#fromFirstShown(rest, reverse) !== null;
+    const more = page.more &&
+      (yield* this.#fromFirstShown(rest, reverse)) !== null;
     return { entries, more, revision };
   }
 
-  /** Cuts the hidden keys off the beginning of a range. Null if no other key is left. */
-  #fromFirstShown(range: KeyRange, reverse: boolean): KeyRange | null {
-    if (this.#expired === null) return range;
-    const { ranges } = this.#source();
+  /** Cuts expired and foreign keys off the beginning of a range. Null if no other key is left. */
+  *#fromFirstShown(range: KeyRange, reverse: boolean): Steps<KeyRange | null> {
+    const filter = this.#filterIn(range);
     let keysMax = 1;
     let skipped = 0;
     for (let rest: KeyRange | null = range; rest !== null;) {
-      const part = ranges.scan(rest, { at: this.point, keysMax, reverse });
+      if (filter !== null && keysMax === KEYS_PER_STEP) yield;
+      const options = { at: this.point, keysMax, reverse, filter };
+      const part: ScanPart = this.#source().ranges.scan(rest, options);
       const first = part.metas.find((meta) => !this.#isHidden(meta));
       if (first !== undefined) {
         const { start, end } = rangeOf(first.key);
         return reverse ? { start: rest.start, end } : { start, end: rest.end };
       }
-      // This loop is one step. Only a client that makes up `untilMs` can exceed the limit.
+      // Expired keys are skipped in one step. Only a client that makes up `untilMs` can exceed the
+      // limit.
       skipped += part.count;
       if (skipped > LIMITS.expiredKeysSkippedMax) throw tooManyHidden();
       rest = part.rest;
@@ -166,9 +189,11 @@ export class View implements RangeSource, IndexSource {
 
   /**
    * Counts the keys of a range. The key index knows the current number, so the work depends only on
-   * how many keys have changed since the revision of the view.
+   * how many keys have changed since the revision of the view. But the index also counts foreign
+   * keys, so a range that may have some is scanned.
    */
   *count(range: KeyRange): Steps<number> {
+    if (this.#mayHaveForeignKeys(range)) return yield* this.#countByScan(range);
     const known = this.countIfCurrent(range, this.point);
     if (known !== null) return known;
     const changed = { after: this.revision, keysMax: KEYS_PER_STEP };
@@ -180,6 +205,17 @@ export class View implements RangeSource, IndexSource {
       count += ranges.countAt(part, this.point);
       if (next === null) return count;
       rest = next;
+    }
+  }
+
+  *#countByScan(range: KeyRange): Steps<number> {
+    const options = { at: this.point, keysMax: KEYS_PER_STEP, countOnly: true };
+    let count = 0;
+    for (let rest = range;; yield) {
+      const part = this.scan(rest, options);
+      count += part.count;
+      if (part.rest === null) return count;
+      rest = part.rest;
     }
   }
 
@@ -244,13 +280,16 @@ export class View implements RangeSource, IndexSource {
     options: ScanOptions,
   ): ScanPart {
     const { ranges } = this.#source();
-    if (!this.#hidesKeysAt(options.at)) return ranges.scan(range, options);
-    const part = ranges.scan(range, { ...options, countOnly: false });
+    const filter = this.#filterIn(range);
+    const owned = filter === null ? options : { ...options, filter };
+    if (!this.#hidesKeysAt(options.at)) return ranges.scan(range, owned);
+    const part = ranges.scan(range, { ...owned, countOnly: false });
     const metas = part.metas.filter((meta) => !this.#isHidden(meta));
     return { ...part, metas, count: metas.length };
   }
 
   countIfCurrent(range: KeyRange, at: ReadPoint): number | null {
+    if (this.#mayHaveForeignKeys(range)) return null;
     const count = this.#source().ranges.countIfCurrent(range, at);
     if (count === null || !this.#hidesKeysAt(at)) return count;
     return count - this.#countListed(range);
@@ -264,14 +303,28 @@ export class View implements RangeSource, IndexSource {
     return this.#source().ranges.values(metas, at);
   }
 
+  /** The keys of indexes have no shard key to filter by: their readers call {@linkcode owns}. */
+  #filterIn({ start }: KeyRange): KeyFilter | null {
+    return this.#filter === null || isIndexKey(start) ? null : this.#filter;
+  }
+
+  #mayHaveForeignKeys(range: KeyRange): boolean {
+    const filter = this.#filterIn(range);
+    if (filter === null) return false;
+    const { start, end } = range;
+    const shardKey = shardKeyOfRange(fromLatin1(start), fromLatin1(end ?? ""));
+    return shardKey === null || !filter(start);
+  }
+
   /** Compares the objects, because a named revision may have the same number as the view's. */
   #hidesKeysAt(at: ReadPoint): boolean {
     return at === this.point && this.#expired !== null;
   }
 
-  /** Call only for an entry of the view's revision. */
+  /** True for an expired key. Call only for an entry of the view's revision. */
   #isHidden({ key, lease }: Pick<StoredEntry, "key" | "lease">): boolean {
-    const { keys, untilMs } = this.#expired!;
+    if (this.#expired === null) return false;
+    const { keys, untilMs } = this.#expired;
     if (keys !== null) return keys.has(key);
     if (!isDeadline(lease)) return false;
     const { ranges } = this.#source();

@@ -40,6 +40,12 @@ export const ID_MAX: number = 256 ** ID_BYTES - 1;
 export const INDEX_KEYS: readonly KeyRange[] = [DEFINITIONS, ENTRIES, DISCARDED]
   .map(prefixRange);
 
+/** True for a key that the store keeps for an index, such as a definition or an entry. */
+export function isIndexKey(key: Key): boolean {
+  return key.startsWith(ENTRIES) || key.startsWith(DEFINITIONS) ||
+    key.startsWith(DISCARDED);
+}
+
 /** The keys that begin with a prefix. For the prefix of an index, these are its records. */
 export function prefixRange(prefix: Key): KeyRange {
   return { start: prefix, end: prefixEnd(prefix) || null };

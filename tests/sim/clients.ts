@@ -17,6 +17,7 @@ import {
 } from "../../store/range.ts";
 import type { Reader } from "../../cluster/group/read_gate.ts";
 import { DkvError } from "../../base/errors.ts";
+import { allSteps } from "../../base/scheduler.ts";
 import type { Group } from "../../cluster/group/group.ts";
 import { ownStatement } from "../../cluster/group/parallel_read.ts";
 import type { Result } from "../../store/result.ts";
@@ -698,7 +699,7 @@ function readAfterWait(
   }
   const entries: StoredEntry[] = [];
   for (let rest = range;;) {
-    const page = views.keys.page(rest, SMALL_PAGE);
+    const page = allSteps(views.keys.page(rest, SMALL_PAGE));
     entries.push(...page.entries);
     if (!page.more) return { ...state, entries };
     rest = rangeAfter(rest, { entries, reverse: false });
