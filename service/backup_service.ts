@@ -14,14 +14,18 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import {
+  childName,
   describe,
   encodeBackup,
   FORMAT,
   type Frame,
   type GroupName,
   groupNames,
+  type SavedGroup,
+  splitsIn,
 } from "../cluster/backup/frame.ts";
 import { type BackupRequest, cursorOf } from "../cluster/backup/request.ts";
+import type { Cursor } from "../cluster/backup/section.ts";
 import { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
@@ -32,6 +36,7 @@ import { nodeOfMember } from "../cluster/peer/identity.ts";
 import {
   type CatalogueReader,
   DEFAULT,
+  type GroupId,
   type HostId,
 } from "../store/catalogue.ts";
 import type { AdminService } from "./admin_service.ts";
@@ -60,6 +65,8 @@ export interface BackupCall extends CallOptions {
 }
 
 interface Job extends BackupRequest, BackupCall {
+  /** The cursors of the request, and those that new shards inherit from their parents. */
+  readonly cursors: Map<GroupId, Cursor>;
   /** Set if an incremental backup couldn't read a group, whose changes the next backup must get. */
   hasGap?: boolean;
 }
@@ -130,7 +137,7 @@ export class BackupService {
     request: BackupRequest,
     call: BackupCall,
   ): AsyncGenerator<Uint8Array> {
-    const job = { ...request, ...call };
+    const job = { ...request, ...call, cursors: new Map(request.cursors) };
     await this.#authorize(job);
     this.#running.check(1, "backups are being read");
     this.#running.charge(1);
@@ -187,10 +194,12 @@ export class BackupService {
   async *#sections(job: Job): AsyncGenerator<Frame> {
     let groups: GroupName[] = [];
     let hidden: string[] = [];
-    // The catalogue is in the section of `default`. Take both lists at the moment when that section
-    // begins, so that the backup has exactly the groups of its own catalogue.
+    let unborn: GroupId[] = [];
+    // The catalogue is in the section of `default`. Take the lists at the moment when that section
+    // begins, so that the backup has all the groups of its own catalogue.
     const onBegin = () => {
       groups = this.#groups();
+      unborn = this.#unbornGroups();
       if (job.cursors.size === 0) {
         hidden = this.#cluster.catalogue().restoring();
       }
@@ -202,11 +211,51 @@ export class BackupService {
       }: its restore had not finished`;
       yield describe("warning", text);
     }
-    for (const name of groups) yield* this.#group(name, job);
-    const known = new Set([DEFAULT, ...groups.map(({ group }) => group)]);
+    if (job.cursors.size === 0) return yield* this.#fullSections(groups, job);
+    const known = new Set([DEFAULT, ...unborn]);
+    for (const name of groups) {
+      known.add(name.group);
+      this.#inheritCursor(name.group, job);
+      yield* this.#group(name, job);
+    }
     for (const group of job.cursors.keys()) {
       if (!known.has(group)) yield deleted({ group, name: group });
     }
+  }
+
+  /**
+   * The full sections of some groups, and of every shard that one of them has split off before its
+   * section began. The parent may have deleted the keys of that shard already.
+   */
+  async *#fullSections(
+    groups: readonly GroupName[],
+    job: Job,
+  ): AsyncGenerator<Frame> {
+    const listed = new Set(groups.map(({ group }) => group));
+    const wanted = new Map(groups.map((name) => [name.group, name]));
+    // The loop also visits the groups that it adds.
+    for (const name of wanted.values()) {
+      // To a catalogue that doesn't know the split yet, the new shard would look deleted.
+      if (!listed.has(name.group)) await this.#reader.catchUp(DEFAULT);
+      for await (const frame of this.#group(name, job)) {
+        for (const split of splitsIn(frame)) {
+          wanted.getOrInsert(split.group, childName(name, split));
+        }
+        yield frame;
+      }
+    }
+  }
+
+  /**
+   * Lets a new shard continue where the saved data of its parent ends, if that is before the split.
+   * Call it for a parent before its children, so that a cursor is handed down several splits.
+   */
+  #inheritCursor(group: GroupId, { cursors }: Job): void {
+    const { parent } = this.#nameOf(group);
+    if (parent === undefined) return;
+    const cursor = cursors.get(parent.group);
+    if (cursor === undefined || cursor.appliedIndex > parent.index) return;
+    cursors.getOrInsert(group, cursor);
   }
 
   /**
@@ -220,17 +269,20 @@ export class BackupService {
     let deadlineMs: number | undefined;
     while (!job.signal.aborted) {
       const placement = this.#cluster.catalogue().group(name.group);
-      if (placement === null) return yield deleted(name);
-      const hosts = [...placement.replicas, ...placement.former]
-        .map(({ host }) => host);
+      if (placement === null && !this.#unbornGroups().includes(name.group)) {
+        return yield deleted(name);
+      }
+      const { replicas = [], former = [] } = placement ?? {};
+      const hosts = [...replicas, ...former].map(({ host }) => host);
       const up = hosts.filter(isUp).map(nodeOfMember)
         .sort((a, b) => Number(b === nodeId) - Number(a === nodeId));
       const reasons = hosts.filter((host) => !isUp(host))
         .map((host) => `its replica on ${nodeOfMember(host)} is unreachable`);
+      if (placement === null) reasons.push("its split has not finished");
       for (const node of up) {
         try {
           return yield* node === nodeId
-            ? this.#reader.section(name, job)
+            ? this.#reader.section(this.#nameOf(name.group), job)
             : this.#relayed(node, name, job);
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
@@ -271,11 +323,20 @@ export class BackupService {
       .flatMap(groupNames);
   }
 
-  #nameOf(group: string): GroupName {
+  /** The groups that running splits are making. The catalogue places them only after the split. */
+  #unbornGroups(): GroupId[] {
+    return this.#cluster.catalogue().databases()
+      .flatMap(({ splitting }) => splitting?.split?.group ?? []);
+  }
+
+  #nameOf(group: GroupId): SavedGroup {
     const catalogue = this.#cluster.catalogue();
-    const name = catalogue.group(group)?.database ?? DEFAULT;
-    return groupNames(catalogue.database(name)!)
+    const { database = DEFAULT, parent, splitIndex = 0 } =
+      catalogue.group(group) ?? {};
+    const name = groupNames(catalogue.database(database)!)
       .find((shard) => shard.group === group) ?? { group, name: group };
+    if (parent === undefined) return name;
+    return { ...name, parent: { group: parent, index: splitIndex } };
   }
 }
 

@@ -6,7 +6,7 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import type { Frame, GroupName } from "../cluster/backup/frame.ts";
+import type { Frame, SavedGroup } from "../cluster/backup/frame.ts";
 import { type BackupRequest, cursorOf } from "../cluster/backup/request.ts";
 import {
   type Cursor,
@@ -40,7 +40,7 @@ interface SectionRequest extends BackupRequest {
 }
 
 interface Reading {
-  readonly name: GroupName;
+  readonly name: SavedGroup;
   readonly request: SectionRequest;
   /** Where the previous backup of the group has ended. Absent for a full section. */
   readonly since?: Cursor;
@@ -95,7 +95,7 @@ export class ReplicaReader {
    * @throws {DkvError} NO_LEADER or UNREACHABLE, after which another replica may succeed
    */
   async *section(
-    name: GroupName,
+    name: SavedGroup,
     request: SectionRequest,
   ): AsyncGenerator<Frame> {
     const replica = this.#replicaOf(name.group);

@@ -16,9 +16,12 @@
 
 import type { GroupId } from "../../store/catalogue.ts";
 import {
+  childName,
   FrameReader,
+  type GroupName,
   type Header,
   invalidBackup,
+  type Section,
   TruncatedError,
 } from "./frame.ts";
 import {
@@ -73,9 +76,12 @@ export function archiveFiles(directory: string): ArchiveFile[] {
 
 export class Archive {
   readonly path: string;
-  /** The sections of each group. */
+  /** The sections of each group, without those that a shard shares with its parent. */
   readonly sections = new Map<GroupId, ArchivedSection[]>();
-  /** For each group, the section that the next incremental backup continues. */
+  /**
+   * For each group, the section that the next incremental backup continues. For a new shard without
+   * a section of its own, it is a copy of a section of its parent.
+   */
   readonly heads = new Map<GroupId, ArchivedSection>();
   readonly warnings: string[] = [];
   /** The header of the last backup that was read; null if there is none. */
@@ -115,6 +121,19 @@ export class Archive {
     return archive;
   }
 
+  /**
+   * The sections from which a group's states can be replayed. For a shard that was made by a split,
+   * they begin with the parent's sections from before the split. Empty if the group has none of its
+   * own.
+   */
+  historyOf(group: GroupId): ArchivedSection[] {
+    const own = this.sections.get(group) ?? [];
+    const parent = own[0]?.parent;
+    if (parent === undefined) return own;
+    return this.historyOf(parent.group)
+      .filter(({ end }) => end.appliedIndex <= parent.index).concat(own);
+  }
+
   async #readChanges(reader: FrameReader): Promise<void> {
     this.completeBytes = 0;
     while (await reader.hasMore()) {
@@ -136,7 +155,7 @@ export class Archive {
       const section = { ...stored, beganMs, confirmedMs: beganMs };
       const own = this.sections.getOrInsert(section.group, []);
       append(own, section);
-      if (movesHeads) this.heads.set(section.group, own.at(-1)!);
+      if (movesHeads) this.#moveHead(own.at(-1)!);
     }
     if (!header.isIncremental) return;
     for (const absent of missing) {
@@ -148,6 +167,15 @@ export class Archive {
       // Take the newest time even if it is earlier. If the clocks were ahead and have been
       // corrected, the maximum would keep their wrong time.
       head.confirmedMs = header.wallTimeMs;
+    }
+  }
+
+  #moveHead(section: ArchivedSection): void {
+    const previous = this.heads.get(section.group);
+    this.heads.set(section.group, section);
+    if (previous === undefined) return;
+    for (const child of childrenSince(previous.end.appliedIndex, section)) {
+      this.heads.getOrInsert(child.group, { ...previous, ...child });
     }
   }
 
@@ -169,19 +197,33 @@ export class Archive {
 }
 
 /**
+ * The shards that were split off a section's shard at or after a log index. If the parent's
+ * previous section ended at that index, the first sections of these shards can continue it, so that
+ * they need no full copy, and every moment around the split stays restorable.
+ */
+export function childrenSince(index: number, section: Section): GroupName[] {
+  const { splits = [] } = section;
+  return splits.filter((split) => split.index >= index)
+    .map((split) => childName(section, split));
+}
+
+/**
  * Adds a section to the sections of its group. If it continues the last section, the two are merged
  * to save memory: a day has 300,000 incremental backups, and a merged section adds only six
- * offsets.
+ * offsets. Sections aren't merged across a split, because the child needs the parent's sections
+ * from before the split, and nothing after it.
  */
 function append(sections: ArchivedSection[], next: ArchivedSection): void {
   const last = sections.at(-1);
   const continues = last?.path === next.path && last.sinceIndex !== null &&
     next.sinceIndex === last.end.appliedIndex &&
+    childrenSince(last.end.appliedIndex, next).length === 0 &&
     Math.abs(next.beganMs - last.beganMs) < MERGED_MS;
   if (!continues) return void sections.push(next);
   for (const type of ["timeline", "messageLog", "versions"] as const) {
     (last.extents[type] ??= []).push(...next.extents[type] ?? []);
   }
-  const { end, keys, contents, confirmedMs } = next;
-  sections[sections.length - 1] = { ...last, end, keys, contents, confirmedMs };
+  const { end, keys, contents, heldChild, confirmedMs } = next;
+  const latest = { end, keys, contents, heldChild, confirmedMs };
+  sections[sections.length - 1] = { ...last, ...latest };
 }

@@ -36,7 +36,8 @@ export interface Backup {
 }
 
 /** A database with its settings. */
-export interface BackupDatabase extends Omit<Database, "groups"> {
+export interface BackupDatabase
+  extends Omit<Database, "groups" | "splitting" | "splitError"> {
   /** One per shard, in order. */
   readonly groups: readonly BackupGroup[];
 }

@@ -12,7 +12,12 @@ import { DkvError } from "../../base/errors.ts";
 import { NEW_FILE, syncDirectory } from "../../base/files.ts";
 import { formatTime } from "../../base/text.ts";
 import type { GroupId } from "../../store/catalogue.ts";
-import { Archive, archiveFiles, archivePath } from "./archive.ts";
+import {
+  Archive,
+  archiveFiles,
+  archivePath,
+  childrenSince,
+} from "./archive.ts";
 import { type BackupRequest, FULL_BACKUP } from "./request.ts";
 import { copyBackup, saveBackup, type Saved } from "./save.ts";
 import type { Cursor } from "./section.ts";
@@ -188,7 +193,8 @@ class Follower implements AsyncDisposable {
     this.#clusterMs = header.wallTimeMs;
     this.#round++;
     this.#bytes += bytes;
-    for (const { group, name, sinceIndex, end } of sections) {
+    for (const section of sections) {
+      const { group, name, sinceIndex, end } = section;
       const cursor = this.#cursors.get(group);
       if (sinceIndex === null && cursor !== undefined) {
         this.#options.log(
@@ -199,6 +205,10 @@ class Follower implements AsyncDisposable {
         );
       }
       this.#cursors.set(group, { ...end, name });
+      if (cursor === undefined) continue;
+      for (const child of childrenSince(cursor.appliedIndex, section)) {
+        this.#cursors.getOrInsert(child.group, { ...cursor, name: child.name });
+      }
     }
     for (const { group, isDeleted } of missing) {
       const cursor = this.#cursors.get(group);

@@ -36,6 +36,7 @@ import { LIMITS } from "../../base/limits.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import type { Contents } from "../../store/index/key_census.ts";
+import type { PastSplit } from "../../store/rows.ts";
 
 /**
  * The format that this release writes; dkv 0.2.0 wrote format 1. Every later format must keep the
@@ -65,7 +66,7 @@ export interface Header {
   readonly clusterId: string;
   /** The backup has every write that was acknowledged before this Unix time. */
   readonly wallTimeMs: number;
-  /** The number of groups, for progress bars. */
+  /** The number of groups, for progress bars. A split during the backup may add one. */
   readonly groups: number;
   /** True if it continues an earlier backup. It then omits the groups that haven't changed. */
   readonly isIncremental: boolean;
@@ -84,7 +85,20 @@ export interface GroupName {
   readonly name: string;
 }
 
-export interface Section extends GroupName {
+/** A group, as its sections name it. */
+export interface SavedGroup extends GroupName {
+  /**
+   * For a shard that was made by a split: the group of its parent, and the log index of the split.
+   * Both groups have the same past up to that index, so the first section of the child can continue
+   * a section of the parent.
+   */
+  readonly parent?: { readonly group: GroupId; readonly index: number };
+}
+
+/** A split at log index `index`, which gave the positions from `cut` on to shard number `child`. */
+export type SavedSplit = Pick<PastSplit, "child" | "group" | "cut" | "index">;
+
+export interface Section extends SavedGroup {
   /** The section has the changes after this log index; null if it has the full state. */
   readonly sinceIndex: number | null;
   /** The last entry that the section includes. */
@@ -93,6 +107,10 @@ export interface Section extends GroupName {
   readonly keys: number;
   /** The keys of programs and the messages, as users count them. Older backups lack this field. */
   readonly contents?: Contents | undefined;
+  /** All splits of this shard up to `end`, oldest first. Absent if there were none. */
+  readonly splits?: readonly SavedSplit[] | undefined;
+  /** The group of the last split's child, if this shard hasn't begun to delete the child's keys. */
+  readonly heldChild?: GroupId | undefined;
 }
 
 /**
@@ -165,6 +183,13 @@ export function frameOf(type: FrameType, body: Uint8Array): Frame {
   frame.writeUInt32BE(crc32(body), AT.bodyCrc);
   frame.writeUInt32BE(prefixCrc(frame), AT.prefixCrc);
   return frame;
+}
+
+/** The splits that a frame lists if it begins a section; none for any other frame. */
+export function splitsIn(frame: Frame): readonly SavedSplit[] {
+  if (TYPES[frame[AT.type]!] !== "section") return [];
+  const body = toBuffer(frame.subarray(PREFIX_BYTES)).toString();
+  return (JSON.parse(body) as Section).splits ?? [];
 }
 
 /**
@@ -291,6 +316,12 @@ export function groupNames(
     group,
     name: isSharded ? `${name}#${shard}` : name,
   }));
+}
+
+/** The group and the name of the shard that a split of `parent` has made. */
+export function childName(parent: GroupName, split: SavedSplit): GroupName {
+  const name = parent.name.replace(/#\d+$/, `#${split.child}`);
+  return { group: split.group, name };
 }
 
 /** `problem` completes a sentence that begins with the path. */

@@ -7,7 +7,7 @@
 
 import { encode } from "../../base/protobuf.ts";
 import {
-  readGroupPlacement,
+  type GroupPlacement,
   writeDatabase,
 } from "../../proto/generated/entry.ts";
 import { DkvError } from "../../base/errors.ts";
@@ -16,8 +16,8 @@ import { formatTime } from "../../base/text.ts";
 import { ORIGIN, type SettingRow } from "../disk/timeline_block.ts";
 import type { Store } from "../../store.ts";
 import { DEFAULT, type GroupId, UNLIMITED } from "../../store/catalogue.ts";
-import { decodeRow } from "../../store/decode_row.ts";
 import {
+  childName,
   describe,
   encodeBackup,
   FORMAT,
@@ -25,7 +25,7 @@ import {
   type GroupName,
   groupNames,
 } from "./frame.ts";
-import { databasesIn } from "./open.ts";
+import { databasesIn, placementsIn } from "./open.ts";
 import { fullSection, settingsFrames } from "./section.ts";
 import {
   replay,
@@ -111,10 +111,24 @@ class Salvage {
     groups: readonly GroupName[],
     { main, settings }: { main: Newest | null; settings: Settings },
   ): Generator<Frame> {
-    for (const name of groups) {
+    const placements = placementsIn(settings.rows);
+    const wanted = new Map(groups.map((name) => [name.group, name]));
+    /** The shards whose keys the saved copy of their parent still has. */
+    const held = new Set<GroupId>();
+    // The loop also visits the shards that it adds, which the catalogue doesn't list yet.
+    for (const name of wanted.values()) {
       const isMain = name.group === DEFAULT;
-      using other = isMain ? null : this.#newest(name.group);
+      const placement = placements.get(name.group);
+      using other = isMain ? null : this.#newest(name.group, placement);
       const newest = isMain ? main : other;
+      if (newest === null && held.has(name.group)) {
+        // Without a section, the restore fills the shard from its parent's section.
+        if (placement === undefined) continue;
+        this.#warnings.add(
+          `${name.name} may lack all writes since its split: no directory has an intact copy`,
+        );
+        continue;
+      }
       if (newest === null || newest.store.isRestoring) {
         const reason = newest === null
           ? "no directory has an intact copy"
@@ -123,10 +137,14 @@ class Salvage {
         continue;
       }
       const { store, storage } = newest;
+      for (const split of store.state.shard?.splits ?? []) {
+        wanted.getOrInsert(split.group, childName(name, split));
+      }
+      for (const child of heldChildren(name.group, { store, placements })) {
+        held.add(child);
+      }
       const { voters, votersOutgoing } = storage.configuration.configuration;
-      const hosts = isMain
-        ? [voters, votersOutgoing]
-        : hostsOf(name.group, settings);
+      const hosts = isMain ? [voters, votersOutgoing] : hostsOf(placement);
       this.#checkWitnesses(newest, { ...name, hosts });
       const source = { ...name, store, rows: storage.rows };
       // The replay has applied whole entries, so the section never has to wait for a paused entry.
@@ -137,7 +155,7 @@ class Salvage {
     for (const text of this.#warnings) yield describe("warning", text);
   }
 
-  #newest(group: GroupId): Newest | null {
+  #newest(group: GroupId, placement?: GroupPlacement): Newest | null {
     let best = null as ReplicaCopy | null;
     const witnesses: string[] = [];
     for (const node of this.#nodes) {
@@ -151,7 +169,10 @@ class Salvage {
       if (isNewer) best = copy;
       if (older !== null) checkSameCluster(older, best!);
     }
-    return best && Object.assign(best, { store: replay(best), witnesses });
+    if (best === null) return null;
+    const { range, shardsMin = 0 } = placement ?? {};
+    const store = replay(best, range && { range, shardsMin });
+    return Object.assign(best, { store, witnesses });
   }
 
   #settingsOf(main: Newest | null): Settings {
@@ -236,14 +257,30 @@ class Salvage {
 }
 
 /**
- * Two lists from a group's row in the catalogue: the hosts of its replicas, and the hosts of the
- * replicas that it is moving away from. Empty if there is no such row.
+ * Two lists from a group's placement: the hosts of its replicas, and the hosts of the replicas that
+ * it is moving away from. Empty if the catalogue has no placement for the group.
  */
-function hostsOf(group: GroupId, { rows }: Settings): string[][] {
-  const row = rows.find(({ kind, name }) => kind === "group" && name === group);
-  if (row === undefined) return [];
-  const { replicas, former } = decodeRow(readGroupPlacement, row.data);
+function hostsOf(placement: GroupPlacement | undefined): string[][] {
+  if (placement === undefined) return [];
+  const { replicas, former } = placement;
   return [replicas, former].map((some) => some.map(({ host }) => host));
+}
+
+/**
+ * The children of a shard whose keys its store has: the store is from before their split, or hasn't
+ * begun to delete their keys.
+ */
+function heldChildren(
+  group: GroupId,
+  { store, placements }: {
+    store: Store;
+    placements: ReadonlyMap<GroupId, GroupPlacement>;
+  },
+): GroupId[] {
+  const later = [...placements].filter(([, { parent, splitIndex = 0 }]) =>
+    parent === group && splitIndex > store.appliedIndex
+  ).map(([child]) => child);
+  return later.concat(store.state.shard?.handover?.group ?? []);
 }
 
 function checkSameCluster(a: ReplicaCopy, b: ReplicaCopy): void {

@@ -14,8 +14,13 @@ import { DkvError, hasCode } from "../../base/errors.ts";
 import { formatTime } from "../../base/text.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
 import type { Block } from "../disk/version_block.ts";
-import { type Database, DEFAULT } from "../../store/catalogue.ts";
-import { readDatabase, type UserRow } from "../../proto/generated/entry.ts";
+import { type Database, DEFAULT, type GroupId } from "../../store/catalogue.ts";
+import {
+  type GroupPlacement,
+  readDatabase,
+  readGroupPlacement,
+  type UserRow,
+} from "../../proto/generated/entry.ts";
 import { decodeRow } from "../../store/decode_row.ts";
 import type { VersionRow } from "../../store/rows.ts";
 import { Archive } from "./archive.ts";
@@ -39,7 +44,13 @@ import {
   stopAtTime,
   versionsIn,
 } from "./chain.ts";
-import { type GroupName, groupNames, invalidBackup } from "./frame.ts";
+import { type GroupName, invalidBackup } from "./frame.ts";
+import {
+  type ShardSearch,
+  type ShardTarget,
+  shardTargets,
+  type Target,
+} from "./shard_targets.ts";
 
 /** Default: the newest state of all databases. */
 export interface OpenOptions {
@@ -55,14 +66,6 @@ export interface OpenOptions {
   readonly database?: string | undefined;
   /** Accepts a file of etcd without a checksum. */
   readonly isUnverified?: boolean;
-}
-
-/**
- * What to restore of one group: a chain of its sections, and the point at which the replay stops.
- */
-interface Target {
-  readonly chain: Chain;
-  readonly stop: Stop;
 }
 
 const MAIN: GroupName = { group: DEFAULT, name: DEFAULT };
@@ -106,6 +109,7 @@ export async function backupOf(
       ? exact
       : await findTime(archive, { ...name, atMs, isAsStamped });
   const warnings = [...archive.warnings];
+  let isCatalogueExact = true;
   const main = await targetOf(MAIN).catch((error) => {
     const chain = mainChainBefore(archive, atMs ?? 0);
     const isOther = (only ?? DEFAULT) !== DEFAULT;
@@ -113,27 +117,33 @@ export async function backupOf(
     warnings.push(
       `Settings and users are as of ${formatTime(chain.throughMs)}`,
     );
+    isCatalogueExact = false;
     return { chain, stop: chain.end };
   });
   const { rows, isAuthEnabled } = await main.chain.settings(main.stop);
+  const placements = placementsIn(rows);
+  const search: ShardSearch = {
+    targetOf,
+    parentOf: (group) => placements.get(group)?.parent,
+    isNewest: atMs === undefined,
+    isCatalogueExact,
+  };
   const databases: BackupDatabase[] = [];
   for (const database of databasesIn(rows)) {
     if (only !== undefined && database.name !== only) continue;
-    const isSaved = database.groups.every((id) => archive.sections.has(id));
-    if (!isSaved && atMs === undefined) {
+    const found = await shardTargets(database, search).catch((error) => {
+      if (!search.isNewest || !hasCode(error, "BACKUP_INCOMPLETE")) throw error;
       warnings.push(`Database ${database.name} is not in the backup`);
-      continue;
+    });
+    if (found === undefined) continue;
+    const { shards, cuts } = found;
+    for (const { name, throughMs } of shards) {
+      if (!search.isNewest || throughMs >= header.wallTimeMs) continue;
+      warnings.push(`${name} ends early, at ${formatTime(throughMs)}`);
     }
-    const groups: BackupGroup[] = [];
-    for (const name of groupNames(database)) {
-      const target = await targetOf(name);
-      const { throughMs } = target.chain;
-      if (atMs === undefined && throughMs < header.wallTimeMs) {
-        warnings.push(`${name.name} ends early, at ${formatTime(throughMs)}`);
-      }
-      groups.push(groupOf(archive, target));
-    }
-    databases.push({ ...database, groups });
+    const groups = shards.map((shard) => groupOf(archive, shard));
+    const { splitting: _splitting, splitError: _error, ...settings } = database;
+    databases.push({ ...settings, ...cuts.length > 0 && { cuts }, groups });
   }
   const namesakes = periodsNamed(archive, only);
   const periods = namesakes.join(", and another one ");
@@ -184,10 +194,20 @@ export function databasesIn(rows: readonly SettingRow[]): Database[] {
   );
 }
 
+/** The placements of the groups in the rows of a catalogue. */
+export function placementsIn(
+  rows: readonly SettingRow[],
+): Map<GroupId, GroupPlacement> {
+  return new Map(
+    rows.filter(({ kind }) => kind === "group")
+      .map(({ name, data }) => [name, decodeRow(readGroupPlacement, data)]),
+  );
+}
+
 /** The periods to which a group can be restored, for people. */
 export function describePeriods(archive: Archive, group: string): string {
   const periods: [fromMs: number, throughMs: number][] = [];
-  for (const chain of chainsOf(archive.sections.get(group) ?? [])) {
+  for (const chain of chainsOf(archive.historyOf(group))) {
     const { fromMs, throughMs } = chain;
     const last = periods.at(-1);
     if (last && fromMs <= last[1]) last[1] = Math.max(last[1], throughMs);
@@ -213,7 +233,7 @@ async function findTime(
   archive: Archive,
   { group, name, atMs, isAsStamped }: GroupName & OpenOptions,
 ): Promise<Target> {
-  const chains = chainsOf(archive.sections.get(group) ?? []);
+  const chains = chainsOf(archive.historyOf(group));
   const chain = chains.at(-1);
   const target = atMs === undefined
     ? chain && { chain, stop: chain.end }
@@ -277,15 +297,21 @@ async function findRevision(
   return { chain, stop, group, atMs, isAsStamped: true };
 }
 
-function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
-  const { group: id, keys, contents, format } = chain.sectionOf(stop);
+function groupOf(
+  archive: Archive,
+  { group: id, chain, stop }: ShardTarget,
+): BackupGroup {
+  const { keys, contents, format } = chain.sectionOf(stop);
   const group: BackupGroup = {
     id,
     keys,
     contents,
     revision: stop.revision,
-    newestRevision: archive.sections.get(id)!
-      .reduce((newest, { end }) => Math.max(newest, end.revision), 0),
+    newestRevision: archive.historyOf(id)
+      .reduce(
+        (newest, { end }) => Math.max(newest, end.revision),
+        stop.revision,
+      ),
     versions: () => versionsIn(renewedBlocks(chain, stop)),
     blocks: () => renewedBlocks(chain, stop),
     messages: () => chain.messages(stop),

@@ -122,7 +122,7 @@ export async function scanNext(
       const [[position] = [0]] = packedBlocks(body);
       const share = position / open.end.position;
       const groups = found.sections.length + share;
-      onProgress(keys + share * open.keys, groups / header.groups);
+      onProgress(keys + share * open.keys, Math.min(1, groups / header.groups));
     }
   }
   if (digest !== null) await checkDigest(reader, digest);

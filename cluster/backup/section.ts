@@ -23,10 +23,16 @@ import {
 import type { Contents } from "../../store/index/key_census.ts";
 import type { LeaseRow, StoreState } from "../../store/rows.ts";
 import { divide, settingBytes } from "./backup.ts";
-import { describe, type Frame, frameOf, type GroupName } from "./frame.ts";
+import {
+  describe,
+  type Frame,
+  frameOf,
+  type SavedGroup,
+  type Section,
+} from "./frame.ts";
 
 /** A replica to read from. */
-export interface SectionSource extends GroupName {
+export interface SectionSource extends SavedGroup {
   /** The state in memory. It keeps changing between the steps of a section. */
   readonly store: {
     readonly state: StoreState;
@@ -158,7 +164,7 @@ export function* settingsFrames(
 }
 
 function begin(
-  { group, name, store, rows }: SectionSource,
+  { group, name, parent, store, rows }: SectionSource,
   sinceIndex: number | null,
 ): Frame {
   rows.endBlocks();
@@ -175,7 +181,27 @@ function begin(
   };
   const { keys } = store.metrics;
   const { indexes: _, ...contents } = store.contents;
-  return describe("section", { group, name, sinceIndex, end, keys, contents });
+  return describe("section", {
+    group,
+    name,
+    ...parent && { parent },
+    sinceIndex,
+    end,
+    keys,
+    contents,
+    ...splitFields(store.state),
+  });
+}
+
+/** What a section says about the splits of its shard. */
+function splitFields(
+  { shard }: StoreState,
+): Pick<Section, "splits" | "heldChild"> {
+  if (shard === undefined || shard.splits.length === 0) return {};
+  const splits = shard.splits.map((
+    { child, group, cut, index },
+  ) => ({ child, group, cut, index }));
+  return { splits, heldChild: shard.handover?.group };
 }
 
 /**

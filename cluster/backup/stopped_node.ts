@@ -21,6 +21,7 @@ import { simpleConfiguration } from "../../replicate/members.ts";
 import type { Configuration } from "../../replicate/message.ts";
 import { EMPTY_STATE, Store, type StoreState } from "../../store.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
+import type { InitialShard } from "../../store/ownership.ts";
 import { toAppliedEntry } from "../disk/applied_entry.ts";
 
 /** Users, roles and the catalogue. */
@@ -237,11 +238,15 @@ export class StoppedNode implements Disposable {
 /**
  * Loads the store of a copy, and applies its whole log, even beyond its commit index. The leader
  * may have acknowledged entries to clients before this replica learned that they were committed, so
- * stopping at the commit index could lose writes.
+ * stopping at the commit index could lose writes. A shard needs its `initialShard`, or it would
+ * apply the writes that the running shard has refused.
  */
-export function replay({ storage, last }: ReplicaCopy): Store {
-  const { rows } = storage;
-  const store = Store.load(rows, storage.storeState, LIMITS);
+export function replay(
+  { storage, last }: ReplicaCopy,
+  initialShard: InitialShard | undefined,
+): Store {
+  const { rows, storeState: state } = storage;
+  const store = new Store(rows, { state, limits: LIMITS, initialShard });
   for (let index = store.appliedIndex + 1; index <= last.index; index++) {
     const entry = storage.entries(index, index + 1, Infinity)[0]!;
     if (entry.type === "configuration") {
