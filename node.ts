@@ -790,7 +790,9 @@ async function databaseStatus(
   await router.learnOf(name, { isConnecting });
   const shards = router.shardsOf(name), databaseId = router.idOf(name);
   // A sharded database has no single log or leader. The client asks about each shard separately.
-  if (shards > 0) return { shards, database: name, databaseId };
+  if (shards > 0) {
+    return { shards, cuts: router.cutsOf(name), database: name, databaseId };
+  }
   return {
     ...replicaStatus(replicas.get(router.groupOf(name))?.summary),
     ...router.leadership(name),

@@ -67,6 +67,7 @@ export type {
   Databases,
   Quota,
   ShardPlace,
+  SplitOptions,
 } from "./databases.ts";
 export type {
   FieldValue,

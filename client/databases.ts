@@ -1,5 +1,5 @@
 /**
- * Creates, lists, limits and deletes databases, for {@linkcode Client.databases}.
+ * Creates, lists, splits, limits and deletes databases, for {@linkcode Client.databases}.
  *
  * @module
  */
@@ -21,6 +21,7 @@ import {
   type OptionKinds,
 } from "./arguments.ts";
 import { hasCode } from "../base/errors.ts";
+import { Splitter } from "./splitter.ts";
 import { Deadline } from "./transport/deadline.ts";
 import { Endpoints } from "./transport/endpoints.ts";
 import { toRange } from "./keys.ts";
@@ -38,7 +39,8 @@ export interface Quota {
 /** Options of {@linkcode Databases.create}. */
 export interface CreateDatabaseOptions extends CallOptions {
   /**
-   * The number of shards, for loads that exceed one leader. Default: the database isn't sharded.
+   * The number of shards, for loads that exceed one leader. Start with 1, and add shards with
+   * {@linkcode Databases.split}. Default: the database isn't sharded, and can never be split.
    */
   readonly shards?: number;
   /** The number of nodes that have a copy of the data. Default: 3. */
@@ -46,6 +48,20 @@ export interface CreateDatabaseOptions extends CallOptions {
   /** Default: no limits. */
   readonly quota?: Quota;
 }
+
+/** Options of {@linkcode Databases.split}. Set either `shards` or `shard`. */
+export type SplitOptions =
+  & CallOptions
+  & (
+    | {
+      /** The number of shards that the database should have. */
+      readonly shards: number;
+    }
+    | {
+      /** The number of the one shard to divide in the middle. */
+      readonly shard: number;
+    }
+  );
 
 /** The nodes that store one shard. A database that isn't sharded counts as one shard. */
 export interface ShardPlace extends Omit<Shard, "replicas"> {
@@ -76,6 +92,16 @@ export interface DatabaseInfo {
    * every node stores it.
    */
   readonly shards: readonly ShardPlace[];
+  /** The positions at which shards have been split, oldest first. Undefined if there are none. */
+  readonly cuts?: readonly number[] | undefined;
+  /** The number of the shard that is being split, if there is one. */
+  readonly splittingShard?: number | undefined;
+  /** Why the last split was given up, if it was. */
+  readonly splitError?:
+    | { readonly code: string; readonly message: string }
+    | undefined;
+  /** See {@linkcode Databases.setShardsMax}. */
+  readonly shardsMax?: number | undefined;
 }
 
 /** All databases. */
@@ -110,6 +136,12 @@ const CREATE_OPTIONS = {
   replicas: "count",
   quota: "object",
 } as const satisfies OptionKinds<CreateDatabaseOptions>;
+
+const SPLIT_OPTIONS = {
+  ...CALL_OPTIONS,
+  shards: "count",
+  shard: "size",
+} as const satisfies OptionKinds<SplitOptions>;
 
 /**
  * The databases of a cluster. Each has its own keys, revisions, leases and locks.
@@ -156,7 +188,7 @@ export class Databases {
   }
 
   /**
-   * Creates a database. Resolves when programs can write to it. The number of shards is constant.
+   * Creates a database. Resolves when programs can write to it.
    *
    * @throws {DkvError} DATABASE_EXISTS; DATABASE_INVALID if the name or an option is invalid.
    */
@@ -176,6 +208,58 @@ export class Databases {
       Promise.all(parts.map((part) => this.#awaitLeader(part, deadline))),
       `Database ${name} was created, but does not serve requests yet`,
     );
+  }
+
+  /**
+   * Adds shards to a sharded database while programs use it, one split after the other. Resolves
+   * when all new shards serve requests; the cluster then spreads them over its nodes. A split copies
+   * its shard, which can take minutes, so this call has no time limit unless `timeoutMs` sets one.
+   * If a split is refused, the earlier splits stay. Keys with the same shard key stay together.
+   *
+   * ```ts ignore
+   * await kv.databases.split("events", { shards: 4 });
+   * await kv.databases.split("events", { shard: 2 }); // Now there are five.
+   * ```
+   *
+   * @throws {DkvError} DATABASE_NOT_FOUND; DATABASE_INVALID if the database isn't sharded, already
+   *   has more shards, or has no such shard; DATABASE_LIMIT; DISK_FULL, OVERLOADED or NO_LEADER if
+   *   the shard's nodes lack disk space, memory or a majority.
+   */
+  async split(name: string, options: SplitOptions): Promise<void> {
+    checkArgument("name", { kind: "text", value: name });
+    checkOptions(options, SPLIT_OPTIONS);
+    const splitter = new Splitter(name, options, {
+      list: (limits) => this.list(limits),
+      begin: (cut, limits) =>
+        this.#change({ type: "split", name, cut }, limits),
+      timeoutMs: this.#endpoints.connections.timeoutMs,
+    });
+    const { shards, shard }: { shards?: number; shard?: number } & CallOptions =
+      options;
+    if (shards !== undefined && shard === undefined) {
+      return await splitter.raiseTo(shards);
+    }
+    if (shard !== undefined && shards === undefined) {
+      return await splitter.halve(shard);
+    }
+    throw new TypeError(
+      "split needs either the option shards or the option shard",
+    );
+  }
+
+  /**
+   * Lets the cluster split the shards of a database that stay too large or too busy, until it has
+   * `shardsMax` shards. With 0, which is the default, the cluster only advises splits.
+   *
+   * @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_LIMIT; DATABASE_INVALID if it isn't sharded.
+   */
+  async setShardsMax(
+    name: string,
+    shardsMax: number,
+    options: CallOptions = {},
+  ): Promise<void> {
+    checkArgument("shardsMax", { kind: "size", value: shardsMax });
+    await this.#change({ type: "setShardsMax", name, shardsMax }, options);
   }
 
   /**

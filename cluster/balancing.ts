@@ -39,6 +39,7 @@ import type {
   NodeLocation,
 } from "./placement/planned_cluster.ts";
 import { futureMembersOf } from "../replicate/members.ts";
+import { SplitCoordinator } from "./split_coordinator.ts";
 
 /** How often the balancer decides. */
 const DECIDE_TICKS = REPORT_TICKS;
@@ -101,6 +102,8 @@ export class Balancing {
   #ticks = 0;
   /** Null while this node doesn't lead `default`. */
   #balancer: Balancer | null = null;
+  /** Null while this node doesn't lead `default`. */
+  #splits: SplitCoordinator | null = null;
   /** The last report about each group, by the id of the group. */
   readonly #reports = new Map<string, Report>();
   readonly #fullDisks = new Set<HostId>();
@@ -117,11 +120,17 @@ export class Balancing {
     this.#ticks++;
     if (!this.#main.isLeader) {
       this.#balancer = null;
+      this.#splits = null;
       this.#downSinceMs.clear();
       this.#reports.clear();
       return;
     }
     this.#noteDown();
+    this.#splits ??= new SplitCoordinator(
+      this.#main,
+      (host) => this.#options.addresses.isUp(host),
+    );
+    this.#splits.tick();
     if (this.#ticks % DECIDE_TICKS !== 0) return;
     this.#decide();
     this.#placeOwnLeader();

@@ -20,12 +20,14 @@ import {
   DEFAULT,
   type GroupPlacement,
 } from "../store/catalogue.ts";
+import { groupToCut, hasCut } from "../store/catalogue_splits.ts";
 import { addContents, type Contents } from "../store/index/key_census.ts";
 import type {
   ChangeDatabasesRequest,
   CreateDatabase,
   ListDatabasesResponse,
   Shard,
+  SplitShard,
 } from "../proto/generated/kvstore.ts";
 import {
   PasswordHasher,
@@ -455,6 +457,8 @@ export class AdminService {
     const databases = visible.map((database) => ({
       ...database,
       ...this.#contentsOf(database, options.caller),
+      splittingShard: database.splitting &&
+        database.groups.indexOf(database.splitting.parent),
       shards: database.groups
         .map((id) => catalogue.group(id))
         .filter((group) => group !== null)
@@ -524,8 +528,12 @@ export class AdminService {
           refuse(`The cluster has no node or zone ${printable(place)}`);
         });
       case "split":
+        refuseSplits();
+        return await change("split database", () => this.#split(request))
+          .catch(asOverloaded);
       case "setShardsMax":
-        throw new DkvError("DATABASE_INVALID", "Splits are not available yet");
+        refuseSplits();
+        return await change("limit the splits of database", () => request);
       case "drain": {
         const { isDraining } = request;
         return await change(isDraining ? "drain node" : "use node", () => {
@@ -546,6 +554,22 @@ export class AdminService {
     const hosts = this.#place(shards || 1, replicas);
     const layout = { isSharded: shards > 0, shards: hosts };
     return { type: "createDatabase", name, replicas, quota, ...layout };
+  }
+
+  /** @throws {DkvError} NO_LEADER if the shard to split has no majority */
+  #split({ name, cut }: SplitShard): CatalogueChange {
+    const database = this.catalogue.database(name);
+    const isNew = database?.isSharded && !hasCut(database, cut);
+    const parent = isNew &&
+      this.catalogue.group(groupToCut(database, cut) ?? "");
+    const health = parent ? this.#options.healthOf(parent) : null;
+    if (!health?.lacksMajority) return { type: "beginSplit", name, cut };
+    throw new DkvError(
+      "NO_LEADER",
+      `A split needs a majority of the shard's replicas, but they are missing on ${
+        health.unavailable.join(", ")
+      }`,
+    );
   }
 
   /**
@@ -643,6 +667,19 @@ export class AdminService {
     if (hosts[0]?.length === 0) throw noHostError(state);
     return hosts.map((hosts) => ({ hosts }));
   }
+}
+
+function refuseSplits(): void {
+  throw new DkvError("DATABASE_INVALID", "Splits are not available yet");
+}
+
+/**
+ * Rethrows the error of a split that didn't begin. The catalogue refuses a split while the shard
+ * moves or another split runs. That passes, so the client gets an error after which it tries again.
+ */
+function asOverloaded(error: unknown): never {
+  if (!hasCode(error, "MEMBERSHIP_REFUSED")) throw error;
+  throw new DkvError("OVERLOADED", error.message);
 }
 
 /** The error if no node can take a replica. It is DISK_FULL if free space would help. */

@@ -20,6 +20,10 @@ import {
   type HostId,
   type PlacedReplica,
 } from "../store/catalogue.ts";
+import {
+  parseShardName,
+  type ShardName,
+} from "../proto/formats/shard_layout.ts";
 import { idOfDatabase } from "./database_id.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
@@ -310,6 +314,11 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     return database?.isSharded ? database.groups.length : 0;
   }
 
+  /** Where the shards of a database have been split, oldest first. */
+  cutsOf(name: string): readonly number[] {
+    return this.#options.catalogue().database(name)?.cuts ?? [];
+  }
+
   /**
    * A replica on another node that should serve new calls; undefined if this node should, or if no
    * other node can. While a group moves, the replicas that stay are best: the new replica has no
@@ -336,39 +345,68 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
 }
 
 /**
- * The group of a database. For a shard, a number follows the name: `events#12`. With
- * `events#12/64`, the client also says how many shards it expects.
+ * The group of a database, or of a shard with a name such as `events#12` or `events#12/20/4`
+ * (`proto/formats/shard_layout.ts`). A name from before a split is accepted: the shard itself
+ * decides what such a client may still do.
  */
 function groupOf(
   name: string,
   catalogue: RoutingCatalogue,
 ): GroupId | DkvError {
   if (name === DEFAULT) return DEFAULT;
-  const [, databaseName = name, shard, count] =
-    name.match(/^(.*)#(\d{1,4})(?:\/(\d{1,4}))?$/) ?? [];
-  const database = catalogue.database(databaseName);
+  const shardName = parseShardName(name);
+  const database = catalogue.database(shardName.database);
   if (database === null) {
-    const text = `Database not found: ${printable(databaseName)}`;
+    const text = `Database not found: ${printable(shardName.database)}`;
     return new DkvError("DATABASE_NOT_FOUND", text);
   }
-  const { groups, isSharded } = database;
-  if (shard === undefined && isSharded) {
+  return refusalOfShardName(database, shardName) ??
+    database.groups[shardName.number ?? 0]!;
+}
+
+/** The error if the numbers in a name don't select a group of the database; otherwise null. */
+function refusalOfShardName(
+  { name, groups, isSharded, cuts, splitting }: Database,
+  { number, known, base }: Partial<ShardName>,
+): DkvError | null {
+  const shards = groups.length;
+  if (number === undefined) {
+    if (!isSharded) return null;
     return new DkvError(
       "DATABASE_INVALID",
-      `Database ${databaseName} has ${groups.length} shards: connect with dkv's client, or name ` +
-        `one of them, such as ${databaseName}#0`,
+      `Database ${name} has ${shards} shards: connect with dkv's client, or name ` +
+        `one of them, such as ${name}#0`,
     );
   }
-  if (count !== undefined && Number(count) !== groups.length) {
-    return new DkvError(
-      "DATABASE_INVALID",
-      `Database ${databaseName} was created again, with ${groups.length} shards instead of ${count}: connect again`,
-    );
+  const ownBase = shards - (cuts?.length ?? 0);
+  if (base !== undefined && base !== ownBase) {
+    if (ownBase === shards) {
+      const text =
+        `Database ${name} was created again, with ${shards} shards instead of ${base}: connect again`;
+      return new DkvError("DATABASE_INVALID", text);
+    }
+    const text =
+      `Database ${name} has been split from ${ownBase} into ${shards} shards: ` +
+      `use names such as ${name}#0/${shards}/${ownBase}`;
+    return new DkvError("WRONG_SHARD", text);
   }
-  return groups[Number(shard ?? 0)] ?? new DkvError(
+  if (known !== undefined && known < ownBase) {
+    const text = `Database ${name} has never had fewer than ${ownBase} shards`;
+    return new DkvError("DATABASE_INVALID", text);
+  }
+  // The client may have learned of a split from a node with a newer catalogue.
+  const isAhead = known === undefined
+    ? number === shards && splitting?.split.child === number
+    : isSharded && known > shards && number < known;
+  if (isAhead) {
+    const text =
+      `This node knows only ${shards} shards of database ${name} so far`;
+    return new DkvError("NO_LEADER", text);
+  }
+  const count = Math.min(known ?? shards, shards);
+  if (number < count) return null;
+  return new DkvError(
     "DATABASE_INVALID",
-    `Database ${databaseName} has no shard ${shard}, only 0 to ${
-      groups.length - 1
-    }`,
+    `Database ${name} has no shard ${number}, only 0 to ${count - 1}`,
   );
 }

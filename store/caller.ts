@@ -20,6 +20,16 @@ export function knownShardsOf(caller: Caller): number | undefined {
   return caller.type === "trusted" ? undefined : caller.knownShards;
 }
 
+/** The anonymous callers by the number of shards that they know, to save an object per call. */
+const anonymousCallers: Caller[] = [];
+
+/** The same caller, for a client that has stated how many shards it knows. */
+export function withKnownShards(caller: Caller, knownShards: number): Caller {
+  if (caller.type === "trusted") return caller;
+  if (caller.type === "user") return { ...caller, knownShards };
+  return anonymousCallers[knownShards] ??= { type: "anonymous", knownShards };
+}
+
 /**
  * True if the caller has shown a client certificate for the user root; credential 0 means a
  * certificate. While authentication is enabled, such a caller may do everything.

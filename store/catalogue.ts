@@ -23,6 +23,9 @@
  *   removal of a host, so either the removal or the placement is refused.
  * - A group changes one replica at a time. Until that move is complete, only its target can change.
  *
+ * A split adds a group to a database, in the steps that `catalogue_splits.ts` describes. A group
+ * never moves and splits at the same time.
+ *
  * @see docs/decisions.md#a-database-is-the-unit-of-ordering
  * @see docs/decisions.md#the-catalogue-is-part-of-the-group-default
  * @module
@@ -40,6 +43,8 @@ import {
   readGroupPlacement,
   type Replica,
   type SettleGroup,
+  type SplitStep,
+  type Splitting,
   writeDatabase,
   writeGroupPlacement,
 } from "../proto/generated/entry.ts";
@@ -47,7 +52,19 @@ import type {
   PlaceLeaders,
   Quota,
   SetQuota,
+  SetShardsMax,
+  SplitShard,
 } from "../proto/generated/kvstore.ts";
+import { layoutOf } from "../proto/formats/shard_layout.ts";
+import {
+  afterSplitStep,
+  areValidCuts,
+  groupToCut,
+  hasCut,
+  isInSplit,
+  layoutOfDatabase,
+  shardFieldsOf,
+} from "./catalogue_splits.ts";
 import { isName } from "../base/limits.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { CatalogueRow, Rows, StoreState } from "./rows.ts";
@@ -68,6 +85,11 @@ export interface GroupPlacement extends PlacementRow {
 
 export interface Database extends DatabaseRow {
   readonly name: string;
+}
+
+/** A database with a split that has begun, and is neither finished nor given up. */
+export interface SplittingDatabase extends Database {
+  readonly splitting: Splitting;
 }
 
 /** Read access to the catalogue. The objects are replaced when they change, never modified. */
@@ -123,7 +145,9 @@ export interface CatalogueNeeds {
 export class Catalogue {
   readonly #store: CatalogueNeeds;
   readonly #databases = new Map<string, Database>();
-  /** All groups but `default`, in the order of their creation. */
+  /** The databases with a running split. Nodes ask for them on every tick. */
+  readonly #splitting = new Map<string, SplittingDatabase>();
+  /** All groups but `default`. */
   readonly #groups = new Map<GroupId, GroupPlacement>();
   /**
    * The groups that have a replica on each host. Without this index, a node would search all groups
@@ -145,7 +169,7 @@ export class Catalogue {
     const groups: GroupPlacement[] = [];
     for (const { kind, name, data } of store.rows.catalogueRows()) {
       if (kind === "database") {
-        this.#databases.set(name, { ...decodeRow(readDatabase, data), name });
+        this.#setDatabase({ ...decodeRow(readDatabase, data), name });
       } else if (kind === "group") {
         groups.push({ ...decodeRow(readGroupPlacement, data), id: name });
       } else if (kind === "alarm") this.#alarms.add(name);
@@ -167,8 +191,12 @@ export class Catalogue {
 
   /** All databases, sorted by name. */
   databases(): Database[] {
-    return [...this.#databases.values()]
-      .sort((a, b) => a.name < b.name ? -1 : 1);
+    return [...this.#databases.values()].sort(compareNames);
+  }
+
+  /** The databases with a running split, sorted by name. */
+  splittingDatabases(): SplittingDatabase[] {
+    return [...this.#splitting.values()].sort(compareNames);
   }
 
   /** The names of the databases that an unfinished restore hides, sorted. */
@@ -187,7 +215,8 @@ export class Catalogue {
 
   /** All groups except `default`, in the order of their creation. */
   groups(): GroupPlacement[] {
-    return [...this.#groups.values()];
+    // A split numbers its new group before it lists the group, so the map can be out of order.
+    return [...this.#groups.values()].sort((a, b) => compareGroups(a.id, b.id));
   }
 
   /**
@@ -233,9 +262,11 @@ export class Catalogue {
       case "drainNode":
         return this.#mark("drainingNode", change.node, change.isDraining);
       case "beginSplit":
+        return this.#beginSplit(change);
       case "advanceSplit":
+        return this.#advanceSplit(change);
       case "setShardsMax":
-        return invalid("Splits are not available yet");
+        return this.#setShardsMax(change);
     }
   }
 
@@ -251,12 +282,11 @@ export class Catalogue {
   }
 
   #create(
-    { name, isSharded, replicas, shards, quota }: NewDatabase,
+    { name, isSharded, replicas, shards, quota, cuts = [] }: NewDatabase,
     restore: Pick<Database, "restoreId" | "isRestoring"> = {},
   ): Result {
     const hosts = shards.map(({ hosts }) => hosts);
-    const { databasesMax, groupsMax, replicasMax, shardsMax } =
-      this.#store.limits;
+    const { databasesMax, replicasMax, shardsMax } = this.#store.limits;
     if (!isName(name)) {
       return invalid(
         "Database name is invalid: use 1 to 64 of a-z 0-9 . _ - and start with a letter or a digit",
@@ -276,6 +306,10 @@ export class Catalogue {
         `Database ${name} can't have ${replicas} replicas, only 1 to ${replicasMax}`,
       );
     }
+    const layout = layoutOf(hosts.length, cuts);
+    if (!areValidCuts(layout)) {
+      return invalid(`The cuts of database ${name} don't fit its shards`);
+    }
     const error = checkQuota(quota) ?? this.#checkHosts(hosts) ??
       this.#checkMembers(hosts.flat());
     if (error !== null) return error;
@@ -285,31 +319,135 @@ export class Catalogue {
         `Too many databases: at most ${databasesMax}`,
       );
     }
-    if (this.#groups.size + hosts.length > groupsMax) {
-      return errorResult(
-        "DATABASE_LIMIT",
-        `Too many shards in all databases: ${this.#groups.size} and ${hosts.length} more, ` +
-          `at most ${groupsMax}`,
-      );
-    }
-    const groups = hosts.map((shard) => this.#addGroup(name, shard));
-    this.#putDatabase({ name, groups, isSharded, replicas, quota, ...restore });
+    const excess = this.#checkRoomFor(hosts.length);
+    if (excess !== null) return excess;
+    const groups = hosts.map((shardHosts, shard) => {
+      const { group: id, founders } = this.#reserveGroup(shardHosts);
+      const shardFields = isSharded && shardFieldsOf(layout, shard);
+      this.#addGroup({ id, database: name, founders, ...shardFields });
+      return id;
+    });
+    const database = { name, groups, isSharded, replicas, quota, ...restore };
+    this.#putDatabase(cuts.length > 0 ? { ...database, cuts } : database);
     return this.#changed();
   }
 
-  #addGroup(database: string, hosts: readonly HostId[]): GroupId {
-    const id = `g${++this.#store.state.lastGroup}`;
+  /** Checks that the cluster may have this many more groups. */
+  #checkRoomFor(groups: number): ErrorResult | null {
+    const { groupsMax } = this.#store.limits;
+    if (this.#groups.size + groups <= groupsMax) return null;
+    return errorResult(
+      "DATABASE_LIMIT",
+      `Too many shards in all databases: ${this.#groups.size} and ${groups} more, ` +
+        `at most ${groupsMax}`,
+    );
+  }
+
+  /** Chooses the ids of a new group and of its replicas on these hosts. */
+  #reserveGroup(hosts: readonly HostId[]) {
+    const group = `g${++this.#store.state.lastGroup}`;
+    const founders = hosts.map((host) => newReplica(host, this.epoch + 1));
+    return { group, founders };
+  }
+
+  #addGroup(
+    group: Omit<GroupPlacement, "replicas" | "epoch" | keyof typeof SETTLED>,
+  ): void {
     const epoch = this.epoch + 1;
-    const founders = hosts.map((host) => newReplica(host, epoch));
-    this.#putGroup({
-      id,
-      database,
-      founders,
-      replicas: founders,
-      epoch,
-      ...SETTLED,
-    });
-    return id;
+    this.#putGroup({ ...group, replicas: group.founders, epoch, ...SETTLED });
+  }
+
+  /**
+   * Reserves a new shard on the hosts of the shard that contains the cut. MEMBERSHIP_REFUSED means
+   * that the split can begin later.
+   */
+  #beginSplit({ name, cut }: SplitShard): Result {
+    const found = this.#sharded(name);
+    if ("type" in found) return found;
+    if (hasCut(found, cut)) return DONE;
+    const { splitError: _, ...database } = found;
+    const parent = groupToCut(database, cut);
+    if (parent === null) {
+      return invalid(`No shard of database ${name} can be cut at ${cut}`);
+    }
+    if (database.splitting !== undefined) {
+      return refused(`Another split of database ${name} is running`);
+    }
+    const child = database.groups.length;
+    const excess = this.#checkShardCount(name, child + 1) ??
+      this.#checkRoomFor(1);
+    if (excess !== null) return excess;
+    const placement = this.#groups.get(parent)!;
+    if (isMoving(placement)) {
+      const shard = database.groups.indexOf(parent);
+      return refused(`Shard ${name}#${shard} can't split while it moves`);
+    }
+    const hosts = hostsOf(placement);
+    const refusal = this.#checkMembers(hosts);
+    if (refusal !== null) return refusal;
+    const split = { cut, child, ...this.#reserveGroup(hosts) };
+    const splitting = { split, parent, ready: [], isDecided: false };
+    this.#putDatabase({ ...database, splitting });
+    return this.#changed();
+  }
+
+  /**
+   * Takes a step of a split. The step that lists the new shard checks no limit and no membership:
+   * the old shard has already given up the keys, which would otherwise have no owner.
+   */
+  #advanceSplit(step: SplitStep): Result {
+    const before = this.#databases.get(step.database);
+    if (before === undefined) return unknownDatabase(step.database);
+    const after = afterSplitStep(before, step);
+    if ("type" in after) return after;
+    if (after === before) return DONE;
+    if (step.step === "commit") {
+      const { split, parent } = after.splitting!;
+      this.#addGroup({
+        id: split.group,
+        database: after.name,
+        founders: split.founders,
+        ...shardFieldsOf(layoutOfDatabase(after), split.child),
+        parent,
+        splitIndex: step.index ?? 0,
+      });
+    }
+    this.#putDatabase(after);
+    return this.#changed();
+  }
+
+  #setShardsMax({ name, shardsMax }: SetShardsMax): Result {
+    const database = this.#sharded(name);
+    if ("type" in database) return database;
+    if (shardsMax < 0) return invalid("A number of shards can't be negative");
+    const excess = this.#checkShardCount(name, shardsMax);
+    if (excess !== null) return excess;
+    const { shardsMax: before = 0, ...rest } = database;
+    if (shardsMax === before) return DONE;
+    this.#putDatabase(shardsMax === 0 ? rest : { ...rest, shardsMax });
+    return this.#changed();
+  }
+
+  /** The database with this name, or an error if its shards can't be split. */
+  #sharded(name: string): Database | ErrorResult {
+    const database = this.#databases.get(name);
+    if (database === undefined) return unknownDatabase(name);
+    if (!database.isSharded) {
+      return invalid(
+        `Database ${name} isn't sharded, so it can't be split: only a database created with shards can`,
+      );
+    }
+    if (!database.isRestoring) return database;
+    return invalid(`Database ${name} can't be split while it is restored`);
+  }
+
+  #checkShardCount(name: string, shards: number): ErrorResult | null {
+    const { shardsMax } = this.#store.limits;
+    if (shards <= shardsMax) return null;
+    return errorResult(
+      "DATABASE_LIMIT",
+      `Database ${name} can't have ${shards} shards, at most ${shardsMax}`,
+    );
   }
 
   #delete(name: string): Result {
@@ -324,6 +462,7 @@ export class Catalogue {
       this.#remove("group", group);
     }
     this.#databases.delete(name);
+    this.#splitting.delete(name);
     this.#remove("database", name);
     return this.#changed();
   }
@@ -356,6 +495,9 @@ export class Catalogue {
   #place(change: PlaceGroup): Result {
     const group = this.#unchanged(change);
     if ("type" in group) return group;
+    if (isInSplit(this.#databases.get(group.database)!, group.id)) {
+      return refused(`Group ${group.id} can't move during its split`);
+    }
     const error = this.#checkHosts([change.hosts]);
     if (error !== null) return error;
     const known = [...group.replicas, ...group.former];
@@ -492,10 +634,16 @@ export class Catalogue {
   }
 
   #putDatabase(database: Database): void {
-    const { name } = database;
-    this.#databases.set(name, database);
+    this.#setDatabase(database);
     const data = encode(writeDatabase, database);
-    this.#put({ kind: "database", name, data });
+    this.#put({ kind: "database", name: database.name, data });
+  }
+
+  #setDatabase(database: Database): void {
+    const { name, splitting } = database;
+    this.#databases.set(name, database);
+    if (splitting === undefined) this.#splitting.delete(name);
+    else this.#splitting.set(name, { ...database, splitting });
   }
 
   #putGroup(group: GroupPlacement): void {
@@ -583,6 +731,10 @@ function newReplica(host: HostId, epoch: number): PlacedReplica {
 /** The epoch in which a replica was placed on its host. */
 export function epochOf({ id }: PlacedReplica): number {
   return Number(id.slice(id.indexOf("/") + 1));
+}
+
+function compareNames(a: Database, b: Database): number {
+  return a.name < b.name ? -1 : 1;
 }
 
 /** Orders group ids by their numbers, which is the order in which the groups were created. */

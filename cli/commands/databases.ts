@@ -1,5 +1,5 @@
 /**
- * The command `database`: creates, lists, limits, empties and deletes databases.
+ * The command `database`: creates, lists, splits, limits, empties and deletes databases.
  *
  * @module
  */
@@ -13,6 +13,11 @@ import type {
   DatabaseList,
   Quota,
 } from "../../client/client.ts";
+import {
+  layoutOf,
+  rangeOfShard,
+  shareOf,
+} from "../../proto/formats/shard_layout.ts";
 import { KEYS_PER_MESSAGE } from "../../store/queues/keys.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
@@ -28,8 +33,13 @@ const QUOTA_WARNING_PERCENT = 90;
 
 const FLAGS = {
   shards: number(
-    "create: split the keys among N leaders; see docs/scaling.md",
+    "create, split: divide the keys among N leaders; see docs/scaling.md",
     { min: 1, max: 9999 },
+  ),
+  shard: number("split: divide only the shard with this number", { max: 9999 }),
+  "shards-max": number(
+    "split: let the cluster split by itself up to N shards; 0: never",
+    { max: 9999 },
   ),
   replicas: number(
     "create: number of nodes with a copy of the data; default 3",
@@ -52,6 +62,7 @@ type Action = (client: Client, name: string, cli: Cli) => Promise<unknown>;
 const ACTIONS: Actions<Action> = {
   "[list [NAME]]": list,
   "create NAME [--shards N] [--replicas N] [--max-bytes N] …": create,
+  "split NAME [--shards N] [--shard N] [--shards-max N]": split,
   "quota NAME [--max-bytes N] …": async ({ databases }, name, cli) => {
     const changed = quotaOf(cli);
     if (Object.keys(changed).length === 0) {
@@ -93,6 +104,8 @@ export const database = command({
   examples: [
     "dkv database create orders --max-keys 1000000",
     "dkv put 17 '1 pear' --database orders",
+    "dkv database create events --shards 1",
+    "dkv database split events --shards 4",
     "dkv database",
     "dkv database clear orders --yes",
     "dkv database del orders --yes",
@@ -108,9 +121,25 @@ export const database = command({
 });
 
 function create({ databases }: Client, name: string, cli: Cli) {
+  cli.refuse(["shard", "shards-max"], "is for dkv database split");
   const { shards, replicas } = cli.flags;
   const options = defined({ shards, replicas, quota: quotaOf(cli) });
   return databases.create(name, options);
+}
+
+/** Splits shards, or sets the limit for automatic splits. */
+async function split(client: Client, name: string, cli: Cli): Promise<void> {
+  const { databases } = client;
+  const { shards, shard, "shards-max": shardsMax } = cli.flags;
+  if ((shards ?? shard ?? shardsMax) === undefined) {
+    throw new UsageError("split needs --shards, --shard or --shards-max");
+  }
+  if (shards !== undefined) {
+    cli.refuse(["shard"], "can't be combined with --shards");
+    await databases.split(name, { shards });
+  }
+  if (shard !== undefined) await databases.split(name, { shard });
+  if (shardsMax !== undefined) await databases.setShardsMax(name, shardsMax);
 }
 
 /** All databases, or the shards of one database. */
@@ -124,10 +153,15 @@ async function list(client: Client, name: string, cli: Cli): Promise<void> {
     shard.nodes.join(", "),
     `${shard.loadPercent} %`,
     format(shard.bytes, { binary: true }),
-    troubleOf([shard]) ?? (shard.isMoving ? "moving" : ""),
+    troubleOf([shard]) ??
+      (at === found.splittingShard
+        ? "splitting"
+        : shard.isMoving
+        ? "moving"
+        : ""),
   ]);
   const headings = ["SHARD", "LEADER", "NODES", "LOAD", "SIZE", "STATE"];
-  await cli.print(found, table(headings, rows));
+  await cli.print(found, [...table(headings, rows), ...splitNotesOf(found)]);
 }
 
 /** A table of the databases, their missing replicas, and whether draining nodes can be removed. */
@@ -139,6 +173,7 @@ export function overviewOf(list: DatabaseList): string[] {
       return trouble === null ? [] : [`${name}: ${trouble}`];
     }),
     ...list.databases.flatMap(quotaWarningsOf),
+    ...list.databases.flatMap(splitNotesOf),
     ...list.databases.flatMap(indexWarningsOf),
     ...list.databases.flatMap(({ name, leaderPlace }) =>
       leaderPlace ? [`${name}: leaders belong at ${leaderPlace}`] : []
@@ -166,19 +201,39 @@ function troubleOf(shards: DatabaseInfo["shards"]): string | null {
   return `no majority${share}; ${where}`;
 }
 
+/** Lines about a database's running split, its last refused split, and the shards to split. */
+function splitNotesOf(database: DatabaseInfo): string[] {
+  const { name, shards, splittingShard, splitError, shardsMax } = database;
+  const advice = shards.flatMap(({ splitAdvice, hotShardKey }, at) => {
+    if (splitAdvice === undefined) return [];
+    const key = hotShardKey === undefined ? "" : `: ${hotShardKey}`;
+    return [`shard ${at} ${splitAdvice}${key}`];
+  });
+  return [
+    splittingShard !== undefined && `shard ${splittingShard} is being split`,
+    splitError && `the last split was refused: ${splitError.message}`,
+    shardsMax && `splits by itself up to ${counted(shardsMax, "shard")}`,
+    ...advice,
+  ].flatMap((note) => note ? [`${name}: ${note}`] : []);
+}
+
 /**
  * A line for each quota of a database that is nearly used up. The table alone doesn't show that:
  * each shard has only its part of the quota, and messages and index entries count towards the quota
  * of keys.
  */
 function quotaWarningsOf(
-  { name, shards, quota, keys, messages, indexes }: DatabaseInfo,
+  { name, shards, cuts = [], quota, keys, messages, indexes }: DatabaseInfo,
 ): string[] {
-  const largestBytes = Math.max(0, ...shards.map(({ bytes }) => bytes));
+  const layout = layoutOf(shards.length, cuts);
+  // What the database would use if all shards were as full as each shard, for its range.
+  const projectedBytes = shards.map(({ bytes }, at) =>
+    bytes / shareOf(rangeOfShard(layout, at))
+  );
   const where = shards.length > 1 ? " in its largest shard" : "";
   const uses = [
     {
-      used: largestBytes * shards.length,
+      used: Math.round(Math.max(0, ...projectedBytes)),
       limit: quota.bytes,
       unit: `bytes${where}`,
     },

@@ -90,6 +90,7 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
       // `/health` shows everyone the alarm NOSPACE, but not the path or the limit in its cause.
       writeRefusal: all.writeRefusal && "no space",
       shards,
+      cuts: all.cuts,
       proxies,
       database,
     };

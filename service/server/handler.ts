@@ -38,7 +38,8 @@ import type {
 import { AssertionError, DkvError, hasCode } from "../../base/errors.ts";
 import type { CallOptions } from "../admission.ts";
 import type { MethodKind, ServerMethod } from "../../base/protobuf.ts";
-import type { Caller } from "../../store/caller.ts";
+import { parseShardName } from "../../proto/formats/shard_layout.ts";
+import { type Caller, withKnownShards } from "../../store/caller.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import type { AdminService } from "../admin_service.ts";
@@ -241,7 +242,17 @@ function contextByName<C extends UnaryContext>(
     callerOf(call, context),
   );
   if (refusal !== null) throw refusal;
-  return inDatabase(database) as C;
+  try {
+    return inDatabase(database) as C;
+  } catch (error) {
+    // These two errors make the client try again. It would do so in vain if the name of its shard
+    // doesn't fit because its database has been replaced.
+    const isRetried = hasCode(error, "NO_LEADER", "WRONG_SHARD");
+    const databaseId = isRetried ? context.router.idOf(database) : "";
+    if (databaseId === "") throw error;
+    const wanted = call.header(DATABASE_ID_HEADER);
+    throw refusalOfDatabaseId(wanted, { databaseId }) ?? error;
+  }
 }
 
 /**
@@ -381,7 +392,7 @@ function pushHandler<Request, C extends UnaryContext>(
       if (call.request instanceof InvalidRequest) throw call.request.error;
       const own = contextOf(context, call);
       checkLeader(own, call);
-      const caller = callerOf(call, own);
+      const caller = atShard(call, callerOf(call, own));
       const options = { call, context: visibleTo(caller, own), caller };
       handler.push(call.request as Request, options);
     } catch (error) {
@@ -408,7 +419,7 @@ function duplexHandler<C extends UnaryContext>(
       checkLeader(own, call);
       const { authentication } = own.admin;
       const { credentials } = call.info;
-      const caller = authentication.callerOfStream(credentials);
+      const caller = atShard(call, authentication.callerOfStream(credentials));
       handler(call, { context: visibleTo(caller, own), caller });
       if (credentials.token === undefined) return;
       call.on("data", () => authentication.renew(credentials));
@@ -509,7 +520,7 @@ export function serveRenewals<Request, Response>(
 
 /** What the service needs to know about a call. */
 function optionsOf(call: ServerCall, context: UnaryContext): HandlerOptions {
-  const caller = callerOf(call, context);
+  const caller = atShard(call, callerOf(call, context));
   const writeId = context.writeIdOf?.(call, caller) ?? null;
   return { timeoutMs: timeoutOf(call), reader: call, caller, writeId };
 }
@@ -521,6 +532,16 @@ function optionsOf(call: ServerCall, context: UnaryContext): HandlerOptions {
  */
 function callerOf(call: ServerCall, { admin }: ApiOptions): Caller {
   return admin.authentication.callerOf(call.info.credentials);
+}
+
+/**
+ * Adds to a caller how many shards its client knows, if the call names a shard with that number.
+ * From the number, a shard sees whether the client has missed one of its splits.
+ */
+function atShard({ info: { database } }: ServerCall, caller: Caller): Caller {
+  if (!database?.includes("/")) return caller;
+  const { known } = parseShardName(database);
+  return known === undefined ? caller : withKnownShards(caller, known);
 }
 
 /** The time left until shortly before the client's deadline; null if it set none. */

@@ -220,3 +220,61 @@ Deno.test("router: a replica with a full disk or wrong data passes on requests o
     assertEquals(["e", "c"].map(after), ["c", undefined]);
   }
 });
+
+Deno.test("router: the name of a shard is checked against the splits of its database", () => {
+  const split = { cut: 9, child: 3, group: "g9", founders: [] };
+  const known: Database[] = [
+    { ...databaseOf("plain", "g1"), groups: ["g1", "g2"], isSharded: true },
+    {
+      ...databaseOf("events", "g3"),
+      groups: ["g3", "g4", "g7"],
+      isSharded: true,
+      cuts: [5],
+      splitting: { split, parent: "g7", ready: [], isDecided: true },
+    },
+  ];
+  const router = new DatabaseRouter<RoutedService>({
+    nodeId: "node3",
+    requestTimeoutMs: 60_000,
+    catalogue: () => ({
+      epoch: 0,
+      database: (name) =>
+        known.find((database) => database.name === name) ?? null,
+      group: () => null,
+    }),
+    isConnected: () => true,
+    addressOf: () => undefined,
+    readiness: () => ({ isReady: true, reason: "" }),
+  });
+  const expected = {
+    "events#2": "g7",
+    "events#2/3/2": "g7",
+    // From before the split: the shard itself decides.
+    "events#0/2": "g3",
+    // From after a split that this node hasn't heard of.
+    "events#3": "NO_LEADER",
+    "events#3/4/2": "NO_LEADER",
+    "events#2/4/2": "NO_LEADER",
+    "plain#0/3/2": "NO_LEADER",
+    // The client takes the number of shards for the number at creation.
+    "events#0/3": "WRONG_SHARD",
+    "plain#0/3": "DATABASE_INVALID",
+    "events": "DATABASE_INVALID",
+    "events#4": "DATABASE_INVALID",
+    "events#2/2/2": "DATABASE_INVALID",
+    "events#0/1/2": "DATABASE_INVALID",
+    "events#4/4/2": "DATABASE_INVALID",
+  };
+  const outcomeOf = (name: string) => {
+    try {
+      return router.groupOf(name);
+    } catch (error) {
+      return (error as DkvError).code;
+    }
+  };
+  const names = Object.keys(expected);
+  assertEquals(
+    Object.fromEntries(names.map((name) => [name, outcomeOf(name)])),
+    expected,
+  );
+});

@@ -6,7 +6,12 @@
 
 import type { StoreLimits } from "../../store.ts";
 import type { CatalogueReader } from "../../store/catalogue.ts";
-import type { CatalogueChange } from "../../proto/generated/entry.ts";
+import type {
+  CatalogueChange,
+  Database,
+  GroupPlacement,
+  SplitStep,
+} from "../../proto/generated/entry.ts";
 
 interface ModelGroup {
   readonly database: string;
@@ -19,11 +24,17 @@ interface ModelGroup {
   /** The host of the last replica that was dropped, unless one was added since. */
   readonly vacated?: string | undefined;
   readonly epoch: number;
+  /** What the placement of a shard says about its range and its origin. */
+  readonly shard?: Partial<GroupPlacement>;
 }
+
+/** A database without its groups, which the model finds by their `database`. */
+type ModelDatabase = Omit<Database, "groups">;
 
 type Quota = (CatalogueChange & { type: "setQuota" })["quota"];
 
 const NONE: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
+const WIDTH = 2 ** 32;
 const NAME = /^[a-z0-9][a-z0-9._-]{0,63}$/;
 
 /** Everything in a catalogue. */
@@ -52,7 +63,7 @@ export class CatalogueModel {
   /** The hosts that may get replicas; null for any. */
   hosts: readonly string[] | null = null;
   #created = 0;
-  readonly #databases = new Map([["default", {
+  readonly #databases = new Map<string, ModelDatabase>([["default", {
     isSharded: false,
     replicas: 0,
     quota: NONE,
@@ -73,7 +84,8 @@ export class CatalogueModel {
       ...wanted.keys(),
       ...former.keys(),
     ];
-    const groups = [...this.#groups];
+    const groups = [...this.#groups]
+      .sort(([a], [b]) => Number(a.slice(1)) - Number(b.slice(1)));
     const hosts = groups.flatMap(([, group]) => hostsOf(group));
     return {
       groupsByHost: Object.fromEntries(
@@ -90,7 +102,7 @@ export class CatalogueModel {
           groups: name === "default" ? ["default"] : this.#groupsOf(name),
           ...rest,
         })),
-      groups: [...this.#groups].map(([id, group]) => ({
+      groups: groups.map(([id, group]) => ({
         id,
         database: group.database,
         founders: pairs(group.founders),
@@ -98,6 +110,7 @@ export class CatalogueModel {
         former: pairs(group.former),
         incoming: group.wanted.get(group.target ?? "") ?? "",
         epoch: group.epoch,
+        ...group.shard,
         ...group.vacated && { vacated: group.vacated },
       })),
       alarms: [...this.#alarms].sort(),
@@ -140,11 +153,16 @@ export class CatalogueModel {
           return "DATABASE_LIMIT";
         }
         this.#databases.set(name, { isSharded, replicas, quota });
-        for (const one of hosts) {
-          const founders = new Map(one.map((host) => [host, idOf(host, next)]));
+        for (const [at, some] of hosts.entries()) {
+          const founders = new Map(
+            some.map((host) => [host, idOf(host, next)]),
+          );
+          const base = hosts.length;
+          const range = { base, start: at * WIDTH, end: (at + 1) * WIDTH };
           this.#groups.set(`g${++this.#created}`, {
             ...{ database: name, founders, wanted: founders },
             ...{ former: new Map(), epoch: next },
+            ...isSharded && { shard: { range, shardsMin: base } },
           });
         }
         return null;
@@ -173,10 +191,109 @@ export class CatalogueModel {
       case "drainNode":
         return this.#drain(change);
       case "beginSplit":
+        return this.#beginSplit(change);
       case "advanceSplit":
-      case "setShardsMax":
-        return "DATABASE_INVALID";
+        return this.#advanceSplit(change);
+      case "setShardsMax": {
+        const database = this.#databases.get(change.name);
+        if (database === undefined) return "DATABASE_NOT_FOUND";
+        if (!database.isSharded || change.shardsMax < 0) {
+          return "DATABASE_INVALID";
+        }
+        if (change.shardsMax > shardsMax) return "DATABASE_LIMIT";
+        this.#update(change.name, { shardsMax: change.shardsMax || undefined });
+        return null;
+      }
     }
+  }
+
+  /** Changes fields of a database, and removes those that become undefined. */
+  #update(name: string, fields: Partial<ModelDatabase>): void {
+    const changed = { ...this.#databases.get(name), ...fields };
+    this.#databases.set(name, JSON.parse(JSON.stringify(changed)));
+  }
+
+  /** The group with the last start up to `cut`, and the start that follows that group's start. */
+  #shardAt(name: string, cut: number) {
+    const shards = this.#groupsOf(name)
+      .map((id) => ({ id, ...this.#groups.get(id)!.shard!.range! }))
+      .sort((a, b) => a.start - b.start);
+    const at = shards.findLastIndex(({ start }) => start <= cut);
+    const shard = shards[at];
+    return shard &&
+      { ...shard, end: shards[at + 1]?.start ?? shard.base * WIDTH };
+  }
+
+  #beginSplit({ name, cut }: CatalogueChange & { type: "beginSplit" }) {
+    const database = this.#databases.get(name);
+    if (database === undefined) return "DATABASE_NOT_FOUND";
+    if (!database.isSharded) return "DATABASE_INVALID";
+    const { cuts = [], splitting } = database;
+    if ([...cuts, splitting?.split.cut].includes(cut)) return null;
+    const shard = this.#shardAt(name, cut);
+    if (!shard || cut === shard.start || cut >= shard.end) {
+      return "DATABASE_INVALID";
+    }
+    if (splitting) return "MEMBERSHIP_REFUSED";
+    const child = this.#groupsOf(name).length;
+    const { shardsMax, groupsMax } = this.#limits;
+    if (child >= shardsMax || this.#groups.size >= groupsMax) {
+      return "DATABASE_LIMIT";
+    }
+    const { wanted, former, target } = this.#groups.get(shard.id)!;
+    const hosts = [...wanted.keys()];
+    if (former.size > 0 || target || !this.#areMembers(hosts)) {
+      return "MEMBERSHIP_REFUSED";
+    }
+    const founders = hosts.map((host) => ({
+      id: idOf(host, this.epoch + 1),
+      host,
+    }));
+    const split = { cut, child, group: `g${++this.#created}`, founders };
+    this.#update(name, {
+      splitting: { split, parent: shard.id, ready: [], isDecided: false },
+      splitError: undefined,
+    });
+    return null;
+  }
+
+  #advanceSplit(
+    { database: name, group, step, host, index, error }: SplitStep,
+  ) {
+    const database = this.#databases.get(name);
+    if (database === undefined) return "DATABASE_NOT_FOUND";
+    const { splitting, cuts = [] } = database;
+    if (splitting?.split.group !== group) return "MEMBERSHIP_REFUSED";
+    const { split: { founders, cut, child }, ready, isDecided, parent } =
+      splitting;
+    const isAllowed = {
+      ready: founders.some((founder) => founder.host === host),
+      abort: !isDecided,
+      decide: ready.length > founders.length / 2,
+      commit: isDecided,
+      finish: this.#groups.has(group),
+    }[step];
+    if (!isAllowed) return "MEMBERSHIP_REFUSED";
+    if (step === "ready") {
+      const all = [...new Set([...ready, host!])];
+      this.#update(name, { splitting: { ...splitting, ready: all } });
+    } else if (step === "decide") {
+      this.#update(name, { splitting: { ...splitting, isDecided: true } });
+    } else if (step === "abort") {
+      this.#update(name, { splitting: undefined, splitError: error });
+    } else if (step === "finish") this.#update(name, { splitting: undefined });
+    else if (!this.#groups.has(group)) {
+      const { base, end } = this.#shardAt(name, cut)!;
+      const range = { base, start: cut, end };
+      const wanted = new Map(founders.map(({ host, id }) => [host, id]));
+      this.#groups.set(group, {
+        ...{ database: name, founders: wanted, wanted },
+        ...{ former: new Map(), epoch: this.epoch + 1 },
+        shard: { range, shardsMin: child + 1, parent, splitIndex: index },
+      });
+      this.#update(name, { cuts: [...cuts, cut] });
+    }
+    return null;
   }
 
   #drain({ node, isDraining }: CatalogueChange & { type: "drainNode" }) {
@@ -220,6 +337,10 @@ export class CatalogueModel {
         });
       }
       return null;
+    }
+    const { splitting } = this.#databases.get(group.database)!;
+    if ([splitting?.parent, splitting?.split.group].includes(change.group)) {
+      return "MEMBERSHIP_REFUSED";
     }
     const { hosts } = change;
     if (!this.#isPossible(hosts)) return "MEMBERSHIP_REFUSED";

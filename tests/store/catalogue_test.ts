@@ -2,7 +2,10 @@ import type { StoreLimits } from "../../store.ts";
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
 import { Catalogue } from "../../store/catalogue.ts";
-import type { CatalogueChange } from "../../proto/generated/entry.ts";
+import type {
+  CatalogueChange,
+  SplitStep,
+} from "../../proto/generated/entry.ts";
 import { Digest } from "../../store/digest.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
 import { catalogueChanges, runs } from "./arbitrary.ts";
@@ -246,26 +249,138 @@ Deno.test("catalogue: behaves like the model, also after it is loaded from disk"
       : place(id, step.hosts);
   };
   fc.assert(
-    fc.property(steps, (steps) => {
-      const [steady, restless] = [new Fixture(), new Fixture()];
-      const model = new CatalogueModel(TEST_LIMITS);
-      for (const [at, step] of steps.entries()) {
-        const change = toChange(step, steady.catalogue);
-        const [epoch, hash] = [model.epoch, steady.digest.seal()];
-        const expected = model.apply(change) ?? "ok";
-        assertEquals(steady.do(change), expected);
-        // Only changes with an effect increase the epoch and change the digest.
-        assertEquals(steady.digest.seal() === hash, model.epoch === epoch);
-        assertEquals(restless.do(change), expected);
-        assertEquals(restless.digest.seal(), steady.digest.seal());
-        if (at % 3 === 0) restless.reload();
-
-        const wanted = plain(model.shown());
-        for (const { catalogue } of [steady, restless]) {
-          assertEquals(plain(shownCatalogue(catalogue)), wanted);
-        }
-      }
-    }),
+    fc.property(steps, (steps) => compareWithModel(steps, toChange)),
     runs(150),
   );
 });
+
+Deno.test("catalogue: splits behave like the model, between moves and deletions", () => {
+  const hosts = ["n1", "n2", "n3"];
+  const kinds = [
+    ...["create", "delete", "limit", "move", "settle", "settle"],
+    ...["begin", "begin", "begin", "ready", "ready", "ready", "ready", "ready"],
+    ...["abort", "decide", "decide", "commit", "commit", "finish", "finish"],
+  ] as const;
+  const steps = fc.array(
+    fc.record({
+      // Deletions are rare, or few splits would get to their end.
+      kind: fc.oneof(
+        { weight: 9, arbitrary: fc.constantFrom(...kinds.slice(2)) },
+        fc.constantFrom(...kinds.slice(0, 2)),
+      ),
+      name: fc.constantFrom("a", "a", "a", "a", "a", "b", "default"),
+      number: fc.integer({ min: -1, max: 9 }),
+    }),
+    { minLength: 150, maxLength: 150 },
+  );
+  const toChange = (
+    { kind, name, number }: { kind: string; name: string; number: number },
+    catalogue: Catalogue,
+  ): CatalogueChange => {
+    const { groups = [], splitting } = catalogue.database(name) ?? {};
+    const group = groups.at(number % groups.length) ?? "g1";
+    const { replicas = [] } = catalogue.group(group) ?? {};
+    switch (kind) {
+      case "create":
+        return create(name, hosts, hosts);
+      case "delete":
+        return { type: "deleteDatabase", name };
+      case "limit":
+        return { type: "setShardsMax", name, shardsMax: number };
+      case "move":
+        return place(group, ["n1", "n2", number < 7 ? "n3" : "n4"], 999);
+      case "settle":
+        return settle(group, replicas.map(({ id }) => id), 999);
+      case "begin":
+        return { type: "beginSplit", name, cut: number * 2 ** 30 };
+    }
+    return {
+      type: "advanceSplit",
+      database: name,
+      group: number < 0 ? group : splitting?.split.group ?? group,
+      step: kind as SplitStep["step"],
+      host: `n${number % 4 + 1}`,
+      index: 100 + number,
+      error: { code: "DISK_FULL", message: "n1 has no room" },
+    };
+  };
+  const start = ["a", "b"].map((name) => ({ kind: "create", name, number: 0 }));
+  const limits = { shardsMax: 5, groupsMax: 8 };
+  fc.assert(
+    fc.property(
+      steps,
+      (steps) => compareWithModel([...start, ...steps], toChange, limits),
+    ),
+    runs(25),
+  );
+});
+
+Deno.test("catalogue: a decided split can't be given up, and neither shard moves until it is finished", () => {
+  const fixture = new Fixture();
+  const hosts = ["n1", "n2", "n3"];
+  const step = (step: SplitStep["step"], host = "") =>
+    fixture.do({
+      type: "advanceSplit",
+      database: "d",
+      group: "g3",
+      step,
+      host,
+    });
+  const move = (group: string) => fixture.do(place(group, ["n1", "n2", "n4"]));
+  fixture.do(create("d", hosts, hosts));
+  assertEquals(fixture.do({ type: "beginSplit", name: "d", cut: 7 }), "ok");
+  assertEquals([move("g1"), move("g2")], ["MEMBERSHIP_REFUSED", "ok"]);
+  assertEquals([step("ready", "n1"), step("decide")], [
+    "ok",
+    "MEMBERSHIP_REFUSED",
+  ]);
+  assertEquals([step("ready", "n3"), step("decide")], ["ok", "ok"]);
+  assertEquals([step("abort"), step("commit")], ["MEMBERSHIP_REFUSED", "ok"]);
+  assertEquals([move("g1"), move("g3")], [
+    "MEMBERSHIP_REFUSED",
+    "MEMBERSHIP_REFUSED",
+  ]);
+  assertEquals([step("finish"), move("g1"), move("g3")], ["ok", "ok", "ok"]);
+});
+
+Deno.test("catalogue: a restored database gets the ranges of its cuts", () => {
+  const fixture = new Fixture();
+  const restore = (cuts: number[]) =>
+    fixture.do({ ...create("d", ["n1"], ["n1"], ["n1"]), ...{ cuts } });
+  for (const cuts of [[5, 5], [0], [2 ** 32], [2 ** 33], [1, 2, 3]]) {
+    assertEquals(restore(cuts), "DATABASE_INVALID", `${cuts}`);
+  }
+  assertEquals(restore([100, 200]), "ok");
+  assertEquals(
+    fixture.catalogue.groups().map((
+      { range, shardsMin },
+    ) => [range?.start, range?.end, shardsMin]),
+    [[0, 100, 2], [100, 200, 3], [200, 2 ** 32, 3]],
+  );
+});
+
+/** Applies changes to the model, to a catalogue, and to a catalogue that is often loaded anew. */
+function compareWithModel<Step>(
+  steps: readonly Step[],
+  toChange: (step: Step, catalogue: Catalogue) => CatalogueChange,
+  limits: Partial<StoreLimits> = {},
+): void {
+  const [steady, restless] = [new Fixture(limits), new Fixture(limits)];
+  const model = new CatalogueModel(steady.limits);
+  for (const [at, step] of steps.entries()) {
+    const change = toChange(step, steady.catalogue);
+    const [epoch, hash] = [model.epoch, steady.digest.seal()];
+    const expected = model.apply(change) ?? "ok";
+    assertEquals(steady.do(change), expected);
+    // Only changes with an effect increase the epoch and change the digest.
+    assertEquals(steady.digest.seal() === hash, model.epoch === epoch);
+    assertEquals(restless.do(change), expected);
+    assertEquals(restless.digest.seal(), steady.digest.seal());
+    if (at % 3 === 0) restless.reload();
+
+    const wanted = plain(model.shown());
+    for (const { catalogue } of [steady, restless]) {
+      assertEquals(plain(shownCatalogue(catalogue)), wanted);
+    }
+  }
+}
