@@ -51,6 +51,7 @@ import { ReadyCycles } from "./ready_cycles.ts";
 import { RemovalCheck } from "./removal_check.ts";
 import { Replicas } from "./replicas.ts";
 import { SlowDisk } from "./slow_disk.ts";
+import { Splits } from "./splits.ts";
 import { removed } from "./start_decision.ts";
 import type { StatusFacts } from "./status.ts";
 import { Ticker } from "./ticker.ts";
@@ -116,6 +117,7 @@ export class NodeHost<N extends Network = Network> {
   readonly #reports: LoadReports;
   readonly #heartbeats: NodeHeartbeats;
   readonly #removal: RemovalCheck;
+  readonly #splits: Splits;
   /** True once the node has begun to hand its groups to other leaders. */
   #isStopping = false;
   /** True once no more cycles may run. */
@@ -176,6 +178,7 @@ export class NodeHost<N extends Network = Network> {
     this.peers = this.#makePeers();
     const process = environment.memory;
     this.memory = new NodeMemory({ settings, process, logger });
+    this.#splits = this.#makeSplits();
     this.health = this.#makeHealth();
   }
 
@@ -327,6 +330,7 @@ export class NodeHost<N extends Network = Network> {
     this.#ticker.stop();
     this.#cycles.halt();
     this.replicas.halt();
+    this.#splits.close();
   }
 
   /** Stops the node: nothing more is written or sent. */
@@ -364,6 +368,7 @@ export class NodeHost<N extends Network = Network> {
     this.version.observe(main.appliedClusterVersion);
     this.addresses.update();
     this.replicas.tick();
+    if (!this.#isHalted) this.#splits.tick();
     if (this.#isHalted) return;
     this.#heartbeats.tick();
     this.#reports.tick();
@@ -466,6 +471,11 @@ export class NodeHost<N extends Network = Network> {
         clusterId: environment.randomHex(16),
       },
       start: (options) => new HostedReplica(options, links),
+      children: {
+        isAwaited: (placement) => this.#splits.children.isAwaited(placement),
+        takeLoader: (id) => this.#splits.children.takeLoader(id),
+        onOpened: () => this.#splits.notice(),
+      },
       mayLeave: (group) => this.redundancy.mayLeave(group),
       onFailure: (error) => this.#fail(error),
       logger,
@@ -479,6 +489,7 @@ export class NodeHost<N extends Network = Network> {
       environment: this.#environment,
       outputs: this.#makeOutputs(),
       cycles: this.#cycles,
+      children: () => this.#splits.children,
       send: (nodeId, group, message) => {
         this.#heartbeats.sent(nodeId);
         this.peers.send(nodeId, group, message);
@@ -516,7 +527,23 @@ export class NodeHost<N extends Network = Network> {
       isReserveLow: () => this.maintenance.isReserveLow,
       refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
       usersChanged: () => this.replicas.checkPermissions(this.users),
+      catalogueChanged: () => this.#splits.notice(),
+      isSplitFinished: (child) => this.#splits.isFinished(child),
     };
+  }
+
+  #makeSplits(): Splits {
+    const { files, scheduler, stepLimits } = this.#environment;
+    return new Splits({
+      main: this.defaultGroup,
+      replicas: this.replicas,
+      memory: this.memory,
+      files,
+      scheduler,
+      stepLimits,
+      electionTicksMin: this.#options.config.settings.electionTicksMin,
+      onFailure: (error) => this.#fail(error),
+    });
   }
 
   #makeAddresses(): PeerAddresses {

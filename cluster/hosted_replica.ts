@@ -24,6 +24,7 @@ import { nodeOfMember } from "./peer/identity.ts";
 import { membersOf } from "../replicate/members.ts";
 import type {
   Configuration,
+  Index,
   MemberId,
   Message,
   SnapshotMeta,
@@ -31,7 +32,9 @@ import type {
 } from "../replicate/message.ts";
 import type { GroupId } from "../store/catalogue.ts";
 import type { KeyLoader } from "../store/index/key_loader.ts";
+import type { InitialShard } from "../store/ownership.ts";
 import type { StepLimits } from "../store/pace.ts";
+import type { Handover } from "../store/rows.ts";
 
 /**
  * How much memory, disk work and traffic a replica may use. More makes one group faster, and less
@@ -140,6 +143,8 @@ export type SharedOutputs = Required<
     | "isReserveLow"
     | "refusalToRemove"
     | "usersChanged"
+    | "catalogueChanged"
+    | "isSplitFinished"
   >
 >;
 
@@ -150,6 +155,12 @@ export interface ReplicaLinks {
   readonly outputs: SharedOutputs;
   /** Runs the Ready cycles: `wake` includes a replica in the next cycle. */
   readonly cycles: { wake(replica: HostedReplica): void };
+  /** What makes new shards from the replicas of shards that split; see `child_files.ts`. */
+  readonly children: () => {
+    hasChild(parent: HostedReplica, handover: Handover): boolean;
+    standbyIndex(parent: HostedReplica): Index;
+    isStuck(parent: HostedReplica): boolean;
+  };
   /** Sends a message to another node. It may get lost. */
   readonly send: (nodeId: string, group: GroupId, message: Message) => void;
   readonly isConnected: (nodeId: string) => boolean;
@@ -163,7 +174,11 @@ export class HostedReplica {
   readonly group: Group;
   readonly disk: ReplicaStorage;
   readonly database: string;
+  /** What the shard owned when its group was created; undefined in a database without shards. */
+  readonly initialShard: InitialShard | undefined;
   readonly snapshots: SnapshotTransfers;
+  /** Schedules a Ready cycle. */
+  readonly wake: () => void;
   /** Call with any error of the group or its disk. */
   readonly fail: (error: unknown) => void;
   /** True once nothing more may be written or sent. */
@@ -174,6 +189,8 @@ export class HostedReplica {
     const { environment, settings } = links;
     this.disk = options.disk;
     this.database = options.database;
+    this.initialShard = options.initialShard;
+    this.wake = () => links.cycles.wake(this);
     this.fail = options.onFailure;
     this.group = new Group({
       ...options,
@@ -284,7 +301,7 @@ export class HostedReplica {
 
   #outputs(options: HostedReplicaOptions, links: ReplicaLinks): GroupOutputs {
     const { id, disk, database, tuning, logger } = options;
-    const { cycles, environment, settings, send } = links;
+    const { children, environment, settings, send } = links;
     return {
       ...links.outputs,
       send: (message) => send(nodeOfMember(message.to), id, message),
@@ -293,7 +310,14 @@ export class HostedReplica {
           priority,
           onError: this.fail,
         }) === null,
-      wake: () => cycles.wake(this),
+      wake: this.wake,
+      hasChild: (handover) => children().hasChild(this, handover),
+      standbyIndex: () => children().standbyIndex(this),
+      unfitReason: () =>
+        links.outputs.unfitReason() ??
+          (children().isStuck(this)
+            ? "it can't copy a shard that splits"
+            : null),
       ...tuning.quiesces && {
         isReachable: (member: MemberId) =>
           links.isConnected(nodeOfMember(member)),

@@ -35,7 +35,6 @@ import { membersOf, simpleConfiguration } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
 import {
   DEFAULT,
-  epochOf,
   type GroupId,
   type GroupPlacement,
   type PlacedReplica,
@@ -55,6 +54,7 @@ import {
 import type { KnownUsers } from "./known_users.ts";
 import type { ReplicaWork } from "./load_reports.ts";
 import { Moves } from "./moves.ts";
+import { ReplicaList } from "./replica_list.ts";
 
 /** How often a damaged replica asks to leave its group. */
 const LEAVE_TICKS = 10;
@@ -77,6 +77,15 @@ export interface ReplicasOptions {
   readonly founding: Pick<HostedReplicaOptions, "clusterId" | "tokenSecret">;
   /** Starts a replica whose file is open and whose keys are loaded. */
   readonly start: (options: HostedReplicaOptions) => HostedReplica;
+  /** Supplies the files of the shards that splits create; see `child_files.ts`. */
+  readonly children: {
+    /** True if the node must wait for the file of a new replica, and not create an empty file. */
+    isAwaited(placement: GroupPlacement): boolean;
+    /** The keys of a replica's file, if they are in memory already. */
+    takeLoader(id: GroupId): KeyLoader | undefined;
+    /** Called when any replica but `default` has started. */
+    onOpened(): void;
+  };
   /** True if a majority of a group votes without this node's replica. */
   readonly mayLeave: (group: GroupPlacement) => boolean;
   /** Called with an error that isn't limited to one replica. It must stop the node. */
@@ -107,16 +116,13 @@ export class Replicas {
   readonly main: HostedReplica;
   /** What {@linkcode main} knows about the cluster. */
   readonly defaultGroup: DefaultGroup;
+  /** The replicas that this node should have, and the replicas that it has created. */
+  readonly list: ReplicaList;
   readonly #options: ReplicasOptions;
   /** This node's member id in `default`. */
   readonly #hostId: MemberId;
   readonly #files: ReplicaFiles;
   readonly #slots = new Map<GroupId, Slot>();
-  /**
-   * The member id of each replica that this node has created, by group, except `default`. The same
-   * list is on disk, in `groups.json`.
-   */
-  readonly #created: Map<GroupId, MemberId>;
   /** The limits that all databases but `default` share. */
   readonly #nodeBudgets = new GroupBudgets();
   /** The limits that the shards of one database share, by the name of the database. */
@@ -158,7 +164,12 @@ export class Replicas {
       Array.from(this.#start(slot));
       this.main = slot.replica!;
       this.defaultGroup = new DefaultGroup(this.main.group);
-      this.#created = this.#files.loadList() ?? this.#createList();
+      this.list = new ReplicaList({
+        ...options,
+        host: this.#hostId,
+        main: this.defaultGroup,
+        mainDisk: this.main.disk,
+      });
     } catch (error) {
       this.abandon();
       throw NodeDamageError.from(error);
@@ -210,6 +221,10 @@ export class Replicas {
     return slot?.isVerified === true && slot.replica?.group.isVoting === true;
   }
 
+  isDamaged(id: GroupId): boolean {
+    return Boolean(this.#slots.get(id)?.damage);
+  }
+
   /** True while replicas wait for space on the disk. */
   get lacksSpace(): boolean {
     return this.#withoutSpace.size > 0;
@@ -238,6 +253,11 @@ export class Replicas {
         this.#leave(spec.id);
       }
     }
+    this.followCatalogue();
+  }
+
+  /** Begins to open and delete replicas, if they don't match the catalogue. */
+  followCatalogue(): void {
     const isCurrent = this.#epoch === this.#catalogue.epoch;
     if (isCurrent || this.#isReconciling) return;
     // New replicas need the id of the cluster, which the first leader of `default` writes soon.
@@ -245,9 +265,7 @@ export class Replicas {
     // If the file of `default` has lost its last commits, the catalogue is older than some replicas
     // on this node. Following it would delete those replicas, so wait until the log has been
     // replayed.
-    const isNewer = (id: MemberId) =>
-      epochOf({ id, host: "" }) > this.#catalogue.epoch;
-    if (this.#created.values().some(isNewer)) return;
+    if (this.list.isAheadOfCatalogue) return;
     this.#isReconciling = true;
     this.#schedule(this.#reconcile(), this.#slots.get(DEFAULT)!);
   }
@@ -428,19 +446,19 @@ export class Replicas {
    */
   *#start(slot: Slot): Generator<void> {
     const disk = slot.disk!;
-    const { database } = slot.spec;
+    const { id, database } = slot.spec;
     const onFailure = (error: unknown) => this.#fail(slot, error);
     this.#files.verify(disk, (error) => {
       if (error === null) slot.isVerified = true;
       else onFailure(error);
     });
-    const loader = new KeyLoader();
+    const isMain = database === DEFAULT;
+    const { children } = this.#options;
+    const loader = !isMain && children.takeLoader(id) || new KeyLoader();
     do yield; while (loader.step(disk.rows));
     // `default` has its own limits, apart from the limits that the other databases share. So
     // overloaded databases can't block the users and the catalogue, which every database needs.
-    const parent = database === DEFAULT
-      ? new GroupBudgets()
-      : this.#nodeBudgets;
+    const parent = isMain ? new GroupBudgets() : this.#nodeBudgets;
     const budgets = this.#budgets.get(database) ??
       new GroupBudgets(parent);
     this.#budgets.set(database, budgets);
@@ -452,6 +470,7 @@ export class Replicas {
       onFailure,
     });
     this.#observer?.opened(slot.replica);
+    if (!isMain) children.onOpened();
   }
 
   /** Runs steps between the node's other work, until the replica stops. */
@@ -533,20 +552,6 @@ export class Replicas {
   // ---------------------------------------------------------------- following the catalogue
 
   /**
-   * Creates the empty list of replicas. A node creates the list before its first replica. So if the
-   * catalogue already places replicas here, the list was lost, and the node can't tell whether
-   * those replicas have voted before.
-   *
-   * @throws {DkvError} DATA_CORRUPT in that case; DISK_FULL
-   */
-  #createList(): Map<GroupId, MemberId> {
-    const path = `${this.#options.directory}/groups.json`;
-    if (this.#placements.length > 0) throw corruptError(path, "it is missing");
-    if (this.#files.saveList(new Map())) return new Map();
-    throw new DkvError("DISK_FULL", `No space left to create ${path}`);
-  }
-
-  /**
    * Deletes and opens replicas until they match the catalogue, one replica per step. The catalogue
    * may change between steps. Both actions need a commit of `default`, which is impossible while
    * `default` is in the middle of a log entry. A later tick then starts over.
@@ -554,23 +559,25 @@ export class Replicas {
   *#reconcile(): Generator<void> {
     const { epoch } = this.#catalogue;
     let isComplete = true;
-    for (const [id, created] of this.#created) {
-      if (this.#ownReplica(id)?.id === created) continue;
+    for (const [id, created] of this.list.created) {
+      if (this.list.placed(id)?.id === created) continue;
       if (this.main.disk.isInEntry || !this.#remove(id)) isComplete = false;
       yield;
     }
     for (const id of this.#withoutSpace) {
-      if (this.#ownReplica(id) === undefined) this.#withoutSpace.delete(id);
+      if (this.list.placed(id) === undefined) this.#withoutSpace.delete(id);
     }
     for (const placement of this.#placements) {
       const { id } = placement;
       if (placement.epoch > this.#epoch) {
         this.get(id)?.group.quiescence.disturb();
       }
-      const member = this.#ownReplica(id)?.id;
-      const isReplaced = (this.#created.get(id) ?? member) !== member;
+      const member = this.list.placed(id)?.id;
+      const isReplaced = (this.list.created.get(id) ?? member) !== member;
       if (this.#slots.has(id) || member === undefined || isReplaced) continue;
-      if (this.main.disk.isInEntry) isComplete = false;
+      const isAwaited = !this.list.created.has(id) &&
+        this.#options.children.isAwaited(placement);
+      if (isAwaited || this.main.disk.isInEntry) isComplete = false;
       else if (this.#open(placement, member)) this.#withoutSpace.delete(id);
       else this.#withoutSpace.add(id);
       yield;
@@ -580,24 +587,21 @@ export class Replicas {
     this.#epoch = epoch;
     const { journal } = this.#files;
     for (const id of journal.unopened) {
-      if (!this.#created.has(id) && !this.#ownReplica(id)) journal.remove(id);
+      if (!this.list.created.has(id) && !this.list.placed(id)) {
+        journal.remove(id);
+      }
     }
-  }
-
-  /** The replica of a group that the catalogue places on this node, even if it is moving away. */
-  #ownReplica(id: GroupId): PlacedReplica | undefined {
-    const { replicas = [], former = [] } = this.#catalogue.group(id) ?? {};
-    return [...replicas, ...former].find(({ host }) => host === this.#hostId);
   }
 
   /**
    * Opens or creates this node's replica of a group. Returns false if the disk is full. The other
    * replicas then serve the group until there is space.
    */
-  #open({ id, database, founders }: GroupPlacement, member: MemberId): boolean {
-    const isNew = !this.#created.has(id);
+  #open(placement: GroupPlacement, member: MemberId): boolean {
+    const { id, database, range, shardsMin = 0 } = placement;
+    const isNew = !this.list.created.has(id);
     if ((isNew || this.#withoutSpace.has(id)) && !this.#hasSpace) return false;
-    if (isNew && !this.#storeCatalogue()) return false;
+    if (isNew && !this.list.storeCatalogue()) return false;
     // Remove what a crash may have left of an empty file. A file with data stays although it isn't
     // in the list: the list may be an older copy, and the file then has votes and entries.
     if (isNew && !this.#files.exists(id)) this.#files.remove(id);
@@ -605,8 +609,8 @@ export class Replicas {
       id,
       database,
       member,
-      // A replica that was added later receives the configuration from the leader.
-      bootstrap: simpleConfiguration(founders.map(({ id }) => id)),
+      bootstrap: groupBootstrapOf(placement, member),
+      initialShard: range && { range, shardsMin },
       clusterId: this.defaultGroup.clusterId,
       tokenSecret: "",
       ifEmpty: isNew ? "new" : "damaged",
@@ -622,13 +626,12 @@ export class Replicas {
     // between would look like the loss of the file. And it is added before it starts, so that every
     // replica that has voted is in the list.
     const isListed = (slot.disk ?? slot.damage) !== null &&
-      (!isNew || this.#files.saveList(new Map(this.#created).set(id, member)));
+      (!isNew || this.list.add(id, member));
     if (!isListed) {
       this.#stop(slot);
       this.#slots.delete(id);
       return false;
     }
-    this.#created.set(id, member);
     this.#schedule(this.#start(slot), slot);
     return true;
   }
@@ -643,22 +646,11 @@ export class Replicas {
   }
 
   /**
-   * Commits the file of `default`, with the catalogue. Returns false if the disk is full.
-   *
-   * Call it before the list of replicas changes. If a crash left the catalogue older than the list,
-   * this node would open no replica until it has caught up, or would create deleted replicas again.
-   */
-  #storeCatalogue(): boolean {
-    this.main.disk.commit();
-    return !this.main.disk.rows.isCommitPostponed;
-  }
-
-  /**
    * Deletes a replica that is no longer a member of its group. Returns false if the disk is too
    * full to commit the catalogue. The replica then stays in the list until a later attempt.
    */
   #remove(id: GroupId): boolean {
-    const isStored = this.#storeCatalogue();
+    const isStored = this.list.storeCatalogue();
     const slot = this.#slots.get(id);
     this.#slots.delete(id);
     if (slot?.replica && !this.#catalogue.database(slot.spec.database)) {
@@ -681,11 +673,25 @@ export class Replicas {
       if (this.#catalogue.database(name) === null) this.#budgets.delete(name);
     }
     if (!isStored) return false;
-    this.#created.delete(id);
-    // If this fails, the next start removes the replica again.
-    this.#files.saveList(this.#created);
+    this.list.remove(id);
     return true;
   }
+}
+
+/**
+ * The configuration of a replica whose file has none: the first members of its group. A replica
+ * that was added later receives the current members from the leader.
+ *
+ * A shard that a split has created begins with data. A replica that lacks this data leaves itself
+ * out, so that it votes, but never campaigns. Otherwise, such replicas could elect an empty leader.
+ */
+function groupBootstrapOf(
+  { founders, parent }: GroupPlacement,
+  member: MemberId,
+): Configuration {
+  const ids = founders.map(({ id }) => id);
+  if (parent === undefined || ids.length === 1) return simpleConfiguration(ids);
+  return simpleConfiguration(ids.filter((id) => id !== member));
 }
 
 /**

@@ -179,7 +179,7 @@ export type Input =
     readonly target: MemberId | null;
   }
   | {
-    /** Campaigns immediately. Only tests send this input. */
+    /** Campaigns immediately, as a new shard does to get its first leader. */
     readonly type: "campaign";
   }
   | {

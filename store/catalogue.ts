@@ -199,6 +199,13 @@ export class Catalogue {
     return [...this.#splitting.values()].sort(compareNames);
   }
 
+  /** The running split that creates this group; null if there is none. */
+  splittingOf(child: GroupId): Splitting | null {
+    const found = this.#splitting.values()
+      .find(({ splitting }) => splitting.split.group === child);
+    return found?.splitting ?? null;
+  }
+
   /** The names of the databases that an unfinished restore hides, sorted. */
   restoring(): string[] {
     return this.#databases.values().filter(({ isRestoring }) => isRestoring)

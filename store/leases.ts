@@ -107,7 +107,7 @@ export interface LeasesNeeds {
 
 export class Leases {
   readonly #store: LeasesNeeds;
-  #index: LeaseIndex;
+  readonly #index: LeaseIndex;
 
   constructor(store: LeasesNeeds, index: LeaseIndex) {
     this.#store = store;
@@ -187,7 +187,9 @@ export class Leases {
 
   /** Forgets all leases, whose rows must have been removed. */
   clear(): void {
-    this.#index = new LeaseIndex();
+    this.#index.byId.clear();
+    this.#index.byDeadline.clear();
+    this.#index.orphans.clear();
   }
 
   /** The number of unknown leases that keys are attached to. It is 0 except during a restore. */

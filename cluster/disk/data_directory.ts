@@ -29,11 +29,12 @@ import type { Histogram } from "../../base/metrics.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import { CheckpointThread } from "./checkpointer.ts";
-import { NodeDamageError, translateErrors } from "./errors.ts";
+import { NodeDamageError, translateError, translateErrors } from "./errors.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 import { Journal } from "./journal.ts";
 import { SegmentFiles } from "./journal_segments.ts";
 import { freeInBackground } from "./obsolete_files.ts";
+import { CopiedFile, type ReplicaCopy } from "./replica_copy.ts";
 import {
   ReplicaStorage,
   type ReplicaStorageOptions,
@@ -86,6 +87,14 @@ export interface ReplicaFiles {
    * null, at once or later.
    */
   verify(storage: ReplicaStorage, done: (error: unknown) => void): void;
+  /**
+   * Copies the committed rows of a replica in the background. Calls `done` later with the copy or
+   * the error.
+   */
+  copy(
+    storage: ReplicaStorage,
+    done: (copy: ReplicaCopy | DkvError) => void,
+  ): void;
   /**
    * Renames the damaged file of a replica durably, so that an operator can still inspect it. The
    * file must be closed. Afterwards, {@linkcode exists} returns false.
@@ -222,6 +231,15 @@ export class DataDirectory implements ReplicaFiles {
       return done(error);
     }
     done(null);
+  }
+
+  copy(
+    { path, configuration }: ReplicaStorage,
+    done: (copy: ReplicaCopy | DkvError) => void,
+  ): void {
+    this.workers.copy(path, configuration.configuration)
+      .then((copied) => CopiedFile.open(copied.path, (id) => this.#pathOf(id)))
+      .then(done, (error) => done(translateError(path, error) as DkvError));
   }
 
   setAside(id: GroupId): void {

@@ -52,7 +52,12 @@ export interface ApplierOptions {
   >;
   readonly outputs: Pick<
     GroupOutputs,
-    "wake" | "log" | "installSnapshot" | "usersChanged"
+    | "wake"
+    | "log"
+    | "installSnapshot"
+    | "usersChanged"
+    | "catalogueChanged"
+    | "hasChild"
   >;
   readonly jobs: Pick<Jobs, "run" | "isScheduled">;
   readonly logClock: Pick<LogClock, "set">;
@@ -120,9 +125,19 @@ export class Applier {
     return this.#paused !== null;
   }
 
+  /**
+   * True while the last applied entry is a split, and the node has yet to make the new shard from
+   * this state. The replica applies nothing meanwhile.
+   */
+  get isStoppedAtSplit(): boolean {
+    const handover = this.#store.ownership.shard?.handover;
+    return handover?.index === this.#store.appliedIndex &&
+      this.#paused === null && !this.#options.outputs.hasChild(handover);
+  }
+
   /** True if committed entries are waiting, and no job will apply them before the next cycle. */
   get needsCycle(): boolean {
-    return this.#committed.length > 0 &&
+    return this.#committed.length > 0 && !this.isStoppedAtSplit &&
       !this.#options.jobs.isScheduled(this.#job);
   }
 
@@ -200,7 +215,7 @@ export class Applier {
     let count = 0;
     let bytes = 0;
     for (const entry of this.#committed) {
-      if (!this.#applyEntry(entry)) break;
+      if (this.isStoppedAtSplit || !this.#applyEntry(entry)) break;
       count++;
       if (entry.type === "batch") bytes += entry.data.length;
       if (bytes >= APPLY_STEP_BYTES || job === "resume") break;
@@ -212,6 +227,7 @@ export class Applier {
       pacing.flush();
       if (job === "resume") this.#afterPause();
     }
+    if (this.isStoppedAtSplit) return false;
     return this.#committed.length > 0 && job === this.#job;
   }
 
@@ -235,6 +251,7 @@ export class Applier {
       proposals.requeueBefore(term);
     }
     const { revision } = store.users;
+    const { epoch } = store.catalogue;
     const steps = this.#paused ?? store.applyInSteps(toAppliedEntry(entry));
     const { done, value: results } = steps.next();
     this.#paused = done ? null : steps;
@@ -248,6 +265,7 @@ export class Applier {
       this.watchers.checkPermissions();
       outputs.usersChanged();
     }
+    if (store.catalogue.epoch !== epoch) outputs.catalogueChanged();
     this.watchers.publish(store.takeEvents(), this.#stepLimits.eventsKeptMax);
     if (!done) return false;
     this.queueSignals.publish(store.takeQueueSignals());

@@ -538,7 +538,7 @@ export class Group {
       case "readLost":
         return reads.lose(effect.id);
       case "sendSnapshot":
-        return this.#sendSnapshot(effect.member, this.#core.term);
+        return this.#parts.snapshots.start(effect.member);
       case "configureRefused":
         return this.#out.log("info", effect.message);
       case "installSnapshot":
@@ -573,15 +573,6 @@ export class Group {
     return message.type === "appendReply" && this.watchers.size > 0
       ? { ...message, awaitsCommit: true }
       : message;
-  }
-
-  #sendSnapshot(member: MemberId, term: Term): void {
-    this.#parts.applier.betweenEntries(() => {
-      if (!this.#leadsIn(term)) return;
-      this.#disk.commit(); // The snapshot is a copy of the rows as of their last commit.
-      this.#parts.housekeeping.keepLogFor(member);
-      this.#out.sendSnapshot(member, term);
-    });
   }
 
   #leadsIn(term: Term): boolean {
@@ -634,8 +625,9 @@ export class Group {
     clock.tickHandled();
     pacing.tick();
     const hasLeader = this.#core.leader !== null;
-    // While an entry is paused, no lease can be renewed, just as without a leader.
-    logClock.tick({ hasLeader: hasLeader && !applier.isPaused });
+    // While the next entries must wait, no lease can be renewed, just as without a leader.
+    const isBlocked = applier.isPaused || applier.isStoppedAtSplit;
+    logClock.tick({ hasLeader: hasLeader && !isBlocked });
     // A follower without disk space receives no entries, so its watchers are cut off, too.
     const isStale = this.#leading === null && this.#out.diskExhausted();
     this.watchers.tick(hasLeader && !isStale);

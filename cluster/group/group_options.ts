@@ -16,6 +16,7 @@ import type { ClockReadings } from "./wall_clock.ts";
 import type { ReplicaOptions } from "../../replicate/effect.ts";
 import type {
   Configuration,
+  Index,
   MemberId,
   Message,
   SnapshotMeta,
@@ -24,6 +25,7 @@ import type {
 import type { KeyLoader } from "../../store/index/key_loader.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import type { StepLimits } from "../../store/pace.ts";
+import type { Handover } from "../../store/rows.ts";
 
 /** How a group reaches the network, the clocks and the rest of its node. */
 export interface GroupOutputs {
@@ -71,6 +73,17 @@ export interface GroupOutputs {
   isReachable?(member: MemberId): boolean;
   /** Called when users or roles may have changed. Only `default` has any. */
   usersChanged(): void;
+  /** Called when the catalogue has changed. Only `default` has a catalogue. */
+  catalogueChanged(): void;
+  /**
+   * Called while the last applied entry is a split. Returns false if the replica must apply nothing
+   * more, because its node hasn't made the new shard from it yet. The node then wakes the group.
+   */
+  hasChild(handover: Handover): boolean;
+  /** True once a majority has the shard that a split has created, as far as this node knows. */
+  isSplitFinished(child: string): boolean;
+  /** A copy of this replica needs the log entries after this index; Infinity without a copy. */
+  standbyIndex(): Index;
   /** Reports a message that no correct replica sends, and that the group has therefore ignored. */
   refused(message: Message, reason: string): void;
   /** The reason if the disk is full and the leader must refuse writes, otherwise null. */

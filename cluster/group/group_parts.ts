@@ -17,6 +17,7 @@
  * | `leadership.ts`         | hands leadership to another replica                               |
  * | `leader_changes.ts`     | logs each change of the leader, with its cause                    |
  * | `housekeeping.ts`       | drops old log entries and compacted rows                          |
+ * | `snapshot_requests.ts`  | on the leader, starts snapshots for members that are far behind   |
  * | `state_check.ts`        | compares the data of the replicas                                 |
  * | `quiescence.ts`         | stops the ticks of an idle group                                  |
  * | `group_clock.ts`        | knows the ticks, the log time and the time of day                 |
@@ -48,6 +49,7 @@ import { Proposals } from "./proposals.ts";
 import { Quiescence } from "./quiescence.ts";
 import { Requests } from "./requests.ts";
 import { SchedulePlanner } from "./schedule_planner.ts";
+import { SnapshotRequests } from "./snapshot_requests.ts";
 import { StateCheck } from "./state_check.ts";
 import { Syncs } from "./syncs.ts";
 
@@ -119,6 +121,7 @@ export function createParts(
   const requests = new Requests(shared);
   const syncs = new Syncs(shared);
   const leadership = new Leadership(shared);
+  const housekeeping = new Housekeeping(shared);
   return {
     ...basics,
     clock,
@@ -129,7 +132,8 @@ export function createParts(
     leadership,
     leaderChanges: new LeaderChanges(shared),
     changes: new MembershipChanges({ ...shared, applier, firstId }),
-    housekeeping: new Housekeeping(shared),
+    housekeeping,
+    snapshots: new SnapshotRequests({ ...shared, applier, housekeeping }),
     quiescence: new Quiescence(shared),
     /** Call when the replica has become the leader. */
     createLeaderParts(): LeaderParts {

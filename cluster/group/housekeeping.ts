@@ -7,8 +7,9 @@
 
 import type { Settings } from "../../base/config.ts";
 import type { Input } from "../../replicate/effect.ts";
-import type { MemberId } from "../../replicate/message.ts";
+import type { Index, MemberId } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
+import type { Store } from "../../store.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { type CompactableStore, RowRemoval } from "./compaction.ts";
 import type { GroupClock } from "./group_clock.ts";
@@ -20,12 +21,15 @@ import { LogRetention } from "./log_retention.ts";
 export interface HousekeepingOptions {
   readonly settings: Pick<Settings, "historyMs" | "catchUpEntries">;
   readonly core: Pick<ReplicaStatus, "firstIndex" | "stableIndex" | "progress">;
-  readonly store: () => CompactableStore;
+  readonly store: () => CompactableStore & Pick<Store, "ownership">;
   readonly disk: ReplicaStorage;
   readonly clock: Pick<GroupClock, "ticks">;
   readonly logClock: Pick<LogClock, "timeMs">;
   readonly jobs: Pick<Jobs, "run">;
-  readonly outputs: Pick<GroupOutputs, "writeRefusal" | "isDiskTight">;
+  readonly outputs: Pick<
+    GroupOutputs,
+    "writeRefusal" | "isDiskTight" | "isSplitFinished" | "standbyIndex"
+  >;
   /** Gives an input to the Raft core, and performs its effects. */
   readonly step: (input: Input) => void;
 }
@@ -53,6 +57,23 @@ export class Housekeeping {
     this.#logRetention.clear();
   }
 
+  /**
+   * True if entries after an unfinished split have had to leave the log. The leader must then send
+   * no snapshot. A follower that has stored the split entry would skip it with the snapshot, and so
+   * make no copy for the new shard, which might then exist on the leader's node alone.
+   */
+  get hasDroppedSplit(): boolean {
+    return this.#options.disk.firstIndex > this.#unfinishedSplitIndex + 1;
+  }
+
+  /** The index of the last split, until a majority has the new shard; otherwise Infinity. */
+  get #unfinishedSplitIndex(): Index {
+    const { store, outputs } = this.#options;
+    const handover = store().ownership.shard?.handover;
+    if (!handover || outputs.isSplitFinished(handover.group)) return Infinity;
+    return handover.index;
+  }
+
   /** Drops applied entries from the log, but keeps some for followers that are behind. */
   dropLog(): void {
     const { core, clock, disk, outputs, settings, step, store } = this.#options;
@@ -61,6 +82,7 @@ export class Housekeeping {
     const unneeded = this.#logRetention.target(disk, {
       progress: core.progress(),
       entriesMax: settings.catchUpEntries,
+      keptAfter: Math.min(outputs.standbyIndex(), this.#unfinishedSplitIndex),
       isTight: outputs.isDiskTight(),
       tick: clock.ticks,
     });

@@ -53,9 +53,9 @@ export interface LeadershipOptions {
     GroupOutputs,
     "writeRefusal" | "isReserveLow" | "unfitReason"
   >;
-  /** Queues a transfer of leadership for the next Ready cycle. */
+  /** Queues a transfer of leadership or a campaign for the next Ready cycle. */
   readonly enqueue: (
-    input: { type: "transfer"; target: MemberId | null },
+    input: { type: "transfer"; target: MemberId | null } | { type: "campaign" },
   ) => void;
 }
 
@@ -244,6 +244,11 @@ export class Leadership {
   request(target: MemberId | null): void {
     this.#reason = REQUESTED;
     this.#options.enqueue({ type: "transfer", target });
+  }
+
+  /** Asks for votes without waiting for the election timeout. A live leader stays in office. */
+  campaign(): void {
+    this.#options.enqueue({ type: "campaign" });
   }
 
   /**

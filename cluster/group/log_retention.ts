@@ -91,9 +91,11 @@ export class LogRetention {
   /** The index up to which the log may be dropped. */
   target(
     disk: ReplicaStorage,
-    { progress, entriesMax, isTight, tick }: {
+    { progress, entriesMax, keptAfter = Infinity, isTight, tick }: {
       progress: ReadonlyMap<MemberId, FollowerProgress>;
       entriesMax: number;
+      /** The entries after this index are kept for a split, unless the log gets too large. */
+      keptAfter?: Index;
       /** True if the disk is full or nearly full: then the cluster needs the space. */
       isTight: boolean;
       tick: number;
@@ -102,10 +104,11 @@ export class LogRetention {
     this.prolong((member) => progress.get(member)?.state === "snapshot", tick);
     const spaceBytes = isTight ? TIGHT_BYTES : Infinity;
     const bytesMax = Math.min(LIMITS.catchUpBytesMax, spaceBytes);
-    const target = this.limit(disk.beforeNewest({ entriesMax, bytesMax }), {
+    const forMembers = this.limit(disk.beforeNewest({ entriesMax, bytesMax }), {
       matchOf: (member) => progress.get(member)?.match,
       tick,
     });
+    const target = Math.min(forMembers, keptAfter);
     const { firstIndex, storeState: { appliedIndex } } = disk;
     // The groups of a node share one journal, which frees its space from the oldest end. So the old
     // entries of an idle group must go, or they would keep the newer entries of all groups on disk.

@@ -11,10 +11,13 @@ import type {
 } from "../../cluster/disk/data_directory.ts";
 import { Journal } from "../../cluster/disk/journal.ts";
 import type { Segment } from "../../cluster/disk/journal_segments.ts";
+import type { ReplicaCopy } from "../../cluster/disk/replica_copy.ts";
+import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { SegmentsInMemory } from "../cluster/disk/segments_in_memory.ts";
 import type { Identity } from "../../cluster/peer/identity.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import type { GroupId } from "../../store/catalogue.ts";
+import type { StoreState } from "../../store/rows.ts";
 import { Crashed, damageIn, type ReplicaFile, SimDisk } from "./disk.ts";
 import type { Process } from "./machine.ts";
 
@@ -132,6 +135,29 @@ export class SimFiles implements ReplicaFiles {
     const damage = disk.file === undefined ? null : damageIn(disk.file.rows);
     if (disk.verifyMs === 0) done(damage);
     else this.process.after(disk.verifyMs, () => done(damage));
+  }
+
+  copy(disk: SimDisk, done: (copy: ReplicaCopy) => void): void {
+    const image = disk.rows.image();
+    const copyMs = this.process.machine.random.pick([1, 20, 500]);
+    this.process.after(copyMs, () => {
+      const rows = new SqliteRows({ path: ":memory:", image });
+      const adopt = (id: GroupId) => this.#adopt(id, rows);
+      done({ rows, adopt, discard: () => rows.abandon() });
+    });
+  }
+
+  /** Closes a copy, and makes it the file of a replica whose log is empty. */
+  #adopt(id: GroupId, rows: SqliteRows): void {
+    const { appliedIndex: index, appliedTerm: term } = rows.saved<StoreState>(
+      "store",
+    )!;
+    const hardState = { term, vote: null, commit: index };
+    const base = { index, term };
+    const held = () => ({ base, entries: [], hardState, applied: index });
+    const file = { rows: rows.image(), held };
+    rows.abandon();
+    this.write(() => this.directory.files.set(id, file));
   }
 
   setAside(id: GroupId): void {

@@ -545,14 +545,14 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 3,
     what: "a node deletes a replica before it has stored the newest catalogue",
     file: "cluster/replicas.ts",
-    find: "const isStored = this.#storeCatalogue();",
+    find: "const isStored = this.list.storeCatalogue();",
     replace: "const isStored = true;",
   },
   {
     name: "deleted-before-moved",
     options: "--groups 4 --only move,crashInWrite",
     what: "a node deletes a replica that is still a member of its group",
-    file: "cluster/replicas.ts",
+    file: "cluster/replica_list.ts",
     find: "return [...replicas, ...former].find(",
     replace: "return replicas.find(",
   },
@@ -562,8 +562,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a node lists a replica before its file exists",
     file: "cluster/replicas.ts",
     find: "if (isNew && !this.#files.exists(id)) this.#files.remove(id);",
-    replace:
-      "if (isNew) this.#files.saveList(new Map(this.#created).set(id, member));",
+    replace: "if (isNew) this.list.add(id, member);",
   },
   {
     name: "segment-of-others-released",

@@ -1,0 +1,227 @@
+/**
+ * Gives this node the file of each new shard (_child_) of which it is a first member (_founder_).
+ *
+ * A replica of the shard that splits (_parent_) applies nothing after the split entry until its
+ * node has the child's file, and has added the child to its list of replicas. So a crash at any
+ * moment finds either that file, or a parent from which the node can make the file again.
+ *
+ * A founder whose parent can't supply the file, for example because a snapshot has taken the parent
+ * past the split entry, starts an empty child instead. The child's leader sends it a snapshot.
+ *
+ * @see docs/decisions.md#a-shard-splits-by-copying-itself
+ * @module
+ */
+
+import type { Scheduler } from "../base/scheduler.ts";
+import type { Index } from "../replicate/message.ts";
+import {
+  type CatalogueReader,
+  epochOf,
+  type GroupId,
+  type GroupPlacement,
+  type PlacedReplica,
+} from "../store/catalogue.ts";
+import type { KeyLoader } from "../store/index/key_loader.ts";
+import type { StepLimits } from "../store/pace.ts";
+import type { Handover } from "../store/rows.ts";
+import type { ReplicaFiles } from "./disk/data_directory.ts";
+import type { HostedReplica } from "./hosted_replica.ts";
+import type { ReplicaList } from "./replica_list.ts";
+import { Standby } from "./standby.ts";
+
+/** After a copy has failed, the next attempt waits until this many ticks after the last began. */
+const RETRY_TICKS = 40;
+
+/** The replicas of this node. */
+export interface NodeReplicas {
+  readonly main: { readonly disk: { readonly isInEntry: boolean } };
+  readonly list: Pick<
+    ReplicaList,
+    "created" | "placed" | "storeCatalogue" | "add"
+  >;
+  /** The running replica of a group. */
+  get(id: GroupId): HostedReplica | undefined;
+  isDamaged(id: GroupId): boolean;
+}
+
+export interface ChildFilesOptions {
+  /** The group `default`. */
+  readonly main: {
+    readonly catalogue: CatalogueReader;
+    readonly ticks: number;
+  };
+  readonly replicas: NodeReplicas;
+  readonly files: Pick<ReplicaFiles, "copy" | "journal" | "exists">;
+  readonly scheduler: Pick<Scheduler, "schedule">;
+  readonly stepLimits: StepLimits | undefined;
+  /** Called when {@linkcode ChildFiles.advance} has work that shouldn't wait for the next tick. */
+  readonly onProgress: () => void;
+}
+
+/** One attempt to make the file of a child. */
+interface Attempt {
+  readonly parent: HostedReplica;
+  readonly standby: Standby;
+  readonly beganTick: number;
+}
+
+export class ChildFiles {
+  readonly #options: ChildFilesOptions;
+  /** By the group of the child. */
+  readonly #attempts = new Map<GroupId, Attempt>();
+  /** The parents that have stopped at a split entry. */
+  readonly #stopped = new Map<HostedReplica, Handover>();
+  /** The loaded keys of the files that were made, until their replicas are opened. */
+  readonly #loaders = new Map<GroupId, KeyLoader>();
+
+  constructor(options: ChildFilesOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Called by a parent that has just applied a split entry. Returns true if the parent may go on.
+   * Otherwise, the node makes the child's file, and then wakes the parent.
+   */
+  hasChild(parent: HostedReplica, handover: Handover): boolean {
+    if (this.#mayPass(handover)) return true;
+    if (!this.#stopped.has(parent)) this.#options.onProgress();
+    this.#stopped.set(parent, handover);
+    return false;
+  }
+
+  /** The standby for a child, also if it has failed. */
+  standbyOf(child: GroupId): Standby | undefined {
+    return this.#attempts.get(child)?.standby;
+  }
+
+  /** The standbys of a parent need its log entries after this index; Infinity without standbys. */
+  standbyIndex(parent: HostedReplica): Index {
+    let index = Infinity;
+    for (const attempt of this.#attempts.values()) {
+      if (attempt.parent !== parent || attempt.standby.failure) continue;
+      index = Math.min(index, attempt.standby.index);
+    }
+    return index;
+  }
+
+  /** True if a parent has stopped at a split entry, and the last copy of its file has failed. */
+  isStuck(parent: HostedReplica): boolean {
+    const child = this.#stopped.get(parent)?.group;
+    return child !== undefined && Boolean(this.standbyOf(child)?.failure);
+  }
+
+  /**
+   * True if this node must not create an empty replica of a group, because its parent will supply
+   * the file. If all founders started empty, nobody would have the child's data.
+   */
+  isAwaited({ id, founders, parent, splitIndex = 0 }: GroupPlacement): boolean {
+    const { main, replicas, files } = this.#options;
+    if (parent === undefined) return false;
+    if (!this.#ownFounder(id, founders) || files.exists(id)) return false;
+    if (founders.length === 1) return true; // No other node could send a snapshot.
+    if (this.standbyOf(id)?.failure === null) return true;
+    // Once the split is finished, a majority has the child, and its leader can send a snapshot.
+    if (main.catalogue.splittingOf(id) === null) return false;
+    if (replicas.isDamaged(parent)) return false;
+    return (replicas.get(parent)?.group.store.appliedIndex ?? 0) <= splitIndex;
+  }
+
+  /** Returns the keys of a child's file, if they are in memory already, and forgets them. */
+  takeLoader(child: GroupId): KeyLoader | undefined {
+    const loader = this.#loaders.get(child);
+    this.#loaders.delete(child);
+    return loader;
+  }
+
+  /**
+   * Starts the standby for a child, unless it is running or has failed lately. Call it on every
+   * tick: a standby can't start while the parent is in the middle of a log entry.
+   */
+  prepare(parent: HostedReplica, child: GroupId): void {
+    const { main: { ticks }, files, scheduler, stepLimits, onProgress } =
+      this.#options;
+    const last = this.#attempts.get(child);
+    const isDue = last === undefined ||
+      last.standby.failure !== null && ticks >= last.beganTick + RETRY_TICKS;
+    if (!isDue || parent.disk.isInEntry || files.exists(child)) return;
+    parent.guard(() => {
+      const options = { files, scheduler, stepLimits, onProgress };
+      const standby = new Standby({ ...options, parent, child });
+      this.#attempts.set(child, { parent, standby, beganTick: ticks });
+    });
+  }
+
+  /** Lets the standbys follow their parents, and makes the files that stopped parents wait for. */
+  advance(): void {
+    const { main, replicas: { list } } = this.#options;
+    for (const [child, { parent, standby }] of this.#attempts) {
+      const isWanted = !list.created.has(child) &&
+        (main.catalogue.splittingOf(child) !== null ||
+          this.#stopped.get(parent)?.group === child);
+      if (!isWanted || standby.isLost) this.#discard(child);
+      else if (!standby.isAtSplit) standby.follow();
+    }
+    for (const [parent, handover] of this.#stopped) {
+      // A snapshot may have taken the parent past the split entry.
+      const isAtSplit = parent.group.store.appliedIndex === handover.index;
+      if (isAtSplit && !parent.isHalted) {
+        if (!this.#mayPass(handover)) this.#makeFile(parent, handover);
+        if (!this.#mayPass(handover)) continue;
+        parent.wake();
+      }
+      this.#stopped.delete(parent);
+    }
+    for (const child of this.#loaders.keys()) {
+      if (list.placed(child) === undefined) this.#loaders.delete(child);
+    }
+  }
+
+  /** Deletes all standbys. */
+  close(): void {
+    for (const child of this.#attempts.keys()) this.#discard(child);
+    this.#stopped.clear();
+  }
+
+  /** True if this node has the child of a split, or isn't meant to make it. */
+  #mayPass({ group, founders }: Handover): boolean {
+    const { main, replicas: { list } } = this.#options;
+    // A catalogue from before the split can't tell whether this node is a founder.
+    if (main.catalogue.epoch < epochOf(founders[0]!)) return false;
+    return list.created.has(group) || !this.#ownFounder(group, founders);
+  }
+
+  /** This node's replica of a child, if that replica is one of the founders. */
+  #ownFounder(
+    child: GroupId,
+    founders: readonly PlacedReplica[],
+  ): PlacedReplica | undefined {
+    const own = this.#options.replicas.list.placed(child);
+    return founders.find(({ id }) => id === own?.id);
+  }
+
+  /** Takes the next steps toward the file of a child, and its place in the list of replicas. */
+  #makeFile(parent: HostedReplica, { group: child, founders }: Handover): void {
+    const { main, replicas, files } = this.#options;
+    const founder = this.#ownFounder(child, founders);
+    if (founder === undefined) return;
+    this.prepare(parent, child);
+    const standby = this.standbyOf(child);
+    if (standby?.isAtSplit) {
+      const loader = standby.adopt();
+      if (loader === null) return;
+      this.#attempts.delete(child);
+      this.#loaders.set(child, loader);
+    } else if (!files.exists(child)) return;
+    // A file that this process hasn't made may be an empty child whose creation a crash has
+    // interrupted. Such a child has a placement, so the node lists it when it opens the file.
+    const isOwn = this.#loaders.has(child);
+    if (!isOwn && main.catalogue.group(child) !== null) return;
+    if (replicas.main.disk.isInEntry || !replicas.list.storeCatalogue()) return;
+    replicas.list.add(child, founder.id);
+  }
+
+  #discard(child: GroupId): void {
+    this.#attempts.get(child)?.standby.discard();
+    this.#attempts.delete(child);
+  }
+}

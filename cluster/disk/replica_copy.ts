@@ -1,0 +1,66 @@
+/**
+ * A copy of a replica's SQLite file, which can become the file of a new replica on the same node.
+ * That is how a split makes the new shard (`../standby.ts`).
+ *
+ * @module
+ */
+
+import { dirname } from "node:path";
+import { syncDirectory, syncFile } from "../../base/files.ts";
+import type { GroupId } from "../../store/catalogue.ts";
+import { translateErrors } from "./errors.ts";
+import { removeSnapshot } from "./snapshots.ts";
+import { SqliteRows } from "./sqlite.ts";
+
+/** A copy in a real or simulated data directory. It is deleted when the node restarts. */
+export interface ReplicaCopy {
+  readonly rows: SqliteRows;
+  /**
+   * Closes the copy, whose rows must be committed, and makes it the file of this node's replica of
+   * a group. After a crash, that file is either complete or missing.
+   *
+   * @throws {DkvError} DISK_FULL, DISK_FAILED
+   */
+  adopt(id: GroupId): void;
+  /** Closes and deletes the copy. */
+  discard(): void;
+}
+
+/** A copy in a real data directory. */
+export class CopiedFile implements ReplicaCopy {
+  readonly rows: SqliteRows;
+  readonly #path: string;
+  readonly #pathOf: (id: GroupId) => string;
+
+  /** Opens the copy at `path`, or deletes it. `pathOf` returns the path of a replica's file. */
+  static open(path: string, pathOf: (id: GroupId) => string): CopiedFile {
+    try {
+      return new CopiedFile(path, pathOf);
+    } catch (error) {
+      void removeSnapshot(path);
+      throw error;
+    }
+  }
+
+  private constructor(path: string, pathOf: (id: GroupId) => string) {
+    this.rows = new SqliteRows({ path });
+    this.#path = path;
+    this.#pathOf = pathOf;
+  }
+
+  adopt(id: GroupId): void {
+    const target = this.#pathOf(id);
+    this.rows.toSingleFile();
+    this.rows.abandon();
+    translateErrors(target, () => {
+      syncFile(this.#path);
+      Deno.renameSync(this.#path, target);
+      syncDirectory(dirname(target));
+    });
+  }
+
+  discard(): void {
+    this.rows.abandon();
+    void removeSnapshot(this.#path);
+  }
+}

@@ -1,0 +1,228 @@
+/**
+ * Takes this node's steps in the splits that the catalogue lists. The shard that splits is the
+ * _parent_, and the new shard is the _child_. Its _founders_ are on the nodes of the parent.
+ *
+ * ```text
+ *   each founder      checks its room, makes a standby ─▶ READY or ABORT       catalogue
+ *   `default` leader  DECIDE, once enough are ready (`split_coordinator.ts`)   catalogue
+ *   parent's leader   proposes the split entry                                 parent's log
+ *   each founder      turns its standby into the child (`child_files.ts`)      disk
+ *   parent's leader   COMMIT: clients can find the child, and nodes open it    catalogue
+ *   child's leader    FINISH: a majority has the child                         catalogue
+ * ```
+ *
+ * Each step follows from the catalogue and the replicas alone, and is repeated until it shows
+ * there. So any node may crash between any two steps.
+ *
+ * @see docs/decisions.md#a-shard-splits-by-copying-itself
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import type { Scheduler } from "../base/scheduler.ts";
+import type {
+  CatalogueChange,
+  SplitStep,
+  Splitting,
+} from "../proto/generated/entry.ts";
+import type { MemberId } from "../replicate/message.ts";
+import type { CatalogueReader, GroupId } from "../store/catalogue.ts";
+import { ChildFiles, type ChildFilesOptions } from "./child_files.ts";
+import type { HostedReplica } from "./hosted_replica.ts";
+import { nodeOfMember } from "./peer/identity.ts";
+
+export interface SplitsOptions extends Omit<ChildFilesOptions, "onProgress"> {
+  /** The group `default`. */
+  readonly main: {
+    readonly member: MemberId;
+    readonly catalogue: CatalogueReader;
+    readonly ticks: number;
+    changeCatalogue(change: CatalogueChange, onEnd: () => void): void;
+  };
+  readonly replicas: ChildFilesOptions["replicas"] & {
+    /** Opens the replicas that the catalogue has placed on this node. */
+    followCatalogue(): void;
+  };
+  readonly files: ChildFilesOptions["files"] & { readonly spareBytes: number };
+  readonly memory: {
+    readonly indexBytes: number;
+    readonly indexBytesMax: number;
+    readonly refusal: string | null;
+  };
+  readonly scheduler: Pick<Scheduler, "schedule">;
+  /** The shortest election timeout. */
+  readonly electionTicksMin: number;
+  /** Called with an error that isn't limited to one replica. It must stop the node. */
+  readonly onFailure: (error: unknown) => void;
+}
+
+export class Splits {
+  readonly children: ChildFiles;
+  readonly #options: SplitsOptions;
+  /** The proposals that have no result yet, as `child/step`. They aren't repeated meanwhile. */
+  readonly #pending = new Set<string>();
+  #isScheduled = false;
+  #isClosed = false;
+
+  constructor(options: SplitsOptions) {
+    this.#options = options;
+    const onProgress = () => this.#advanceSoon();
+    this.children = new ChildFiles({ ...options, onProgress });
+  }
+
+  /** Call on every tick. */
+  tick(): void {
+    this.children.advance();
+    const { catalogue } = this.#options.main;
+    for (const { splitting } of catalogue.splittingDatabases()) {
+      if (!this.#isClosed) this.#advance(splitting);
+    }
+  }
+
+  /**
+   * Call when the catalogue has changed, or a replica has started. Clients wait during the last
+   * steps of a split, so those steps don't wait for the next tick.
+   */
+  notice(): void {
+    const { catalogue } = this.#options.main;
+    if (catalogue.splittingDatabases().length > 0) this.#advanceSoon();
+  }
+
+  /** True once a majority has a child, as far as this node's catalogue knows. */
+  isFinished(child: GroupId): boolean {
+    const { catalogue } = this.#options.main;
+    return catalogue.group(child) !== null &&
+      catalogue.splittingOf(child) === null;
+  }
+
+  /** Takes no further step, and deletes the standbys. */
+  close(): void {
+    this.#isClosed = true;
+    this.children.close();
+  }
+
+  #advanceSoon(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    const { scheduler, replicas, onFailure } = this.#options;
+    scheduler.schedule(() => {
+      this.#isScheduled = false;
+      if (!this.#isClosed) this.tick();
+      if (!this.#isClosed) replicas.followCatalogue();
+      return false;
+    }, { priority: "request", onError: onFailure });
+  }
+
+  #advance(splitting: Splitting): void {
+    const { main, replicas } = this.#options;
+    const { split } = splitting;
+    const parent = replicas.get(splitting.parent);
+    const child = replicas.get(split.group);
+    if (child !== undefined) this.#finish(child, parent);
+    if (parent === undefined) return;
+    // A quiescent leader would hear nothing of followers that need its help to catch up.
+    if (parent.isLeader) parent.group.quiescence.disturb();
+    const { shardsMin, splits } = parent.group.store.ownership.shard!;
+    if (shardsMin <= split.child) {
+      this.#prepare(parent, splitting);
+      if (splitting.isDecided && parent.isLeader) this.#split(parent, split);
+    } else if (parent.isLeader && main.catalogue.group(split.group) === null) {
+      const { index } = splits.find(({ group }) => group === split.group)!;
+      this.#report(parent, { group: split.group, step: "commit", index });
+    }
+  }
+
+  /** On a founder: keeps a standby running, and tells the catalogue whether this node is ready. */
+  #prepare(parent: HostedReplica, splitting: Splitting): void {
+    const { split: { group, founders }, ready, isDecided } = splitting;
+    const { member: host } = this.#options.main;
+    const isFounder = founders.some((founder) => founder.host === host);
+    if (!isFounder || !parent.group.isFilled) return;
+    // After the decision, the split must happen, so this node tries until it has the copy.
+    if (isDecided) return this.children.prepare(parent, group);
+    const standby = this.children.standbyOf(group);
+    const refusal = standby ? standby.failure : this.#refusal(parent);
+    if (refusal !== null) {
+      const { code } = refusal;
+      const message = `Node ${
+        nodeOfMember(host)
+      } can't split the shard. ${refusal.message}`;
+      const error = { code, message };
+      return this.#report(parent, { group, step: "abort", host, error });
+    }
+    this.children.prepare(parent, group);
+    if (standby?.hasCaughtUp && !ready.includes(host)) {
+      this.#report(parent, { group, step: "ready", host });
+    }
+  }
+
+  /** Why this node can't make a copy of a replica; null if it can. */
+  #refusal({ group, disk, indexBytes }: HostedReplica): DkvError | null {
+    const { files: { spareBytes }, memory } = this.#options;
+    if (group.stateCheck.isDiverged) {
+      const text = "Its replica has other data than the others";
+      return new DkvError("DATA_CORRUPT", text);
+    }
+    // Besides the copy, both shards need space to delete the keys that they no longer own.
+    const neededBytes = 2 * disk.rows.bytes + LIMITS.commitReserveBytes;
+    if (disk.full || spareBytes < neededBytes) {
+      const freeBytes = disk.full ? 0 : Math.max(0, spareBytes);
+      return new DkvError(
+        "DISK_FULL",
+        `It needs ${neededBytes} free bytes on its disk, and has ${freeBytes}`,
+      );
+    }
+    const roomBytes = Math.max(0, memory.indexBytesMax - memory.indexBytes);
+    const text = roomBytes < indexBytes
+      ? `It needs ${indexBytes} bytes of memory for a copy of the keys, and has ${roomBytes}`
+      : memory.refusal;
+    return text === null ? null : new DkvError("OVERLOADED", text);
+  }
+
+  /**
+   * On the parent's leader: proposes the split entry. A new leader first waits for its own standby,
+   * because the parent's clients would otherwise wait for the whole copy.
+   */
+  #split(parent: HostedReplica, split: Splitting["split"]): void {
+    const standby = this.children.standbyOf(split.group);
+    if (!standby?.hasCaughtUp && !standby?.failure) return;
+    this.#once(
+      `${split.group}/split`,
+      (onEnd) => parent.group.proposeOwn({ type: "split", ...split }, onEnd),
+    );
+  }
+
+  /** Helps a child to its first leader, and reports when a majority has the child. */
+  #finish(child: HostedReplica, parent: HostedReplica | undefined): void {
+    const { id: group, core, ticks, leadership } = child.group;
+    if (core.hasCommittedInTerm) {
+      return this.#report(child, { group, step: "finish" });
+    }
+    // Clients would otherwise wait for an election timeout. Only one founder campaigns early, so
+    // that the votes aren't split. It repeats that, because the others may not have started yet.
+    const isFirst = parent?.isLeader && ticks < this.#options.electionTicksMin;
+    if (isFirst && core.leader === null && core.role !== "candidate") {
+      leadership.campaign();
+    }
+  }
+
+  /** Proposes a step of the split of a replica's database to the catalogue. */
+  #report(
+    { database }: HostedReplica,
+    step: Omit<SplitStep, "database">,
+  ): void {
+    const change = { type: "advanceSplit", database, ...step } as const;
+    this.#once(
+      `${step.group}/${step.step}`,
+      (onEnd) => this.#options.main.changeCatalogue(change, onEnd),
+    );
+  }
+
+  /** Makes a proposal, unless the last proposal with this name has no result yet. */
+  #once(name: string, propose: (onEnd: () => void) => void): void {
+    if (this.#pending.has(name)) return;
+    this.#pending.add(name);
+    propose(() => this.#pending.delete(name));
+  }
+}

@@ -1,0 +1,267 @@
+/**
+ * Makes the file of a new shard, the _child_, from this node's replica of the shard that splits,
+ * the _parent_. The child must begin with the parent's state at one log entry, the _split entry_.
+ *
+ * A large file takes long to copy and to load, and the parent can't go past the split entry until
+ * that is done. So the node makes the copy beforehand. This _standby_ then applies the same entries
+ * as the parent, and has only a few entries left when the parent reaches the split entry.
+ *
+ * ```text
+ *   a worker copies the file ─▶ its keys are loaded ─▶ it follows the log ─▶ it becomes the child
+ * ```
+ *
+ * @see docs/decisions.md#a-shard-splits-by-copying-itself
+ * @module
+ */
+
+import { assert, DkvError, hasCode } from "../base/errors.ts";
+import { LIMITS, MIB } from "../base/limits.ts";
+import type { Priority, Scheduler, Step, Steps } from "../base/scheduler.ts";
+import { entryBytes } from "../replicate/log.ts";
+import { simpleConfiguration } from "../replicate/members.ts";
+import type { Entry, Index } from "../replicate/message.ts";
+import { Store } from "../store.ts";
+import type { GroupId } from "../store/catalogue.ts";
+import { KeyLoader } from "../store/index/key_loader.ts";
+import { childState } from "../store/ownership.ts";
+import { STEP_LIMITS, type StepLimits } from "../store/pace.ts";
+import type { StoreState } from "../store/rows.ts";
+import { toAppliedEntry } from "./disk/applied_entry.ts";
+import type { ReplicaFiles } from "./disk/data_directory.ts";
+import type { ReplicaCopy } from "./disk/replica_copy.ts";
+import type { HostedReplica } from "./hosted_replica.ts";
+
+/** One step applies entries of about this size together. */
+const STEP_BYTES = 64 * 1024;
+/** The copy is committed after entries of this size, so that no commit blocks the node for long. */
+const COMMIT_BYTES = MIB;
+
+export interface StandbyOptions {
+  readonly parent: Pick<
+    HostedReplica,
+    "group" | "disk" | "initialShard" | "isHalted" | "fail"
+  >;
+  /** The group of the new shard. */
+  readonly child: GroupId;
+  readonly files: Pick<ReplicaFiles, "copy" | "journal">;
+  readonly scheduler: Pick<Scheduler, "schedule">;
+  readonly stepLimits: StepLimits | undefined;
+  /** Called when the standby has caught up for the first time, is at the split entry, or fails. */
+  readonly onProgress: () => void;
+}
+
+export class Standby {
+  readonly #options: StandbyOptions;
+  /** The parent's store when the copy began. A snapshot replaces that object. */
+  readonly #source: Store;
+  readonly #loader = new KeyLoader();
+  /** Null until the worker has made the copy, and after the standby has ended. */
+  #copy: ReplicaCopy | null = null;
+  /** The store of the copy; null until its keys are loaded. */
+  #store: Store | null = null;
+  #index: Index;
+  #uncommittedBytes = 0;
+  /** True while a job applies entries. */
+  #isApplying = false;
+  #hasCaughtUp = false;
+  #hasEnded = false;
+  #failure: DkvError | null = null;
+
+  /** Begins the copy. The parent must not be in the middle of a log entry. */
+  constructor(options: StandbyOptions) {
+    const { parent, files } = options;
+    this.#options = options;
+    this.#source = parent.group.store;
+    this.#index = this.#source.appliedIndex;
+    parent.disk.commit(); // The worker copies the rows as of their last commit.
+    if (parent.disk.rows.isCommitPostponed) this.#giveUp(this.#noSpace());
+    else files.copy(parent.disk, (copy) => this.#onCopied(copy));
+  }
+
+  /** The standby has the entries up to this index. The parent should keep the later entries. */
+  get index(): Index {
+    return this.#index;
+  }
+
+  /** True once the standby has been as far in the log as the parent. */
+  get hasCaughtUp(): boolean {
+    return this.#hasCaughtUp;
+  }
+
+  /** Why the standby has ended, such as a full disk; null if it hasn't failed. */
+  get failure(): DkvError | null {
+    return this.#failure;
+  }
+
+  /**
+   * True if the standby can't follow the parent any more: the parent has stopped, was replaced by a
+   * snapshot, or has dropped entries that the standby needs.
+   */
+  get isLost(): boolean {
+    const { isHalted, group, disk } = this.#options.parent;
+    return isHalted || group.store !== this.#source ||
+      this.#store !== null && disk.firstIndex > this.#index + 1;
+  }
+
+  /** True if the last entry that the standby has applied is the split entry. */
+  get isAtSplit(): boolean {
+    const handover = this.#store?.ownership.shard?.handover;
+    return handover?.group === this.#options.child &&
+      handover.index === this.#index;
+  }
+
+  /** Starts a job that applies the entries which the parent has applied since the last job. */
+  follow(): void {
+    const store = this.#store;
+    if (store === null || this.#isApplying) return;
+    this.#isApplying = true;
+    const steps = this.#catchUp(store);
+    this.#schedule(() => !steps.next().done, "apply");
+  }
+
+  /**
+   * Makes the copy the child's file, and ends the standby. Returns the loaded keys of that file, or
+   * null after a {@linkcode failure}. The standby must be at the split entry.
+   */
+  adopt(): KeyLoader | null {
+    const { parent, child, files: { journal } } = this.#options;
+    assert(this.isAtSplit, `The copy for ${child} is not at its split`);
+    const { state, ownership } = this.#store!;
+    const { appliedIndex: index, appliedTerm: term } = state;
+    const voters = ownership.shard!.handover!.founders.map(({ id }) => id);
+    const copy = this.#copy!;
+    const { rows } = copy;
+    this.#try(() => {
+      rows.migrate(state.clusterVersion);
+      rows.save("store", childState(state));
+      const configuration = simpleConfiguration(voters);
+      rows.save("configuration", { index, configuration });
+      rows.save("hard", { term, vote: null, commit: index });
+      // As after a snapshot, the child's log begins after this entry, and the journal has nothing
+      // of that log yet. If the parent's data is known to be wrong, so is the child's.
+      const { frame } = journal;
+      const { wasOutvoted } = parent.disk;
+      rows.save("start", { index, term, frame, voidFrame: frame, wasOutvoted });
+      this.#commit(copy);
+      copy.adopt(child);
+      this.#copy = null;
+    });
+    const isAdopted = !this.#hasEnded;
+    this.discard();
+    return isAdopted ? this.#loader : null;
+  }
+
+  /** Ends the standby, and deletes its copy. */
+  discard(): void {
+    this.#hasEnded = true;
+    this.#copy?.discard();
+    this.#copy = this.#store = null;
+  }
+
+  #onCopied(copy: ReplicaCopy | DkvError): void {
+    if (copy instanceof Error) {
+      if (this.#hasEnded || this.isLost) return;
+      if (copy.code !== "DATA_CORRUPT") return this.#giveUp(copy);
+      this.discard();
+      return this.#options.parent.fail(copy);
+    }
+    if (this.#hasEnded) return copy.discard();
+    this.#copy = copy;
+    this.#schedule(() => this.#load(copy), "bulk");
+  }
+
+  /** Loads some keys of the copy. Returns true if there are more. */
+  #load({ rows }: ReplicaCopy): boolean {
+    const loader = this.#loader;
+    if (loader.step(rows)) return true;
+    const state = rows.saved<StoreState>("store");
+    assert(state !== undefined, "The copy of a replica has no state");
+    const { initialShard } = this.#options.parent;
+    const options = { state, limits: LIMITS, loader, initialShard };
+    this.#store = new Store(rows, options);
+    this.#index = state.appliedIndex;
+    this.follow();
+    return false;
+  }
+
+  /** Applies the entries that the parent has applied, but none after the split entry. */
+  *#catchUp(store: Store): Steps<void> {
+    const { parent: { disk }, onProgress } = this.#options;
+    const { keysPerStep } = this.#options.stepLimits ?? STEP_LIMITS;
+    while (this.#index < this.#source.appliedIndex && !this.isAtSplit) {
+      const end = this.#source.appliedIndex + 1;
+      store.beginStep(keysPerStep);
+      for (const entry of disk.entries(this.#index + 1, end, STEP_BYTES)) {
+        if (!this.isAtSplit) yield* this.#apply(store, { entry, keysPerStep });
+      }
+      const copy = this.#copy!;
+      if (this.#uncommittedBytes >= COMMIT_BYTES || copy.rows.isCommitOverdue) {
+        this.#commit(copy);
+      }
+      // Under load, the parent is always ahead again after a pause. So don't pause at the end.
+      if (this.#index < end - 1) yield;
+    }
+    const isNews = !this.#hasCaughtUp || this.isAtSplit;
+    this.#isApplying = false;
+    this.#hasCaughtUp = true;
+    if (isNews) onProgress();
+  }
+
+  /** Applies one entry, in several steps if it is long. Nobody gets its results or events. */
+  *#apply(
+    store: Store,
+    { entry, keysPerStep }: { entry: Entry; keysPerStep: number },
+  ): Steps<void> {
+    const steps = store.applyInSteps(toAppliedEntry(entry));
+    while (!steps.next().done) {
+      store.takeEvents();
+      yield;
+      store.beginStep(keysPerStep);
+    }
+    store.takeEvents();
+    store.takeQueueSignals();
+    this.#copy!.rows.endEntry(store.state);
+    this.#index = entry.index;
+    this.#uncommittedBytes += entryBytes(entry);
+  }
+
+  #commit({ rows }: ReplicaCopy): void {
+    rows.commit();
+    if (rows.isCommitPostponed) throw this.#noSpace();
+    this.#uncommittedBytes = 0;
+  }
+
+  /** Runs steps between the node's other work, until the standby has ended or is lost. */
+  #schedule(step: Step, priority: Priority): void {
+    this.#options.scheduler.schedule(() => {
+      let hasMore = false;
+      if (!this.#hasEnded && !this.isLost) this.#try(() => hasMore = step());
+      return hasMore;
+    }, { priority });
+  }
+
+  /**
+   * Runs a function, and ends the standby if it throws. Any error but a full disk also counts as an
+   * error of the parent: a copy has the same damage as its original.
+   */
+  #try(run: () => void): void {
+    try {
+      run();
+    } catch (error) {
+      if (hasCode(error, "DISK_FULL")) return this.#giveUp(error);
+      this.discard();
+      this.#options.parent.fail(error);
+    }
+  }
+
+  #giveUp(error: DkvError): void {
+    this.discard();
+    this.#failure = error;
+    this.#options.onProgress();
+  }
+
+  #noSpace(): DkvError {
+    const { path } = this.#options.parent.disk;
+    return new DkvError("DISK_FULL", `No space left for a copy of ${path}`);
+  }
+}
