@@ -1241,7 +1241,13 @@ Deno.test("group: the log after a snapshot is kept until the member has caught u
   write(60);
   assertEquals(world.snapshots, [{ from: leader.member, to: away.member }]);
   assert(leader.core.firstIndex <= asked + 1, `${leader.core.firstIndex}`);
-  // After a while, the leader gives up on the member.
+  // A large snapshot may take any time.
+  world.tick(1300);
+  write(20);
+  assert(leader.core.firstIndex <= asked + 1, `${leader.core.firstIndex}`);
+  // A while after the transfer, the leader gives up on the member.
+  world.dead.add(away.member);
+  leader.snapshotSent(away.member, { ok: true, index: asked });
   world.tick(1300);
   write(20);
   assertGreater(leader.core.firstIndex, asked + 1);
