@@ -657,6 +657,7 @@ function openServices(
         ? host.replicas.get(id)!.group.store.contents
         : host.balancing.contentsOf(id),
     state: () => host.balancing.state,
+    splitAdviceOn: (id) => host.balancing.splitAdviceOn(id),
     finalize: () => host.version.finalize(),
   });
   const readQueue = new ReadQueue(resources);
@@ -687,6 +688,10 @@ function openServices(
     opened,
     closed: ({ id }) => sampler.forget(router.remove(id)),
     readsOf: ({ id }) => router.readsOf(id),
+    hotShardKeyOf({ database, group }) {
+      const range = group.store.ownership.shard?.range;
+      return range && sampler.hotShardKey(database, range);
+    },
   });
   return { admin, router };
 }

@@ -212,9 +212,10 @@ export class Databases {
 
   /**
    * Adds shards to a sharded database while programs use it, one split after the other. Resolves
-   * when all new shards serve requests; the cluster then spreads them over its nodes. A split copies
-   * its shard, which can take minutes, so this call has no time limit unless `timeoutMs` sets one.
-   * If a split is refused, the earlier splits stay. Keys with the same shard key stay together.
+   * when all new shards serve requests; the cluster then spreads them over its nodes. A split
+   * copies its shard, which can take minutes, so this call has no time limit unless `timeoutMs`
+   * sets one. If a split is refused, the earlier splits stay. Keys with the same shard key stay
+   * together.
    *
    * ```ts ignore
    * await kv.databases.split("events", { shards: 4 });

@@ -8,6 +8,9 @@
  *   leader of a group     catalogue ──▶ changes of the group's members (`moves.ts`)
  * ```
  *
+ * The leader of `default` also begins automatic splits (`placement/split_advice.ts`), and decides
+ * whether a split that has begun will happen (`split_coordinator.ts`).
+ *
  * @module
  */
 
@@ -20,6 +23,7 @@ import {
   DEFAULT,
   type GroupPlacement,
   type HostId,
+  isMoving,
 } from "../store/catalogue.ts";
 import type { Contents } from "../store/index/key_census.ts";
 import { hostsAt } from "./placement/placement.ts";
@@ -38,6 +42,7 @@ import type {
   ClusterState,
   NodeLocation,
 } from "./placement/planned_cluster.ts";
+import { type SplitAdvice, SplitAdvisor } from "./placement/split_advice.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 import { SplitCoordinator } from "./split_coordinator.ts";
 
@@ -92,6 +97,8 @@ export interface BalancingOptions {
   readonly addresses: NodePlaces;
   /** The `host:port` of this node. */
   readonly ownAddress: string;
+  /** How long the shards keep old versions, and so the keys that a split has deleted. */
+  readonly historyMs: number;
   /** Overrides the balancer's times, for tests. */
   readonly balancer?: Partial<BalancerOptions> | undefined;
 }
@@ -104,6 +111,8 @@ export class Balancing {
   #balancer: Balancer | null = null;
   /** Null while this node doesn't lead `default`. */
   #splits: SplitCoordinator | null = null;
+  /** Null while this node doesn't lead `default`. */
+  #advisor: SplitAdvisor | null = null;
   /** The last report about each group, by the id of the group. */
   readonly #reports = new Map<string, Report>();
   readonly #fullDisks = new Set<HostId>();
@@ -121,6 +130,7 @@ export class Balancing {
     if (!this.#main.isLeader) {
       this.#balancer = null;
       this.#splits = null;
+      this.#advisor = null;
       this.#downSinceMs.clear();
       this.#reports.clear();
       return;
@@ -223,6 +233,11 @@ export class Balancing {
     return { keys, messages, indexes };
   }
 
+  /** Whether a shard should be split. Only the leader of `default` knows that. */
+  splitAdviceOn(group: string): SplitAdvice | null {
+    return this.#advisor?.adviceOn(group) ?? null;
+  }
+
   /** The ids of the running nodes whose last report said that their disk is full. */
   get nodesWithFullDisk(): string[] {
     return this.#locations.map(({ host }) => host)
@@ -253,6 +268,31 @@ export class Balancing {
         epoch,
       });
     }
+    this.#adviseSplits(state, new Set(decisions.map(({ group }) => group)));
+  }
+
+  /**
+   * Updates the advice about splits, and begins an automatic split if one is due. `placed` has the
+   * groups that the balancer has just begun to move, which the catalogue doesn't show yet.
+   */
+  #adviseSplits(
+    { timeMs, groups }: ClusterState,
+    placed: ReadonlySet<string>,
+  ): void {
+    const { catalogue } = this.#main;
+    const groupsById = new Map(groups.map((group) => [group.id, group]));
+    this.#advisor ??= new SplitAdvisor(this.#options.historyMs);
+    const split = this.#advisor.decide(catalogue.databases(), {
+      timeMs,
+      usageOf: (id) => {
+        const { leader, leaderLoad: load, bytes } = groupsById.get(id)!;
+        const { hotShardKey, hotPercent } = this.#reports.get(id) ?? {};
+        const canSplit = leader !== null && !placed.has(id) &&
+          !isMoving(catalogue.group(id)!);
+        return { load, bytes, hotShardKey, hotPercent, canSplit };
+      },
+    });
+    if (split) this.#main.changeCatalogue({ type: "beginSplit", ...split });
   }
 
   /**

@@ -171,6 +171,7 @@ export class NodeHost<N extends Network = Network> {
       main,
       addresses: this.addresses,
       ownAddress: nodeOf(options.config, identity.nodeId).address,
+      historyMs: options.config.settings.historyMs,
       balancer: options.balancer,
     });
     this.#removal = this.#makeRemovalCheck();

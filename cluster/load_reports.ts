@@ -21,11 +21,21 @@ import type {
 import type { GroupId, HostId } from "../store/catalogue.ts";
 import type { Contents } from "../store/index/key_census.ts";
 import type { Redundancy } from "./placement/redundancy.ts";
+import {
+  type HotShardKey,
+  LARGE_SHARD_BYTES,
+} from "./placement/split_advice.ts";
 
 /** How often a node sends its report. */
 export const REPORT_TICKS = 40;
 /** How often a node checks whether the votes of its replicas have changed, to report that early. */
 const NEWS_TICKS = 5;
+
+/**
+ * The report about a shard names its busiest shard key from this many requests per second on, or if
+ * the shard is large. Looking for that key in every shard would cost too much.
+ */
+const HOT_KEY_REQUESTS_MIN = 1000;
 
 /** The report of one node. */
 export type LoadReport = Message & { type: "load" };
@@ -42,6 +52,8 @@ export interface ReplicaWork {
   readonly reads: number;
   /** Asks SQLite for the size of the replica's data. */
   bytes(): number;
+  /** Searches the samples of recent requests. Undefined if unsharded, or with too few samples. */
+  hotShardKey?(): HotShardKey | undefined;
   readonly contents: Contents;
   /** The newest configuration that the replica has applied. */
   readonly configuration: Configuration;
@@ -142,11 +154,17 @@ export class LoadReports {
       this.#reported.set(replica, work);
       if (!work.isLeader) continue;
       const { voters, votersOutgoing } = work.configuration;
+      const writes = Math.round((work.writes - before.writes) / seconds);
+      const reads = Math.round((work.reads - before.reads) / seconds);
+      const bytes = work.bytes();
+      const mayNeedSplit = writes + reads >= HOT_KEY_REQUESTS_MIN ||
+        bytes > LARGE_SHARD_BYTES;
       loads.push({
         group: work.group,
-        writes: Math.round((work.writes - before.writes) / seconds),
-        reads: Math.round((work.reads - before.reads) / seconds),
-        bytes: work.bytes(),
+        writes,
+        reads,
+        bytes,
+        ...mayNeedSplit && work.hotShardKey?.(),
         ...work.contents,
         voters: [...voters, ...votersOutgoing],
       });

@@ -53,6 +53,7 @@ import {
 } from "./hosted_replica.ts";
 import type { KnownUsers } from "./known_users.ts";
 import type { ReplicaWork } from "./load_reports.ts";
+import type { HotShardKey } from "./placement/split_advice.ts";
 import { Moves } from "./moves.ts";
 import { ReplicaList } from "./replica_list.ts";
 
@@ -65,6 +66,8 @@ export interface ReplicaObserver {
   closed(group: Group): void;
   /** How many reads of clients a replica has served. */
   readsOf(group: Group): number;
+  /** The shard key with the most requests to a replica, if that is known. */
+  hotShardKeyOf?(replica: HostedReplica): HotShardKey | undefined;
 }
 
 export interface ReplicasOptions {
@@ -289,6 +292,7 @@ export class Replicas {
         writes: group.commandsApplied,
         reads: this.#observer?.readsOf(group) ?? 0,
         bytes: () => disk.rows.usedBytes,
+        hotShardKey: () => this.#observer?.hotShardKeyOf?.(replica),
         contents: group.store.contents,
         configuration: group.configuration,
       }];

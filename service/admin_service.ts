@@ -47,6 +47,10 @@ import type {
   ClusterState,
 } from "../cluster/placement/planned_cluster.ts";
 import type { GroupHealth } from "../cluster/placement/redundancy.ts";
+import {
+  adviceText,
+  type SplitAdvice,
+} from "../cluster/placement/split_advice.ts";
 import { printable } from "../store/operations/validate.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
 import type { KeyRange } from "../store/range.ts";
@@ -95,6 +99,8 @@ export interface AdminServiceOptions
   readonly healthOf: (group: GroupPlacement) => GroupHealth;
   /** The numbers of keys and messages in a group. They may be a little old. */
   readonly contentsOf: (group: string) => Contents;
+  /** Whether a shard should be split. Absent in tests without a node. */
+  readonly splitAdviceOn?: (group: string) => SplitAdvice | null;
   readonly audit: Audit;
   /** Raises the cluster version, or throws UPGRADE_REQUIRED. Absent in tests without a node. */
   readonly finalize?: () => void;
@@ -462,7 +468,8 @@ export class AdminService {
       shards: database.groups
         .map((id) => catalogue.group(id))
         .filter((group) => group !== null)
-        .map((group) => ({
+        .map((group, shard) => ({
+          ...this.#adviceOn(group, { shard, caller: options.caller }),
           ...shardInfo(group, {
             load: loads.get(group.id),
             health: this.#options.healthOf(group),
@@ -477,6 +484,24 @@ export class AdminService {
       )
       .map(({ nodeId }) => nodeId);
     return { databases, drainingNodes, restoring };
+  }
+
+  /** The advice about splitting a shard, as far as the caller may know its size and its keys. */
+  #adviceOn(
+    { id, database }: GroupPlacement,
+    { shard, caller }: { shard: number; caller: Caller },
+  ): Pick<Shard, "splitAdvice" | "hotShardKey"> {
+    const advice = this.#options.splitAdviceOn?.(id);
+    if (!advice) return {};
+    // The keys with a shard key such as `{ann}` can be anywhere, so naming the shard key takes the
+    // permission to read all keys.
+    const mayRead = this.mayCount(caller, database);
+    if (!mayRead && advice.reason === "large") return {};
+    const key = mayRead ? advice.hotShardKey : null;
+    return {
+      splitAdvice: adviceText(advice, { database, shard }),
+      hotShardKey: key === null ? undefined : printable(key),
+    };
   }
 
   /** What all shards of a database hold; nothing if the caller may not count that. */

@@ -15,6 +15,12 @@
 import { fromLatin1, prefixEnd, toLatin1 } from "../base/latin1.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { folderOf } from "../proto/formats/folder.ts";
+import { shardKeyOfRange } from "../proto/formats/shard_key.ts";
+import {
+  positionOfLatin1,
+  type ShardRange,
+} from "../proto/formats/shard_layout.ts";
+import type { HotShardKey } from "../cluster/placement/split_advice.ts";
 import type {
   BusyKey,
   SlowOperation,
@@ -73,6 +79,8 @@ const KEYS_PER_REQUEST_MAX = 16;
 /** A longer key counts only for its prefixes. */
 const KEY_BYTES_MAX = 512;
 const PREFIX_DEPTH_MAX = 4;
+/** With fewer samples of a shard, one of its shard keys could seem busy by chance. */
+const SHARD_SAMPLES_MIN = 50;
 const LARGE_VALUE_BYTES = 64 * 1024;
 const ALL_KEYS = { start: "", end: null };
 
@@ -165,6 +173,33 @@ export class RequestSampler {
       slow.push({ ...request, range, durationUs, timeMs: Date.now() });
       slow.sort((a, b) => b.durationUs - a.durationUs).splice(ROWS);
     };
+  }
+
+  /**
+   * The shard key with the most requests among the keys that a shard owns. Undefined if there are
+   * too few samples to tell.
+   */
+  hotShardKey(database: string, shard: ShardRange): HotShardKey | undefined {
+    const requestsByKey = new Map<Key, number>();
+    let samples = 0;
+    let all = 0;
+    for (const sample of this.#seconds.flatMap(({ busy }) => busy)) {
+      if (sample.database !== database) continue;
+      const { start, end } = sample.range;
+      const position = positionOfLatin1(start, shard.base);
+      if (position < shard.start || position >= shard.end) continue;
+      const bytes = shardKeyOfRange(fromLatin1(start), fromLatin1(end ?? ""));
+      if (bytes === null) continue;
+      const key = toLatin1(bytes);
+      const requests = sample.reads + sample.writes;
+      requestsByKey.set(key, (requestsByKey.get(key) ?? 0) + requests);
+      all += requests;
+      samples++;
+    }
+    if (samples < SHARD_SAMPLES_MIN) return undefined;
+    const [hotShardKey, requests] = requestsByKey.entries()
+      .reduce((most, entry) => entry[1] > most[1] ? entry : most);
+    return { hotShardKey, hotPercent: Math.floor(100 * requests / all) };
   }
 
   /** Adds up the samples whose keys a user may read. */

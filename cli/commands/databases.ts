@@ -24,7 +24,7 @@ import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
 import { UsageError } from "../exit.ts";
 import { defined, number, text, toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
-import { table } from "../terminal.ts";
+import { note, table } from "../terminal.ts";
 
 /** It may take a while until all shards of a new database have elected their leaders. */
 const TIMEOUT_MS = 30_000;
@@ -136,10 +136,17 @@ async function split(client: Client, name: string, cli: Cli): Promise<void> {
   }
   if (shards !== undefined) {
     cli.refuse(["shard"], "can't be combined with --shards");
-    await databases.split(name, { shards });
   }
+  const before = find(await databases.list(), name).shards;
+  if (shards !== undefined) await databases.split(name, { shards });
   if (shard !== undefined) await databases.split(name, { shard });
   if (shardsMax !== undefined) await databases.setShardsMax(name, shardsMax);
+  for (const [at, { hotShardKey }] of before.entries()) {
+    if (hotShardKey === undefined || at !== (shard ?? at)) continue;
+    note(
+      `Most requests of shard ${at} are for one shard key, which can't be split: ${hotShardKey}`,
+    );
+  }
 }
 
 /** All databases, or the shards of one database. */
@@ -214,7 +221,7 @@ function splitNotesOf(database: DatabaseInfo): string[] {
     splitError && `the last split was refused: ${splitError.message}`,
     shardsMax && `splits by itself up to ${counted(shardsMax, "shard")}`,
     ...advice,
-  ].flatMap((note) => note ? [`${name}: ${note}`] : []);
+  ].flatMap((line) => line ? [`${name}: ${line}`] : []);
 }
 
 /**

@@ -48,10 +48,13 @@ import base_http2_headers_ts from "../../base/http2/headers.ts" with { type: "te
 import base_http2_message_reader_ts from "../../base/http2/message_reader.ts" with { type: "text" };
 import base_is_bytes_ts from "../../base/is_bytes.ts" with { type: "text" };
 import base_latin1_ts from "../../base/latin1.ts" with { type: "text" };
+import base_limits_ts from "../../base/limits.ts" with { type: "text" };
+import base_outcome_ts from "../../base/outcome.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
 import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "text" };
 import base_text_ts from "../../base/text.ts" with { type: "text" };
 import base_timer_ts from "../../base/timer.ts" with { type: "text" };
+import client_splitter_ts from "../../client/splitter.ts" with { type: "text" };
 import client_transport_channel_ts from "../../client/transport/channel.ts" with { type: "text" };
 import client_transport_fetch_channel_ts from "../../client/transport/fetch_channel.ts" with { type: "text" };
 import client_transport_messages_ts from "../../client/transport/messages.ts" with { type: "text" };
@@ -72,6 +75,7 @@ import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" wi
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
 import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
+import proto_formats_shard_layout_ts from "../../proto/formats/shard_layout.ts" with { type: "text" };
 import proto_formats_violation_trailer_ts from "../../proto/formats/violation_trailer.ts" with { type: "text" };
 import proto_formats_write_id_ts from "../../proto/formats/write_id.ts" with { type: "text" };
 import proto_generated_console_ts from "../../proto/generated/console.ts" with { type: "text" };
@@ -111,10 +115,13 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/http2/message_reader.ts": base_http2_message_reader_ts,
   "base/is_bytes.ts": base_is_bytes_ts,
   "base/latin1.ts": base_latin1_ts,
+  "base/limits.ts": base_limits_ts,
+  "base/outcome.ts": base_outcome_ts,
   "base/protobuf.ts": base_protobuf_ts,
   "base/refused_writes.ts": base_refused_writes_ts,
   "base/text.ts": base_text_ts,
   "base/timer.ts": base_timer_ts,
+  "client/splitter.ts": client_splitter_ts,
   "client/transport/channel.ts": client_transport_channel_ts,
   "client/transport/fetch_channel.ts": client_transport_fetch_channel_ts,
   "client/transport/messages.ts": client_transport_messages_ts,
@@ -135,6 +142,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
   "proto/formats/revert.ts": proto_formats_revert_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,
+  "proto/formats/shard_layout.ts": proto_formats_shard_layout_ts,
   "proto/formats/violation_trailer.ts": proto_formats_violation_trailer_ts,
   "proto/formats/write_id.ts": proto_formats_write_id_ts,
   "proto/generated/console.ts": proto_generated_console_ts,

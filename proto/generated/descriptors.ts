@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "9ab90fd240deca495284ac4123cd7b2f651bf3025a1cc024d5c0c043521e7448";
+export const SOURCES_HASH: string = "d88cab90cfa818b5046ad94113487c3cc40a5ad72515c8af65b9c92cff522aca";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

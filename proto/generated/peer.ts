@@ -2564,11 +2564,8 @@ export interface GroupLoad {
   readonly messages: number;
   /** Absent if the group has no secondary indexes. */
   readonly indexes?: GroupIndexes | undefined;
-  /**
-   * The shard key with the most calls among those that the node has sampled. Absent without
-   * samples.
-   */
-  readonly hotShardKey?: Uint8Array | undefined;
+  /** The shard key with the most calls in the node's samples. Absent with too few samples. */
+  readonly hotShardKey?: string | undefined;
   /** The share of `hot_shard_key` in the samples. */
   readonly hotPercent?: number | undefined;
 }
@@ -2622,7 +2619,7 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         break;
       }
       case 162: {
-        $hotShardKey = reader.bytes();
+        $hotShardKey = reader.latin1();
         break;
       }
       case 168: {
@@ -2663,7 +2660,7 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
     writer.close(opened);
   }
   if (message.hotShardKey !== undefined) {
-    writer.bytes(20, message.hotShardKey);
+    writer.latin1(20, message.hotShardKey);
   }
   if (message.hotPercent !== undefined) {
     writer.uint64(21, message.hotPercent);

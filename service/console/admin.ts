@@ -8,6 +8,7 @@ import type { ComponentChildren, VNode } from "preact";
 import { fromLatin1, prefixEnd } from "../../base/latin1.ts";
 import type { ClientMethod } from "../../base/protobuf.ts";
 import { counted, formatCount } from "../../base/text.ts";
+import { Splitter } from "../../client/splitter.ts";
 import type {
   MemberCondition,
   Row,
@@ -54,7 +55,12 @@ export function Administration(
   const about =
     "One file with all databases, users and roles. dkv restore loads it into any cluster.";
   return [
-    card("Databases", adder(CREATE_DATABASE), databaseTable(databases)),
+    card(
+      "Databases",
+      adder(CREATE_DATABASE),
+      databaseTable(databases),
+      databases.flatMap(splitAdviceOf),
+    ),
     card("Members", adder(ADD_MEMBER), when(members, memberTable)),
     columns(
       card("Users", users.data && adder(ADD_USER), when(users, userTable)),
@@ -136,6 +142,54 @@ function quotaAction({ name, quota }: Database): Action {
   };
 }
 
+/** The time limit of each call that a split makes. */
+const SPLIT_CALL_TIMEOUT_MS = 10_000;
+const ALL_SHARDS = "Shards in total";
+
+/** Raises the number of shards of a database, or splits one of its shards. */
+function splitAction({ name, shards }: Database, shard?: number): Action {
+  const isOneShard = shard !== undefined;
+  const value = String(2 * shards.length);
+  return {
+    title: isOneShard ? `Split shard ${shard} of ${name}` : `Split ${name}`,
+    verb: "Split",
+    about: `${name} has ${
+      counted(shards.length, "shard")
+    }. Programs go on while it splits. Shards can't be merged again.`,
+    questions: isOneShard ? [] : [{ name: ALL_SHARDS, kind: "number", value }],
+    command: (answer) =>
+      commandText(
+        "database split",
+        [name],
+        isOneShard ? { shard: String(shard) } : { shards: answer(ALL_SHARDS) },
+      ),
+    run(answer, { signal }) {
+      const splitter = new Splitter(name, { signal }, {
+        timeoutMs: SPLIT_CALL_TIMEOUT_MS,
+        list: () => call(DATABASES_METHODS.ListDatabases, {}, { signal }),
+        begin: (cut) => changeDatabases({ type: "split", name, cut }),
+      });
+      return isOneShard
+        ? splitter.halve(shard)
+        : splitter.raiseTo(Number(answer(ALL_SHARDS)));
+    },
+  };
+}
+
+/** A paragraph for each shard that is too busy or too large, with a button if a split helps. */
+function splitAdviceOf(database: Database): VNode[] {
+  return database.shards.flatMap(({ splitAdvice, hotShardKey }, shard) => {
+    if (splitAdvice === undefined) return [];
+    return p(
+      null,
+      `${database.name}: shard ${shard} ${splitAdvice}`,
+      hotShardKey === undefined
+        ? [" ", actionButton("Split", splitAction(database, shard))]
+        : `: ${hotShardKey}`,
+    );
+  });
+}
+
 function databaseTable(databases: readonly Database[]): VNode {
   const rows = databases.map((database) => {
     const { name, shards, quota } = database;
@@ -158,7 +212,10 @@ function databaseTable(databases: readonly Database[]): VNode {
     };
     return [
       a({ href: href("keys", { database: name }) }, name),
-      Math.max(1, shards.length),
+      [
+        database.splittingShard !== undefined && [badge("splitting"), " "],
+        Math.max(1, shards.length),
+      ],
       shards[0]?.replicas.length ?? "all nodes",
       formatCount(database.keys),
       formatCount(database.messages),
@@ -166,6 +223,7 @@ function databaseTable(databases: readonly Database[]): VNode {
       limits.filter(Boolean).join(", ") || "none",
       [
         actionButton("Quota", quotaAction(database)),
+        database.isSharded && actionButton("Split", splitAction(database)),
         shards.length > 0 && actionButton("Delete", remove),
       ],
     ];

@@ -3,6 +3,11 @@
 import { assert, assertEquals } from "@std/assert";
 import { allSteps } from "../../base/scheduler.ts";
 import { connect } from "../../client/client.ts";
+import {
+  layoutOf,
+  ownerOf,
+  rangeOfShard,
+} from "../../proto/formats/shard_layout.ts";
 import { joinTops, RequestSampler } from "../../service/top.ts";
 import { rangeOf } from "../../store/range.ts";
 import { clusterTest } from "../harness/cluster.ts";
@@ -103,3 +108,27 @@ clusterTest(
     assertEquals(own.missingNodes, []);
   },
 );
+
+Deno.test("top: the busiest shard key of a shard is found among the keys that the shard owns", () => {
+  const sampler = new RequestSampler();
+  const layout = layoutOf(2, []);
+  const hotKeyAt = (key: string) =>
+    sampler.hotShardKey("events", rangeOfShard(layout, ownerOf(key, layout)));
+  const other = ["a", "b", "c", "d", "e"].find((key) =>
+    ownerOf(key, layout) !== ownerOf("ann", layout)
+  )!;
+  const [events, shop] = [sampler.of("events"), sampler.of("shop")];
+  events("get", read("ann/0"));
+  assertEquals(hotKeyAt("ann"), undefined);
+  for (let second = 0; second < 19; second++) {
+    sampler.tick();
+    for (let at = 0; at < 1000; at++) {
+      events("get", read(at % 2 ? `ann/${at}` : `cart:{ann}/${at}`));
+      events("get", read(`${other}/${at}`));
+      shop("get", read(`user${at}`));
+    }
+  }
+  assertEquals(hotKeyAt("ann"), { hotShardKey: "ann", hotPercent: 100 });
+  assertEquals(hotKeyAt(other), { hotShardKey: other, hotPercent: 100 });
+  assert(sampler.hotShardKey("shop", rangeOfShard(layout, 0))!.hotPercent < 50);
+});

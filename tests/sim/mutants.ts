@@ -28,6 +28,22 @@ export interface Mutant {
 
 export const MUTANTS: readonly Mutant[] = [
   {
+    name: "split-aborted-after-decision",
+    test: "tests/store/catalogue_test.ts",
+    what: "the catalogue gives up a split that its shard may already have made",
+    file: "store/catalogue_splits.ts",
+    find: 'if (isDecided) return refused("can no longer be given up");',
+    replace: "",
+  },
+  {
+    name: "move-during-split",
+    test: "tests/store/catalogue_test.ts",
+    what: "a shard moves while it splits",
+    file: "store/catalogue.ts",
+    find: "isInSplit(this.#databases.get(group.database)!, group.id)",
+    replace: "false",
+  },
+  {
     name: "first-cluster-chosen",
     test: "tests/client/transport/cluster_choice_test.ts",
     what: "a client takes the cluster of the first node that responds",

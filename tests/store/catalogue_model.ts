@@ -194,20 +194,23 @@ export class CatalogueModel {
         return this.#beginSplit(change);
       case "advanceSplit":
         return this.#advanceSplit(change);
-      case "setShardsMax": {
-        const database = this.#databases.get(change.name);
-        if (database === undefined) return "DATABASE_NOT_FOUND";
-        if (!database.isSharded || change.shardsMax < 0) {
-          return "DATABASE_INVALID";
-        }
-        if (change.shardsMax > shardsMax) return "DATABASE_LIMIT";
-        this.#update(change.name, { shardsMax: change.shardsMax || undefined });
-        return null;
-      }
+      case "setShardsMax":
+        return this.#setShardsMax(change);
     }
   }
 
-  /** Changes fields of a database, and removes those that become undefined. */
+  #setShardsMax(change: CatalogueChange & { type: "setShardsMax" }) {
+    const database = this.#databases.get(change.name);
+    if (database === undefined) return "DATABASE_NOT_FOUND";
+    if (!database.isSharded || change.shardsMax < 0) {
+      return "DATABASE_INVALID";
+    }
+    if (change.shardsMax > this.#limits.shardsMax) return "DATABASE_LIMIT";
+    this.#update(change.name, { shardsMax: change.shardsMax || undefined });
+    return null;
+  }
+
+  /** Changes fields of a database, and removes the undefined fields. */
   #update(name: string, fields: Partial<ModelDatabase>): void {
     const changed = { ...this.#databases.get(name), ...fields };
     this.#databases.set(name, JSON.parse(JSON.stringify(changed)));

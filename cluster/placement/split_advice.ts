@@ -1,0 +1,188 @@
+/**
+ * Decides which shards should be split: shards that stay too large or too busy. The leader of
+ * `default` splits such a shard if the operator has allowed that, and otherwise `dkv status` shows
+ * the advice. This module is pure: it gets the time and the reports, and returns decisions.
+ *
+ * @module
+ */
+
+import type { Key } from "../../base/latin1.ts";
+import {
+  INITIAL_WIDTH,
+  rangeOfShard,
+  type ShardRange,
+} from "../../proto/formats/shard_layout.ts";
+import type { SplitShard } from "../../proto/generated/kvstore.ts";
+import type { Database, GroupId } from "../../store/catalogue.ts";
+import { layoutOfDatabase } from "../../store/catalogue_splits.ts";
+
+/** A larger shard takes long to move, to copy to a new replica and to load. */
+export const LARGE_SHARD_BYTES = 2 ** 30;
+/** A shard is busy if its leader needs more than this share of a CPU core for `BUSY_MS`. */
+const BUSY_LOAD = 0.6;
+const BUSY_MS = 60_000;
+/** If one shard key gets more than this share of a shard's requests, a split wouldn't help. */
+const HOT_PERCENT = 80;
+/**
+ * After a split, both shards keep the deleted keys of the other half in their history. They shrink
+ * when that history has been compacted, which takes up to this many times `historyMs`.
+ */
+const HISTORIES_UNTIL_SHRUNK = 2;
+/** After a split has been refused, a database waits this long before the next attempt. */
+const RETRY_MS = 10 * 60_000;
+
+/** The shard key with the most requests, and its share of the shard's requests. */
+export interface HotShardKey {
+  readonly hotShardKey: Key;
+  readonly hotPercent: number;
+}
+
+/** What the leader of a shard has reported. */
+export interface ShardUsage {
+  /** The CPU seconds per second that the shard needs on the node of its leader. */
+  readonly load: number;
+  readonly bytes: number;
+  readonly hotShardKey?: Key | undefined;
+  readonly hotPercent?: number | undefined;
+  /** False while the shard moves, or has no leader. */
+  readonly canSplit: boolean;
+}
+
+/** What is wrong with a shard. */
+export interface SplitAdvice {
+  /** Null if the shard is neither too busy nor too large. */
+  readonly reason: "busy" | "large" | null;
+  /** The shard key that gets nearly all requests, so that a split wouldn't help; or null. */
+  readonly hotShardKey: Key | null;
+}
+
+/** What the advisor remembers about a shard. */
+interface ShardRecord {
+  /** The end of the shard's range. When it changes, the shard has been split. */
+  readonly end: number;
+  /** Until this time, the shard's size may include what it has given to another shard. */
+  readonly shrunkMs: number;
+  readonly busySinceMs: number | null;
+  readonly advice: SplitAdvice;
+}
+
+/** Make a new advisor whenever the node becomes the leader of `default`. */
+export class SplitAdvisor {
+  readonly #historyMs: number;
+  #records = new Map<GroupId, ShardRecord>();
+  /** The last automatic split that this advisor has asked for in each database. */
+  #attempts = new Map<string, { cut: number; timeMs: number }>();
+
+  constructor(historyMs: number) {
+    this.#historyMs = historyMs;
+  }
+
+  /** The advice about a shard, as of the last call of {@linkcode decide}. */
+  adviceOn(group: GroupId): SplitAdvice | null {
+    return this.#records.get(group)?.advice ?? null;
+  }
+
+  /**
+   * Updates the advice, and returns the split to begin, if any. Call it every few seconds. The
+   * whole cluster runs one automatic split at a time, because each split copies a large or busy
+   * shard.
+   */
+  decide(
+    databases: readonly Database[],
+    { timeMs, usageOf }: {
+      timeMs: number;
+      usageOf: (group: GroupId) => ShardUsage;
+    },
+  ): SplitShard | null {
+    const earlier = this.#records;
+    this.#records = new Map();
+    this.#attempts = new Map(
+      [...this.#attempts].filter(([, last]) => timeMs - last.timeMs < RETRY_MS),
+    );
+    const candidates: (SplitShard & { excess: number })[] = [];
+    for (const database of databases) {
+      if (!database.isSharded || database.isRestoring) continue;
+      const layout = layoutOfDatabase(database);
+      for (const [shard, group] of database.groups.entries()) {
+        const range = rangeOfShard(layout, shard);
+        const usage = usageOf(group);
+        const record = this.#update(earlier.get(group), {
+          range,
+          usage,
+          timeMs,
+        });
+        this.#records.set(group, record);
+        const { reason, hotShardKey } = record.advice;
+        const wouldHelp = reason !== null && hotShardKey === null &&
+          range.end - range.start > 1;
+        if (!wouldHelp || !usage.canSplit || !this.#maySplit(database)) {
+          continue;
+        }
+        candidates.push({
+          name: database.name,
+          cut: Math.floor((range.start + range.end) / 2),
+          excess: Math.max(
+            usage.load / BUSY_LOAD,
+            usage.bytes / LARGE_SHARD_BYTES,
+          ),
+        });
+      }
+    }
+    if (databases.some(({ splitting }) => splitting !== undefined)) return null;
+    const [worst] = candidates.sort((a, b) => b.excess - a.excess);
+    if (worst === undefined) return null;
+    const { name, cut } = worst;
+    this.#attempts.set(name, { cut, timeMs });
+    return { name, cut };
+  }
+
+  /** True if the operator allows another shard, and no recent attempt has failed. */
+  #maySplit({ name, groups, cuts = [], shardsMax = 0 }: Database): boolean {
+    const attempt = this.#attempts.get(name);
+    return groups.length < shardsMax &&
+      (attempt === undefined || cuts.includes(attempt.cut));
+  }
+
+  #update(
+    before: ShardRecord | undefined,
+    { range: { start, end }, usage, timeMs }: {
+      range: ShardRange;
+      usage: ShardUsage;
+      timeMs: number;
+    },
+  ): ShardRecord {
+    const kept = before?.end === end ? before : undefined;
+    // An advisor doesn't know when the splits before its start happened, and takes them for new.
+    const wasSplit = end - start < INITIAL_WIDTH;
+    const shrunkMs = kept?.shrunkMs ??
+      timeMs + (wasSplit ? HISTORIES_UNTIL_SHRUNK * this.#historyMs : 0);
+    const busySinceMs = usage.load > BUSY_LOAD
+      ? kept?.busySinceMs ?? timeMs
+      : null;
+    const isBusy = busySinceMs !== null && timeMs - busySinceMs >= BUSY_MS;
+    const isLarge = usage.bytes > LARGE_SHARD_BYTES && timeMs >= shrunkMs;
+    const { hotShardKey = null, hotPercent = 0 } = usage;
+    const advice: SplitAdvice = {
+      reason: isBusy ? "busy" : isLarge ? "large" : null,
+      hotShardKey: hotPercent > HOT_PERCENT ? hotShardKey : null,
+    };
+    return { end, shrunkMs, busySinceMs, advice };
+  }
+}
+
+/**
+ * The advice in words that follow "shard 2"; undefined if the shard needs no split. The text
+ * doesn't name the hot shard key, which only some users may see.
+ */
+export function adviceText(
+  { reason, hotShardKey }: SplitAdvice,
+  { database, shard }: { database: string; shard: number },
+): string | undefined {
+  if (reason === null) return undefined;
+  const problem = reason === "busy"
+    ? `needs more than ${100 * BUSY_LOAD} % of a CPU core`
+    : `is larger than ${LARGE_SHARD_BYTES / 2 ** 30} GiB`;
+  return hotShardKey === null
+    ? `${problem}; split it with dkv database split ${database} --shard ${shard}`
+    : `${problem}, but most requests are for one shard key, which can't be split`;
+}
