@@ -55,6 +55,8 @@ import { IndexReader } from "./store/secondary/index_reader.ts";
 import { loadIndexes } from "./store/secondary/indexes.ts";
 import type { IndexWork } from "./store/secondary/lifecycle.ts";
 import { Sessions } from "./store/sessions.ts";
+import { Splitting } from "./store/splitting.ts";
+import { Trimming } from "./store/trimming.ts";
 import type { LogPosition } from "./store/command.ts";
 import {
   type DatabaseUsers,
@@ -154,11 +156,13 @@ export class Store {
 
   /** Like {@linkcode Store.load}, with a `loader` that may have read some of the rows already. */
   constructor(rows: Rows, options: StoreOptions) {
-    const { limits, loader = new KeyLoader() } = options;
+    const { limits, initialShard, loader = new KeyLoader() } = options;
     const state = this.#state = { ...options.state };
     const base = { rows, limits, state, digest: new Digest(state.hash) };
     while (loader.step(rows));
-    const leases = this.#leases = new Leases(base, loader.leases);
+    const shardBase = (state.shard ?? initialShard)?.range.base;
+    const leases = new Leases({ ...base, shardBase }, loader.leases);
+    this.#leases = leases;
     const renewals = this.#renewals = new Renewals(base, loader.renewals);
     assert(
       loader.position <= state.position,
@@ -178,7 +182,7 @@ export class Store {
     const users = new Users(base);
     const catalogue = new Catalogue(base);
     const pace = new Pace();
-    this.ownership = new Ownership(state, options.initialShard);
+    this.ownership = new Ownership({ state, leases }, initialShard);
     const parts = {
       ...base,
       ...loadIndexes({ ...base, mvcc, pace }),
@@ -190,15 +194,19 @@ export class Store {
       users,
       catalogue,
       messageIndex,
+      ownership: this.ownership,
     };
     const keys = new Keys(parts);
+    const queues = new Queues({ ...parts, keys });
     this.#parts = {
       ...parts,
       keys,
       indexReader: this.indexes,
       sessions: new Sessions(parts),
-      queues: new Queues({ ...parts, keys }),
+      queues,
       restore: new Restore(parts),
+      splitting: new Splitting(parts),
+      trimming: new Trimming({ ...parts, keys, queues }),
     };
     assert(
       this.isRestoring || this.#leases.missing === 0,
@@ -446,6 +454,7 @@ export class Store {
       yield* queues.endEntry({ index, term, isRestoring: this.isRestoring });
     }
     sessions.flush();
+    this.#parts.splitting.endEntry(index);
     this.#state.appliedIndex = index;
     this.#state.appliedTerm = term;
     this.#state.hash = this.#parts.digest.seal();
@@ -530,6 +539,8 @@ export class Store {
     const isOutdated = (command.writeId?.since ?? Infinity) <
       (this.#state.restore?.replacedIndex ?? 0);
     if (isOutdated && usesData(footprint)) return replacedError(DEFAULT);
+    const misplaced = this.ownership.refusalOfWrite(request, footprint, caller);
+    if (misplaced !== null) return misplaced;
     return this.refusalOf(footprint, caller, access) ??
       definition.apply(request, {
         store: this.#parts,

@@ -7,7 +7,7 @@
  */
 
 import { type Encoded, mapErrors } from "../base/bytes.ts";
-import { isOneKey, type Key, type KeyRange } from "../store/range.ts";
+import { isOneKey, type KeyRange } from "../store/range.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type { Request } from "../store/command.ts";
 import {
@@ -47,9 +47,7 @@ import { expectResult, type Result, type ResultOf } from "../store/result.ts";
 import type { Watch, Watchers, WatchOptions } from "../store/watch.ts";
 import { changesCluster } from "../store/restore.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
-import { Buffer } from "node:buffer";
-import { fromLatin1 } from "../base/latin1.ts";
-import { shardKeyOfRange, shardOf } from "../proto/formats/shard_key.ts";
+import { hasOneShardKey } from "../store/ownership.ts";
 import {
   isWitness,
   ownStatement,
@@ -80,6 +78,7 @@ interface ServedReplica extends ParallelReader {
     | "sessions"
     | "eventHistory"
     | "valueBytesOf"
+    | "ownership"
   >;
   readonly configuration: Configuration;
   readonly watchers: Pick<Watchers, "add">;
@@ -120,6 +119,8 @@ export interface ReplicaStatus {
   readonly isLearner: boolean;
 }
 
+const NO_CHANGE: Footprint = { type: "inspectData" };
+
 /** The options of a watch that gets all events, without previous entries, and always has room. */
 const PLAIN = {
   withPrevious: false,
@@ -149,8 +150,7 @@ export class KeyValueService {
   readonly #timeZones: () => TimeZones;
   /** Null for `default`, whose id changes while its replica is open. */
   readonly #databaseId: string | null;
-  /** The number of this shard, from 0, and how many the database has. Null without shards. */
-  readonly #shard: { number: number; count: number } | null;
+  readonly #isSharded: boolean;
   /**
    * For each client whose writes wait for memory, resolves when the last of them has been proposed.
    * A later write that depends on them waits, too: if it reached the log first, the store would
@@ -177,9 +177,7 @@ export class KeyValueService {
     this.#group = group;
     const { isSharded, groups = [] } = options.catalogue().database(database) ??
       {};
-    this.#shard = isSharded
-      ? { number: groups.indexOf(group.id), count: groups.length }
-      : null;
+    this.#isSharded = isSharded ?? false;
     this.#databaseId = database === DEFAULT
       ? null
       : idOfDatabase({ name: database, groups });
@@ -397,9 +395,12 @@ export class KeyValueService {
    */
   #propose(checked: Request, footprint: Footprint, waiter: WriteWaiter): void {
     const { writeId, caller, timeoutMs, deferReads } = waiter;
-    if (this.#shard !== null) findIn(footprint, this.#checkShard);
+    if (this.#isSharded) findIn(footprint, this.#checkSharded);
     const request = this.admission.withPermissions(checked, caller);
-    const releaseQuota = this.quota.checkWrite(footprint);
+    // The write of a client that has missed a split needs no room: the store will refuse it. If a
+    // full quota refused it first, the client would never learn of the split.
+    const isStale = this.#group.store.ownership.isStale(caller);
+    const releaseQuota = this.quota.checkWrite(isStale ? NO_CHANGE : footprint);
     const bytes = deferReads ? 0 : Math.min(
       largestSum(footprint, this.#reservedBytes),
       LIMITS.responseBytesMax,
@@ -453,35 +454,19 @@ export class KeyValueService {
   };
 
   /**
-   * Refuses a key or a queue that belongs to another shard. Clients look for each key in its own
-   * shard, so they would see a misplaced key in lists, but could neither get nor delete it.
+   * Refuses what no sharded database can do. The store checks which shard owns a key, when it
+   * applies the write (`store/ownership.ts`).
    *
    * @throws {DkvError} CROSS_SHARD, DATABASE_INVALID
    */
-  readonly #checkShard = (access: Access): null => {
+  readonly #checkSharded = (access: Access): null => {
     if (access.type === "useDenoKv") {
       const text = `Deno KV can't use the sharded database ${this.database}`;
       throw new DkvError("DATABASE_INVALID", text);
     }
-    if (access.type === "useQueue") this.#checkShardOf(access.queue);
-    if (access.type === "changeIndex") {
-      checkOneShardKey(access.range);
-      this.#checkShardOf(access.range.start);
-    }
-    if (access.type !== "store") return null;
-    this.#checkShardOf(access.key);
-    if (access.from !== undefined) this.#checkShardOf(access.from);
+    if (access.type === "changeIndex") checkOneShardKey(access.range);
     return null;
   };
-
-  #checkShardOf(key: Key): void {
-    const { number, count } = this.#shard!;
-    const isAscii = !/[\x80-\xff]/.test(key);
-    const shard = shardOf(isAscii ? key : Buffer.from(key, "latin1"), count);
-    if (shard === number) return;
-    const text = `belongs to shard ${shard}, not to shard ${number}`;
-    throw new DkvError("CROSS_SHARD", `The key ${printable(key)} ${text}`);
-  }
 
   /**
    * Like {@linkcode write}, with a response of any size. The result that `layout` gets may have
@@ -569,12 +554,12 @@ export class KeyValueService {
 }
 
 /** Refuses an index whose records could be in several shards, which can't change together. */
-function checkOneShardKey({ start, end }: KeyRange): void {
-  if (shardKeyOfRange(fromLatin1(start), fromLatin1(end ?? ""))) return;
+function checkOneShardKey(range: KeyRange): void {
+  if (hasOneShardKey(range)) return;
   throw new DkvError(
     "CROSS_SHARD",
     `An index is in one shard, but the keys that begin with ${
-      printable(start)
+      printable(range.start)
     } can have different shard keys`,
   );
 }

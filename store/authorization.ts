@@ -24,10 +24,9 @@ import {
 } from "./footprint.ts";
 import type { Privileges } from "./privileges.ts";
 import type { Leases } from "./leases.ts";
-import { rangeWith } from "./queues/keys.ts";
 import { type Key, overlap, rangeOf } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
-import { INDEX_KEYS } from "./secondary/layout.ts";
+import { INDEX_KEYS, prefixRange } from "./secondary/layout.ts";
 
 /** The accesses that touch no keys, leases or history, and so are allowed during a restore. */
 const WITHOUT_DATA: ReadonlySet<Access["type"]> = new Set([
@@ -95,7 +94,7 @@ function refusalOfAccess(access: Access, rules: Rules): ErrorResult | null {
     case "useDenoKv":
       return refusalOfDenoKv(access.database, privileges);
     case "useQueue":
-      return privileges.refusal("write", rangeWith(access.queue));
+      return privileges.refusal("write", prefixRange(access.queue));
     case "changeIndex":
       return privileges.refusal("read", access.range) ??
         privileges.refusal("write", access.range);

@@ -32,6 +32,7 @@ import {
 import type { Keys, KeyWrite } from "./keys.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { StoreLimits } from "./limits.ts";
+import type { Ownership } from "./ownership.ts";
 import type { Queues } from "./queues/queues.ts";
 import {
   isOneKey,
@@ -97,6 +98,7 @@ export interface ExecutionNeeds {
   readonly indexReader: IndexReader;
   readonly limits: StoreLimits;
   readonly indexUpkeep: Pick<IndexUpkeep, "hasIndexes" | "entriesOf">;
+  readonly ownership: Pick<Ownership, "currentFilter">;
 }
 
 export class Execution {
@@ -109,6 +111,7 @@ export class Execution {
   /** The footprint of the whole command. */
   readonly footprint: Footprint;
   readonly #indexReader: IndexReader;
+  readonly #ownership: ExecutionNeeds["ownership"];
   readonly #deferReads: boolean;
   readonly #selections: Selection[] = [];
   /**
@@ -137,6 +140,7 @@ export class Execution {
     this.limits = store.limits;
     this.revision = store.mvcc.revision + 1;
     this.#indexReader = store.indexReader;
+    this.#ownership = store.ownership;
     this.#deferReads = deferReads;
     this.#indexUpkeep = store.indexUpkeep;
     this.#bytesLeft = store.limits.responseBytesMax;
@@ -408,7 +412,11 @@ export class Execution {
     const bytesMax = this.limits.responseBytesMax;
     const options = { revision: 0, limit, keysOnly, reverse, bytesMax };
     const { entries, more } = mvcc.list(range, options);
-    return { entries, count: 0, more, revision };
+    // Only the previous entries of a range delete can have keys of another shard, and that read has
+    // no limit. All other reads in the log have one shard key.
+    const isOwned = this.#ownership.currentFilter;
+    const owned = isOwned ? entries.filter(({ key }) => isOwned(key)) : entries;
+    return { entries: owned, count: 0, more, revision };
   }
 
   /**

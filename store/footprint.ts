@@ -86,7 +86,8 @@ export type Access =
     readonly range: KeyRange;
     readonly creates: boolean;
   }
-  | { readonly type: "grantLease" }
+  /** `key` has the shard key for which the lease is granted, if the request names one. */
+  | { readonly type: "grantLease"; readonly key?: Key | undefined }
   | { readonly type: "renewLease"; readonly lease: bigint }
   | { readonly type: "revokeLease"; readonly lease: bigint }
   /** Learn that these keys are attached to a lease, or that their lease exists. */

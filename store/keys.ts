@@ -18,6 +18,7 @@ import {
 import type { KeyRecord } from "./index/key_index.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
+import type { Ownership } from "./ownership.ts";
 import type { Pace } from "./pace.ts";
 import { type Key, keyAfter, type KeyRange } from "./range.ts";
 import type { Renewals } from "./renewals.ts";
@@ -55,6 +56,7 @@ export interface KeysNeeds {
   >;
   readonly renewals: Pick<Renewals, "add">;
   readonly indexUpkeep: IndexUpkeep;
+  readonly ownership: Pick<Ownership, "currentFilter">;
   readonly pace: Pace;
   readonly digest: Digest;
   readonly state: Pick<StoreState, "timeMs" | "wallTimeMs">;
@@ -69,6 +71,7 @@ export class Keys {
   readonly #leases: KeysNeeds["leases"];
   readonly #renewals: KeysNeeds["renewals"];
   readonly #indexes: IndexUpkeep;
+  readonly #ownership: KeysNeeds["ownership"];
   readonly #digest: Digest;
   readonly #state: KeysNeeds["state"];
 
@@ -77,6 +80,7 @@ export class Keys {
     this.#leases = parts.leases;
     this.#renewals = parts.renewals;
     this.#indexes = parts.indexUpkeep;
+    this.#ownership = parts.ownership;
     this.pace = parts.pace;
     this.#digest = parts.digest;
     this.#state = parts.state;
@@ -168,11 +172,16 @@ export class Keys {
     return record !== undefined;
   }
 
-  /** Deletes all keys of a range at `revision`, in steps. Returns the number of deleted keys. */
+  /**
+   * Deletes all keys of a range at `revision`, in steps, except for the keys that belong to another
+   * shard. Returns the number of deleted keys.
+   */
   *deleteRange(range: KeyRange, revision: number): Steps<number> {
+    const isOwned = this.#ownership.currentFilter;
     let deleted = 0;
     const indexed: KeyRecord[] = [];
     const visit = (record: KeyRecord): boolean => {
+      if (isOwned !== null && !isOwned(record.key)) return true;
       deleted++;
       if (this.#indexes.covers(record.key)) indexed.push(record);
       else this.deleteRecord(record, revision);

@@ -3,6 +3,9 @@
  * then deleted. This module keeps the deadlines, in log time, and the keys of each lease; `keys.ts`
  * deletes the keys.
  *
+ * In a sharded database, a lease is bound to one shard key, so that no split separates its keys:
+ * to the shard key that its grant names, or else to the shard key of its first key.
+ *
  * A key with a TTL has no lease, but a deadline (`proto/formats/deadline.ts`).
  *
  * @module
@@ -10,11 +13,13 @@
 import sortedBtree from "sorted-btree";
 import { pathOf } from "../proto/formats/bookkeeping.ts";
 import { isLease } from "../proto/formats/deadline.ts";
+import { positionOfLatin1 } from "../proto/formats/shard_layout.ts";
 import { assert } from "../base/errors.ts";
 import { endOf, type Key, type KeyRange, rangeOf } from "./range.ts";
 import { covering } from "./privileges.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { RestoredLease } from "../proto/generated/entry.ts";
+import type { GrantRequest } from "../proto/generated/kvstore.ts";
 import type { LogPosition } from "./command.ts";
 import type { LeaseRow, Rows } from "./rows.ts";
 import type { Digest } from "./digest.ts";
@@ -85,8 +90,8 @@ export class LeaseIndex {
     else this.orphans.delete(lease);
   }
 
-  insert({ lease, ttlMs, deadlineMs }: LeaseRow): void {
-    const added: Lease = { lease, ttlMs, deadlineMs, keys: newKeySet() };
+  insert({ lease, ttlMs, deadlineMs, position }: LeaseRow): void {
+    const added = { lease, ttlMs, deadlineMs, position, keys: newKeySet() };
     this.byId.set(lease, added);
     this.byDeadline.set(added, undefined);
   }
@@ -103,6 +108,8 @@ export interface LeasesNeeds {
   readonly rows: Pick<Rows, "putLease" | "removeLease">;
   readonly limits: Pick<StoreLimits, "leasesMax">;
   readonly digest: Digest;
+  /** The number of shards with which the database was created; undefined if it has none. */
+  readonly shardBase?: number | undefined;
 }
 
 export class Leases {
@@ -162,8 +169,8 @@ export class Leases {
     return this.#index.byId.get(lease)?.keys ?? newKeySet();
   }
 
-  grant(request: { lease: bigint; ttlMs: number }, at: LogPosition): Result {
-    const { ttlMs } = request;
+  grant(request: GrantRequest, at: LogPosition): Result {
+    const { ttlMs, key } = request;
     const error = checkTtl(ttlMs, at.timeMs);
     if (error !== null) return error;
     const isReserved = request.lease !== 0n && !isLease(request.lease);
@@ -181,7 +188,8 @@ export class Leases {
     }
     const lease = request.lease || this.#choose(at);
     const deadlineMs = at.timeMs + ttlMs;
-    this.#add({ lease, ttlMs, deadlineMs });
+    const position = key === undefined ? undefined : this.#positionOf(key);
+    this.#add({ lease, ttlMs, deadlineMs, position });
     return { type: "lease", lease, ttlMs };
   }
 
@@ -218,9 +226,12 @@ export class Leases {
       return errorResult("LEASE_EXISTS", `Lease id is in use: ${lease}`);
     }
     const deadlineMs = timeMs + Math.max(0, Math.min(remainingMs, ttlMs));
-    this.#add({ lease, ttlMs, deadlineMs });
+    // In a backup of an old release, a lease may have keys of several shard keys. It stays unbound.
+    const positions = new Set(keys.map((key) => this.#positionOf(key)));
+    const [position] = positions.size === 1 ? positions : [];
+    this.#add({ lease, ttlMs, deadlineMs, position });
     this.#index.orphans.delete(lease);
-    for (const key of keys) this.attach(key, lease);
+    for (const key of keys) this.#index.attach(key, lease);
     return null;
   }
 
@@ -256,7 +267,14 @@ export class Leases {
     this.#store.digest.bigint(lease);
   }
 
+  /** Attaches a key. The first key of an unbound lease binds the lease to its shard key. */
   attach(key: Key, lease: bigint): void {
+    if (this.#store.shardBase !== undefined) {
+      const old = this.#index.byId.get(lease);
+      if (old?.keys.size === 0 && old.position === undefined) {
+        this.#replace(old, { ...old, position: this.#positionOf(key) });
+      }
+    }
     this.#index.attach(key, lease);
   }
 
@@ -281,6 +299,11 @@ export class Leases {
     return lease;
   }
 
+  #positionOf(key: Key): number | undefined {
+    const { shardBase } = this.#store;
+    return shardBase && positionOfLatin1(key, shardBase);
+  }
+
   #add(row: LeaseRow): void {
     this.#index.insert(row);
     this.#store.rows.putLease(row);
@@ -291,12 +314,15 @@ export class Leases {
 
   #renew(old: Lease, deadlineMs: number): void {
     if (old.deadlineMs === deadlineMs) return;
+    this.#replace(old, { ...old, deadlineMs });
+  }
+
+  #replace(old: Lease, changed: Lease): void {
+    const { lease, ttlMs, deadlineMs, position } = changed;
     this.#index.byDeadline.delete(old);
-    const renewed = { ...old, deadlineMs };
-    this.#index.byId.set(old.lease, renewed);
-    this.#index.byDeadline.set(renewed, undefined);
-    const { lease, ttlMs } = old;
-    this.#store.rows.putLease({ lease, ttlMs, deadlineMs });
+    this.#index.byId.set(lease, changed);
+    this.#index.byDeadline.set(changed, undefined);
+    this.#store.rows.putLease({ lease, ttlMs, deadlineMs, position });
   }
 }
 

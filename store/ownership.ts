@@ -1,15 +1,47 @@
 /**
  * Decides which keys belong to a shard. After a split, both shards have a copy of everything, and
- * each must hide and protect the "foreign" state, which the other one owns now.
+ * each must hide and protect the "foreign" state, which the other shard owns now.
  *
+ * A call states how many shards its client knows. The caller is "stale" if this shard has split
+ * since. A stale caller can write nothing, and can only read the revisions before that split, where
+ * it sees the range that the shard had then. The node's own ("trusted") calls are never checked.
+ *
+ * @see docs/decisions.md#a-call-states-how-many-shards-its-client-knows
  * @module
  */
 
-import { assert } from "../base/errors.ts";
-import type { Caller } from "./caller.ts";
-import type { Footprint } from "./footprint.ts";
-import type { Key } from "./range.ts";
-import type { ShardState, StoreState } from "./rows.ts";
+import { assert, DkvError } from "../base/errors.ts";
+import { fromLatin1 } from "../base/latin1.ts";
+import { shardKeyOfRange } from "../proto/formats/shard_key.ts";
+import {
+  INITIAL_WIDTH,
+  positionOfLatin1,
+  type ShardRange,
+} from "../proto/formats/shard_layout.ts";
+import { usesData } from "./authorization.ts";
+import { type Caller, knownShardsOf } from "./caller.ts";
+import type { Request } from "./command.ts";
+import {
+  type Access,
+  findIn,
+  type Footprint,
+  rangeOfAccess,
+  someOf,
+} from "./footprint.ts";
+import { type Leases, unknownLease } from "./leases.ts";
+import { printable } from "./operations/validate.ts";
+import { isOneKey, type Key, type KeyRange } from "./range.ts";
+import { type ErrorResult, errorResult } from "./result.ts";
+import type { PastSplit, ShardState, StoreState } from "./rows.ts";
+
+const WAS_SPLIT = errorResult("WRONG_SHARD", "This shard was split");
+
+/** The commands whose keys, queues, indexes and leases must have one shard key. */
+const ATOMIC: ReadonlySet<Request["type"]> = new Set([
+  "createIndexes",
+  "listen",
+  "transact",
+]);
 
 /**
  * True for a key that a caller may see. Takes keys of data and locks, queues and index prefixes.
@@ -39,12 +71,27 @@ export function childState(parent: StoreState): StoreState {
   return { ...parent, shard: { ...shard, range, splits: [], handover: null } };
 }
 
-export class Ownership {
-  readonly #state: Pick<StoreState, "shard">;
-  readonly #initial: ShardState | null;
+/** The number of hash positions in a range. */
+export function widthOf({ start, end }: ShardRange): number {
+  return end - start;
+}
 
-  constructor(state: Pick<StoreState, "shard">, initial?: InitialShard) {
+/** What {@linkcode Ownership} needs from the store. */
+export interface OwnershipNeeds {
+  readonly state: Pick<StoreState, "shard">;
+  readonly leases: Pick<Leases, "get">;
+}
+
+export class Ownership {
+  readonly #state: OwnershipNeeds["state"];
+  readonly #leases: OwnershipNeeds["leases"];
+  readonly #initial: ShardState | null;
+  /** During the check of an atomic command: the hash position of its first key; -1 before it. */
+  #commonPosition = -1;
+
+  constructor({ state, leases }: OwnershipNeeds, initial?: InitialShard) {
     this.#state = state;
+    this.#leases = leases;
     this.#initial = initial === undefined ? null : {
       range: initial.range,
       shardsMin: initial.shardsMin,
@@ -52,7 +99,7 @@ export class Ownership {
       handover: null,
       trimCursor: null,
       trimmedRevision: 0,
-      heldWidth: initial.range.end - initial.range.start,
+      heldWidth: widthOf(initial.range),
     };
   }
 
@@ -61,6 +108,115 @@ export class Ownership {
     return this.#state.shard ?? this.#initial;
   }
 
+  /** True if the caller has missed a split of this shard. It then stays stale for ever. */
+  isStale(caller: Caller): boolean {
+    return (knownShardsOf(caller) ?? Infinity) < (this.shard?.shardsMin ?? 0);
+  }
+
+  /** The filter for the keys that the shard owns now; null if it has no other keys. */
+  get currentFilter(): KeyFilter | null {
+    const { shard } = this;
+    if (shard === null || shard.trimCursor === null) return null;
+    return filterOf(shard.range);
+  }
+
+  /** False for a lease whose shard key a split has given to another shard. */
+  ownsLease(lease: bigint): boolean {
+    const range = this.shard?.range;
+    if (range === undefined || widthOf(range) === INITIAL_WIDTH) return true;
+    const position = this.#leases.get(lease)?.position;
+    return position === undefined || contains(range, position);
+  }
+
+  // ---------------------------------------------------------------- writes
+
+  /**
+   * The error if this shard must not apply a command, otherwise null. Call it only while applying
+   * the command, and after looking for the result of an earlier attempt: the client takes
+   * WRONG_SHARD as proof that no attempt had an effect, and sends the write to another shard.
+   */
+  refusalOfWrite(
+    { type }: Request,
+    footprint: Footprint,
+    caller: Caller,
+  ): ErrorResult | null {
+    if (this.shard === null || caller.type === "trusted") return null;
+    if (this.isStale(caller)) return WAS_SPLIT;
+    this.#commonPosition = -1;
+    // Keys with different shard keys are refused even if this shard has them all. Otherwise, a
+    // program would work until a split separates its keys.
+    return (ATOMIC.has(type) ? findIn(footprint, this.#checkCommon) : null) ??
+      findIn(footprint, this.#checkOwned);
+  }
+
+  /** Refuses an access that has another shard key than the earlier accesses of its command. */
+  readonly #checkCommon = (access: Access): ErrorResult | null => {
+    switch (access.type) {
+      case "store":
+        return this.#checkCommonKey(access.key) ??
+          this.#checkCommonKey(access.from);
+      case "useQueue":
+        return this.#checkCommonKey(access.queue);
+      case "renewLease":
+        return this.#checkLeaseAt(access.lease, this.#commonPosition);
+    }
+    const range = rangeOfAccess(access);
+    if (range === null) return null;
+    if (hasOneShardKey(range)) return this.#checkCommonKey(range.start);
+    return errorResult(
+      "CROSS_SHARD",
+      `A transaction must have one shard key, but its range from ${
+        printable(range.start)
+      } can have several`,
+    );
+  };
+
+  #checkCommonKey(key: Key | undefined): ErrorResult | null {
+    if (key === undefined) return null;
+    const position = positionOfLatin1(key, this.shard!.range.base);
+    if (this.#commonPosition < 0) this.#commonPosition = position;
+    return position === this.#commonPosition ? null : errorResult(
+      "CROSS_SHARD",
+      `The key ${
+        printable(key)
+      } has another shard key than the earlier keys of the request`,
+    );
+  }
+
+  /** Refuses an access to foreign state, and a key with the lease of another shard key. */
+  readonly #checkOwned = (access: Access): ErrorResult | null => {
+    const { range } = this.shard!;
+    switch (access.type) {
+      case "store": {
+        const { key, from, lease } = access;
+        const refusal = checkKey(key, range) ?? checkKey(from, range);
+        if (refusal !== null || lease === 0n) return refusal;
+        return this.#checkLeaseAt(lease, positionOfLatin1(key, range.base));
+      }
+      case "useQueue":
+        return checkKey(access.queue, range);
+      case "grantLease":
+        return checkKey(access.key, range);
+      case "renewLease":
+      case "revokeLease":
+        // Not WRONG_SHARD, which would tell a client that knows every split to wait for another.
+        return this.ownsLease(access.lease) ? null : unknownLease(access.lease);
+      default:
+        return checkKeyRange(rangeOfAccess(access), range);
+    }
+  };
+
+  /** The error doesn't name the lease's shard key, which the caller may not be allowed to know. */
+  #checkLeaseAt(lease: bigint, position: number): ErrorResult | null {
+    if ((this.#leases.get(lease)?.position ?? position) === position) {
+      return null;
+    }
+    const text = `The lease ${lease} is for the keys of another shard key`;
+    return errorResult("CROSS_SHARD", text);
+  }
+
+  // ---------------------------------------------------------------- reads
+
   /**
    * Checks a read at a revision, 0 for the newest. Returns the filter for the keys that it may
    * see, or null if there is nothing to hide.
@@ -68,15 +224,125 @@ export class Ownership {
    * @throws {DkvError} WRONG_SHARD
    */
   filterFor(
-    _access: Footprint,
-    _caller: Caller,
-    _revision: number,
+    access: Footprint,
+    caller: Caller,
+    revision: number,
   ): KeyFilter | null {
+    const { shard } = this;
+    if (shard === null || caller.type === "trusted") return null;
+    const known = knownShardsOf(caller);
+    if (known !== undefined && known < shard.shardsMin) {
+      if (!usesData(access)) return null;
+      const missed = this.#firstMissed(known);
+      if (missed === undefined || revision <= 0 || revision > missed.revision) {
+        throw toError(WAS_SPLIT);
+      }
+      return checkRead(access, rangeBefore(missed, shard));
+    }
+    // A caller that states no number may be in the middle of a list that began before the split.
+    // The rest of that list would silently lack the keys of the new shard.
+    const isAmbiguous = known === undefined && revision > 0 &&
+      revision <= (shard.splits.at(-1)?.revision ?? 0);
+    if (isAmbiguous && someOf(access, spansShardKeys)) throw toError(WAS_SPLIT);
+    const hasForeignKeys = shard.trimCursor !== null ||
+      revision > 0 && revision < shard.trimmedRevision;
+    if (hasForeignKeys) return checkRead(access, shard.range);
+    const refusal = findIn(access, this.#checkReadOwned);
+    if (refusal !== null) throw toError(refusal);
     return null;
   }
 
+  /** A field, so that a read of a shard without foreign keys allocates no closure. */
+  readonly #checkReadOwned = (access: Access): ErrorResult | null =>
+    checkKeyRange(rangeOfAccess(access), this.shard!.range);
+
   /** What a watcher may see whose client knows `known` shards. */
-  watchScope(_known: number): WatchScope {
-    return { filter: null, lastRevision: Infinity };
+  watchScope(known: number): WatchScope {
+    const { shard } = this;
+    if (shard === null || known >= shard.shardsMin) {
+      return { filter: shard && filterOf(shard.range), lastRevision: Infinity };
+    }
+    const missed = this.#firstMissed(known);
+    return {
+      filter: filterOf(missed ? rangeBefore(missed, shard) : shard.range),
+      lastRevision: missed?.revision ?? 0,
+    };
   }
+
+  /**
+   * The first split that a stale client doesn't know. Undefined if that split happened before this
+   * group was created, as in a restored database.
+   */
+  #firstMissed(known: number): PastSplit | undefined {
+    if (known < (this.#initial?.shardsMin ?? 0)) return undefined;
+    return this.shard?.splits.find(({ child }) => child >= known);
+  }
+}
+
+function contains({ start, end }: ShardRange, position: number): boolean {
+  return position >= start && position < end;
+}
+
+/** Null for a range that was never split, because such a shard has only its own keys. */
+function filterOf(range: ShardRange): KeyFilter | null {
+  if (widthOf(range) === INITIAL_WIDTH) return null;
+  return (key) => contains(range, positionOfLatin1(key, range.base));
+}
+
+/** True for the range of a database's only shard, which needn't compute any hash. */
+function hasAllKeys(range: ShardRange): boolean {
+  return range.base === 1 && widthOf(range) === INITIAL_WIDTH;
+}
+
+function rangeBefore({ end }: PastSplit, { range }: ShardState): ShardRange {
+  return { ...range, end };
+}
+
+/** True if all keys that can be in a range have the same shard key. */
+export function hasOneShardKey(range: KeyRange): boolean {
+  return isOneKey(range) ||
+    shardKeyOfRange(fromLatin1(range.start), fromLatin1(range.end ?? "")) !==
+      null;
+}
+
+function spansShardKeys(access: Access): boolean {
+  const range = rangeOfAccess(access);
+  return range !== null && !hasOneShardKey(range);
+}
+
+function checkKey(key: Key | undefined, owned: ShardRange): ErrorResult | null {
+  if (key === undefined || hasAllKeys(owned)) return null;
+  if (contains(owned, positionOfLatin1(key, owned.base))) return null;
+  const text = `The key ${printable(key)} is not in this shard`;
+  return errorResult("WRONG_SHARD", text);
+}
+
+/** Refuses a range whose only shard key is foreign. Every shard has a part of any other range. */
+function checkKeyRange(
+  keys: KeyRange | null,
+  owned: ShardRange,
+): ErrorResult | null {
+  if (keys === null || hasAllKeys(owned)) return null;
+  return hasOneShardKey(keys) ? checkKey(keys.start, owned) : null;
+}
+
+/**
+ * The filter for a read that may see the keys of `owned`; null if it can meet no other keys.
+ *
+ * @throws {DkvError} WRONG_SHARD
+ */
+function checkRead(footprint: Footprint, owned: ShardRange): KeyFilter | null {
+  const refusal = findIn(
+    footprint,
+    (access) => checkKeyRange(rangeOfAccess(access), owned),
+  );
+  if (refusal !== null) throw toError(refusal);
+  const namesKeys = someOf(footprint, (access) => !!rangeOfAccess(access));
+  return namesKeys && !someOf(footprint, spansShardKeys)
+    ? null
+    : filterOf(owned);
+}
+
+function toError({ code, message }: ErrorResult): DkvError {
+  return new DkvError(code, message);
 }

@@ -11,6 +11,7 @@ import type { Digest } from "./digest.ts";
 import type { Keys } from "./keys.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc } from "./mvcc.ts";
+import type { Ownership } from "./ownership.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
 import type { Queues } from "./queues/queues.ts";
 import type { Restore } from "./restore.ts";
@@ -20,6 +21,8 @@ import type { IndexReader } from "./secondary/index_reader.ts";
 import type { IndexLifecycle } from "./secondary/lifecycle.ts";
 import type { IndexUpkeep } from "./secondary/upkeep.ts";
 import type { Sessions } from "./sessions.ts";
+import type { Splitting } from "./splitting.ts";
+import type { Trimming } from "./trimming.ts";
 import type { Users } from "./users.ts";
 import type { StoreLimits } from "./limits.ts";
 
@@ -52,4 +55,7 @@ export interface StoreParts extends StoreBase {
   readonly users: Users;
   readonly catalogue: Catalogue;
   readonly restore: Restore;
+  readonly ownership: Ownership;
+  readonly splitting: Splitting;
+  readonly trimming: Trimming;
 }

@@ -74,6 +74,11 @@ export interface LeaseRow {
   readonly ttlMs: number;
   /** The log time at which the lease expires. */
   readonly deadlineMs: number;
+  /**
+   * The hash position of the shard key to which the lease is bound, if it is. Backups don't have
+   * it: a restore derives it from the keys.
+   */
+  readonly position?: number | undefined;
 }
 
 /** A session on disk. */

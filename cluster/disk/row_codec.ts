@@ -16,11 +16,15 @@ import type {
 import { corruptError } from "./errors.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 
+/** The column `position` of a lease that is bound to no shard key. */
+const UNBOUND = -1;
+
 /** The columns of table `lease`. */
 export type LeaseColumns = [
   id: string,
   ttlMs: number,
   deadlineMs: number,
+  position: number,
   crc: number,
 ];
 
@@ -89,19 +93,22 @@ export function isBlob(column: unknown): boolean {
 }
 
 export function leaseColumns(
-  { lease, ttlMs, deadlineMs }: LeaseRow,
+  row: LeaseRow,
 ): LeaseColumns {
+  const { lease, ttlMs, deadlineMs, position = UNBOUND } = row;
   const id = lease.toString();
-  return [id, ttlMs, deadlineMs, crc32(`${id} ${ttlMs} ${deadlineMs}`)];
+  const crc = crc32(`${id} ${ttlMs} ${deadlineMs} ${position}`);
+  return [id, ttlMs, deadlineMs, position, crc];
 }
 
 /** @throws {DkvError} DATA_CORRUPT, naming `path` */
 export function leaseOf(row: LeaseColumns, path: string): LeaseRow {
-  const [id, ttlMs, deadlineMs, crc] = row;
-  if (crc32(`${id} ${ttlMs} ${deadlineMs}`) !== crc) {
+  const [id, ttlMs, deadlineMs, position, crc] = row;
+  if (crc32(`${id} ${ttlMs} ${deadlineMs} ${position}`) !== crc) {
     throw corruptError(path, `lease row ${id} fails its checksum`);
   }
-  return { lease: BigInt(id), ttlMs, deadlineMs };
+  const lease = { lease: BigInt(id), ttlMs, deadlineMs };
+  return position === UNBOUND ? lease : { ...lease, position };
 }
 
 export function recordColumns({ kind, name, data }: RecordRow): RecordColumns {

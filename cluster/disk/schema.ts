@@ -68,7 +68,7 @@ CREATE TABLE event (
 ) STRICT;
 CREATE TABLE lease (
   id TEXT PRIMARY KEY, ttl_ms INTEGER NOT NULL, deadline_ms INTEGER NOT NULL,
-  crc INTEGER NOT NULL
+  position INTEGER NOT NULL, crc INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
 ${RECORD_TABLES.map(recordSchema).join("")}
   CREATE TABLE timeline (
@@ -339,10 +339,10 @@ function rowStatements({ write, rows }: Preparer) {
     eventRemove: write("DELETE FROM event WHERE position = ?"),
     eventClear: write("DELETE FROM event"),
     leaseClear: write("DELETE FROM lease"),
-    leasePut: write("INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?)"),
+    leasePut: write("INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?, ?)"),
     leaseRemove: write("DELETE FROM lease WHERE id = ?"),
     leasePage: rows<row.LeaseColumns>(
-      "SELECT id, ttl_ms, deadline_ms, crc FROM lease WHERE id > ? ORDER BY id LIMIT ?",
+      "SELECT id, ttl_ms, deadline_ms, position, crc FROM lease WHERE id > ? ORDER BY id LIMIT ?",
     ),
     session: records("session"),
     user: records("user"),

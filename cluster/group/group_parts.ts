@@ -12,6 +12,7 @@
  * | `leader_duties.ts`      | proposes what no client asks for, such as expiry and compaction   |
  * | `schedule_planner.ts`   | computes when cron schedules run next, on the leader              |
  * | `index_steps.ts`        | proposes the steps that build and drop indexes, on the leader     |
+ * | `trim_steps.ts`         | proposes the deletes after a split, on the leader                 |
  * | `membership_changes.ts` | brings changes of the members to the leader                       |
  * | `listener_allowance.ts` | on the leader, limits new listeners while the reserve is low      |
  * | `leadership.ts`         | hands leadership to another replica                               |
@@ -38,7 +39,7 @@ import type { GroupOptions } from "./group_options.ts";
 import { Housekeeping } from "./housekeeping.ts";
 import { Jobs } from "./jobs.ts";
 import { LeaderChanges } from "./leader_changes.ts";
-import { IndexSteps } from "./index_steps.ts";
+import { indexSteps } from "./index_steps.ts";
 import { LeaderDuties } from "./leader_duties.ts";
 import { Leadership } from "./leadership.ts";
 import { LogClock, newestTimeMs } from "./log_clock.ts";
@@ -51,7 +52,9 @@ import { Requests } from "./requests.ts";
 import { SchedulePlanner } from "./schedule_planner.ts";
 import { SnapshotRequests } from "./snapshot_requests.ts";
 import { StateCheck } from "./state_check.ts";
+import type { StepSeries } from "./step_series.ts";
 import { Syncs } from "./syncs.ts";
+import { trimSteps } from "./trim_steps.ts";
 
 /** What waits in the inbox: an input of the core, a membership change, or forwarded proposals. */
 export type GroupInput =
@@ -148,14 +151,24 @@ export function createParts(
           propose,
           isFull: () => batcher.isFull,
         }),
-        indexSteps: new IndexSteps({
-          ...shared,
-          propose: (request, settle) => requests.proposeOwn(request, settle),
-          isFull: () => batcher.isFull,
-        }),
+        series: seriesOf(shared, { requests, batcher }),
         propose,
       });
       return { batcher, duties };
     },
   };
+}
+
+/** The long work that a leader does through the log, one step at a time. */
+function seriesOf(
+  shared: {
+    core: ReplicaStatus;
+    store: () => Store;
+    outputs: GroupOptions["outputs"];
+  },
+  { requests, batcher }: { requests: Requests; batcher: Batcher },
+): StepSeries[] {
+  const options = { ...shared, propose: requests.proposeOwn.bind(requests) };
+  const isFull = () => batcher.isFull;
+  return [indexSteps({ ...options, isFull }), trimSteps(options)];
 }

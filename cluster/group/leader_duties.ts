@@ -1,6 +1,7 @@
 /**
  * What a leader proposes without being asked by a client: the id of a new cluster, the passing of
- * time, the next runs of schedules, the steps of indexes, a new cluster version, and compactions.
+ * time, the next runs of schedules, the steps of indexes and of trimming, a new cluster version,
+ * and compactions.
  *
  * Only log entries change the state. So a lease or a key doesn't expire when its time has come, but
  * when an entry with a later time is applied. If no client writes, the leader appends that entry.
@@ -19,10 +20,10 @@ import {
   type Timeline,
 } from "./compaction.ts";
 import type { GroupClock } from "./group_clock.ts";
-import type { IndexSteps } from "./index_steps.ts";
 import type { LogClock } from "./log_clock.ts";
 import type { Proposals } from "./proposals.ts";
 import type { SchedulePlanner } from "./schedule_planner.ts";
+import type { StepSeries } from "./step_series.ts";
 
 export interface LeaderDutiesOptions {
   /** The id that the cluster gets if it has none yet. */
@@ -55,7 +56,8 @@ export interface LeaderDutiesOptions {
   readonly batcher: Pick<Batcher, "appendStamp" | "isVersionOutdated">;
   readonly proposals: Pick<Proposals, "queued">;
   readonly planner: Pick<SchedulePlanner, "tick" | "isReviewing">;
-  readonly indexSteps: Pick<IndexSteps, "tick" | "isDue">;
+  /** The long work that goes through the log in steps: for indexes, and after a split. */
+  readonly series: readonly Pick<StepSeries, "tick" | "isDue">[];
   /** Proposes a command in the name of this node, and logs a failure. */
   readonly propose: (request: Request) => void;
 }
@@ -76,13 +78,13 @@ export class LeaderDuties {
   }
 
   /**
-   * True if the passing of time or an index calls for an entry, or new rules of time zones or
-   * overdue schedules may do so. A quiescent group must then wake up.
+   * True if the passing of time or a series of steps calls for an entry, or new rules of time zones
+   * or overdue schedules may do so. A quiescent group must then wake up.
    */
   get isEntryDue(): boolean {
-    const { clock, planner, indexSteps } = this.#options;
+    const { clock, planner, series } = this.#options;
     return clock.hasExpired() || this.#isLogTimeDue || planner.isReviewing ||
-      indexSteps.isDue;
+      series.some((steps) => steps.isDue);
   }
 
   /** Call on each tick. Proposes what is due, except for compactions. */
@@ -94,7 +96,7 @@ export class LeaderDuties {
     if (this.#isLogTimeDue || clock.detectStep()) batcher.appendStamp();
     if (clock.hasExpired()) this.#expireKeys();
     planner.tick();
-    this.#options.indexSteps.tick();
+    for (const steps of this.#options.series) steps.tick();
     // If a proposal is waiting, its entry will have the new version anyway.
     if (batcher.isVersionOutdated && proposals.queued === 0) {
       batcher.appendStamp();

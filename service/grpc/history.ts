@@ -20,7 +20,7 @@ import { findMoment } from "../../cluster/backup/moment.ts";
 import { checkRevision, printable } from "../../store/operations/validate.ts";
 import { encodeCommand, type TransactRequest } from "../../store/command.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
-import { checkRequest } from "../../store/operations/table.ts";
+import { checkRequest, onlyReads } from "../../store/operations/table.ts";
 import { steadyMs } from "../../store/eras.ts";
 import {
   type Difference,
@@ -307,7 +307,8 @@ function mayUndo(
   // The undoing write must fit into a request. A page of small differences always does. A larger
   // difference has a page of its own, so its size alone decides.
   if (differenceBytes(difference) <= PAGE_BYTES) return true;
-  const request = undoing([difference], undo);
+  const transaction = undoing([difference], undo);
+  const request = { type: "revert", transaction } as const;
   const command = { origin: 0, id: 0, writeId: null, caller, request };
   const bytes = encodeCommand(command).length + COMMAND_IDS_BYTES;
   return bytes <= service.settings.requestBytesMax;
@@ -331,7 +332,11 @@ async function undoAll(
     await service.admit(footprint, { ...options, serializable: true });
     request = undoing(wanted, () => []);
   }
-  const { results } = await service.write(request, options);
+  // Unlike a transaction in the log, the command `revert` may have several shard keys.
+  const { results } = await service.write(
+    onlyReads(request) ? request : { type: "revert", transaction: request },
+    options,
+  );
   const wasUnchanged = results.flatMap(innermostOutcomes);
   const changed = wanted.filter((_, at) => wasUnchanged[at] === false);
   const counting = changed.length === 0

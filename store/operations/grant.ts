@@ -27,7 +27,7 @@ export const GRANT: CommandDefinition<GrantRequest, "lease"> = {
     }
   },
 
-  footprint: () => ({ type: "grantLease" }),
+  footprint: ({ key }) => ({ type: "grantLease", key }),
 
   apply(request, { store: { leases, restore }, at }) {
     // A new lease's id is computed from the log index. A restored group starts a new log, so the

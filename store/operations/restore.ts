@@ -17,11 +17,15 @@ export const RESTORE: CommandDefinition<Restore, "done"> = {
     grows: step.type !== "cancel",
   }),
 
-  apply({ step }, { store: { restore, queues, indexLifecycle }, at }) {
+  apply({ step }, { store, at }) {
+    const { restore, queues, indexLifecycle, trimming } = store;
     const wasLoading = restore.isLoading;
     const result = restore.apply(step, at.timeMs);
     indexLifecycle.load({ isRestoring: restore.isLoading });
-    if (wasLoading && !restore.isLoading) queues.restored();
+    if (wasLoading && !restore.isLoading) {
+      queues.restored();
+      trimming.restored();
+    }
     return result;
   },
 };

@@ -12,12 +12,20 @@ export const SPLIT: CommandDefinition<Split, "done"> = {
   result: "done",
   check() {},
   footprint: () => ({ type: "administer", action: "split a shard" }),
-  apply: () => ({ type: "done" }),
+
+  apply(split, { store: { splitting } }) {
+    splitting.request(split);
+    return { type: "done" };
+  },
 };
 
 export const TRIM_SHARD: CommandDefinition<TrimShard, "done"> = {
   result: "done",
   check() {},
   footprint: () => ({ type: "administer", action: "split a shard" }),
-  apply: () => ({ type: "done" }),
+
+  *apply({ shardsMin }, { store: { trimming, restore } }) {
+    if (!restore.isLoading) yield* trimming.advance(shardsMin);
+    return { type: "done" };
+  },
 };

@@ -28,6 +28,7 @@ import {
   baseOf,
   baseOfKey,
   basesIn,
+  firstKeys,
   isQueueKey,
   KIND,
   queueOf,
@@ -100,6 +101,30 @@ export class Queues {
   configure(request: ConfigureQueueRequest): boolean {
     this.#changes.open(request.queue);
     return this.#settings.configure(request);
+  }
+
+  /**
+   * Removes a small part of a queue that belongs to another shard, and returns the number of
+   * removed things; 0 if nothing is left. Schedules go first, because they would add messages.
+   * Listeners go after the messages, because a running message must have a listener.
+   */
+  discard(name: Key): number {
+    const queue = this.#changes.open(name);
+    const base = baseOf(name);
+    this.writer.begin();
+    const schedules = rangeWith(base + KIND.schedule);
+    const [schedule] = firstKeys(this.writer.mvcc, schedules, 1);
+    if (schedule !== undefined) {
+      return Number(
+        this.schedules.remove(base, schedule.key.slice(base.length + 1)),
+      );
+    }
+    const all = { queue: name, id: "", allThrough: Number.MAX_SAFE_INTEGER };
+    const { count } = this.change({ ...all, action: "clear" });
+    if (count > 0) return count;
+    const { length: listeners } = this.listeners.limits(queue);
+    this.listeners.removeAll(queue);
+    return listeners + Number(this.#settings.remove(queue));
   }
 
   /**

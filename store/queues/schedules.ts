@@ -169,11 +169,7 @@ export class Schedules {
     const key = base + KIND.schedule + name;
     const timer = base + KIND.timer + name;
     this.#changes.open(request.message.queue);
-    if (everyMs === 0 && cron === "") {
-      writer.delete(timer);
-      writer.delete(NO_QUEUE + timer);
-      return writer.delete(key);
-    }
+    if (everyMs === 0 && cron === "") return this.remove(base, name);
     const value = encode(writeScheduleRequest, request);
     const stored = writer.mvcc.get(key, 0)?.value;
     if (stored && compareBytes(stored, value) === 0) return false;
@@ -186,6 +182,14 @@ export class Schedules {
       NEW_TIMER;
     this.#wind(timer, { everyMs, lastMs, localMs: 0 });
     return true;
+  }
+
+  /** Removes a schedule of the queue whose keys begin with `base`. False if it doesn't exist. */
+  remove(base: Key, name: string): boolean {
+    const timer = base + KIND.timer + name;
+    this.#writer.delete(timer);
+    this.#writer.delete(NO_QUEUE + timer);
+    return this.#writer.delete(base + KIND.schedule + name);
   }
 
   /**

@@ -96,6 +96,12 @@ export class Settings {
     }
     return true;
   }
+
+  /** Removes all settings of a queue. Returns false if it has none. */
+  remove(queue: QueueIndex): boolean {
+    this.#cache.delete(queue);
+    return this.#writer.delete(baseOf(queue.queue) + KIND.settings);
+  }
 }
 
 /** A setting after a request: kept if the request lacks it, and removed if it is empty there. */

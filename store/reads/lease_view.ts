@@ -17,7 +17,12 @@ import { KEYS_PER_STEP } from "./range_read.ts";
 
 export type LeaseSource = Pick<
   Store,
-  "isPaused" | "leaseInfo" | "leaseOfKey" | "leaseIds" | "leaseKeys"
+  | "isPaused"
+  | "leaseInfo"
+  | "leaseOfKey"
+  | "leaseIds"
+  | "leaseKeys"
+  | "ownership"
 >;
 
 export interface LeaseViewOptions {
@@ -42,11 +47,13 @@ export class LeaseView {
     this.#options = options;
   }
 
-  /** Null if the lease doesn't exist. */
+  /** Null if the lease doesn't exist, or belongs to another shard. */
   find(lease: bigint): LeaseInfo | null {
     const { clocks } = this.#options;
     if (!isDeadline(lease)) {
-      return this.#source().leaseInfo(lease, clocks.logTimeMs);
+      const store = this.#source();
+      if (!store.ownership.ownsLease(lease)) return null;
+      return store.leaseInfo(lease, clocks.logTimeMs);
     }
     // The store keeps only the deadline of a TTL, so the remaining time is reported as the TTL's
     // length.
@@ -84,7 +91,7 @@ export class LeaseView {
     // version to show instead. So wait for the end of the command.
     while (this.#source().isPaused) yield;
     this.get(lease);
-    const keys = this.#source().leaseKeys(lease);
+    const keys = this.#ownedKeys(lease);
     yield* this.#checkReadable(keys);
     return keys;
   }
@@ -95,9 +102,8 @@ export class LeaseView {
    * @throws {DkvError} PERMISSION_DENIED unless the caller may read the keys of all leases
    */
   *ids(): Steps<bigint[]> {
-    const store = this.#source();
-    const ids = store.leaseIds();
-    const keys = ids.values().flatMap((lease) => store.leaseKeys(lease));
+    const ids = this.#ownedIds();
+    const keys = ids.values().flatMap((lease) => this.#ownedKeys(lease));
     yield* this.#checkReadable(keys);
     return ids;
   }
@@ -108,9 +114,22 @@ export class LeaseView {
    */
   idsWithoutListeners(): bigint[] {
     const store = this.#source();
-    return store.leaseIds().filter((lease) =>
+    return this.#ownedIds().filter((lease) =>
       !store.leaseKeys(lease).some(isQueueKey)
     );
+  }
+
+  #ownedIds(): bigint[] {
+    const store = this.#source();
+    return store.leaseIds().filter((lease) => store.ownership.ownsLease(lease));
+  }
+
+  /** A lease from an old backup may have keys of several shard keys, and so of another shard. */
+  #ownedKeys(lease: bigint): Key[] {
+    const store = this.#source();
+    const isOwned = store.ownership.currentFilter;
+    const keys = store.leaseKeys(lease);
+    return isOwned === null ? keys : keys.filter(isOwned);
   }
 
   *#checkReadable(leased: Iterable<Key>): Steps<void> {

@@ -74,6 +74,11 @@ export class Definitions {
     return this.#stored.get(definitionKey(index));
   }
 
+  /** The indexes in any state, in the same order on all replicas. */
+  all(): StoredIndex[] {
+    return [...this.#stored.keys()].sort().map((key) => this.#stored.get(key)!);
+  }
+
   active(): ActiveIndex[] {
     // The order decides which of two errors a write gets, so it must not depend on whether this
     // replica has loaded the definitions from its disk, or has seen them being created.

@@ -29,8 +29,8 @@ clusterTest(
     for (const key of "abcdäöüéèß") {
       if (shardOf(key, 3) === 0) await first.put(key, "");
       else {
-        await rejectsWith("CROSS_SHARD", first.put(key, ""));
-        await rejectsWith("CROSS_SHARD", first.increment(key));
+        await rejectsWith("WRONG_SHARD", first.put(key, ""));
+        await rejectsWith("WRONG_SHARD", first.increment(key));
       }
     }
   },

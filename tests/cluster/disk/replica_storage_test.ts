@@ -145,13 +145,14 @@ Deno.test("ReplicaStorage: returns leases, sessions, users and the catalogue unc
   const lease = { ttlMs: 5000, deadlineMs: 9000 };
   const leases = [
     { ...lease, lease: 2n ** 62n },
-    { ...lease, lease: 2n ** 62n + 1n },
+    { ...lease, lease: 2n ** 62n + 1n, position: 0 },
+    { ...lease, lease: 2n ** 62n + 2n, position: 2 ** 40 },
   ];
   for (const row of leases) disk.rows.putLease(row);
   disk.rows.putLease({ ...lease, lease: 7n });
   disk.rows.removeLease(7n);
   const [first] = disk.rows.leases(null, 1);
-  assertEquals([first, ...disk.rows.leases(first!.lease, 99)], leases);
+  assertEquals([first!, ...disk.rows.leases(first!.lease, 99)], leases);
   let data = new Uint8Array([1]);
   disk.rows.putSession("\x00\xff", () => data);
   disk.rows.putSession("gone", () => data);

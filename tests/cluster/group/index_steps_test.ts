@@ -2,7 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
-import { IndexSteps } from "../../../cluster/group/index_steps.ts";
+import { indexSteps } from "../../../cluster/group/index_steps.ts";
 import type { Result } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import { emptyStore } from "../../store/fake_rows.ts";
@@ -19,7 +19,7 @@ Deno.test("index steps: one is in flight at a time, and a tick resumes them afte
   applyEntry(store, [...puts, { type: "createIndexes", indexes: [INDEX] }]);
   const inFlight: [Request, (outcome: Result | Error) => void][] = [];
   let isFull = true;
-  const steps = new IndexSteps({
+  const steps = indexSteps({
     core: { canPropose: true },
     store: () => store,
     isFull: () => isFull,

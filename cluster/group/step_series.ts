@@ -1,0 +1,51 @@
+/**
+ * Lets the leader do long work through the log in steps, such as building an index. Only one step
+ * is in the log at a time, so a client's write never waits for more than one step. The store knows
+ * where to go on, so a repeated step does no harm.
+ *
+ * @module
+ */
+
+import type { Request } from "../../store/command.ts";
+import type { Result } from "../../store/result.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
+
+export interface StepSeriesOptions {
+  readonly core: Pick<ReplicaStatus, "canPropose">;
+  /** Proposes a command in the name of this node. */
+  readonly propose: (
+    request: Request,
+    settle: (outcome: Result | Error) => void,
+  ) => void;
+}
+
+/** Proposes the steps of one kind of work during one term of leadership. */
+export class StepSeries {
+  readonly #options: StepSeriesOptions;
+  readonly #nextStep: () => Request | null;
+  #isInFlight = false;
+
+  /** `nextStep` returns the command for the next step, or null if there is nothing to do now. */
+  constructor(options: StepSeriesOptions, nextStep: () => Request | null) {
+    this.#options = options;
+    this.#nextStep = nextStep;
+  }
+
+  /** True if a step would have something to do. A quiescent group must then wake up. */
+  get isDue(): boolean {
+    return this.#nextStep() !== null;
+  }
+
+  /** Call on each tick. Starts a series of steps, which goes on until one fails or none is due. */
+  tick(): void {
+    const { core, propose } = this.#options;
+    if (this.#isInFlight || !core.canPropose) return;
+    const step = this.#nextStep();
+    if (step === null) return;
+    this.#isInFlight = true;
+    propose(step, (outcome) => {
+      this.#isInFlight = false;
+      if (!(outcome instanceof Error) && outcome.type === "done") this.tick();
+    });
+  }
+}
