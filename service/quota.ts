@@ -1,8 +1,8 @@
 /**
  * Keeps a database within its quota. Each node checks what its own clients send, with the data that
  * it has applied and their writes in flight. So writes through several nodes at once can exceed the
- * quota. Each shard of a database gets the same part of it. The memory for the keys of all
- * databases is a quota, too. The entries of secondary indexes count as keys.
+ * quota. Each shard gets the part of it that its range is of all hash positions. The memory for the
+ * keys of all databases is a quota, too. The entries of secondary indexes count as keys.
  *
  * @module
  */
@@ -29,6 +29,9 @@ import {
 import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
 import { isOneKey } from "../store/range.ts";
 import type { GrowthOf } from "../store/secondary/growth.ts";
+import type { ShardState, StoreState } from "../store/rows.ts";
+import { INITIAL_WIDTH } from "../proto/formats/shard_layout.ts";
+import { type Ownership, widthOf } from "../store/ownership.ts";
 import type { Store } from "../store.ts";
 
 /** How often the size on disk is measured at most. */
@@ -45,6 +48,10 @@ export interface QuotaCheckOptions {
   >;
   readonly store: () =>
     & Pick<Store, "has" | "valueBytesOf" | "quotaKeys">
+    & {
+      readonly ownership: Pick<Ownership, "shard">;
+      readonly state: Pick<StoreState, "physicalRevision" | "physicalPosition">;
+    }
     & BalanceNeeds;
   /** The size of the data on disk. */
   readonly bytes: () => number;
@@ -63,6 +70,11 @@ export class QuotaCheck {
   #limits: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
   #hasAlarm = false;
   #epoch = -1;
+  /** The state of the shard from which `#limits` were computed; null without shards. */
+  #shard: ShardState | null = null;
+  /** True while the disk may have rows of keys that a split has given to another shard. */
+  #hasForeignRows = false;
+  #foreignRowsCheckedMs = -Infinity;
   #bytes = 0;
   /** The keys and the bytes that the writes in flight may add, which the store doesn't have yet. */
   #pendingKeys = 0;
@@ -146,14 +158,24 @@ export class QuotaCheck {
   #update(): void {
     const { database: name, catalogue } = this.#options;
     const { epoch } = catalogue();
-    if (epoch === this.#epoch) return;
+    const { shard } = this.#options.store().ownership;
+    if (shard !== this.#shard) {
+      this.#hasForeignRows = shard !== null && this.#findsForeignRows(shard);
+    } else if (this.#haveForeignRowsEnded()) this.#hasForeignRows = false;
+    else if (epoch === this.#epoch) return;
     this.#epoch = epoch;
+    this.#shard = shard;
     this.#hasAlarm = catalogue().alarms().length > 0;
     const database = catalogue().database(name);
     if (database === null) return;
-    const { quota, groups } = database;
-    const part = (total: number) =>
-      Math.ceil(total / Math.max(1, groups.length));
+    const { quota } = database;
+    // After a split, a shard keeps its larger part as long as it holds the other shard's data.
+    // With half the quota and all the data, it would refuse valid writes.
+    const part = (total: number, holdsForeignData = false) => {
+      if (shard === null) return total;
+      const width = holdsForeignData ? shard.heldWidth : widthOf(shard.range);
+      return Math.ceil(total * (width / INITIAL_WIDTH) / shard.range.base);
+    };
     const perSecond = part(quota.requestsPerSecond);
     if (perSecond !== this.#limits.requestsPerSecond) {
       this.#requests = perSecond === 0
@@ -161,10 +183,29 @@ export class QuotaCheck {
         : new TokenBucket({ nowMs: this.#nowMs }, { perSecond });
     }
     this.#limits = {
-      bytes: part(quota.bytes),
-      keys: part(quota.keys),
+      bytes: part(quota.bytes, this.#hasForeignRows),
+      keys: part(quota.keys, shard?.trimCursor !== null),
       requestsPerSecond: perSecond,
     };
+  }
+
+  /** True until the foreign keys are deleted, and a compaction has removed their versions. */
+  #findsForeignRows({ trimCursor, trimmedRevision }: ShardState): boolean {
+    if (trimCursor !== null) return true;
+    if (trimmedRevision === 0) return false;
+    const { physicalRevision, physicalPosition } = this.#options.store().state;
+    return physicalRevision < trimmedRevision || physicalPosition !== 0;
+  }
+
+  /** Looks only now and then, because the store copies its state for each look. */
+  #haveForeignRowsEnded(): boolean {
+    if (!this.#hasForeignRows || this.#limits.bytes === 0) return false;
+    const nowMs = this.#nowMs();
+    if (nowMs - this.#foreignRowsCheckedMs < MEASURE_MS) return false;
+    this.#foreignRowsCheckedMs = nowMs;
+    if (this.#findsForeignRows(this.#shard!)) return false;
+    this.#measuredMs = -Infinity; // The last measurement may include the removed rows.
+    return true;
   }
 
   /** Throws if a write would add to the data of a node that has no memory left. */

@@ -15,6 +15,8 @@ import {
   put as putText,
   transact,
 } from "../store/requests.ts";
+import type { ShardState } from "../../store/rows.ts";
+import { INITIAL_WIDTH } from "../../proto/formats/shard_layout.ts";
 
 const PUT = put("new");
 const DELETE: Request = {
@@ -24,9 +26,20 @@ const DELETE: Request = {
 };
 const UNLIMITED = { bytes: 0, keys: 0, requestsPerSecond: 0 };
 
+const FIRST_OF_THREE: ShardState = {
+  range: { base: 3, start: 0, end: INITIAL_WIDTH },
+  shardsMin: 3,
+  splits: [],
+  handover: null,
+  trimCursor: null,
+  trimmedRevision: 0,
+  heldWidth: INITIAL_WIDTH,
+};
+
 class Fixture {
   quota = UNLIMITED;
-  groups = ["g1"];
+  shard: ShardState | null = null;
+  state = { physicalRevision: 0, physicalPosition: 0 };
   epoch = 1;
   nowMs = 0;
   keys = 0;
@@ -41,8 +54,8 @@ class Fixture {
       alarms: () => [],
       database: () => ({
         name: "orders",
-        groups: this.groups,
-        isSharded: this.groups.length > 1,
+        groups: ["g1"],
+        isSharded: this.shard !== null,
         quota: this.quota,
         replicas: 3,
       }),
@@ -50,6 +63,8 @@ class Fixture {
     store: () =>
       this.store ?? ({
         quotaKeys: this.keys,
+        ownership: { shard: this.shard },
+        state: this.state,
         has: (key) => key === "old",
         valueBytesOf: () => 0,
         queues: emptyStore().store.queues,
@@ -144,7 +159,7 @@ Deno.test("quota: requests per second are limited, except for administrators and
 
 Deno.test("quota: each shard gets its part", () => {
   const fixture = new Fixture();
-  fixture.groups = ["g1", "g2", "g3"];
+  fixture.shard = FIRST_OF_THREE;
   fixture.limit({ keys: 10 });
   fixture.keys = 3;
   assertEquals(fixture.write(PUT), "ok");
@@ -154,6 +169,27 @@ Deno.test("quota: each shard gets its part", () => {
     DkvError,
     "no room for 1 more key, at most 4 in each shard",
   );
+});
+
+Deno.test("quota: after a split, a shard keeps its part while it holds the other half", () => {
+  const fixture = new Fixture();
+  const range = { base: 3, start: 0, end: INITIAL_WIDTH / 2 };
+  fixture.shard = { ...FIRST_OF_THREE, range, trimCursor: "" };
+  fixture.limit({ keys: 60, bytes: 6000 });
+  fixture.keys = 15;
+  assertEquals([fixture.write(PUT), fixture.check.bytesMax], ["ok", 2000]);
+
+  fixture.shard = { ...fixture.shard, trimCursor: null, trimmedRevision: 50 };
+  assertEquals(fixture.write(PUT), "QUOTA_EXCEEDED");
+  const bytesMaxAt = (physicalRevision: number, physicalPosition: number) => {
+    fixture.state = { physicalRevision, physicalPosition };
+    fixture.nowMs += 1000;
+    return fixture.check.bytesMax;
+  };
+  assertEquals(bytesMaxAt(49, 0), 2000);
+  assertEquals(bytesMaxAt(50, 7), 2000, "rows are still being removed");
+  assertEquals(bytesMaxAt(50, 0), 1000);
+  assertEquals(bytesMaxAt(60, 7), 1000, "a later compaction");
 });
 
 Deno.test("quota: a full Deno KV database can delete entries, and let them expire", () => {
