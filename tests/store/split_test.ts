@@ -1,0 +1,384 @@
+/** What a shard accepts and refuses around a split, and what is left of it after trimming. */
+
+import { assert, assertEquals, assertThrows } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
+import {
+  INITIAL_WIDTH,
+  positionOfLatin1,
+} from "../../proto/formats/shard_layout.ts";
+import type { WriteId } from "../../proto/generated/kvstore.ts";
+import { EMPTY_STATE, type Result, Store } from "../../store.ts";
+import { ANONYMOUS, type Caller, TRUSTED } from "../../store/caller.ts";
+import type { Request } from "../../store/command.ts";
+import { childState, type InitialShard } from "../../store/ownership.ts";
+import { rangeOf } from "../../store/range.ts";
+import { prefixRange } from "../../store/secondary/layout.ts";
+import { Random } from "../sim/random.ts";
+import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
+import {
+  ALL,
+  applyEntry,
+  atomic,
+  del,
+  delRange,
+  enqueue,
+  grant,
+  LIST,
+  list,
+  outcome,
+  put,
+  restoreSteps,
+  transact,
+} from "./requests.ts";
+
+const CUT = INITIAL_WIDTH / 2;
+const WHOLE = {
+  range: { base: 1, start: 0, end: INITIAL_WIDTH },
+  shardsMin: 1,
+};
+const UPPER = { range: { ...WHOLE.range, start: CUT }, shardsMin: 2 };
+const SPLIT = splitAt(CUT, 1);
+const STALE: Caller = { type: "anonymous", knownShards: 1 };
+const CURRENT: Caller = { type: "anonymous", knownShards: 2 };
+
+const USERS = Array.from({ length: 12 }, (_, at) => `user${at}/`);
+const staysInParent = (key: string) => positionOfLatin1(key, 1) < CUT;
+const [KEPT, ALSO_KEPT] = USERS.filter(staysInParent) as [string, string];
+const MOVED = USERS.find((user) => !staysInParent(user))!;
+
+function splitAt(cut: number, child: number): Request {
+  return { type: "split", cut, child, group: `g${child}`, founders: [] };
+}
+
+function listen(queue: string, lease: bigint): Request {
+  const request = { queue, lease, ttlMs: 60_000, concurrency: 2, holder: "" };
+  return { type: "listen", request, stream: 1 };
+}
+
+function createIndexes(...prefixes: string[]): Request {
+  const index = { name: "n", fields: ["n"], unique: false };
+  const indexes = prefixes.map((prefix) => ({ ...index, prefix }));
+  return { type: "createIndexes", indexes };
+}
+
+class Shard {
+  readonly rows = new FakeRows();
+  store: Store;
+  timeMs = 1000;
+  #initial: InitialShard;
+
+  constructor(initial: InitialShard = WHOLE) {
+    this.#initial = initial;
+    this.store = this.restart(EMPTY_STATE);
+  }
+
+  restart(state = this.store.state): Store {
+    const options = { state, limits: TEST_LIMITS, initialShard: this.#initial };
+    return this.store = new Store(this.rows, options);
+  }
+
+  /** Call on a twin of the parent, right after the split. */
+  becomeChild(): void {
+    this.#initial = UPPER;
+    this.restart(childState(this.store.state));
+  }
+
+  /** Applies one log entry. */
+  apply(caller: Caller, ...requests: (Request | [WriteId, Request])[]) {
+    return applyEntry(this.store, requests, this.timeMs, caller).results
+      .map(({ result }) => result);
+  }
+
+  outcomes(caller: Caller, ...requests: Request[]): string[] {
+    return this.apply(caller, ...requests).map(outcome);
+  }
+
+  /** Makes a step of trimming. Returns false if there is nothing to trim. */
+  trimStep(): boolean {
+    const { trimCursor, shardsMin } = this.store.ownership.shard!;
+    this.apply(TRUSTED, { type: "trimShard", shardsMin });
+    return trimCursor !== null;
+  }
+
+  keys(range = ALL): string[] {
+    return this.store.ranges.list(range, LIST).entries.map(({ key }) => key);
+  }
+
+  /** Everything that the shard holds, as sorted lines that each begin with a key. */
+  contents(): string[] {
+    const { store, rows } = this;
+    const entriesOf = (start: string) =>
+      store.ranges.list({ start, end: null }, LIST).entries;
+    const queueKeys = entriesOf(bookkeepingKey("queue", ""));
+    return [
+      ...[...entriesOf(""), ...entriesOf(bookkeepingKey("lock", ""))]
+        .map(({ key, value, lease }) => `${key} = ${value}, ${lease}`),
+      ...queueKeys.map(({ key }) => key),
+      ...rows.messages.queues().map(({ name }) => name),
+      ...rows.messages.heads(0, Infinity)
+        .map(({ queue, id, state }) => `${queue} ${id} ${state}`),
+      ...entriesOf(bookkeepingKey("indexDefinition", "")).map(({ key }) => key),
+    ].sort();
+  }
+}
+
+Deno.test("shard: a transaction has one shard key, even in a database with one shard", () => {
+  const shard = new Shard();
+  const both = transact(put(`${KEPT}a`), put(`${ALSO_KEPT}a`));
+  const refused: Request[] = [
+    both,
+    transact(list()),
+    transact(put(`${KEPT}a`), enqueue(`${MOVED}queue:jobs/`)),
+    transact({ type: "rename", from: `${KEPT}a`, to: `${MOVED}a` }),
+    {
+      ...transact(put(`${KEPT}a`)),
+      compares: [{ key: MOVED, relation: "equal", version: 0 }],
+    },
+    createIndexes(KEPT, MOVED),
+  ];
+  for (const request of refused) {
+    assertEquals(shard.outcomes(STALE, request), ["CROSS_SHARD"]);
+  }
+  assertEquals(shard.store.revision, EMPTY_STATE.revision);
+
+  const accepted: Request[] = [
+    transact(put("cart:{ann}/7"), delRange(prefixRange("ann/"))),
+    { type: "revert", transaction: both },
+    delRange(ALL),
+  ];
+  assertEquals(shard.outcomes(STALE, ...accepted), ["ok", "ok", "ok"]);
+});
+
+Deno.test("shard: a lease is bound to the shard key of its grant, its queue or its first key", () => {
+  const shard = new Shard();
+  shard.apply(
+    STALE,
+    { type: "grant", lease: 1n, ttlMs: 60_000, key: MOVED },
+    listen(`${MOVED}queue:jobs/`, 2n),
+    grant(3n, 60_000),
+    put(`${MOVED}a`, "", 3n),
+    del(`${MOVED}a`),
+  );
+  shard.restart();
+  const leases = [1n, 2n, 3n];
+  for (const lease of leases) {
+    const outcomes = shard.outcomes(
+      STALE,
+      put(`${KEPT}a`, "", lease),
+      listen(`${KEPT}queue:jobs/`, lease),
+      put(`${MOVED}${lease}`, "", lease),
+    );
+    assertEquals(outcomes, ["CROSS_SHARD", "CROSS_SHARD", "ok"]);
+  }
+  shard.apply(TRUSTED, SPLIT);
+  for (const lease of leases) {
+    const outcomes = shard.outcomes(
+      CURRENT,
+      { type: "keepAlive", lease },
+      { type: "revoke", lease },
+    );
+    assertEquals(outcomes, ["LEASE_NOT_FOUND", "LEASE_NOT_FOUND"]);
+  }
+});
+
+Deno.test("split: takes effect once, at the end of its log entry", () => {
+  const shard = new Shard();
+  const commands = [
+    { caller: TRUSTED, request: SPLIT },
+    { caller: STALE, request: put(`${MOVED}a`) },
+  ].map((command, id) => ({ ...command, origin: 1, id, writeId: null }));
+  const batch = { timeMs: 0, commands };
+  const { results } = shard.store.apply({ index: 1, term: 1, batch });
+  assertEquals(results.map(({ result }) => outcome(result)), ["ok", "ok"]);
+  const after = shard.store.ownership.shard!;
+  assertEquals(after.splits.map(({ revision }) => revision), [2]);
+  assertEquals(childState(shard.store.state).shard?.range, UPPER.range);
+
+  shard.apply(TRUSTED, SPLIT, splitAt(CUT / 2, 1), splitAt(CUT + 1, 2));
+  assertEquals(shard.store.ownership.shard, after);
+});
+
+Deno.test("split: a retry gets its first result, and any other stale write is refused", () => {
+  const shard = new Shard();
+  const write = (sequence: number, key: string): [WriteId, Request] => [
+    { client: "c", sequence, doneBelow: 0 },
+    put(key),
+  ];
+  const [first] = shard.apply(STALE, write(1, `${MOVED}a`));
+  shard.apply(TRUSTED, SPLIT);
+  const results = shard.apply(STALE, write(1, `${MOVED}a`), write(2, KEPT));
+  assertEquals([results[0], outcome(results[1]!)], [first, "WRONG_SHARD"]);
+
+  const foreign: Request[] = [
+    put(`${MOVED}a`),
+    del(`${MOVED}a`),
+    delRange(prefixRange(MOVED)),
+    transact(atomic(`${MOVED}n`, "1")),
+    put(bookkeepingKey("lock", `${MOVED}x`)),
+    enqueue(`${MOVED}queue:jobs/`),
+    createIndexes(MOVED),
+    { type: "grant", lease: 0n, ttlMs: 5000, key: MOVED },
+    { type: "revert", transaction: transact(put(KEPT), put(MOVED)) },
+  ];
+  for (const caller of [CURRENT, ANONYMOUS]) {
+    const outcomes = shard.outcomes(caller, ...foreign);
+    assertEquals(outcomes, foreign.map(() => "WRONG_SHARD"));
+  }
+  assertEquals(shard.keys(), [`${MOVED}a`]);
+});
+
+Deno.test("split: a range delete neither deletes, counts nor returns foreign keys", () => {
+  const shard = new Shard();
+  shard.apply(STALE, put(KEPT), put(MOVED));
+  shard.apply(TRUSTED, SPLIT);
+  const [result] = shard.apply(CURRENT, delRange(ALL, true));
+  assert(result?.type === "delete");
+  assertEquals(result.deleted, 1);
+  assertEquals(result.previous.map(({ key }) => key), [KEPT]);
+  assertEquals(shard.keys(), [MOVED]);
+});
+
+Deno.test("split: a stale reader sees the range before the first split that it has missed", () => {
+  const shard = new Shard();
+  shard.apply(STALE, ...USERS.map((user) => put(user)));
+  shard.apply(TRUSTED, SPLIT);
+  const first = shard.store.revision;
+  while (shard.trimStep());
+  shard.apply(TRUSTED, splitAt(CUT / 2, 2));
+  const second = shard.store.revision;
+  const { ownership } = shard.store;
+  const seen = (caller: Caller, revision: number, range = ALL) => {
+    const access = { type: "read", range } as const;
+    const filter = ownership.filterFor(access, caller, revision);
+    return filter === null ? USERS : USERS.filter(filter);
+  };
+  assertEquals(seen(STALE, first), USERS);
+  assertEquals(seen(CURRENT, first), USERS.filter(staysInParent));
+  assertEquals(seen(CURRENT, second), USERS.filter(staysInParent));
+  const refused = [
+    () => seen(STALE, 0),
+    () => seen(STALE, first + 1),
+    () => seen(CURRENT, first, rangeOf(MOVED)),
+    () => seen(ANONYMOUS, second),
+  ];
+  for (const read of refused) assertThrows(read, DkvError, "shard");
+  assertEquals(ownership.filterFor({ type: "inspect" }, STALE, 0), null);
+});
+
+Deno.test("trimming: a step from before a split doesn't end the handover", () => {
+  const shard = new Shard();
+  shard.apply(TRUSTED, SPLIT);
+  shard.apply(TRUSTED, splitAt(CUT / 2, 2));
+  shard.apply(TRUSTED, { type: "trimShard", shardsMin: 2 });
+  assertEquals(shard.store.ownership.shard?.handover?.child, 2);
+  shard.trimStep();
+  assertEquals(shard.store.ownership.shard?.handover, null);
+});
+
+Deno.test("trimming: takes several steps for the keys, for the entries of an index, and for messages", () => {
+  const shard = new Shard();
+  const count = 3000;
+  const numbers = Array.from({ length: count }, (_, at) => at);
+  shard.apply(
+    STALE,
+    createIndexes(MOVED),
+    ...numbers.map((at) => put(`${KEPT}${at}`)),
+    ...numbers.map((at) => put(`${MOVED}${at}`, `{"n":${at}}`)),
+    ...numbers.map(() => enqueue(`${MOVED}queue:jobs/`)),
+  );
+  shard.apply(TRUSTED, SPLIT);
+  const size = () => shard.store.metrics.keys + shard.store.contents.messages;
+  for (let before = size(); shard.trimStep(); before = size()) {
+    assert(before - size() < count, `${before - size()} in one step`);
+  }
+  assertEquals(size(), count);
+});
+
+Deno.test("trimming: follows the restore of a shard with foreign keys, whose leases are bound again", () => {
+  const source = new Shard();
+  source.apply(STALE, grant(1n, 60_000), put(KEPT, "", 1n), put(MOVED));
+  const restored = new Shard(UPPER);
+  for (const step of restoreSteps(source, { id: "r", revision: 100 })) {
+    assertEquals(restored.outcomes(TRUSTED, { type: "restore", step }), ["ok"]);
+  }
+  const renewal = restored.outcomes(CURRENT, { type: "keepAlive", lease: 1n });
+  assertEquals(renewal, ["LEASE_NOT_FOUND"]);
+  while (restored.trimStep());
+  assertEquals(restored.keys(), [MOVED]);
+});
+
+/** A random write of any kind of state for one user. `pick(n)` returns 0 to n - 1. */
+function randomWrite(user: string, pick: (count: number) => number): Request {
+  const key = user + pick(6);
+  const queue = `${user}queue:${pick(2)}/`;
+  const lease = BigInt(10 * USERS.indexOf(user) + pick(3) + 1);
+  const message = enqueue(queue);
+  const schedule = { message, name: "s", timeZone: "", pileUp: false };
+  const settings = { queue, rateLimit: null, defaults: null };
+  const keep = { ageMs: 1e6, bytes: 1e6 };
+  const writes: Request[] = [
+    put(key, `{"n":${pick(100)}}`),
+    put(key, "leased", lease),
+    { ...put(key), ttlMs: 1 + pick(3000) },
+    put(bookkeepingKey("lock", key), "", lease),
+    transact(atomic(`${user}count`, "1"), del(key)),
+    { type: "grant", lease, ttlMs: 1000 + pick(9000), key: user },
+    { type: "revoke", lease },
+    createIndexes(user),
+    enqueue(queue, { id: `m${pick(50)}`, delayMs: pick(2) * pick(5000) }),
+    enqueue(queue, { id: `m${pick(50)}`, orderKey: "k", rerun: true }),
+    listen(queue, BigInt(1000 + USERS.indexOf(user))),
+    transact({ type: "schedule", ...schedule, everyMs: 1000, cron: "" }),
+    transact({ type: "schedule", ...schedule, everyMs: 0, cron: "0 0 * * *" }),
+    transact({ type: "configureQueue", ...settings, keep }),
+  ];
+  return writes[pick(writes.length)]!;
+}
+
+Deno.test("split: both shards together behave like a shard that never split", () => {
+  for (let seed = 1; seed <= 8; seed++) {
+    const random = new Random(seed);
+    const pick = (count: number) => random.below(count);
+    const [whole, parent, child] = [new Shard(), new Shard(), new Shard()];
+    /** Writes to `whole` and to the shards that `targetsOf` returns, and compares the outcomes. */
+    const write = (caller: Caller, targetsOf: (user: string) => Shard[]) => {
+      const user = USERS[pick(USERS.length)]!;
+      const request = randomWrite(user, pick);
+      const timeMs = whole.timeMs + pick(30);
+      const results = new Map<Shard, Result | undefined>();
+      for (const shard of [whole, parent, child]) {
+        const isTarget = shard === whole || targetsOf(user).includes(shard);
+        shard.timeMs = timeMs;
+        results.set(
+          shard,
+          shard.apply(caller, ...isTarget ? [request] : [])[0],
+        );
+      }
+      for (const shard of targetsOf(user)) {
+        assertEquals(
+          outcome(results.get(shard)!),
+          outcome(results.get(whole)!),
+        );
+      }
+    };
+    for (let step = 0; step < 400; step++) write(STALE, () => [parent, child]);
+    parent.apply(TRUSTED, SPLIT);
+    child.apply(TRUSTED, SPLIT);
+    child.becomeChild();
+    for (let step = 0; step < 200; step++) {
+      write(CURRENT, (user) => [staysInParent(user) ? parent : child]);
+      const shard = pick(2) === 0 ? parent : child;
+      if (pick(8) === 0) shard.trimStep();
+      if (pick(30) === 0) shard.restart();
+    }
+    while (parent.trimStep());
+    while (child.trimStep());
+    const halves = [...parent.contents(), ...child.contents()].sort();
+    assertEquals(halves, whole.contents(), `seed ${seed}`);
+    assertEquals(
+      parent.store.quotaKeys + child.store.quotaKeys,
+      whole.store.quotaKeys,
+    );
+  }
+});
