@@ -8,6 +8,7 @@ import { DkvError } from "../base/errors.ts";
 import { toLatin1 } from "../base/latin1.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
+import { allDeleted, sumOf } from "./deletes.ts";
 import { type Key, toBytes } from "./keys.ts";
 import type {
   DeleteOptions,
@@ -15,12 +16,7 @@ import type {
   GetOptions,
   OperationResult,
 } from "./operation.ts";
-import {
-  allDeleted,
-  type BatchOperation,
-  type Requests,
-  sumOf,
-} from "./requests.ts";
+import type { BatchOperation, Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 
 /** The default of the setting `transactionOperationsMax`. */
@@ -134,26 +130,25 @@ export function deleteMany(
   keys: readonly Key[],
   { returnPrevious = false, ...call }: DeleteOptions,
 ): Promise<DeleteResult> {
-  return allDeleted(
-    groupsOf(requests, keys).flatMap(partsOf).map(async (keys) => {
-      const type = "delete" as const;
-      const then = keys.map((key) => ({ type, key, returnPrevious }));
-      const { revision, results } = await requests.transact({ then }, call);
-      const deletes = results.filter((result) => result.type === type);
-      return { ...sumOf(deletes), revision };
-    }),
-  );
+  const parts = groupsOf(requests, keys).flatMap(partsOf).map(async (keys) => {
+    const type = "delete" as const;
+    const then = keys.map((key) => ({ type, key, returnPrevious }));
+    const { revision, results } = await requests.transact({ then }, call);
+    const deletes = results.filter((result) => result.type === type);
+    return { ...sumOf(deletes), revision };
+  });
+  return parts.length === 1 ? parts[0]! : allDeleted(parts);
 }
 
 /**
- * Groups keys by their shard keys; all keys form one group if the client has only one shard. It
+ * Groups keys by their shard keys; all keys form one group if they must be in one shard. It
  * throws for an invalid key, so that the caller sends nothing unless all keys are valid.
  */
 function groupsOf(requests: Requests, keys: readonly Key[]): Key[][] {
   const groups = new Map<string, Key[]>();
   for (const key of new Set(keys)) {
     checkBytes("key", key);
-    const shardKey = requests.shard
+    const shardKey = requests.home !== null
       ? ""
       : toLatin1(shardKeyOf(toBytes(requests.prefix.add(key))));
     groups.get(shardKey)?.push(key) ?? groups.set(shardKey, [key]);

@@ -8,6 +8,7 @@
 
 import { hasCode } from "../base/errors.ts";
 import { afterChange } from "../base/outcome.ts";
+import { NO_BYTES } from "../base/protobuf.ts";
 import {
   KEY_VALUE_LIST_LEASES,
   KEY_VALUE_REVOKE,
@@ -19,6 +20,8 @@ import type { Requests } from "./requests.ts";
 
 /** How many leases, queues or indexes are removed at the same time. */
 const CONCURRENCY = 32;
+/** The range of all keys. */
+const ALL = { start: NO_BYTES, end: NO_BYTES };
 
 /** Removes the keys, leases, locks, queues and indexes of all shards. `requests` has no prefix. */
 export async function clearDatabase(
@@ -36,11 +39,16 @@ export async function clearDatabase(
     for await (const queue of queuesOf(requests, options)) queues.push(queue);
     await removeEach(queues, (queue) => queue.clear(options));
     // Locks and elections end with the leases of their candidates.
-    await removeEach(
-      leases,
-      ({ endpoints, lease }) =>
-        endpoints.write(KEY_VALUE_REVOKE, { lease }, options),
-    );
+    await removeEach(leases, ({ shard, lease }) =>
+      // If the shard has split since, either half may have the lease.
+      requests.shards.across(
+        [shard],
+        { ...options, target: ALL },
+        ({ endpoints }) =>
+          endpoints.write(KEY_VALUE_REVOKE, { lease }, options).catch(
+            ignoreMissing,
+          ),
+      ));
     const indexes = new Indexes(requests);
     await removeEach(
       await indexes.list(options),
@@ -54,11 +62,15 @@ export async function clearDatabase(
 
 /** The leases of all shards, except for the leases of listeners, which go on listening. */
 async function listLeases(requests: Requests, options: CallOptions) {
-  const lists = requests.shards.all.map(async ({ endpoints }) => {
-    const { leases } = await endpoints.call(KEY_VALUE_LIST_LEASES, {}, options);
-    return leases.map(({ lease }) => ({ endpoints, lease }));
+  const lists = await requests.across(ALL, options, async (shard) => {
+    const { leases } = await shard.endpoints.call(
+      KEY_VALUE_LIST_LEASES,
+      {},
+      options,
+    );
+    return leases.map(({ lease }) => ({ shard, lease }));
   });
-  return (await Promise.all(lists)).flat();
+  return lists.flat();
 }
 
 /** Calls `remove` for each item. A lease or an index that is gone by then is no error. */
@@ -66,11 +78,12 @@ async function removeEach<Item>(
   items: readonly Item[],
   remove: (item: Item) => Promise<unknown>,
 ): Promise<void> {
-  const ignoreMissing = (error: unknown) => {
-    if (!hasCode(error, "LEASE_NOT_FOUND", "INDEX_NOT_FOUND")) throw error;
-  };
   for (let at = 0; at < items.length; at += CONCURRENCY) {
     const batch = items.slice(at, at + CONCURRENCY);
     await Promise.all(batch.map((item) => remove(item).catch(ignoreMissing)));
   }
+}
+
+function ignoreMissing(error: unknown): void {
+  if (!hasCode(error, "LEASE_NOT_FOUND", "INDEX_NOT_FOUND")) throw error;
 }

@@ -292,7 +292,7 @@ export async function connect(
   );
   const { signal, lazy, traceKeys: withKeys = false } = options;
   if (Tracing.isWanted) {
-    const database = all.shardedDatabase || "default";
+    const database = all.sharding.database || "default";
     const traced = { address: all.addresses[0]!, database, withKeys };
     all.connections.tracing = await Tracing.load(traced);
   }
@@ -314,7 +314,7 @@ export async function connect(
       });
     throw Object.defineProperty(error, "connectAgain", { value });
   }
-  all.isUnsharded = all.shards === 0;
+  all.sharding.isUnsharded = all.sharding.layout === null;
   return new Client(all);
 }
 
@@ -353,8 +353,8 @@ function endpointsOf(
     clusterId,
   });
   const all = new Endpoints(connections, database);
-  all.shards = shards;
-  all.shardedDatabase = database ?? "";
+  if (shards > 0) all.sharding.layout = { base: shards, cuts: [] };
+  all.sharding.database = database ?? "";
   return all;
 }
 
@@ -552,14 +552,16 @@ export class Client extends Keyspace implements AsyncDisposable {
    * @internal
    */
   atomicWrite(write: api.AtomicWriteRequest): Promise<api.AtomicWriteResponse> {
-    const { prefix, shard } = this.#requests.within(
-      `denokv/${write.database}/`,
-    );
+    const requests = this.#requests.within(`denokv/${write.database}/`);
+    const { prefix } = requests;
     const keys = [...write.checks, ...write.mutations].map(({ key }) =>
       prefix.key(key)
     );
-    return shard!.pipeline.submit({ type: "atomicWrite", ...write }, {
+    const shardHash = requests.shardHashOf("");
+    const { pipeline } = requests.shards.at(shardHash);
+    return pipeline.submit({ type: "atomicWrite", ...write }, {
       write: true,
+      shardHash,
       targets: keys.concat(write.enqueues?.[0]?.queue ?? []),
       convert: (response) => response,
     });

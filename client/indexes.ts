@@ -174,8 +174,8 @@ export class Indexes {
         this.#requests.prefix,
       )
     );
-    const { endpoints } = this.#requests.shardOfIndex(indexes[0]!);
-    const response = await endpoints.write(
+    const owner = this.#requests.ownerOfIndex(indexes[0]!);
+    const response = await owner.write(
       INDEXES_CREATE_INDEXES,
       { indexes },
       { ...limits, hasTurn: this.#requests.hasTurn },
@@ -213,9 +213,9 @@ export class Indexes {
     checkIndex(index);
     checkOptions(options, CALL_OPTIONS);
     const request = { index: toIndex(index, this.#requests.prefix) };
-    const { endpoints } = this.#requests.shardOfIndex(request.index);
+    const owner = this.#requests.ownerOfIndex(request.index);
     try {
-      await endpoints.write(INDEXES_DROP_INDEX, request, options);
+      await owner.write(INDEXES_DROP_INDEX, request, options);
     } finally {
       this.#requests.shards.indexDrops++;
     }
@@ -231,18 +231,15 @@ export class Indexes {
     const range = this.#requests.prefix.range({ prefix: options.prefix ?? "" });
     const { hasTurn } = this.#requests;
     let refusal: unknown;
-    const lists = await Promise.all(
-      this.#requests.shardsWith(range).map((shard) =>
-        // A shard refuses if it has no index for this user. Another shard may still have one.
-        listShard(shard, { ...options, prefix: range.start, hasTurn }).catch(
-          (error) => {
-            if (!hasCode(error, "PERMISSION_DENIED")) throw error;
-            refusal = error;
-            return [];
-          },
-        )
-      ),
-    );
+    const lists = await this.#requests.across(range, options, (shard) =>
+      // A shard refuses if it has no index for this user. Another shard may still have one.
+      listShard(shard, { ...options, prefix: range.start, hasTurn }).catch(
+        (error) => {
+          if (!hasCode(error, "PERMISSION_DENIED")) throw error;
+          refusal = error;
+          return [];
+        },
+      ));
     const all = lists.flat().sort(({ index: a }, { index: b }) =>
       Number(a.prefix > b.prefix) - Number(a.prefix < b.prefix)
     );

@@ -120,9 +120,9 @@ export class KeyReader {
     if (!lease) return lease === undefined ? null : Infinity;
     try {
       // Asks the cluster for the time left, because the clock of this program may be wrong.
-      const { endpoints } = requests.shardOf(requests.prefix.key(key));
+      const owner = requests.ownerOf(requests.prefix.key(key));
       const request = { lease, withKeys: false, key: NO_BYTES };
-      const status = await endpoints.call(
+      const status = await owner.call(
         KEY_VALUE_TIME_TO_LIVE,
         request,
         deadline.left(),

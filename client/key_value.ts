@@ -22,13 +22,15 @@ import {
   splitOptions,
 } from "./arguments.ts";
 import { batch, deleteMany } from "./batch.ts";
-import { callOf, type Endpoints } from "./transport/endpoints.ts";
+import type { Owner } from "./owner.ts";
+import { callOf } from "./transport/endpoints.ts";
 import {
   checkTarget,
   isKey,
   type Key,
   type Keys,
   TARGET,
+  toBytes,
   type Value,
 } from "./keys.ts";
 import {
@@ -563,8 +565,11 @@ export class KeyValue extends KeyReader {
     // The client chooses a random id. The store's own ids would start over if the database were
     // created again, and an old holder could then renew or revoke another program's lease.
     const { ttlMs, lease = randomLeaseId(), ...call } = options;
-    const request = { lease, ttlMs: toInteger(ttlMs) };
-    await this.#leaseEndpoints().write(KEY_VALUE_GRANT, request, call);
+    // The key binds the lease to its shard key, so that a split keeps the lease with its keys.
+    const { shards, home } = this.#requests;
+    const key = shards.isSharded && home !== null ? toBytes(home) : undefined;
+    const request = { lease, ttlMs: toInteger(ttlMs), key };
+    await this.#leaseOwner().write(KEY_VALUE_GRANT, request, call);
     return { lease, ttlMs };
   }
 
@@ -576,7 +581,7 @@ export class KeyValue extends KeyReader {
   async revoke(lease: bigint, options: CallOptions = {}): Promise<void> {
     checkArgument("lease", { kind: "lease", value: lease });
     checkOptions(options, CALL_OPTIONS);
-    await this.#leaseEndpoints().write(KEY_VALUE_REVOKE, { lease }, options);
+    await this.#leaseOwner().write(KEY_VALUE_REVOKE, { lease }, options);
   }
 
   /**
@@ -591,7 +596,7 @@ export class KeyValue extends KeyReader {
     checkArgument("lease", { kind: "lease", value: lease });
     checkOptions(options, CALL_OPTIONS);
     const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
-    return await this.#leaseEndpoints().retry(async (endpoint, attempt) => {
+    return await this.#leaseOwner().retry(async (endpoint, attempt) => {
       const { ttlMs, error } = await endpoint.call(call, attempt);
       if (error !== null) throw errorOf(error);
       return { ttlMs };
@@ -612,19 +617,20 @@ export class KeyValue extends KeyReader {
     const { prefix } = this.#requests;
     const request = { lease, withKeys: !!options.withKeys, key: NO_BYTES };
     const { grantedTtlMs: ttlMs, remainingMs, keys: all } = await this
-      .#leaseEndpoints().call(KEY_VALUE_TIME_TO_LIVE, request, options);
+      .#leaseOwner().call(KEY_VALUE_TIME_TO_LIVE, request, options);
     const keys = all.filter((key) => prefix.includes(key))
       .map((key) => prefix.strip(key));
     return { lease, ttlMs, remainingMs, keys };
   }
 
   /**
-   * The endpoints of the shard that keeps this client's leases.
+   * The way to the shard that keeps this client's leases.
    *
    * @throws {DkvError} CROSS_SHARD unless all keys of this client are in one shard.
    */
-  #leaseEndpoints(): Endpoints {
-    if (this.#requests.shard) return this.#requests.shard.endpoints;
+  #leaseOwner(): Owner {
+    const { home } = this.#requests;
+    if (home !== null) return this.#requests.ownerOf(home);
     const text =
       'A lease belongs to one shard. Create and use it with a client for a prefix, such as kv.prefix("ann/")';
     throw new DkvError("CROSS_SHARD", text);

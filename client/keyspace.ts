@@ -256,6 +256,6 @@ export class Keyspace extends KeyValue {
    */
   seemsDown(key: Key): boolean {
     const requests = this.#requests;
-    return requests.shardOf(requests.prefix.add(key)).endpoints.seemsDown;
+    return requests.ownerOf(requests.prefix.add(key)).endpoints.seemsDown;
   }
 }

@@ -99,6 +99,11 @@ export async function* list(
   options: Omit<ScanOptions, "prefix" | "range"> & {
     prefix: Prefix;
     range: api.Range;
+    /**
+     * Gets the error if the first call fails, and may return the entries from elsewhere. Later
+     * calls need no such help: they name a revision, which a shard still shows after a split.
+     */
+    instead?(error: unknown): Promise<AsyncIterable<Entry>>;
   },
 ): AsyncGenerator<Entry, void, undefined> {
   const { reverse = false, keysOnly = false, serializable = false } = options;
@@ -108,7 +113,7 @@ export async function* list(
     FIRST_ENTRIES,
   );
   let hiddenUntilMs: number | undefined;
-  while (left > 0) {
+  for (let { instead } = options; left > 0; instead = undefined) {
     const limit = toInteger(Math.min(left, entriesMax));
     const request = encode(writeListRequest, {
       range,
@@ -119,7 +124,7 @@ export async function* list(
       serializable,
       hiddenUntilMs,
     });
-    const { pages, isCutOff } = await endpoints.traced(
+    const fetched = await endpoints.traced(
       KEY_VALUE_LIST,
       () =>
         endpoints.retry(
@@ -128,7 +133,9 @@ export async function* list(
           // reached the revision of the first page.
           { ...options, read: { serializable } },
         ),
-    );
+    ).catch(instead);
+    if (!("pages" in fetched)) return yield* fetched;
+    const { pages, isCutOff } = fetched;
     let last: Uint8Array | undefined;
     let more = isCutOff;
     let bytes = 0;

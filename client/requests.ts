@@ -9,7 +9,6 @@ import { DkvError } from "../base/errors.ts";
 import { isBytes } from "../base/is_bytes.ts";
 import { textOfKey } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
-import { allWrites } from "../base/outcome.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   INDEXES_QUERY,
@@ -17,6 +16,7 @@ import {
 } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import { Contender } from "./contenders.ts";
+import { allDeleted } from "./deletes.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
 import type { QueryOperation, QueryResult } from "./index_query.ts";
@@ -45,6 +45,7 @@ import { toInteger } from "./transport/messages.ts";
 import type { SubmitOptions } from "./transport/operation_lifecycle.ts";
 import type { Request } from "./transport/pending_operation.ts";
 import type { PipelineResponse } from "./transport/pipeline.ts";
+import type { Owner } from "./owner.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 import type { Shard, Shards } from "./shards.ts";
@@ -60,8 +61,11 @@ export class Requests {
   readonly shards: Shards;
   readonly connections: Connections;
   readonly prefix: Prefix;
-  /** The shard with all keys of this client; null if they can be in different shards. */
-  readonly shard: Shard | null;
+  /**
+   * A key with the shard key of all keys of this client; null if they can be in different shards.
+   */
+  readonly home: Key | null;
+  readonly #homeHash: number | null;
   /**
    * True for the requests that a call makes inside {@linkcode inTurn}. They ignore turns, because
    * they would otherwise wait for the turn of their own call.
@@ -74,14 +78,15 @@ export class Requests {
     shards: Shards,
     {
       prefix = new Prefix(""),
-      shard = shards.shardWith(prefix.range({ prefix: "" })),
+      home = homeOf(shards, prefix),
       hasTurn = false,
-    }: Partial<Pick<Requests, "prefix" | "shard" | "hasTurn">> = {},
+    }: Partial<Pick<Requests, "prefix" | "home" | "hasTurn">> = {},
   ) {
     this.shards = shards;
     this.connections = shards.endpoints.connections;
     this.prefix = prefix;
-    this.shard = shard;
+    this.home = home;
+    this.#homeHash = home === null ? null : shards.hashOf(home);
     this.hasTurn = hasTurn;
   }
 
@@ -96,7 +101,7 @@ export class Requests {
    * their keys. Neither `key` nor `prefix` gets the prefix of this client.
    */
   beside(key: Key, prefix: Prefix = new Prefix("")): Requests {
-    return new Requests(this.shards, { prefix, shard: this.shardOf(key) });
+    return new Requests(this.shards, { prefix, home: key });
   }
 
   /** The same requests without the prefix. */
@@ -130,8 +135,8 @@ export class Requests {
     const turn = this.shards.turns.take(options.targets);
     try {
       await deadline.wait(turn.ready);
-      const { shards, prefix, shard } = this;
-      const withTurn = new Requests(shards, { prefix, shard, hasTurn: true });
+      const { shards, prefix, home } = this;
+      const withTurn = new Requests(shards, { prefix, home, hasTurn: true });
       return await call(withTurn, deadline);
     } finally {
       turn.end();
@@ -144,23 +149,23 @@ export class Requests {
    * asynchronous schema is still computing its messages.
    */
   #submit<Sent extends Request, Result>(
-    { pipeline }: Shard,
     request: Sent,
     options:
       & SubmitOptions<PipelineResponse<Sent["type"]>, Result>
       & {
+        readonly shardHash: number;
         /** Completes a copy of the request, in place, before the copy is sent. */
         readonly complete?: ((request: Sent) => Promise<void>) | undefined;
       },
   ): Promise<Result> {
-    const { turns } = this.shards;
+    const { shards } = this, { turns } = shards;
     const turnsBelow = !this.hasTurn && options.prefixes &&
       turns.below(options.prefixes);
     const mustWait = options.complete || turnsBelow ||
       !this.hasTurn && turns.isTaken(options.targets);
     if (!mustWait) {
       const marked = this.hasTurn ? { ...options, hasTurn: true } : options;
-      return pipeline.submit(request, marked);
+      return shards.at(options.shardHash).pipeline.submit(request, marked);
     }
     const [copy, targets] = copyOf([request, options.targets] as const);
     return this.inTurn(options, async (_, deadline) => {
@@ -169,7 +174,7 @@ export class Requests {
       const left = { ...options, targets, hasTurn: true, ...deadline.left() };
       // The array keeps `inTurn` from awaiting the response. The turn can end now, because from
       // here on the pipeline keeps the order.
-      return [pipeline.submit(copy, left)];
+      return [shards.at(options.shardHash).pipeline.submit(copy, left)];
     }).then(([result]) => result!);
   }
 
@@ -187,6 +192,7 @@ export class Requests {
     const targets = definition.targets(request);
     const options = {
       write: definition.writes,
+      shardHash: this.#homeHash ?? this.shards.hashOf(targets[0]),
       // No other call can change what an earlier revision has, and a serializable read may be stale
       // anyway.
       targets: operation.revision || operation.serializable ? [] : targets,
@@ -194,10 +200,9 @@ export class Requests {
       timeoutMs: operation.timeoutMs,
       signal: operation.signal,
     };
-    const shard = this.shard ?? this.shards.shardWith(targets[0]);
-    if (shard !== null) return this.#submit(shard, request, options);
+    if (hasShardHash(options)) return this.#submit(request, options);
     // Only a delete can have a range.
-    const deletes = this.shardsWith(targets[0]).map(({ pipeline }) =>
+    const deletes = this.shards.all.map(({ pipeline }) =>
       pipeline.submit(request, options)
     );
     return allDeleted(deletes as Promise<DeleteResult>[]);
@@ -221,8 +226,9 @@ export class Requests {
   ): Promise<QueryResult> {
     const request = definitionOf(query).request(query, this.prefix);
     const isOrdered = !request.revision && !request.serializable;
-    return this.#submit(this.shardOfIndex(request.range.index), request, {
+    return this.#submit(request, {
       write: false,
+      shardHash: this.#shardHashOfIndex(request.range.index),
       targets: [],
       prefixes: isOrdered ? [keyOf(request.range.index.prefix)] : undefined,
       convert: this.#convertQuery,
@@ -267,20 +273,21 @@ export class Requests {
     query: QueryOperation & QueryConsistency & CallOptions,
   ): Promise<QueryResult> {
     const request = definitionOf(query).request(query, this.prefix);
-    const { endpoints } = this.shardOfIndex(request.range.index);
+    const owner = this.ownerOfIndex(request.range.index);
     const { timeoutMs, signal } = query;
     const call = { timeoutMs, signal, read: { serializable: true } };
-    const response = await endpoints.call(INDEXES_QUERY, request, call);
+    const response = await owner.call(INDEXES_QUERY, request, call);
     return this.#convertQuery({ type: "query", ...response });
   }
 
   /** @throws {DkvError} CROSS_SHARD if the prefix of the index doesn't determine the shard. */
-  shardOfIndex(index: api.Index): Shard {
-    if (this.shard !== null) return this.shard;
-    // Without shards, a query needn't pay for the bytes of its range.
-    if (!this.shards.isSharded) return this.shardOf(NO_BYTES);
-    const shard = this.shards.shardWith(recordsOf(index));
-    if (shard !== null) return shard;
+  ownerOfIndex(index: api.Index): Owner {
+    return this.shards.ownerOf(this.#shardHashOfIndex(index));
+  }
+
+  #shardHashOfIndex(index: api.Index): number {
+    const hash = this.#homeHash ?? this.shards.hashOf(recordsOf(index));
+    if (hash !== null) return hash;
     const prefix = JSON.stringify(textOfKey(index.prefix));
     throw new DkvError(
       "CROSS_SHARD",
@@ -296,8 +303,10 @@ export class Requests {
     const request = transactRequest(transaction, this.prefix);
     const { targets, write, prefixes } = footprintOf(request);
     this.shards.checkShardKeys(targets);
-    return this.#submit(this.shardOf(targets[0] ?? NO_BYTES), request, {
+    return this.#submit(request, {
       write,
+      // The only key may be the guard of a lock that isn't below this client's prefix.
+      shardHash: this.shards.hashOf(targets[0] ?? this.home ?? NO_BYTES)!,
       targets,
       prefixes,
       complete: completion(transaction, 0),
@@ -338,8 +347,9 @@ export class Requests {
     const isHandler = change.type === "finish" || change.type === "report";
     targets.push(isHandler ? nameOf(queue) + change.id : queue);
     const then = [change, ...request.then];
-    return this.#submit(this.shardOf(queue), { ...request, then }, {
+    return this.#submit({ ...request, then }, {
       write: true,
+      shardHash: this.shardHashOf(queue),
       targets,
       complete: completion(transaction, 1),
       convert: ({ results: [first, ...results], ...response }) => ({
@@ -364,8 +374,9 @@ export class Requests {
     // The call may fail for another reason before anything awaits the schema.
     lateValue?.catch(() => {});
     const request = { type: "enqueue", ...message } as const;
-    return this.#submit(this.shardOf(message.queue), request, {
+    return this.#submit(request, {
       write: true,
+      shardHash: this.shardHashOf(message.queue),
       targets: [message.queue],
       complete: lateValue && (async (copy) => {
         Object.assign(copy, { value: await lateValue });
@@ -381,22 +392,39 @@ export class Requests {
     then: readonly Extract<api.Operation, { type: "finish" }>[],
   ): Promise<void> {
     const request = { type: "transact", compares: [], then, else: [] } as const;
-    return this.shardOf(then[0]!.queue).pipeline
-      .submit(request, { write: true, targets: [], convert() {} });
+    const shardHash = this.shardHashOf(then[0]!.queue);
+    return this.shards.at(shardHash).pipeline
+      .submit(request, { write: true, shardHash, targets: [], convert() {} });
   }
 
-  /** The shard of a key. The key must already include the prefix of this client. */
-  shardOf(key: FullTarget): Shard {
-    return this.shard ?? this.shards.shardWith(key)!;
+  /** See `Shards.hashOf`. The key must already include the prefix of this client. */
+  shardHashOf(key: Key): number {
+    return this.#homeHash ?? this.shards.hashOf(key)!;
+  }
+
+  /** The way to the shard of a key. The key must already include the prefix of this client. */
+  ownerOf(key: Key): Owner {
+    return this.shards.ownerOf(this.shardHashOf(key));
   }
 
   list(options: ScanOptions): AsyncGenerator<Entry, void, undefined> {
-    const { prefix } = this;
+    const { prefix, shards } = this;
     const range = prefix.range(listedKeys(options));
-    const lists = this.shardsWith(range, options.revision).map((
-      { endpoints },
-    ) => list(endpoints, { ...options, prefix, range }));
-    return lists.length === 1 ? lists[0]! : merge(lists, options);
+    const listIn = (parts: Shard[]): AsyncGenerator<Entry, void, undefined> => {
+      const lists = parts.map((shard) =>
+        list(shard.endpoints, {
+          ...options,
+          prefix,
+          range,
+          async instead(error) {
+            if (!shards.isSplit(error)) throw error;
+            return listIn(await shards.successors(shard, range, options));
+          },
+        })
+      );
+      return lists.length === 1 ? lists[0]! : merge(lists, options);
+    };
+    return listIn(this.shardsWith(range, options.revision));
   }
 
   async count(options: ScanOptions): Promise<number> {
@@ -404,12 +432,25 @@ export class Requests {
     const range = this.prefix.range(listedKeys(options));
     const request = { range, revision, serializable, isTextOnly };
     const call = { ...options, read: { serializable } };
-    const responses = await Promise.all(
-      this.shardsWith(range, revision).map(({ endpoints }) =>
-        endpoints.call(KEY_VALUE_COUNT, request, call)
-      ),
+    const responses = await this.across(
+      range,
+      options,
+      ({ endpoints }) => endpoints.call(KEY_VALUE_COUNT, request, call),
     );
     return responses.reduce((sum, { count }) => sum + count, 0);
+  }
+
+  /**
+   * Makes a call in each shard that can have keys of a range, and returns all results. If a shard
+   * has split, the call starts over in its successors.
+   */
+  across<Result>(
+    target: api.Range,
+    options: GetOptions,
+    call: (shard: Shard) => Promise<Result>,
+  ): Promise<Result[]> {
+    const shards = this.shardsWith(target, options.revision);
+    return this.shards.across(shards, { ...options, target }, call);
   }
 
   /**
@@ -418,14 +459,26 @@ export class Requests {
    * @throws {DkvError} CROSS_SHARD for a revision of several shards.
    */
   shardsWith(target: FullTarget, revision = 0): Shard[] {
-    const shard = this.shard ?? this.shards.shardWith(target);
-    if (shard !== null) return [shard];
+    const hash = this.#homeHash ?? this.shards.hashOf(target);
+    if (hash !== null) return [this.shards.at(hash)];
     if (revision === 0) return this.shards.all;
     throw new DkvError(
       "CROSS_SHARD",
       `Each shard has its own revisions, so revision ${revision} needs a key, or a prefix such as ann/`,
     );
   }
+}
+
+/** See {@linkcode Requests.home}. */
+function homeOf(shards: Shards, prefix: Prefix): Key | null {
+  const range = prefix.range({ prefix: "" });
+  return shards.hashOf(range) === null ? null : range.start;
+}
+
+function hasShardHash<Options extends { shardHash: number | null }>(
+  options: Options,
+): options is Options & { shardHash: number } {
+  return options.shardHash !== null;
 }
 
 /**
@@ -472,26 +525,4 @@ function footprintOf(
     (prefixes ??= []).push(keyOf(operation.range.index.prefix));
   }
   return { targets, write, prefixes };
-}
-
-/**
- * Waits for all deletes, and adds them up. The revision is 0 unless there is exactly one delete.
- *
- * @throws {OutcomeUnknownError} if some have failed and others haven't.
- * @internal
- */
-export async function allDeleted(
-  deletes: readonly Promise<DeleteResult>[],
-): Promise<DeleteResult> {
-  if (deletes.length === 1) return await deletes[0]!;
-  return sumOf(await allWrites(deletes));
-}
-
-/** @internal */
-export function sumOf(results: readonly DeleteResult[]): DeleteResult {
-  return {
-    revision: 0,
-    deleted: results.reduce((sum, { deleted }) => sum + deleted, 0),
-    previous: results.flatMap(({ previous }) => previous),
-  };
 }

@@ -12,25 +12,54 @@
  * same shard key. With other keys, it fails, even if they happen to be in the same shard. So a
  * program doesn't depend on the number of shards.
  *
+ * A shard that has split answers WRONG_SHARD. The client then learns the new layout from the status
+ * of the nodes, and repeats the call: `rerouting.ts` does that for the operations of pipelines,
+ * `owner.ts` for other calls on one shard key, and `Shards.across` for calls on all shards.
+ *
  * @see docs/decisions.md#a-lazy-client-is-told-the-number-of-shards
  * @module
  */
 
 import { compareBytes } from "../base/byte_order.ts";
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
+import { delay } from "../base/timer.ts";
 import {
+  shardHashOf,
   shardKeyOf,
   shardKeyOfRange,
-  shardOf,
 } from "../proto/formats/shard_key.ts";
+import {
+  currentName,
+  formatShardName,
+  ownerOfHash,
+  parentOf,
+  shardCountOf,
+  type ShardLayout,
+  type ShardName,
+  successorsOf,
+} from "../proto/formats/shard_layout.ts";
+import type { CallOptions } from "./arguments.ts";
 import type { ConflictQueues } from "./contenders.ts";
+import { Deadline } from "./transport/deadline.ts";
 import { Endpoints } from "./transport/endpoints.ts";
 import { type FullTarget, isKey, rangeOf, toBytes } from "./keys.ts";
+import { Owner } from "./owner.ts";
+import { Rerouting } from "./rerouting.ts";
 import { Pipeline } from "./transport/pipeline.ts";
 import { Turns } from "./turns.ts";
 
-/** The way to one shard, or to all of a database that isn't sharded. */
+/** The layout and the only shard of a database that isn't sharded. */
+const UNSHARDED: ShardLayout = { base: 1, cuts: [] };
+const WHOLE: ShardName = { number: 0, known: 1, base: 1 };
+/** The pauses between status queries while the client waits for a new layout. They double. */
+const POLL_MS = { first: 10, max: 250 };
+
+/**
+ * The way to one shard, or to all of a database that isn't sharded. A split gives a shard a new
+ * name, and with it a new `Shard`. So keep the key, and not its `Shard`.
+ */
 export interface Shard {
+  readonly name: ShardName;
   readonly endpoints: Endpoints;
   readonly pipeline: Pipeline;
 }
@@ -52,27 +81,147 @@ export class Shards {
   readonly conflictQueues: ConflictQueues = new Map();
   /** Counts the client's drops of indexes. After a drop, views check their indexes again. */
   indexDrops = 0;
-  readonly #shards: (Shard | undefined)[];
+  /** All shards that were used, by their full names. Some may have split since. */
+  readonly #named = new Map<string, Shard>();
+  /** The layout by which new operations are routed. It follows `layout` (`rerouting.ts`). */
+  #routed: ShardLayout;
+  /** The shards of `#routed` that were used, by their numbers. */
+  #shards: (Shard | undefined)[] = [];
+  readonly #rerouting: Rerouting<Shard>;
 
   constructor(endpoints: Endpoints) {
     this.endpoints = endpoints;
-    this.isSharded = endpoints.shards > 0;
-    this.#shards = this.isSharded
-      ? Array.from({ length: endpoints.shards })
-      : [{ endpoints, pipeline: new Pipeline(endpoints) }];
+    this.isSharded = endpoints.sharding.layout !== null;
+    this.#routed = this.layout;
+    if (!this.isSharded) {
+      const pipeline = new Pipeline(endpoints);
+      this.#shards = [{ name: WHOLE, endpoints, pipeline }];
+    }
+    this.#rerouting = new Rerouting({
+      learnSplit: ({ name }) => this.#learnSplit(name, this.#deadline({})),
+      outdated: () =>
+        this.#shards.filter((shard) =>
+          this.#isOutdated(shard!.name)
+        ) as Shard[],
+      advance: () => {
+        this.#routed = this.layout;
+        this.#shards = [];
+      },
+      heirsOf: (shard, hash) =>
+        hash === null ? this.#heirsOf(shard) : [this.at(hash)],
+    }, endpoints.connections);
+    endpoints.connections.dependents.add(this.#rerouting);
   }
 
-  /** The shard with all keys of a target; null if they can be in different shards. */
-  shardWith(target: FullTarget): Shard | null {
+  /** The newest layout that the client knows. */
+  get layout(): ShardLayout {
+    return this.endpoints.sharding.layout ?? UNSHARDED;
+  }
+
+  /**
+   * The hash of the shard key of all keys of a target; null if they can have different shard keys.
+   * Always 0 without shards. It is a signed 32-bit integer, which V8 stores without an allocation.
+   */
+  hashOf(target: FullTarget): number | null {
+    if (!this.isSharded) return 0;
+    if (isKey(target)) return shardHashOf(target) | 0;
+    return shardKeyIn(target) && shardHashOf(target.start) | 0;
+  }
+
+  /** The shard that gets the new operations with a result of {@linkcode hashOf}. */
+  at(hash: number): Shard {
     if (!this.isSharded) return this.#shards[0]!;
-    if (!isKey(target) && shardKeyIn(target) === null) return null;
-    return this.#open(
-      shardOf(isKey(target) ? target : target.start, this.#shards.length),
-    );
+    return this.#open(ownerOfHash(hash >>> 0, this.#routed));
   }
 
   get all(): Shard[] {
-    return this.#shards.map((_, index) => this.#open(index));
+    const length = shardCountOf(this.#routed);
+    return Array.from({ length }, (_, number) => this.#open(number));
+  }
+
+  /** The shard with a name, which may be outdated: a shard still shows its past under that name. */
+  named(name: ShardName): Shard {
+    if (!this.isSharded) return this.#shards[0]!;
+    const { connections, sharding, pin } = this.endpoints;
+    const text = formatShardName(sharding.database, name);
+    const known = this.#named.get(text);
+    if (known !== undefined) return known;
+    const endpoints = new Endpoints(connections, text, { pin });
+    const pipeline = new Pipeline(
+      endpoints,
+      (pending) => this.#rerouting.hold(shard, pending),
+    );
+    const shard: Shard = { name, endpoints, pipeline };
+    this.#named.set(text, shard);
+    return shard;
+  }
+
+  /** For calls outside of the pipeline, on keys with a result of {@linkcode hashOf}. */
+  ownerOf(hash: number): Owner<Shard> {
+    return new Owner({
+      find: () => this.#newestAt(hash),
+      isSplit: (error) => this.isSplit(error),
+      followSplit: (shard: Shard, deadline) =>
+        this.#followSplit(shard, deadline),
+    });
+  }
+
+  /** True if the keys with a result of {@linkcode hashOf} are, or were, in a shard. */
+  has({ name }: Shard, hash: number): boolean {
+    const { layout } = this;
+    let owner = ownerOfHash(hash >>> 0, layout);
+    while (owner >= Math.max(name.known, layout.base)) {
+      owner = parentOf(layout, owner)!;
+    }
+    return owner === name.number;
+  }
+
+  /**
+   * Call after an error for which `isSplit` is true. Waits until the client knows the shard's next
+   * split, and returns the two halves, or the half that has all keys of `target`. They may have
+   * split again.
+   *
+   * @throws {DkvError} DEADLINE_EXCEEDED
+   */
+  async successors(
+    shard: Shard,
+    target: FullTarget,
+    limits: CallOptions,
+  ): Promise<Shard[]> {
+    await this.#followSplit(shard, this.#deadline(limits));
+    const hash = this.hashOf(target);
+    if (hash === null) return this.#successorsOf(shard);
+    if (shard.name.base !== this.layout.base) return [this.#newestAt(hash)];
+    return this.#successorsOf(shard).filter((half) => this.has(half, hash));
+  }
+
+  /**
+   * Makes a call in each of the shards, and returns all results. For a shard that has split, it
+   * makes the call in the successors that can have keys of `target`.
+   */
+  async across<Result>(
+    shards: readonly Shard[],
+    options: CallOptions & { readonly target: FullTarget },
+    call: (shard: Shard) => Promise<Result>,
+  ): Promise<Result[]> {
+    const results = await Promise.all(shards.map(async (shard) => {
+      try {
+        return [await call(shard)];
+      } catch (error) {
+        if (!this.isSplit(error)) throw error;
+        const halves = await this.successors(shard, options.target, options);
+        return await this.across(halves, options, call);
+      }
+    }));
+    return results.flat();
+  }
+
+  /**
+   * True for the error of a shard that has split. A client that was connected to one shard by its
+   * name doesn't follow splits, and passes that error to the program.
+   */
+  isSplit(error: unknown): boolean {
+    return this.isSharded && hasCode(error, "WRONG_SHARD");
   }
 
   /**
@@ -93,14 +242,67 @@ export class Shards {
     }
   }
 
-  #open(index: number): Shard {
-    const known = this.#shards[index];
-    if (known !== undefined) return known;
-    const { connections, shardedDatabase, pin } = this.endpoints;
-    const name = `${shardedDatabase}#${index}/${this.#shards.length}`;
-    const endpoints = new Endpoints(connections, name, { pin });
-    const pipeline = new Pipeline(endpoints);
-    return this.#shards[index] = { endpoints, pipeline };
+  #open(number: number): Shard {
+    return this.#shards[number] ??= this.named(
+      currentName(this.#routed, number),
+    );
+  }
+
+  /** Like {@linkcode at}, by the newest layout, for calls that have no order to keep. */
+  #newestAt(hash: number): Shard {
+    const { layout } = this;
+    if (layout === this.#routed) return this.at(hash);
+    return this.named(currentName(layout, ownerOfHash(hash >>> 0, layout)));
+  }
+
+  #deadline(limits: CallOptions): Deadline {
+    return new Deadline(limits, this.endpoints.connections.timeoutMs);
+  }
+
+  /** True if the layout that the client knows has replaced a name. */
+  #isOutdated(name: ShardName): boolean {
+    const { layout } = this;
+    return name.base !== layout.base || successorsOf(layout, name).length > 0;
+  }
+
+  /**
+   * The shards that follow an outdated shard. A lazy client takes the number of shards that it was
+   * given for the base. If that was wrong, its shards have nothing to do with the real shards, and
+   * its shard 0 stands for them all.
+   */
+  #successorsOf({ name }: Shard): Shard[] {
+    const { layout } = this;
+    const length = name.number === 0 ? shardCountOf(layout) : 0;
+    const names = name.base === layout.base
+      ? successorsOf(layout, name)
+      : Array.from({ length }, (_, number) => currentName(layout, number));
+    return names.map((successor) => this.named(successor));
+  }
+
+  /** The shards that have the keys of a shard after all known splits. */
+  #heirsOf(shard: Shard): Shard[] {
+    if (!this.#isOutdated(shard.name)) return [shard];
+    return this.#successorsOf(shard).flatMap((half) => this.#heirsOf(half));
+  }
+
+  /** Learns a shard's split, and has the pipelines follow it before they are refused, too. */
+  async #followSplit(shard: Shard, deadline: Deadline): Promise<void> {
+    await this.#learnSplit(shard.name, deadline);
+    if (this.layout !== this.#routed) this.#rerouting.start(shard);
+  }
+
+  /**
+   * Queries the nodes until a name is outdated. A shard refuses calls from its split on, but the
+   * nodes report the new shard only a moment later.
+   */
+  async #learnSplit(name: ShardName, deadline: Deadline): Promise<void> {
+    const failure = "No node named the new shards";
+    for (let ms = POLL_MS.first; !this.#isOutdated(name); ms *= 2) {
+      // The search logs the client in again if necessary, and fails if the database is gone.
+      await deadline.wait(this.endpoints.find(), failure);
+      this.endpoints.refreshAll();
+      await deadline.wait(delay(Math.min(ms, POLL_MS.max)), failure);
+    }
   }
 }
 

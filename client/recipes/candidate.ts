@@ -99,9 +99,10 @@ export function contestOf(requests: Requests, name: string): Contest {
   checkArgument("name", { kind: "text", value: name });
   const path = requests.prefix.add(name);
   const prefix = new Prefix(fromLatin1(lockPrefix(nameOf(path))));
-  const own = requests.beside(requests.prefix.add(`${name}/`), prefix);
+  const home = requests.prefix.add(`${name}/`);
+  const own = requests.beside(home, prefix);
   const lock: Contest["lock"] = (request, options) =>
-    own.shard!.endpoints.call(KEY_VALUE_LOCK, { ...request, name: path }, {
+    own.ownerOf(home).call(KEY_VALUE_LOCK, { ...request, name: path }, {
       ...options,
       firstAttemptMs: CALL_MS,
     });

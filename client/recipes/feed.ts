@@ -28,12 +28,12 @@ import {
   type WriteScope,
 } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
-import { isKey, nameOf, toBytes } from "../keys.ts";
+import { isKey, type Key, nameOf, toBytes } from "../keys.ts";
 import { backoffMs } from "../transport/retry.ts";
 import type { Prefix } from "../prefix.ts";
 import type { Requests } from "../requests.ts";
 import type { Change, Entry } from "../result.ts";
-import type { Shard } from "../shards.ts";
+import type { Shard, Shards } from "../shards.ts";
 import { ShardWatch, sizeOf } from "../watch.ts";
 
 /** The options that a cache and a mirror share. */
@@ -72,6 +72,11 @@ export interface Copy {
   prepare?(): Promise<void>;
   /** Applies changes to the copy. A call always has all changes of each of its revisions. */
   apply(feed: Feed, changes: readonly Change[]): void;
+  /**
+   * The shard of a feed has split, and other feeds take over. They will call `load`. Until then,
+   * the copy may keep its keys. `heirOf` returns the new feed for a key that includes the prefix.
+   */
+  handOver?(feed: Feed, heirOf: (key: Key) => Feed): void;
   /** The watch has failed, so changes will be missing. */
   lose(feed: Feed, error: unknown): void;
   /**
@@ -121,7 +126,9 @@ export class Feeds {
    * How many bytes of one revision a feed may buffer while it waits for the rest of that revision.
    */
   readonly revisionBytesMax: number;
-  readonly all: readonly Feed[];
+  /** Replaced, never changed, when a shard splits. */
+  all: readonly Feed[];
+  readonly shards: Shards;
   readonly closing: AbortController = new AbortController();
   /** Resolves when all feeds have been confirmed for the first time. */
   readonly confirmed: PromiseWithResolvers<void> = Promise.withResolvers();
@@ -139,6 +146,7 @@ export class Feeds {
     options: LocalOptions & { bytesMax: number },
   ) {
     this.copy = copy;
+    this.shards = requests.shards;
     this.prefix = requests.prefix;
     this.range = this.prefix.range({ prefix: "" });
     this.staleMsMax = options.staleMsMax ?? STALE_MS_DEFAULT;
@@ -182,26 +190,56 @@ export class Feeds {
   }
 
   track<Result>(write: Promise<Result>, scope: WriteScope): Promise<Result> {
-    const feeds = this.all.filter(({ shard }) =>
-      !scope.targets || shard.endpoints === scope.endpoints
-    );
+    const { shardHash = null } = scope;
     const { prefix } = this;
     const names = scope.targets?.every(isKey)
       ? scope.targets.map(toBytes).filter((key) => prefix.includes(key))
         .map((key) => nameOf(prefix.strip(key)))
       : null;
-    if (feeds.length === 0 || names?.length === 0) return write;
+    if (names?.length === 0 || this.#with(shardHash).length === 0) return write;
     const { timeoutMs = this.#connections.timeoutMs } = scope;
     const endMs = performance.now() + timeoutMs;
-    const catchUp = () =>
-      Promise.all(feeds.map((feed) => feed.catchUp(endMs, scope.signal)));
+    const catchUp = async () => {
+      // A feed that is replaced during the wait may lack the write. Its successors will have it.
+      for (let waitedFor; waitedFor !== this.all;) {
+        waitedFor = this.all;
+        await Promise.all(
+          this.#with(shardHash).map((feed) =>
+            feed.catchUp(endMs, scope.signal)
+          ),
+        );
+      }
+    };
     return this.copy.write(write, { names, catchUp, put: scope.put });
+  }
+
+  /**
+   * Replaces the feed of a shard that has split by a feed for each successor. The copy stays fresh
+   * for as long as the old feed's last confirmation allows, which usually outlasts the change.
+   */
+  async replace(old: Feed): Promise<void> {
+    const { signal } = this.closing;
+    const limits = { timeoutMs: Infinity, signal };
+    const halves = await this.shards.successors(old.shard, this.range, limits);
+    signal.throwIfAborted();
+    const heirs = halves.map((shard) => new Feed(shard, this));
+    for (const heir of heirs) heir.freshUntilMs = old.freshUntilMs;
+    this.all = this.all.filter((feed) => feed !== old).concat(heirs);
+    this.copy.handOver?.(old, (key) => this.#with(this.shards.hashOf(key))[0]!);
+    old.stop();
+    for (const heir of heirs) void heir.run();
   }
 
   close(): void {
     this.#connections.feeds.delete(this);
     this.closing.abort();
     for (const feed of this.all) feed.stop();
+  }
+
+  /** The feeds that can deliver the changes of keys with a result of `Shards.hashOf`. */
+  #with(shardHash: number | null): readonly Feed[] {
+    if (shardHash === null || !this.shards.isSharded) return this.all;
+    return this.all.filter(({ shard }) => this.shards.has(shard, shardHash));
   }
 }
 
@@ -244,14 +282,22 @@ export class Feed {
   }
 
   /**
-   * Follows one watch after the other, until the copy is closed. If the database was replaced, no
-   * watch of this client can open again, so the feed ends and the copy stays stale.
+   * Follows one watch after the other, until the copy is closed or the shard splits. If the
+   * database was replaced, no watch of this client can open again, so the feed ends and the copy
+   * stays stale.
    */
   async run(): Promise<void> {
-    const { copy, closing: { signal } } = this.#feeds;
+    const { copy, shards, closing: { signal } } = this.#feeds;
     let failures = 0;
     while (!signal.aborted) {
-      const error = await this.#follow().catch((error) => error);
+      let error = await this.#follow().catch((error) => error);
+      if (shards.isSplit(error)) {
+        try {
+          return await this.#feeds.replace(this);
+        } catch (failure) {
+          error = failure;
+        }
+      }
       if (this.freshUntilMs > -Infinity) failures = 0;
       this.stop();
       copy.lose(this, error);

@@ -19,14 +19,11 @@ import { DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { after } from "../../base/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
+import type { Owner } from "../owner.ts";
 import { listenerLeases, TURN_MS_MAX } from "../transport/busy_handlers.ts";
 import type { CallLimits } from "../transport/channel.ts";
 import { closedError } from "../transport/connections.ts";
-import {
-  callOf,
-  type Endpoint,
-  type Endpoints,
-} from "../transport/endpoints.ts";
+import { callOf, type Endpoint } from "../transport/endpoints.ts";
 import { errorOf } from "../transport/messages.ts";
 
 /** How often the lease is renewed within the listener's `leaseTtlMs`. */
@@ -61,7 +58,7 @@ export interface ListenerLeaseOptions {
 export class ListenerLease {
   /** Why the lease may have ended; null while it certainly exists. */
   doubt: DkvError | null = null;
-  readonly #endpoints: Endpoints;
+  readonly #owner: Owner;
   readonly #options: ListenerLeaseOptions;
   readonly #intervalMs: number;
   readonly #closed = new AbortController();
@@ -84,12 +81,12 @@ export class ListenerLease {
   #renewalTimer: ReturnType<typeof setTimeout> | undefined;
   #doubtTimer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(endpoints: Endpoints, options: ListenerLeaseOptions) {
-    this.#endpoints = endpoints;
+  constructor(owner: Owner, options: ListenerLeaseOptions) {
+    this.#owner = owner;
     this.#options = options;
     this.#intervalMs = options.leaseTtlMs / RENEWALS_PER_TTL;
     this.#confirmedMs = this.#sentMs = options.sentMs;
-    endpoints.connections.dependents.add(this.#dependent);
+    owner.endpoints.connections.dependents.add(this.#dependent);
     listenerLeases.add(this);
     this.#doubtAt(options.sentMs + grantedTtlMs(options.leaseTtlMs));
     this.#scheduleRenewal();
@@ -112,7 +109,7 @@ export class ListenerLease {
 
   /** Sends a renewal at once if the event loop is blocked, so that the timer's is overdue. */
   renewIfLate(nowMs: number): void {
-    const { current } = this.#endpoints;
+    const { current } = this.#owner.endpoints;
     const isDue = this.#isRenewalLate(nowMs) &&
       nowMs > this.#rushedMs + this.#intervalMs;
     if (!isDue || current === null) return;
@@ -134,7 +131,7 @@ export class ListenerLease {
     this.#closed.abort();
     clearTimeout(this.#renewalTimer);
     clearTimeout(this.#doubtTimer);
-    this.#endpoints.connections.dependents.delete(this.#dependent);
+    this.#owner.endpoints.connections.dependents.delete(this.#dependent);
     listenerLeases.delete(this);
   }
 
@@ -161,7 +158,7 @@ export class ListenerLease {
   async #renew(): Promise<void> {
     const { signal } = this.#closed;
     try {
-      await this.#endpoints.retry(
+      await this.#owner.retry(
         (endpoint, limits) => this.#renewAt(endpoint, limits),
         { timeoutMs: this.#options.leaseTtlMs, signal },
       );
@@ -199,7 +196,7 @@ export class ListenerLease {
     }
     const startMs = performance.now();
     this.#isQuerying = true;
-    const isDown = await this.#endpoints.isDown();
+    const isDown = await this.#owner.endpoints.isDown();
     this.#isQuerying = false;
     this.#isStoreDown = isDown && this.#confirmedMs < startMs;
   }

@@ -259,10 +259,10 @@ export class ListenerSession {
   async #holds({ id, delivery }: api.QueueMessage): Promise<boolean> {
     const { queue, onClusterError } = this.#options;
     const { signal } = this.#lost;
-    const { endpoints } = this.#requests.shardOf(queue);
+    const owner = this.#requests.ownerOf(queue);
     for (let attempts = 1; !signal.aborted; attempts++) {
       try {
-        const { message } = await endpoints
+        const { message } = await owner
           .call(QUEUES_GET_MESSAGE, { queue, id }, { signal });
         return message?.state === "running" && message.delivery === delivery;
       } catch (error) {

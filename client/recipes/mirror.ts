@@ -49,7 +49,7 @@ export class Mirror implements Disposable {
   #bytes = 0;
   readonly #feeds: Feeds;
   /** Each entry with the feed of its shard, by the name of the key. */
-  readonly #items = new Map<string, { entry: Entry; readonly feed: Feed }>();
+  readonly #items = new Map<string, { entry: Entry; feed: Feed }>();
   /** The names of the keys with a TTL. */
   readonly #expiring = new Set<string>();
   /**
@@ -71,6 +71,13 @@ export class Mirror implements Disposable {
       keysOnly: false,
       load: (feed, revision) => this.#load(feed, revision),
       prepare: () => this.#renew(),
+      handOver: (feed, heirOf) => {
+        this.#refusals.delete(feed);
+        for (const item of this.#items.values()) {
+          if (item.feed !== feed) continue;
+          item.feed = heirOf(requests.prefix.add(item.entry.keyBytes));
+        }
+      },
       lose: (feed, error) => this.#lose(feed, error, options),
       apply: (feed, changes) => {
         for (const { keyBytes, entry } of changes) {
@@ -247,25 +254,30 @@ export class Mirror implements Disposable {
    * values, because otherwise the mirror could show a part of a transaction.
    */
   async #reread(names: readonly string[]): Promise<void> {
-    const { prefix, staleMsMax: timeoutMs } = this.#feeds;
+    const { prefix, shards, staleMsMax: timeoutMs } = this.#feeds;
     const withTtl = names.filter((name) => this.#expiring.has(name));
     await Promise.all(withTtl.map(async (name) => {
-      const { entry: { keyBytes, modRevision }, feed } = this.#items.get(name)!;
+      const { keyBytes, modRevision } = this.#items.get(name)!.entry;
       const key = prefix.add(keyBytes);
+      const shardHash = shards.hashOf(key)!;
       // This read goes straight to the pipeline, outside the order of calls. A write may be waiting
       // for it while holding the turn of the key (`turns.ts`), so waiting for that turn would be a
       // deadlock.
-      const entry = await feed.shard.pipeline.submit(
+      const entry = await shards.at(shardHash).pipeline.submit(
         { type: "get", key, revision: 0, serializable: false },
         {
           write: false,
+          shardHash,
           targets: [],
           convert: ({ entry }) => entry && prefix.entry(entry),
           timeoutMs,
         },
       ).catch(() => undefined);
-      if (this.#items.get(name)?.entry.modRevision !== modRevision) return;
-      if (entry?.modRevision === modRevision) this.#set(name, { entry, feed });
+      const item = this.#items.get(name);
+      if (item?.entry.modRevision !== modRevision) return;
+      if (entry?.modRevision === modRevision) {
+        this.#set(name, { ...item, entry });
+      }
       if (entry !== undefined) return;
       this.#unverified.add(name);
       this.#renewBy(0);

@@ -262,9 +262,9 @@ export class Queue<Input = Value, Output = Uint8Array>
   async result(id: string, options: ResultOptions = {}): Promise<QueueMessage> {
     checkArgument("id", { kind: "name", value: id });
     checkOptions(options, { ...CALL_OPTIONS, onProgress: "callback" });
-    const { endpoints } = this.#requests.shardOf(this.path);
+    const owner = this.#requests.ownerOf(this.path);
     const request = { queue: this.path, id };
-    return await awaitResult(endpoints, { ...options, request });
+    return await awaitResult(owner, { ...options, request });
   }
 
   /**
@@ -518,8 +518,7 @@ export class Queue<Input = Value, Output = Uint8Array>
     options: CallOptions,
   ): Promise<Response> {
     checkOptions(options, CALL_OPTIONS);
-    const { endpoints } = this.#requests.shardOf(this.path);
-    return endpoints.call(method, request, options);
+    return this.#requests.ownerOf(this.path).call(method, request, options);
   }
 }
 
@@ -530,8 +529,8 @@ export async function* queuesOf(
 ): AsyncGenerator<Queue, void, undefined> {
   checkOptions(options, CALL_OPTIONS);
   const range = requests.prefix.range({ prefix: "" });
-  const paths: Uint8Array[] = [];
   const listIn = async ({ endpoints }: Shard) => {
+    const paths: Uint8Array[] = [];
     let start = NO_BYTES;
     do {
       const request = { prefix: range.start, start };
@@ -539,6 +538,7 @@ export async function* queuesOf(
       for (const { queue } of page.queues) paths.push(queue);
       start = page.next;
     } while (start.length > 0);
+    return paths;
   };
   // A shard reports a missing permission if it has no queue that the user may read. That must not
   // hide the queues that the user may read in other shards.
@@ -546,9 +546,14 @@ export async function* queuesOf(
   const noteDenial = (error: unknown) => {
     if (!hasCode(error, "PERMISSION_DENIED")) throw error;
     denial = error;
+    return [];
   };
-  const shards = requests.shardsWith(range);
-  await Promise.all(shards.map((shard) => listIn(shard).catch(noteDenial)));
+  const lists = await requests.across(
+    range,
+    options,
+    (shard) => listIn(shard).catch(noteDenial),
+  );
+  const paths = lists.flat();
   if (denial !== undefined && paths.length === 0) throw denial;
   for (const path of paths.sort(compareBytes)) {
     const parts = queuePartsOf(toLatin1(requests.prefix.strip(path)));

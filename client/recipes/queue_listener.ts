@@ -248,10 +248,10 @@ export class QueueListener implements AsyncDisposable {
    */
   async #listen(session: ListenerSession | null): Promise<void> {
     const { signal } = session?.closed ?? this.#stopping;
-    const { endpoints } = this.#requests.shardOf(this.#options.queue);
+    const owner = this.#requests.ownerOf(this.#options.queue);
     for (let attempts = 1; !signal.aborted; attempts++) {
       try {
-        return await endpoints.retry(
+        return await owner.retry(
           (endpoint, attempt) =>
             this.#stream(endpoint, { ...attempt, session }),
           { timeoutMs: Infinity, signal },
@@ -322,8 +322,7 @@ export class QueueListener implements AsyncDisposable {
   /** Starts to renew the lease that the node has created for a session. */
   #begin(session: ListenerSession, sentMs: number): void {
     const { queue, leaseTtlMs } = this.#options;
-    const { endpoints } = this.#requests.shardOf(queue);
-    session.lease = new ListenerLease(endpoints, {
+    session.lease = new ListenerLease(this.#requests.ownerOf(queue), {
       id: session.leaseId,
       leaseTtlMs,
       sentMs,

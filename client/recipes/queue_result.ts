@@ -11,9 +11,10 @@ import { after } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_WATCH_MESSAGE } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../arguments.ts";
+import type { Owner } from "../owner.ts";
 import { forwardAbort } from "../signals.ts";
 import { cannotReach } from "../transport/channel.ts";
-import type { Endpoint, Endpoints } from "../transport/endpoints.ts";
+import type { Endpoint } from "../transport/endpoints.ts";
 import { responseReader } from "../transport/messages.ts";
 import { QueueMessage } from "./queue_message.ts";
 
@@ -30,7 +31,7 @@ export interface ResultOptions extends CallOptions {
 
 /** See `Queue.result`. @internal */
 export async function awaitResult(
-  endpoints: Endpoints,
+  owner: Owner,
   options: ResultOptions & { readonly request: api.GetMessageRequest },
 ): Promise<QueueMessage> {
   const { request, timeoutMs = Infinity, onProgress } = options;
@@ -53,7 +54,7 @@ export async function awaitResult(
       ended.abort(error);
     }
   };
-  const last = await endpoints.retry(
+  const last = await owner.retry(
     (endpoint) => watchUntilEnd(endpoint, { request, signal, onChange }),
     { timeoutMs: Infinity, signal },
   ).finally(() => {

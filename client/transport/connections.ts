@@ -120,10 +120,10 @@ export class NodeConnection {
 
 /**
  * The timeout and the signal of a write, and what it may change. If `targets` is set, the write
- * changes only these keys, in the shard that `endpoints` leads to.
+ * changes only these keys. `shardHash` is as in `SubmitOptions`.
  */
 export interface WriteScope extends CallOptions {
-  readonly endpoints?: object;
+  readonly shardHash?: number | null;
   readonly targets?: readonly FullTarget[];
   readonly put?: PlainPut | undefined;
 }

@@ -52,6 +52,7 @@ import {
 } from "./connections.ts";
 import type { CallOptions } from "../arguments.ts";
 import { Deadline } from "./deadline.ts";
+import { KnownLayout } from "./known_layout.ts";
 import { type LogPosition, LogPositions } from "./log_positions.ts";
 import { responseReader } from "./messages.ts";
 import {
@@ -278,22 +279,11 @@ export class Endpoints {
    */
   #recheck: ReturnType<typeof setInterval> | undefined;
 
-  /** The number of shards of the database, once a node was found; 0 if it isn't sharded. */
-  shards = 0;
+  readonly sharding: KnownLayout = new KnownLayout();
   readonly connections: Connections;
   readonly session: Session = new Session();
   readonly pin: DatabasePin;
   readonly positions: LogPositions;
-  /**
-   * The name of the database if it is sharded, as the nodes report it. The client may not know the
-   * name otherwise, because a user can have a default database.
-   */
-  shardedDatabase = "";
-  /**
-   * True once `connect` has returned a client without shards. If a node reports shards later, as it
-   * can to a lazy client, calls fail with DATABASE_INVALID.
-   */
-  isUnsharded = false;
 
   constructor(
     connections: Connections,
@@ -644,6 +634,11 @@ export class Endpoints {
     return knowsHalf && answers.every(Boolean);
   }
 
+  /** Queries the status of all nodes in the background, which keeps `sharding` up to date. */
+  refreshAll(): void {
+    for (const endpoint of this.all) this.#refresh(endpoint);
+  }
+
   /** Runs a call, in a span if the program traces. */
   traced<Result>(
     { path }: Method,
@@ -725,6 +720,7 @@ export class Endpoints {
    *   nodes, because it would fail later, when it needs that node; or if no node responds, and one
    *   of the addresses is a port for HTTP. DATABASE_NOT_FOUND or DATABASE_INVALID if no node has
    *   the database. IDENTITY_MISMATCH if a restored cluster has replaced the client's cluster.
+   *   WRONG_SHARD if a lazy client has guessed the name of a shard wrongly.
    */
   #probe(): Promise<Endpoint | null> {
     const { promise, resolve, reject } = Promise.withResolvers<
@@ -772,7 +768,7 @@ export class Endpoints {
           // Only a missing permission has a cause. Without a cause, the error comes from a node.
           if (error.cause === undefined) final = error;
           else reject(this.#forbidden(error));
-        } else if (!/^DATABASE_|^IDENTITY_/.test(error.code)) {
+        } else if (!/^DATABASE_|^IDENTITY_|^WRONG_SHARD/.test(error.code)) {
           endpoint.connection.reset();
         } else final = error;
         if (error.code !== "UNREACHABLE") response = error;
@@ -804,18 +800,10 @@ export class Endpoints {
   async #query(endpoint: Endpoint): Promise<NodeStatus> {
     const { cluster } = this.connections;
     const status = await cluster.admit(endpoint.address, endpoint.probe());
-    if (status.shards > 0 && this.isUnsharded) {
-      const text =
-        `Database ${status.database} has shards: pass shards: ${status.shards}, or connect again without lazy`;
-      throw new DkvError("DATABASE_INVALID", text);
-    }
+    this.sharding.learn(status);
     endpoint.lastStatus = status;
     endpoint.nodeId = status.nodeId;
     endpoint.proxies = status.proxies;
-    if (status.shards > 0) {
-      this.shards = status.shards;
-      this.shardedDatabase = status.database;
-    }
     this.#setServing(endpoint, { serving: status.leader !== "" });
     return status;
   }
@@ -844,6 +832,8 @@ export class Endpoints {
   #refresh(endpoint: Endpoint): void {
     if (endpoint.probes > 0) return;
     this.#query(endpoint).catch((error) => {
+      // No node will ever accept this name of a shard, and the connection isn't to blame.
+      if (hasCode(error, "WRONG_SHARD")) return clearInterval(this.#recheck);
       this.avoid(endpoint, error);
       endpoint.connection.reset();
     });

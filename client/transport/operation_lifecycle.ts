@@ -44,6 +44,11 @@ export interface SubmitOptions<Response, Result> extends CallOptions {
   readonly write: boolean;
   /** The operation takes effect after the client's earlier operations on these keys. */
   readonly targets: readonly FullTarget[];
+  /**
+   * The hash of the operation's shard key (`Shards.hashOf`), which says where the operation goes if
+   * its shard splits. Null for the delete of a range with several shard keys.
+   */
+  readonly shardHash: number | null;
   /** For queries of indexes: the read sees the client's earlier writes below these prefixes. */
   readonly prefixes?: readonly Key[] | undefined;
   /**
@@ -73,20 +78,27 @@ export interface LifecycleOptions {
   readonly client: ClientState;
   readonly session: Session;
   readonly queue: Pick<SendQueue, "push" | "unparkBehind">;
+  /**
+   * Takes over an operation that belongs in another shard, and settles its promise. Without this
+   * function, the caller gets WRONG_SHARD.
+   */
+  readonly reroute?: ((pending: PendingOperation) => void) | undefined;
 }
 
 export class OperationLifecycle {
   readonly #client: ClientState;
   readonly #session: Session;
   readonly #queue: LifecycleOptions["queue"];
+  readonly #reroute: LifecycleOptions["reroute"];
   readonly #order = new CallOrder<PendingOperation>();
   readonly #prefixOrder = new PrefixOrder<PendingOperation>();
   #lastId = 0;
 
-  constructor({ client, session, queue }: LifecycleOptions) {
+  constructor({ client, session, queue, reroute }: LifecycleOptions) {
     this.#client = client;
     this.#session = session;
     this.#queue = queue;
+    this.#reroute = reroute;
   }
 
   /**
@@ -110,8 +122,7 @@ export class OperationLifecycle {
       }
       const id = this.#lastId + 1;
       const keys = namesOf(options.targets);
-      if (options.write) this.#moveReadsIntoLog(keys);
-      const sequence = options.write ? this.#session.lastSequence + 1 : 0;
+      const sequence = options.write ? this.#nextSequence(keys) : 0;
       const pending = new PendingOperation({
         encoded: encodeOperation({
           id,
@@ -121,6 +132,9 @@ export class OperationLifecycle {
           after: 0,
         }),
         keys,
+        shardHash: options.shardHash,
+        prefixes: options.prefixes,
+        signal: options.signal,
         id,
         sequence,
         timeoutMs: options.timeoutMs ?? this.#client.timeoutMs,
@@ -128,27 +142,20 @@ export class OperationLifecycle {
         resolve,
         reject,
       });
-      this.#lastId = id;
       pending.isGet = operation.type === "get" || operation.type === "query";
       pending.isSerializable = "serializable" in operation &&
         operation.serializable;
-      this.#order.add(pending);
-      if (options.prefixes !== undefined) {
-        pending.earlierWrites = this.#prefixOrder.earlierWrites(
-          options.prefixes,
-        );
-      }
-      if (options.write) {
-        pending.hasRange = keys.length < options.targets.length;
-        this.#prefixOrder.add(pending);
-        this.#client.beginWrite();
-        this.#session.begin();
-        if (pending.earlier !== null) leaveOrderToStore(pending);
-      } else if (pending.earlier !== null) {
-        pending.issuedAtSequence = this.#session.lastSequence;
-      }
-      if (options.signal !== undefined) this.#listen(pending, options.signal);
-      this.#queue.push(pending);
+      pending.hasRange = keys.length < options.targets.length;
+      this.#add(pending);
+    });
+  }
+
+  /** Like {@linkcode begin}, for an operation that another pipeline has handed over. */
+  adopt(held: PendingOperation): Promise<unknown> {
+    return new Promise((resolve, reject) => {
+      held.signal?.throwIfAborted();
+      const sequence = held.isWrite ? this.#nextSequence(held.keys) : 0;
+      this.#add(held.copy({ id: this.#lastId + 1, sequence, resolve, reject }));
     });
   }
 
@@ -170,6 +177,8 @@ export class OperationLifecycle {
 
   /** Gives the caller an error, which becomes OUTCOME_UNKNOWN for a write that may take effect. */
   fail(pending: PendingOperation, error: DkvError): void {
+    const isElsewhere = error.code === "WRONG_SHARD" && !mayTakeEffect(pending);
+    if (isElsewhere && this.#reroute) return this.handOver(pending);
     // A node treats a read in the log like a write, but a read has no outcome to be unsure of.
     if (!pending.isWrite && error.code === "OUTCOME_UNKNOWN") {
       const text = "The read got no result in time";
@@ -179,6 +188,18 @@ export class OperationLifecycle {
     const { resolve } = this.#settle(pending);
     if (resultsTakeTurns()) giveInTurn(() => resolve(rejected(reason)));
     else resolve(rejected(reason));
+  }
+
+  /**
+   * Ends an operation that has had no effect in this shard, but leaves its promise to `reroute`.
+   * The calls that have waited for the operation go on, and are handed over in turn.
+   */
+  handOver(pending: PendingOperation): void {
+    const endMs = performance.now() + pending.timeoutMs;
+    pending.deadlineMs = Math.min(pending.deadlineMs, endMs);
+    // `reroute` counts the write first. Otherwise, a closing client would see no write to wait for.
+    this.#reroute!(pending);
+    this.#settle(pending);
   }
 
   /**
@@ -198,6 +219,32 @@ export class OperationLifecycle {
     // session's first write is the least likely to hold it up.
     if (sequences.length === 0 && !pending.isWrite) sequences.push(1);
     this.#client.waitingBytes += pending.setFollowed(sequences);
+  }
+
+  /** The sequence number for a write of `keys` that is about to be added. */
+  #nextSequence(keys: readonly string[]): number {
+    this.#moveReadsIntoLog(keys);
+    return this.#session.lastSequence + 1;
+  }
+
+  /** Puts a new operation behind the earlier calls on its keys, and into the send queue. */
+  #add(pending: PendingOperation): void {
+    const { prefixes, signal } = pending;
+    this.#lastId = pending.id;
+    this.#order.add(pending);
+    if (prefixes !== undefined) {
+      pending.earlierWrites = this.#prefixOrder.earlierWrites(prefixes);
+    }
+    if (pending.isWrite) {
+      this.#prefixOrder.add(pending);
+      this.#client.beginWrite();
+      this.#session.begin();
+      if (pending.earlier !== null) leaveOrderToStore(pending);
+    } else if (pending.earlier !== null) {
+      pending.issuedAtSequence = this.#session.lastSequence;
+    }
+    if (signal !== undefined) this.#listen(pending, signal);
+    this.#queue.push(pending);
   }
 
   /** Returns what the caller gets for an operation that ends without a result. */

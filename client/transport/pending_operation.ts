@@ -9,6 +9,7 @@ import { DkvError } from "../../base/errors.ts";
 import { encode, type Writer } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
+import type { Key } from "../keys.ts";
 import type { OrderedCall } from "./call_order.ts";
 import type { EarlierWrites } from "./prefix_order.ts";
 import { afterFailure, type FailedCall, type RetryDecision } from "./retry.ts";
@@ -50,6 +51,9 @@ type PendingFields = Pick<
   | "id"
   | "sequence"
   | "keys"
+  | "shardHash"
+  | "prefixes"
+  | "signal"
   | "timeoutMs"
   | "convert"
   | "resolve"
@@ -81,6 +85,10 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   issuedAtSequence = 0;
   readonly keys: readonly string[];
   hasRange = false;
+  /** These three are as in `SubmitOptions`. */
+  readonly shardHash: number | null;
+  readonly prefixes: readonly Key[] | undefined;
+  readonly signal: AbortSignal | undefined;
   /** For an operation that queries an index; null for all others: see `prefix_order.ts`. */
   earlierWrites: EarlierWrites | null = null;
   follows: PendingOperation[] | null = null;
@@ -116,7 +124,10 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   since = -1;
   /** Why the last attempt failed. */
   error: DkvError | null = null;
-  /** True once the caller has a result or an error. The operation may still be in flight. */
+  /**
+   * True once the caller has a result or an error, or the operation has left for another pipeline.
+   * The operation may still be in flight.
+   */
   settled = false;
   /** The length of the part at the start of `encoded` that names the operations to follow. */
   #followedBytes = 0;
@@ -127,6 +138,9 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     this.sequence = fields.sequence;
     this.isWrite = fields.sequence > 0;
     this.keys = fields.keys;
+    this.shardHash = fields.shardHash;
+    this.prefixes = fields.prefixes;
+    this.signal = fields.signal;
     this.timeoutMs = fields.timeoutMs;
     this.convert = fields.convert;
     this.resolve = fields.resolve;
@@ -136,6 +150,26 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   /** Its approximate memory, in bytes. */
   get bytes(): number {
     return OPERATION_OVERHEAD_BYTES + this.encoded.length;
+  }
+
+  /** The same request as a new operation of another pipeline, with the time that is left. */
+  copy(
+    fields: Pick<PendingFields, "id" | "sequence" | "resolve" | "reject">,
+  ): PendingOperation {
+    // The id and the sequence number of a write are the first fields that the call has encoded.
+    const oldHead = encodeHead(this.id, this.isWrite ? this.sequence : 0);
+    const request = this.encoded.subarray(this.#followedBytes + oldHead.length);
+    const head = encodeHead(fields.id, fields.sequence);
+    const copy = new PendingOperation({
+      ...this,
+      ...fields,
+      encoded: encode(writeJoined, [head, request]),
+      timeoutMs: Math.min(this.timeoutMs, this.deadlineMs - performance.now()),
+    });
+    copy.hasRange = this.hasRange;
+    copy.isGet = this.isGet;
+    copy.isSerializable = this.isSerializable;
+    return copy;
   }
 
   /**
@@ -201,6 +235,12 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     this.maybeApplied = next.maybeApplied;
     return next;
   }
+}
+
+/** Encodes only the id and the sequence number of an operation. */
+function encodeHead(id: number, sequence: number): Uint8Array {
+  const empty = { timeoutMs: 0, operation: null, after: 0 };
+  return encodeOperation({ id, sequence, ...empty });
 }
 
 /** Writes encoded parts of a message, one after the other. */

@@ -22,7 +22,7 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
 import { SlidingMap } from "../../base/sliding_map.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
@@ -38,6 +38,7 @@ import type { Endpoint, Endpoints } from "./endpoints.ts";
 import type { LogPosition } from "./log_positions.ts";
 import { errorOf, responseReader } from "./messages.ts";
 import {
+  type LifecycleOptions,
   OperationLifecycle,
   type SubmitOptions,
 } from "./operation_lifecycle.ts";
@@ -113,8 +114,10 @@ export class Pipeline {
   #isScheduled = false;
   #isSearching = false;
   #isClosed = false;
+  /** While true, operations that were never sent are handed over instead (`../rerouting.ts`). */
+  isSuspended = false;
 
-  constructor(endpoints: Endpoints) {
+  constructor(endpoints: Endpoints, reroute?: LifecycleOptions["reroute"]) {
     const { connections, session } = endpoints;
     const onReady = () => this.#schedule();
     const queue = new SendQueue({ memory: connections, onReady });
@@ -127,6 +130,7 @@ export class Pipeline {
       client: connections,
       session,
       queue,
+      reroute,
     });
     connections.dependents.add(this);
   }
@@ -168,7 +172,7 @@ export class Pipeline {
       };
     }
     let result = this.#submitTraced(operation, { ...options, convert });
-    const scope = { ...options, endpoints: this.#endpoints, put };
+    const scope = { ...options, put };
     for (const tracker of this.#connections.feeds) {
       result = tracker.track(result, scope);
     }
@@ -194,6 +198,29 @@ export class Pipeline {
     return this.#isClosed || this.#connections.isClosing && !options.hasTurn
       ? Promise.reject(closedError())
       : this.#lifecycle.begin(operation, options);
+  }
+
+  /** Sends an operation that another pipeline has handed over, even if the client is closing. */
+  adopt(held: PendingOperation): Promise<unknown> {
+    return this.#lifecycle.adopt(held);
+  }
+
+  /** Hands over the operations that were never sent. True if no other operation is unsettled. */
+  drain(): boolean {
+    for (const pending of this.#unsettled()) {
+      if (pending.attempts === 0) this.#lifecycle.handOver(pending);
+    }
+    this.#queue.dropSettled();
+    return this.#unsettled().next().done === true;
+  }
+
+  /** Ends the suspension, and lets go of the streams, which a shard that has split won't need. */
+  resume(): void {
+    this.isSuspended = false;
+    this.#open.clear();
+    for (const stream of this.#streams) {
+      if (stream.inFlight.size === 0) this.#drop(stream);
+    }
   }
 
   /** Rejects all operations, and closes the streams. */
@@ -253,6 +280,7 @@ export class Pipeline {
   /** Sends as many of the waiting operations as the limits allow. */
   #flush(): void {
     if (this.#isClosed) return;
+    if (this.isSuspended) this.drain();
     // Timeouts start here, and not at the call. So all new operations share one reading of the
     // clock, and a program that blocks its event loop after a call doesn't use up the call's time.
     const earliestMs = this.#queue.startTimeouts(performance.now());
@@ -555,15 +583,16 @@ export class Pipeline {
       stream.call.sentMessages === 1;
     const oldest = Math.min(...lost.map(({ message }) => message));
     // A node of another cluster, or with another database, refuses the stream before it reads a
-    // message. No node will have the client's database again, so that refusal is final.
-    const isReplaced = error.code === "DATABASE_REPLACED";
+    // message. No node will have the client's database again, so that refusal is final. So is
+    // the refusal of a shard's name.
+    const isFinal = hasCode(error, "DATABASE_REPLACED", "WRONG_SHARD");
     const end = isRejected || error.code === "WRONG_CLUSTER"
       ? "refused"
       : "broken";
     const again: PendingOperation[] = [];
     for (const pending of lost) {
       this.#endAttempt(pending);
-      if (isReplaced || isRejected && pending.message === oldest) {
+      if (isFinal || isRejected && pending.message === oldest) {
         this.#onError(pending, { error, stream });
         continue;
       }

@@ -82,6 +82,7 @@ const FINAL_ERRORS: readonly ErrorCode[] = [
   "LEASE_EXISTS",
   "LEASE_INVALID",
   "DUPLICATE_KEY",
+  "WRONG_SHARD",
   "DATABASE_EXISTS",
   "USER_EXISTS",
   "USER_NOT_FOUND",

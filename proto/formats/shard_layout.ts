@@ -43,7 +43,7 @@ export interface ShardRange {
 /** The numbers in the full name of a shard. */
 export interface ShardName {
   readonly number: number;
-  /** The client knows the splits that made the shards with numbers below this one. */
+  /** The client knows the splits that made the shards with numbers below `known`. */
   readonly known: number;
   readonly base: number;
 }
@@ -85,7 +85,11 @@ export function positionOfLatin1(key: Key, base: number): number {
 
 /** The number of the shard that owns a key. */
 export function ownerOf(key: string | Uint8Array, layout: ShardLayout): number {
-  const hash = shardHashOf(key);
+  return ownerOfHash(shardHashOf(key), layout);
+}
+
+/** The number of the shard that owns the keys for which `shardHashOf` returns `hash`. */
+export function ownerOfHash(hash: number, layout: ShardLayout): number {
   if (layout.cuts.length === 0) return hash % layout.base;
   return ownerAt(positionOfHash(hash, layout.base), layout);
 }
