@@ -108,30 +108,6 @@ export function databaseOf(cli: Invocation): string | undefined {
     (readVariable("DKV_DATABASE") || undefined);
 }
 
-/**
- * Calls `run` with a client for each shard, one after the other, or once if the database has no
- * shards.
- *
- * @param options `client` is a connection to the database that the caller already has.
- */
-export async function mapShards<T>(
-  cli: Invocation,
-  run: (shard: Client, isSharded: boolean) => Promise<T>,
-  { client, ...options }: { client?: Client } & Connecting = {},
-): Promise<T[]> {
-  await using own = client ? null : await connect(cli, options);
-  client ??= own!;
-  const { shards, database } = await client.status();
-  if (shards === 0) return [await run(client, false)];
-  const results: T[] = [];
-  for (let at = 0; at < shards; at++) {
-    const shard = `${database}#${at}`;
-    await using shardClient = await connect(cli, { ...options, shard });
-    results.push(await run(shardClient, true));
-  }
-  return results;
-}
-
 /** A command with a long timeout waits this long before it reports a missing leader. */
 const SILENT_MS_MAX = 3000;
 

@@ -6,11 +6,20 @@
  */
 
 import { hasCode } from "../base/errors.ts";
+import { toLatin1 } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { counted } from "../base/text.ts";
 import type { Client, Entry, ListOptions } from "../client/client.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
-import { shardOf } from "../proto/formats/shard_key.ts";
+import { shardKeyOf } from "../proto/formats/shard_key.ts";
+import {
+  currentName,
+  formatShardName,
+  layoutOf,
+  ownerOf,
+  type ShardName,
+} from "../proto/formats/shard_layout.ts";
+import { successorsAfter } from "../proto/formats/shard_successors.ts";
 import { KEY_VALUE_METHODS } from "../proto/generated/kvstore_client.ts";
 import type { KeyValueRecord } from "./json_lines.ts";
 import { BRIEFLY } from "./left_out.ts";
@@ -39,7 +48,7 @@ export class Exporter implements AsyncDisposable {
   /** The connections to the shards that have keys with leases, by the name of the shard. */
   readonly #shards = new Map<string, Promise<Client>>();
   /**
-   * The Unix time at which each lease expires, by shard and id. All keys of a lease get this one
+   * The Unix time at which each lease expires, by shard key and id. All keys of a lease get this one
    * time, so that they still expire together after an import.
    */
   readonly #expiries = new Map<string, Promise<number | undefined>>();
@@ -106,13 +115,10 @@ export class Exporter implements AsyncDisposable {
   ): Promise<number | undefined> | number | undefined {
     if (expiresAtMs !== null) return expiresAtMs;
     if (lease === 0n) return undefined;
-    const { database, shards } = reading.status;
-    const shard = shards > 0
-      ? `${database}#${shardOf(keyBytes, shards)}`
-      : null;
-    const id = `${shard} ${lease}`;
+    const isSharded = reading.status.shards > 0;
+    const id = `${lease} ${isSharded ? toLatin1(shardKeyOf(keyBytes)) : ""}`;
     const expiry = this.#expiries.get(id) ??
-      this.#readExpiry({ shard, lease }, reading);
+      this.#readExpiry({ key: keyBytes, lease }, reading);
     this.#expiries.set(id, expiry);
     return expiry;
   }
@@ -122,17 +128,20 @@ export class Exporter implements AsyncDisposable {
    * lease, and would then be exported as a key that never expires.
    */
   async #readExpiry(
-    { shard, lease }: { shard: string | null; lease: bigint },
-    { originMs, isSerializable }: Reading,
+    { key, lease }: { key: Uint8Array; lease: bigint },
+    { status, originMs, isSerializable }: Reading,
   ): Promise<number | undefined> {
     if (!this.#hasMajority) return undefined;
     const nowMs = () => Math.round(originMs + performance.now());
     try {
-      const client = await this.#clientOf(shard);
-      const { remainingMs } = await client.request(
-        KEY_VALUE_METHODS.TimeToLive,
-        { lease, withKeys: false, key: NO_BYTES },
-        isSerializable ? BRIEFLY : {},
+      const { remainingMs } = await this.#withOwner(
+        { key, status },
+        (client) =>
+          client.request(
+            KEY_VALUE_METHODS.TimeToLive,
+            { lease, withKeys: false, key: NO_BYTES },
+            isSerializable ? BRIEFLY : {},
+          ),
       );
       return nowMs() + remainingMs;
     } catch (error) {
@@ -143,9 +152,29 @@ export class Exporter implements AsyncDisposable {
     }
   }
 
-  /** The connection to a shard. Pass null if the database has no shards. */
-  #clientOf(shard: string | null): Promise<Client> | Client {
-    if (shard === null) return this.#client;
+  /** Makes a call in the shard that has a key, also if the shard has split since `status`. */
+  async #withOwner<Result>(
+    { key, status }: { key: Uint8Array; status: NodeStatus },
+    call: (client: Client) => Promise<Result>,
+  ): Promise<Result> {
+    const { database, shards, cuts = [] } = status;
+    if (shards === 0) return await call(this.#client);
+    const layout = layoutOf(shards, cuts);
+    let name: ShardName = currentName(layout, ownerOf(key, layout));
+    while (true) {
+      try {
+        return await call(
+          await this.#clientOf(formatShardName(database, name)),
+        );
+      } catch (error) {
+        const status = () => this.#client.status();
+        const successors = await successorsAfter(error, { name, status });
+        ({ name } = successors.find(({ owns }) => owns(key))!);
+      }
+    }
+  }
+
+  #clientOf(shard: string): Promise<Client> {
     const client = this.#shards.get(shard) ?? this.#connectShard(shard);
     this.#shards.set(shard, client);
     return client;

@@ -12,8 +12,13 @@ import { rangeOf, type Target, toRange } from "../../client/keys.ts";
 import { bytesField, Entry } from "../../client/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
-import { type RevertCalls, Reverter } from "../../proto/formats/revert.ts";
-import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
+import {
+  beginningAt,
+  type RevertCalls,
+  Reverter,
+  type RevertProgress,
+} from "../../proto/formats/revert.ts";
+import { shardKeyOfRange } from "../../proto/formats/shard_key.ts";
 import {
   type Difference,
   type Entry as EntryMessage,
@@ -23,7 +28,7 @@ import {
   type RevertRequest,
 } from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
-import { connect, DATABASE_FLAGS, mapShards } from "../connection.ts";
+import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { denoKvText, shownKey } from "../denokv_text.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
 import { defined, moment, number, toggle, unixMsOf } from "../flags.ts";
@@ -38,6 +43,7 @@ import {
   selectsAll,
   STATE_FLAGS,
 } from "../selection.ts";
+import { mapShards, type ShardVisit } from "../shards.ts";
 import { bold, dim, green, note, red, yellow } from "../terminal.ts";
 
 /** How much of a value a line shows. `--json` prints all of it. */
@@ -58,18 +64,20 @@ export const history = command({
     const [word] = cli.expect("KEY");
     const { limit = Infinity } = cli.flags;
     const key = Buffer.from(keyOf(word));
-    await using client = await connectShard(cli, { key });
     let count = 0;
-    for (let next = 0, more = true; more && count < limit;) {
-      const request = { key, revision: next };
-      const page = await client.request(HISTORY_METHODS.Versions, request);
-      for (const version of page.versions.slice(0, limit - count)) {
-        await printVersion(cli, version);
-        count++;
-        next = version.revision - 1;
+    let next = 0;
+    await mapShards(cli, async (shard) => {
+      for (let more = true; more && count < limit;) {
+        const request = { key, revision: next };
+        const page = await shard.request(HISTORY_METHODS.Versions, request);
+        for (const version of page.versions.slice(0, limit - count)) {
+          await printVersion(cli, version);
+          count++;
+          next = version.revision - 1;
+        }
+        ({ more } = page);
       }
-      ({ more } = page);
-    }
+    }, { key });
     if (count === 0) return notFound(`The history has no key ${word}`);
   },
 });
@@ -114,16 +122,15 @@ export const diff = command({
   flags: PERIOD_FLAGS,
   async run(cli) {
     let count = 0;
-    await forEachShard(cli, async (shard, period) => {
-      let { start } = period.range;
+    await forEachShard(cli, async (shard, { period, progress }) => {
       do {
-        const page = await diffPage(shard, period, start);
+        const page = await diffPage(shard, period, fromLatin1(progress.start));
         count += page.differences.length;
         for (const difference of page.differences) {
           await printDifference(cli, difference);
         }
-        start = page.next;
-      } while (start.length > 0);
+        progress.start = toLatin1(page.next);
+      } while (progress.start !== "");
     });
     if (count === 0) return notFound("Nothing has changed");
   },
@@ -163,9 +170,9 @@ export const revert = command({
     const { "dry-run": dryRun = false } = cli.flags;
     const reverter = new Reverter();
     const queues = new QueueCounter();
-    await forEachShard(cli, async (shard, period) => {
-      const calls = revertCalls(shard, { period, dryRun });
-      await reverter.revertShard(toLatin1(period.range.start), calls);
+    await forEachShard(cli, async (shard, { period, progress, owns }) => {
+      const calls = revertCalls(shard, { period, dryRun, owns });
+      await reverter.revertShard(progress, calls);
       await queues.add(shard, period.range);
     });
     const { reverted, conflicts, skipped } = reverter;
@@ -193,13 +200,16 @@ export const revert = command({
 
 function revertCalls(
   shard: Client,
-  { period, dryRun }: { period: Period; dryRun: boolean },
+  { period, dryRun, owns }: Pick<Visit, "period" | "owns"> & {
+    dryRun: boolean;
+  },
 ): RevertCalls {
   const revert = (fields: Pick<RevertRequest, "range" | "keys">) =>
     shard.request(HISTORY_METHODS.Revert, { ...period, ...fields, dryRun }, {
       write: !dryRun,
     });
   return {
+    owns: (key) => owns(fromLatin1(key)),
     async revertPage(start) {
       const range = { ...period.range, start: fromLatin1(start) };
       const page = await revert({ range, keys: [] });
@@ -237,10 +247,15 @@ interface Period {
   readonly toRevision: number;
 }
 
+/** The work of `diff` or `revert` in one shard. */
+interface Visit extends ShardVisit<RevertProgress> {
+  readonly period: Period;
+}
+
 /** Calls `take` for each shard that may have some of the keys, one shard after the other. */
 async function forEachShard(
   cli: Invocation<typeof PERIOD_FLAGS>,
-  take: (shard: Client, period: Period) => Promise<void>,
+  take: (shard: Client, visit: Visit) => Promise<void>,
 ): Promise<void> {
   const { at: atMs, until: untilMs = 0, last: isLast } = cli.flags;
   let { revision } = cli.flags;
@@ -259,12 +274,10 @@ async function forEachShard(
       toRevision: await locate(shard, unixMsOf(untilMs, timeMs)),
     };
   };
-  const run = async (shard: Client) =>
-    await take(shard, { ...await revisionsOf(shard), range: { start, end } });
-  if (atMs === undefined || shardKeyOfRange(start, end) !== null) {
-    await using shard = await connectShard(cli, target);
-    if (isLast) {
-      const request = { range: { start, end }, revision: 0 };
+  const range = { start, end };
+  const run = async (shard: Client, visit: ShardVisit<RevertProgress>) => {
+    if (isLast && revision === undefined) {
+      const request = { range, revision: 0 };
       const last = await shard.request(HISTORY_METHODS.LastChange, request);
       if (last.revision === 0) return;
       revision = last.revision - 1;
@@ -272,12 +285,17 @@ async function forEachShard(
       // revert itself, which is the last change by then.
       note(`The moment before the last change is --revision ${revision}`);
     }
-    return await run(shard);
-  }
+    const period = { ...await revisionsOf(shard), range };
+    await take(shard, { ...visit, period });
+  };
+  await using client = await connect(cli);
+  const isWide = atMs !== undefined && shardKeyOfRange(start, end) === null;
   // First locate the moment in all shards. If the history of any shard lacks it, the command fails
   // before it has changed anything.
-  await mapShards(cli, revisionsOf);
-  await mapShards(cli, run);
+  if (isWide) await mapShards(cli, revisionsOf, { client });
+  const key = isWide ? undefined : await keyInOneShard(client, target);
+  const progress = beginningAt(toLatin1(start));
+  await mapShards(cli, run, { client, key, progress });
 }
 
 export const compact = command({
@@ -316,50 +334,43 @@ async function compactAll(client: Client): Promise<number> {
 }
 
 /**
- * Connects to the database, or to its shard with all keys of the target.
+ * A key by which to find the shard that has all keys of the target.
  *
- * @throws {UsageError} if the keys are in several shards
+ * @throws {UsageError} if the keys can be in several shards
  */
-async function connectShard(cli: Invocation, target: Target): Promise<Client> {
-  await using client = await connect(cli);
-  const { shards, database } = await client.status();
-  if (shards === 0) return await connect(cli);
-  const { start, end } = boundsOf(target);
-  if (shardKeyOfRange(start, end) === null) {
-    throw new UsageError(
-      "Each shard has its own revisions, so this needs a prefix in one shard, such as ann/",
-    );
-  }
-  const shard = `${database}#${shardOf(start, shards)}`;
-  return await connect(cli, { shard });
-}
-
-/**
- * Connects for a read. With `--at`, it connects to the shard that has the keys, because a time
- * corresponds to a different revision in each shard.
- */
-export function connectReader(
-  cli: Invocation<typeof STATE_FLAGS>,
+async function keyInOneShard(
+  client: Client,
   target: Target,
-): Promise<Client> {
-  if (cli.flags.at === undefined) return connect(cli);
-  if (cli.flags.revision === undefined) return connectShard(cli, target);
-  throw new UsageError("--at and --revision exclude each other");
+): Promise<Uint8Array> {
+  const { start, end } = boundsOf(target);
+  if (shardKeyOfRange(start, end) !== null) return start;
+  if ((await client.status()).shards === 0) return start;
+  throw new UsageError(
+    "Each shard has its own revisions, so this needs a prefix in one shard, such as ann/",
+  );
 }
 
 /**
- * Converts `--at`, `--revision` and `--serializable` to the options of a read. `client` must come
- * from {@linkcode connectReader}.
+ * Converts `--at`, `--revision` and `--serializable` to the options of a read of `target`. With
+ * `--at`, it asks the shard that has the keys, because a time corresponds to a different revision
+ * in each shard.
  */
 export async function stateOf(
-  { flags: { at, revision, serializable } }: Invocation<typeof STATE_FLAGS>,
-  client: Client,
+  cli: Invocation<typeof STATE_FLAGS>,
+  { client, target }: { client: Client; target: Target },
 ) {
-  if (at !== undefined) {
-    const { timeMs } = await client.status();
-    revision = await locate(client, unixMsOf(at, timeMs));
+  const { at, revision, serializable } = cli.flags;
+  if (at === undefined) return defined({ revision, serializable });
+  if (revision !== undefined) {
+    throw new UsageError("--at and --revision exclude each other");
   }
-  return defined({ revision, serializable });
+  const atMs = unixMsOf(at, (await client.status()).timeMs);
+  const key = await keyInOneShard(client, target);
+  const [located] = await mapShards(cli, (shard) => locate(shard, atMs), {
+    client,
+    key,
+  });
+  return defined({ revision: located, serializable });
 }
 
 async function locate(client: Client, timeMs: number): Promise<number> {

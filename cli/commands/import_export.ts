@@ -12,12 +12,7 @@ import type { Client } from "../../client/client.ts";
 import { toRange } from "../../client/keys.ts";
 import type { Range } from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
-import {
-  connect,
-  DATABASE_FLAGS,
-  mapShards,
-  timeoutFlag,
-} from "../connection.ts";
+import { connect, DATABASE_FLAGS, timeoutFlag } from "../connection.ts";
 import { EXIT, exitCodeOf } from "../exit.ts";
 import { Exporter } from "../exporter.ts";
 import { defined, number, text, toggle } from "../flags.ts";
@@ -32,6 +27,7 @@ import {
 } from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
+import { mapShards } from "../shards.ts";
 import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
 
 /** Long enough to outlast an election. */

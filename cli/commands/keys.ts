@@ -17,7 +17,7 @@ import {
   type TreeNode,
 } from "../../proto/generated/kvstore_client.ts";
 import { command, operation } from "../command.ts";
-import { connect, DATABASE_FLAGS, mapShards } from "../connection.ts";
+import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { denoKvText, shownKey } from "../denokv_text.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
 import {
@@ -44,6 +44,7 @@ import {
   selectsAll,
   STATE_FLAGS,
 } from "../selection.ts";
+import { mapShards } from "../shards.ts";
 import {
   bold,
   dim,
@@ -53,7 +54,7 @@ import {
   StopSignals,
   terminalColumns,
 } from "../terminal.ts";
-import { connectReader, stateOf } from "./history.ts";
+import { stateOf } from "./history.ts";
 
 const TAB = new Uint8Array([0x09]);
 const NEWLINE = new Uint8Array([0x0a]);
@@ -130,8 +131,11 @@ const get = command({
   async run(cli) {
     const [word] = cli.expect("KEY");
     const key = keyOf(word);
-    await using client = await connectReader(cli, { key });
-    const entry = await client.get(key, await stateOf(cli, client));
+    await using client = await connect(cli);
+    const entry = await client.get(
+      key,
+      await stateOf(cli, { client, target: { key } }),
+    );
     if (entry === null) return notFound(`Key not found: ${word}`);
     const text = cli.out.isTerminal
       ? denoKvText(entry.keyBytes, entry.value)?.value ??
@@ -303,8 +307,8 @@ export const list = command({
   async run(cli) {
     const { limit, reverse, "keys-only": keysOnly } = cli.flags;
     const keys = listedKeys(cli);
-    await using client = await connectReader(cli, keys);
-    const state = await stateOf(cli, client);
+    await using client = await connect(cli);
+    const state = await stateOf(cli, { client, target: keys });
     const options = defined({ ...state, keysOnly, reverse, limit });
     const entries = client.list({ ...keys, ...options });
     const count = await printEntries(cli, { entries, keysOnly });
@@ -367,10 +371,10 @@ export const count = command({
   flags: { ...KEYS_FLAGS, ...STATE_FLAGS, ...DATABASE_FLAGS },
   async run(cli) {
     const keys = listedKeys(cli);
-    await using client = await connectReader(cli, keys);
+    await using client = await connect(cli);
     const count = await client.count({
       ...keys,
-      ...await stateOf(cli, client),
+      ...await stateOf(cli, { client, target: keys }),
     });
     await cli.print({ count }, `${count}`);
   },
@@ -398,12 +402,11 @@ export const browse = command({
     // Keys are assigned to shards by their part up to the first `/`. So a folder without a `/`,
     // such as `sess:`, has keys in every shard. Such folders are added up here, and printed last.
     const shared = new Map<string, TreeNode>();
-    await mapShards(cli, async (shard, isSharded) => {
-      let start: Uint8Array = new Uint8Array(0);
+    await mapShards(cli, async (shard, { isSharded, progress }) => {
       do {
         const page = await shard.request(KEY_VALUE_METHODS.Browse, {
           ...query,
-          start,
+          start: progress.start,
         });
         count += page.nodes.length;
         for (const node of page.nodes) {
@@ -413,9 +416,9 @@ export const browse = command({
             shared.set(key, known ? joinFolders(known, node) : node);
           } else await printNode(cli, node);
         }
-        start = page.next;
-      } while (start.length > 0);
-    });
+        progress.start = page.next;
+      } while (progress.start.length > 0);
+    }, { progress: { start: NO_BYTES } });
     for (const node of shared.values()) await printNode(cli, node);
     return count > 0 ? EXIT.done : EXIT.notFound;
   },

@@ -11,7 +11,7 @@ import { holderName } from "../../client/transport/runtime.ts";
 import { bytesField } from "../../client/result.ts";
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
-import { connect, DATABASE_FLAGS, mapShards } from "../connection.ts";
+import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
 import {
   defined,
@@ -24,6 +24,7 @@ import {
 import { formsOf, type Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
 import { prefixOf } from "../selection.ts";
+import { mapShards } from "../shards.ts";
 import {
   bold,
   dim,

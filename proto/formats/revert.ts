@@ -23,12 +23,31 @@ export interface RevertCounts {
 
 /** The calls of `History` for one shard, one range and one pair of revisions. */
 export interface RevertCalls {
+  /** True if the shard has this key. */
+  owns(key: Key): boolean;
   /** Calls `Revert` for the page that begins at `start`. */
   revertPage(start: Key): Promise<RevertCounts & { readonly next: Key }>;
   /** Calls `Revert` with `keys`. */
   revertKeys(keys: readonly Key[]): Promise<RevertCounts>;
   /** Calls `Diff` for the page that begins at `start`. */
   diffPage(start: Key): Promise<{ keys: readonly Key[]; next: Key }>;
+}
+
+/**
+ * How far the revert of a shard has got. If the shard splits, each of its successors goes on with a
+ * copy.
+ */
+export interface RevertProgress {
+  /** The first key of the next page. */
+  start: Key;
+  hasMorePages: boolean;
+  /** The keys that an index has refused, and that are tried again after the last page. */
+  readonly postponed: Set<Key>;
+}
+
+/** The progress of a revert that has done nothing yet, for a range with this first key. */
+export function beginningAt(start: Key): RevertProgress {
+  return { start, hasMorePages: true, postponed: new Set() };
 }
 
 /** Reverts the keys of one or more shards, and adds up the outcome. */
@@ -44,24 +63,33 @@ export class Reverter implements RevertCounts {
     this.#onProgress = onProgress;
   }
 
-  /** Reverts the range of `calls`, whose first key is `start`. */
-  async revertShard(start: Key, calls: RevertCalls): Promise<void> {
-    const postponed: Key[] = [];
-    const write = async (keys: readonly Key[]) =>
+  /** Reverts the rest of the range of `calls`, and keeps `progress` up to date. */
+  async revertShard(
+    progress: RevertProgress,
+    calls: RevertCalls,
+  ): Promise<void> {
+    const { postponed } = progress;
+    const write = async (keys: readonly Key[]) => {
       this.#add(await calls.revertKeys(keys));
-    do {
+      for (const key of keys) postponed.delete(key);
+    };
+    while (progress.hasMorePages) {
       try {
-        const page = await calls.revertPage(start);
+        const page = await calls.revertPage(progress.start);
         this.#add(page);
-        start = page.next;
+        progress.start = page.next;
       } catch (error) {
         if (!isRefusedByIndex(error)) throw error;
-        const page = await calls.diffPage(start);
-        postponed.push(...await writeAccepted(page.keys, write));
-        start = page.next;
+        const page = await calls.diffPage(progress.start);
+        for (const key of await writeAccepted(page.keys, write)) {
+          postponed.add(key);
+        }
+        progress.start = page.next;
       }
-    } while (start !== "");
-    for (const [key, error] of await writeRefused(postponed, write)) {
+      progress.hasMorePages = progress.start !== "";
+    }
+    const own = [...postponed].filter(calls.owns);
+    for (const [key, error] of await writeRefused(own, write)) {
       this.refused.set(key, error);
     }
   }

@@ -11,7 +11,13 @@ import { fromLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, encode } from "../../base/protobuf.ts";
 import { FetchChannel } from "../../client/transport/fetch_channel.ts";
 import { responseReader } from "../../client/transport/messages.ts";
-import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
+import { shardKeyOfRange } from "../../proto/formats/shard_key.ts";
+import {
+  currentName,
+  formatShardName,
+  layoutOf,
+  ownerOf,
+} from "../../proto/formats/shard_layout.ts";
 import { formatWriteId } from "../../proto/formats/write_id.ts";
 import {
   CLUSTER_METHODS,
@@ -227,16 +233,30 @@ export function keyRange(key: Bytes): Range {
 
 /**
  * The names to pass as `database` in calls for a range of keys: the database itself if it has no
- * shards, one shard if the range lies within that shard, and otherwise all shards.
+ * shards, one shard if the range lies within that shard, and otherwise all shards. The names are full names, so a shard that has split since the page got its list of databases refuses the call.
  */
 export function shardsOf(
-  { name, isSharded, shards }: Database,
+  { name, isSharded, shards, cuts }: Database,
   range: Range,
 ): string[] {
   if (!isSharded) return [name];
-  const start = fromLatin1(range.start);
-  const numbers = shardKeyOfRange(start, fromLatin1(range.end)) === null
-    ? [...shards.keys()]
-    : [shardOf(start, shards.length)];
-  return numbers.map((number) => `${name}#${number}`);
+  const layout = layoutOf(shards.length, cuts);
+  const numbers = hasOneShardKey(range)
+    ? [ownerOf(fromLatin1(range.start), layout)]
+    : [...shards.keys()];
+  return numbers.map((number) =>
+    formatShardName(name, currentName(layout, number))
+  );
+}
+
+/**
+ * True if one revision describes all keys of a range. It isn't enough that they are in one shard
+ * now, because a split can separate them.
+ */
+export function hasOneRevision({ isSharded }: Database, range: Range): boolean {
+  return !isSharded || hasOneShardKey(range);
+}
+
+export function hasOneShardKey({ start, end }: Range): boolean {
+  return shardKeyOfRange(fromLatin1(start), fromLatin1(end)) !== null;
 }

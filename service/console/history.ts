@@ -10,7 +10,12 @@ import { useState } from "preact/hooks";
 import { counted, formatCount } from "../../base/text.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
-import { Reverter } from "../../proto/formats/revert.ts";
+import {
+  beginningAt,
+  type RevertCalls,
+  Reverter,
+  type RevertProgress,
+} from "../../proto/formats/revert.ts";
 import {
   type Difference,
   type DiffResponse,
@@ -23,6 +28,7 @@ import {
   type Bytes,
   call,
   callShards,
+  hasOneRevision,
   inTurn,
   keyRange,
   shardsOf,
@@ -37,6 +43,7 @@ import {
   keyWord,
   preview,
 } from "./display.ts";
+import { type Successor, successorsWith } from "./successors.ts";
 import { type Ends, Timeline } from "./timeline.ts";
 import { timeText } from "./units.ts";
 import { href, hrefWith } from "./location.ts";
@@ -73,6 +80,8 @@ interface Selection {
   readonly prefix: Bytes;
   readonly range: Range;
   readonly shards: readonly string[];
+  /** True if a moment can be named by a revision, which needs keys that no split can separate. */
+  readonly isInOneShard: boolean;
   readonly atMs: number;
   /** The revision of the first state; 0 if `atMs` selects that state instead. */
   readonly revision: number;
@@ -104,10 +113,11 @@ export function History(
   }, [range]);
   const [, nowMs = 0] = bounds.data ?? [];
   const hasMoment = !!(parameters["at"] ?? parameters["revision"]);
+  const isInOneShard = hasOneRevision(database, range);
   const selection: Selection = {
-    ...{ key, prefix, range, shards },
+    ...{ key, prefix, range, shards, isInOneShard },
     atMs: Number(parameters["at"]) || nowMs,
-    revision: shards.length === 1 && Number(parameters["revision"]) || 0,
+    revision: isInOneShard && Number(parameters["revision"]) || 0,
     untilMs: Number(parameters["until"]) || 0,
   };
   const loaded = useLoad(async (signal) => {
@@ -151,7 +161,7 @@ function fromText({ revision, atMs }: Span): string {
  * Moves the first moment to just before the previous change of the keys. False if there is none.
  */
 async function stepBack(
-  { range, shards, revisions }: Span,
+  { range, isInOneShard, revisions }: Span,
   options: { signal?: AbortSignal } = {},
 ): Promise<boolean> {
   const changes = await Promise.all(
@@ -160,10 +170,10 @@ async function stepBack(
     ),
   );
   const { revision, timeMs } = changes.sort((a, b) => b.timeMs - a.timeMs)[0]!;
-  if ((shards.length === 1 ? revision : timeMs) === 0) return false;
+  if ((isInOneShard ? revision : timeMs) === 0) return false;
   location.replace(hrefWith({
     at: timeMs ? String(timeMs - 1) : undefined,
-    revision: shards.length === 1 ? String(revision - 1) : undefined,
+    revision: isInOneShard ? String(revision - 1) : undefined,
   }));
   return true;
 }
@@ -362,27 +372,55 @@ async function revert(
   const reverter = new Reverter((reverted) =>
     report(`${counted(reverted, "key")} so far`)
   );
-  for (const { database, ...revisions } of span.revisions) {
-    const options = { database, signal };
-    const from = (start: Bytes) => ({
-      ...revisions,
-      range: { ...span.range, start },
-    });
-    await reverter.revertShard(span.range.start, {
-      revertPage: (start) =>
-        call(Revert, { ...from(start), ...fields }, options),
-      revertKeys: (keys) =>
-        inTurn(() =>
-          call(Revert, { ...from(span.range.start), ...fields, keys }, options)
-        ),
-      async diffPage(start) {
-        const { differences, next } = await call(Diff, from(start), options);
-        const keys = differences.map(({ from, to }) => (from ?? to)!.key);
-        return { keys, next };
-      },
-    });
+  const { range } = span;
+  const revertIn = async (shard: Shard, progress: RevertProgress) => {
+    try {
+      await reverter.revertShard(
+        progress,
+        revertCalls(shard, { span, signal, ...fields }),
+      );
+    } catch (error) {
+      const successors = await successorsWith(error, {
+        shard: shard.database,
+        range,
+      });
+      // Both successors have the history of the shard up to its split, so the revisions still hold.
+      for (const successor of successors) {
+        await revertIn({ ...shard, ...successor }, structuredClone(progress));
+      }
+    }
+  };
+  for (const shard of span.revisions) {
+    await revertIn({ ...shard, owns: () => true }, beginningAt(range.start));
   }
   return reverter;
+}
+
+/** A shard, with its revisions at both moments of a span. */
+type Shard = Successor & Span["revisions"][number];
+
+function revertCalls(
+  { database, owns, ...revisions }: Shard,
+  { span, signal, ...fields }: Paging & { dryRun?: true },
+): RevertCalls {
+  const options = { database, signal };
+  const from = (start: Bytes) => ({
+    ...revisions,
+    range: { ...span.range, start },
+  });
+  return {
+    owns,
+    revertPage: (start) => call(Revert, { ...from(start), ...fields }, options),
+    revertKeys: (keys) =>
+      inTurn(() =>
+        call(Revert, { ...from(span.range.start), ...fields, keys }, options)
+      ),
+    async diffPage(start) {
+      const { differences, next } = await call(Diff, from(start), options);
+      const keys = differences.map(({ from, to }) => (from ?? to)!.key);
+      return { keys, next };
+    },
+  };
 }
 
 /** The numbers of a revert in words. `verb` completes the first sentence. */

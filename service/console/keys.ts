@@ -26,6 +26,7 @@ import {
   type Bytes,
   call,
   callShards,
+  hasOneRevision,
   inTurn,
   keyRange,
   session,
@@ -48,6 +49,7 @@ import {
 import { sizeText } from "./units.ts";
 import { href, hrefWith } from "./location.ts";
 import { EDITED_BYTES_MAX, ValueEditor, ValueView } from "./value.ts";
+import { successorsWith } from "./successors.ts";
 import {
   badge,
   card,
@@ -335,7 +337,7 @@ function FolderPanel(
     a({ class: "button", href: href("history", { prefix }) }, "History"),
     a({ class: "button", href: href("live", { prefix }) }, "Live"),
     keys > 0 &&
-    actionButton("Delete", deleteFolderAction(prefix, { shards, keys }), ""),
+    actionButton("Delete", deleteFolderAction(prefix, { database, keys }), ""),
   ];
   const text = `This folder has ${counted(keys, "key")}.`;
   return cardOf({ title: keyView(prefix), tools }, loaded, () => empty(text));
@@ -445,31 +447,53 @@ function deleteKeyAction(entry: Entry, database: string): Action {
 /** The nodes delete a large range in steps, which can take longer than their default timeout. */
 const DELETE_TIMEOUT_MS = 600_000;
 
+/** Deletes a range in each shard, or in its successors if the shard has split. */
+async function deleteInShards(
+  range: Range,
+  shards: readonly string[],
+): Promise<{ deleted: number; revision: number }[]> {
+  const results = shards.map(async (shard) => {
+    const options = { database: shard, timeoutMs: DELETE_TIMEOUT_MS };
+    try {
+      return [await inTurn(() => call(Delete, { range }, options))];
+    } catch (error) {
+      const successors = await successorsWith(error, { shard, range });
+      return deleteInShards(range, successors.map(({ database }) => database));
+    }
+  });
+  return (await Promise.all(results)).flat();
+}
+
 function deleteFolderAction(
   prefix: Bytes,
-  { shards, keys }: { shards: readonly string[]; keys: number },
+  { database, keys }: Pick<PageProps, "database"> & { keys: number },
 ): Action {
   const range = folderRange(prefix);
-  const database = databaseOf(shards[0]!);
+  const shards = shardsOf(database, range);
   const which = `all keys that start with ${keyText(prefix)}`;
   return {
     title: "Delete this folder",
     verb: `Delete ${counted(keys, "key")}`,
-    about: `This removes ${which} from the database ${database}.`,
+    about: `This removes ${which} from the database ${database.name}.`,
     isDestructive: true,
     command: () =>
-      commandText("del", [], { prefix: keyWord(prefix), database }),
+      commandText("del", [], {
+        prefix: keyWord(prefix),
+        database: database.name,
+      }),
     async run(_, { signal }) {
       const now = await countKeys(range, { shards, signal });
       const refusal = `Not deleted: the folder has grown to ${
         counted(now, "key")
       }.`;
       if (now > 2 * keys) throw new Error(refusal);
-      const options = { shards, timeoutMs: DELETE_TIMEOUT_MS };
-      const results = await callShards(Delete, { range }, options);
+      const results = await deleteInShards(range, shards);
       const deleted = results.reduce((sum, { deleted }) => sum + deleted, 0);
       const before = String(results[0]!.revision - 1);
-      const place = { prefix, ...shards.length === 1 && { revision: before } };
+      const place = {
+        prefix,
+        ...hasOneRevision(database, range) && { revision: before },
+      };
       const link = a({ href: href("history", place) }, "the history");
       const text = `${counted(deleted, "key")} deleted.`;
       return p(null, text, " You can bring them back from ", link, ".");

@@ -146,6 +146,12 @@ function Changes({ database, prefix }: Props): VNode {
   const shards = shardsOf(database, range);
   const load = async (signal: AbortSignal) => {
     if (isPaused) return "Paused.";
+    for (const shard of feed.cursors.keys()) {
+      if (shards.includes(shard)) continue;
+      // The shard has split, and the watches of its successors begin at the present.
+      feed.cursors.delete(shard);
+      feed.hasSkipped = true;
+    }
     const rounds = shards.map((database) =>
       inTurn(() => catchUp(feed, { range, database, signal }))
     );
