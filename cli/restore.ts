@@ -82,7 +82,7 @@ export async function restore(cli: Restoring): Promise<void> {
     revision,
     enablesAuthentication,
     async onCommit() {
-      await restoreSettings(cli, backup);
+      await placeLeaders(cli, backup);
       isCommitting = true;
     },
     onProgress(more) {
@@ -116,23 +116,16 @@ export async function restore(cli: Restoring): Promise<void> {
 }
 
 /**
- * Gives each restored database the preferred place for its leaders, and the limit for automatic
- * splits, that it had in the backup. This must happen before the restore is committed, which may
- * turn authentication on and lock this client out. A failure is only a warning, because this
- * cluster may lack that node or zone.
+ * Gives each restored database the preferred place for its leaders that it had in the backup. This
+ * must happen before the restore is committed, which may turn authentication on and lock this
+ * client out. A failure is only a warning, because this cluster may lack that node or zone.
  */
-async function restoreSettings(cli: Invocation, backup: Backup): Promise<void> {
-  for (const { name, leaderPlace, shardsMax = 0 } of backup.databases) {
-    if (leaderPlace === undefined && shardsMax === 0) continue;
+async function placeLeaders(cli: Invocation, backup: Backup): Promise<void> {
+  for (const { name, leaderPlace } of backup.databases) {
+    if (leaderPlace === undefined) continue;
     await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
-    if (leaderPlace !== undefined) {
-      await client.databases.placeLeaders(name, leaderPlace).catch((error) =>
-        note(`warning: The leaders of ${name} are not placed: ${error.message}`)
-      );
-    }
-    if (shardsMax === 0) continue;
-    await client.databases.setShardsMax(name, shardsMax).catch((error) =>
-      note(`warning: ${name} won't split by itself: ${error.message}`)
+    await client.databases.placeLeaders(name, leaderPlace).catch((error) =>
+      note(`warning: The leaders of ${name} are not placed: ${error.message}`)
     );
   }
 }

@@ -279,7 +279,13 @@ export class Catalogue {
 
   /** Creates a database for a restore. Clients can use it after {@linkcode Catalogue.show}. */
   createHidden(database: NewDatabase, restoreId: string): Result {
-    return this.#create(database, { restoreId, isRestoring: true });
+    const { shardsMax } = database;
+    const settings = shardsMax ? { shardsMax } : {};
+    return this.#create(database, {
+      ...settings,
+      restoreId,
+      isRestoring: true,
+    });
   }
 
   /** Lets clients use a database that a restore has created hidden. The database must exist. */
@@ -290,7 +296,7 @@ export class Catalogue {
 
   #create(
     { name, isSharded, replicas, shards, quota, cuts = [] }: NewDatabase,
-    restore: Pick<Database, "restoreId" | "isRestoring"> = {},
+    restore: Pick<Database, "shardsMax" | "restoreId" | "isRestoring"> = {},
   ): Result {
     const hosts = shards.map(({ hosts }) => hosts);
     const { databasesMax, replicasMax, shardsMax } = this.#store.limits;

@@ -3054,6 +3054,7 @@ function readCatalogueChange_createDatabase(reader: pb.Reader) {
   let $quota: NewDatabase["quota"] | null = null;
   const $shards: NewDatabase["shards"][number][] = [];
   let $cuts: NonNullable<NewDatabase["cuts"]>[number][] | undefined;
+  let $shardsMax: NewDatabase["shardsMax"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3095,11 +3096,15 @@ function readCatalogueChange_createDatabase(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $shardsMax = reader.int64("shardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
   $quota ??= reader.absent(imported.readQuota);
-  return { type: "createDatabase" as const, name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards, cuts: $cuts };
+  return { type: "createDatabase" as const, name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards, cuts: $cuts, shardsMax: $shardsMax };
 }
 
 function readCatalogueChange_deleteDatabase(reader: pb.Reader) {
@@ -3548,6 +3553,8 @@ export interface NewDatabase {
   readonly shards: readonly (Hosts)[];
   /** For a restore: where the shards of the database had been split. */
   readonly cuts?: readonly (number)[] | undefined;
+  /** For a restore: the number of shards at which automatic splits stop. */
+  readonly shardsMax?: number | undefined;
 }
 
 export function readNewDatabase(reader: pb.Reader): NewDatabase {
@@ -3557,6 +3564,7 @@ export function readNewDatabase(reader: pb.Reader): NewDatabase {
   let $quota: NewDatabase["quota"] | null = null;
   const $shards: NewDatabase["shards"][number][] = [];
   let $cuts: NonNullable<NewDatabase["cuts"]>[number][] | undefined;
+  let $shardsMax: NewDatabase["shardsMax"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3598,11 +3606,15 @@ export function readNewDatabase(reader: pb.Reader): NewDatabase {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $shardsMax = reader.int64("shardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
   $quota ??= reader.absent(imported.readQuota);
-  return { name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards, cuts: $cuts };
+  return { name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards, cuts: $cuts, shardsMax: $shardsMax };
 }
 
 export function writeNewDatabase(writer: pb.Writer, message: NewDatabase): void {
@@ -3633,6 +3645,9 @@ export function writeNewDatabase(writer: pb.Writer, message: NewDatabase): void 
       }
       writer.close(opened);
     }
+  }
+  if (message.shardsMax !== undefined) {
+    writer.int64(7, message.shardsMax);
   }
 }
 
