@@ -48,8 +48,8 @@ export class Exporter implements AsyncDisposable {
   /** The connections to the shards that have keys with leases, by the name of the shard. */
   readonly #shards = new Map<string, Promise<Client>>();
   /**
-   * The Unix time at which each lease expires, by shard key and id. All keys of a lease get this one
-   * time, so that they still expire together after an import.
+   * The Unix time at which each lease expires, by shard key and id. All keys of a lease get this
+   * one time, so that they still expire together after an import.
    */
   readonly #expiries = new Map<string, Promise<number | undefined>>();
   /** How many keys were left out because they look like the keys of etcd's locks. */

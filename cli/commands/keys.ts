@@ -8,6 +8,7 @@ import { toLatin1 } from "../../base/latin1.ts";
 import { joinFolders } from "../../proto/formats/folder.ts";
 import { format } from "@std/fmt/bytes";
 import { assert, DkvError, hasCode } from "../../base/errors.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
 import { formatCount, printable, shortened } from "../../base/text.ts";
 import type { Change, Client, Entry, Key } from "../../client/client.ts";
 import { bytesField } from "../../client/result.ts";

@@ -76,6 +76,7 @@ import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with
 import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
 import proto_formats_shard_layout_ts from "../../proto/formats/shard_layout.ts" with { type: "text" };
+import proto_formats_shard_successors_ts from "../../proto/formats/shard_successors.ts" with { type: "text" };
 import proto_formats_violation_trailer_ts from "../../proto/formats/violation_trailer.ts" with { type: "text" };
 import proto_formats_write_id_ts from "../../proto/formats/write_id.ts" with { type: "text" };
 import proto_generated_console_ts from "../../proto/generated/console.ts" with { type: "text" };
@@ -101,6 +102,7 @@ import service_console_queue_samples_ts from "../../service/console/queue_sample
 import service_console_queue_text_ts from "../../service/console/queue_text.ts" with { type: "text" };
 import service_console_queue_view_ts from "../../service/console/queue_view.ts" with { type: "text" };
 import service_console_queues_ts from "../../service/console/queues.ts" with { type: "text" };
+import service_console_successors_ts from "../../service/console/successors.ts" with { type: "text" };
 import service_console_timeline_ts from "../../service/console/timeline.ts" with { type: "text" };
 import service_console_top_ts from "../../service/console/top.ts" with { type: "text" };
 import service_console_units_ts from "../../service/console/units.ts" with { type: "text" };
@@ -143,6 +145,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/revert.ts": proto_formats_revert_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,
   "proto/formats/shard_layout.ts": proto_formats_shard_layout_ts,
+  "proto/formats/shard_successors.ts": proto_formats_shard_successors_ts,
   "proto/formats/violation_trailer.ts": proto_formats_violation_trailer_ts,
   "proto/formats/write_id.ts": proto_formats_write_id_ts,
   "proto/generated/console.ts": proto_generated_console_ts,
@@ -168,6 +171,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "service/console/queue_text.ts": service_console_queue_text_ts,
   "service/console/queue_view.ts": service_console_queue_view_ts,
   "service/console/queues.ts": service_console_queues_ts,
+  "service/console/successors.ts": service_console_successors_ts,
   "service/console/timeline.ts": service_console_timeline_ts,
   "service/console/top.ts": service_console_top_ts,
   "service/console/units.ts": service_console_units_ts,

@@ -233,7 +233,8 @@ export function keyRange(key: Bytes): Range {
 
 /**
  * The names to pass as `database` in calls for a range of keys: the database itself if it has no
- * shards, one shard if the range lies within that shard, and otherwise all shards. The names are full names, so a shard that has split since the page got its list of databases refuses the call.
+ * shards, one shard if the range lies within that shard, and otherwise all shards. The names are
+ * full names, so a shard that has split since the page got its list of databases refuses the call.
  */
 export function shardsOf(
   { name, isSharded, shards, cuts }: Database,

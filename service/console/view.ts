@@ -66,7 +66,8 @@ const RETRY_MS = 3000;
 
 /**
  * True for errors that may go away by themselves, so that a retry makes sense: the errors of an
- * outage, the error of a shard that has just split, and the TypeError with which a module fails to download.
+ * outage, the error of a shard that has just split, and the TypeError with which a module fails to
+ * download.
  */
 export function isPassing(error: unknown): boolean {
   return error instanceof TypeError ||

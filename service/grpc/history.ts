@@ -64,7 +64,9 @@ const COMMAND_IDS_BYTES = 128;
 export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
   Locate: ({ timeMs }, { service }, options) =>
     service.reads.read(
-      { type: "inspect" },
+      // With this access, a shard refuses a client that has missed a split. That client would use
+      // the revision for keys of the new shard, which has revisions of its own.
+      { type: "inspectData" },
       options,
       ({ timeline }) =>
         locateSteps(timeline, { timeMs, database: service.database }),
