@@ -65,7 +65,7 @@ export interface BackupCall extends CallOptions {
 }
 
 interface Job extends BackupRequest, BackupCall {
-  /** The cursors of the request, and those that new shards inherit from their parents. */
+  /** The cursors of the request, and the cursors that new shards inherit from their parents. */
   readonly cursors: Map<GroupId, Cursor>;
   /** Set if an incremental backup couldn't read a group, whose changes the next backup must get. */
   hasGap?: boolean;

@@ -76,7 +76,7 @@ export function archiveFiles(directory: string): ArchiveFile[] {
 
 export class Archive {
   readonly path: string;
-  /** The sections of each group, without those that a shard shares with its parent. */
+  /** The sections of each group, without the sections that a shard shares with its parent. */
   readonly sections = new Map<GroupId, ArchivedSection[]>();
   /**
    * For each group, the section that the next incremental backup continues. For a new shard without
