@@ -131,19 +131,8 @@ export async function backupOf(
   const databases: BackupDatabase[] = [];
   for (const database of databasesIn(rows)) {
     if (only !== undefined && database.name !== only) continue;
-    const found = await shardTargets(database, search).catch((error) => {
-      if (!search.isNewest || !hasCode(error, "BACKUP_INCOMPLETE")) throw error;
-      warnings.push(`Database ${database.name} is not in the backup`);
-    });
-    if (found === undefined) continue;
-    const { shards, cuts } = found;
-    for (const { name, throughMs } of shards) {
-      if (!search.isNewest || throughMs >= header.wallTimeMs) continue;
-      warnings.push(`${name} ends early, at ${formatTime(throughMs)}`);
-    }
-    const groups = shards.map((shard) => groupOf(archive, shard));
-    const { splitting: _splitting, splitError: _error, ...settings } = database;
-    databases.push({ ...settings, ...cuts.length > 0 && { cuts }, groups });
+    const saved = await databaseOf(archive, { database, search, warnings });
+    if (saved !== null) databases.push(saved);
   }
   const namesakes = periodsNamed(archive, only);
   const periods = namesakes.join(", and another one ");
@@ -166,6 +155,34 @@ export async function backupOf(
     databases,
     warnings,
   };
+}
+
+/**
+ * One database of the catalogue, with its shards at the moment that is restored. If the newest
+ * state is wanted, whatever is missing only adds a warning, and null stands for a missing database.
+ */
+async function databaseOf(
+  archive: Archive,
+  { database, search, warnings }: {
+    database: Database;
+    search: ShardSearch;
+    warnings: string[];
+  },
+): Promise<BackupDatabase | null> {
+  const found = await shardTargets(database, search).catch((error) => {
+    if (!search.isNewest || !hasCode(error, "BACKUP_INCOMPLETE")) throw error;
+    warnings.push(`Database ${database.name} is not in the backup`);
+    return null;
+  });
+  if (found === null) return null;
+  const { shards, cuts } = found;
+  for (const { name, throughMs } of shards) {
+    if (!search.isNewest || throughMs >= archive.header!.wallTimeMs) continue;
+    warnings.push(`${name} ends early, at ${formatTime(throughMs)}`);
+  }
+  const groups = shards.map((shard) => groupOf(archive, shard));
+  const { splitting: _splitting, splitError: _error, ...settings } = database;
+  return { ...settings, ...cuts.length > 0 && { cuts }, groups };
 }
 
 /**
