@@ -9,7 +9,6 @@
  * @module
  */
 
-import { fromLatin1 } from "../../base/latin1.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { KeyHistory } from "../key_history.ts";
 import {
@@ -19,7 +18,7 @@ import {
   type ScanOptions,
   type ScanPart,
 } from "../mvcc.ts";
-import type { KeyFilter } from "../ownership.ts";
+import { hasOneShardKey, type KeyFilter } from "../ownership.ts";
 import {
   type EntryMeta,
   entryWith,
@@ -39,7 +38,6 @@ import type { VisibleKeys } from "./visible_keys.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
-import { shardKeyOfRange } from "../../proto/formats/shard_key.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
 
@@ -310,10 +308,7 @@ export class View implements RangeSource, IndexSource {
 
   #mayHaveForeignKeys(range: KeyRange): boolean {
     const filter = this.#filterIn(range);
-    if (filter === null) return false;
-    const { start, end } = range;
-    const shardKey = shardKeyOfRange(fromLatin1(start), fromLatin1(end ?? ""));
-    return shardKey === null || !filter(start);
+    return filter !== null && !(hasOneShardKey(range) && filter(range.start));
   }
 
   /** Compares the objects, because a named revision may have the same number as the view's. */
