@@ -24,6 +24,14 @@ const SETTLE_MS = 30_000;
 const IDLE_MS = 30_000;
 const GROWTH_MS = 180_000;
 const GROWTH_STEP_MS = 15_000;
+/** V8 needs this much CPU time of a node to optimize its code. Until then, puts cost far more. */
+const WARM_CPU_MS = 10_000;
+const WARM_STEP_MS = 5000;
+/** The load and the shards for every three nodes, so that batches keep their size. */
+const PER_THREE_NODES = { inFlight: 1024, shards: 3 };
+const SPLIT_SHARDS = 8;
+/** Without compaction, which would only run in groups with many revisions. */
+const LONG_HISTORY = { historyRevisionsMax: 1_000_000_000 };
 
 interface Context {
   start(options?: TestClusterOptions): Promise<TestCluster>;
@@ -35,13 +43,14 @@ interface Context {
 
 export const shards: Benchmark = {
   usage: `what shards cost, and how load spreads to new nodes
-  --parts A,B      idle,rate,cost,growth (all; up to five minutes each)
+  --parts A,B      idle,rate,cost,capacity,split,growth (all; up to five minutes each)
   --seconds S      duration of each measurement (5)
   --rounds N       number of rounds (7)`,
   async run(options, cleanup) {
     const measureMs = 1000 * options.number("seconds", 5);
     const rounds = options.number("rounds", 7);
-    for (const part of options.select("parts", [idle, rate, cost, growth])) {
+    const parts = [idle, rate, cost, capacity, split, growth];
+    for (const part of options.select("parts", parts)) {
       console.log(`${part.name}:`);
       await cleanup.within((inner) => {
         const start = (more = {}) => inner.own(() => TestCluster.start(more));
@@ -111,6 +120,9 @@ async function puts(
     perSecond: count / seconds,
     syncsPerSecond: sum(nodes.map(({ syncs }) => syncs)) / seconds,
     cpuUsPerPut: 1000 * sum(cpuMs) / count,
+    /** What the cluster would take per second if each node had a core of its own. */
+    perBusiestCpuSecond: 1000 * count / Math.max(...cpuMs),
+    cpuMs,
     /** The CPU time of each node, divided by the mean. */
     shares: cpuMs.map((ms) => ms * nodes.length / sum(cpuMs)),
   };
@@ -143,10 +155,8 @@ async function idle({ start }: Context) {
 
 /** `default` on one cluster and shards on another take turns; each ratio is from one round. */
 async function rate({ start, measureMs, warmMs, rounds }: Context) {
-  // Otherwise, only the single group would have enough revisions to delete old ones.
-  const settings = { historyRevisionsMax: 1_000_000_000 };
-  const one = await start({ settings });
-  const many = await start({ settings });
+  const one = await start({ settings: LONG_HISTORY });
+  const many = await start({ settings: LONG_HISTORY });
   await using single = await connectTo(one, "default");
   await using events = await sharded(many, SHARDS);
   const both = async (inFlight: number, forMs: number) =>
@@ -159,16 +169,7 @@ async function rate({ start, measureMs, warmMs, rounds }: Context) {
     const pairs: (readonly [Puts, Puts])[] = [];
     while (pairs.length < rounds) pairs.push(await both(inFlight, measureMs));
     console.log(`  ${inFlight} in flight: one group; ${SHARDS} shards; ratio`);
-    for (
-      const name of ["perSecond", "syncsPerSecond", "cpuUsPerPut"] as const
-    ) {
-      const columns = [
-        spreadText(pairs.map(([a]) => a[name])),
-        spreadText(pairs.map(([, b]) => b[name])),
-        spreadText(pairs.map(([a, b]) => b[name] / a[name])),
-      ];
-      console.log(`    ${name}: ${columns.join("; ")}`);
-    }
+    printPairs(pairs, ["perSecond", "syncsPerSecond", "cpuUsPerPut"]);
   }
 }
 
@@ -188,6 +189,93 @@ async function cost({ start, measureMs, warmMs, rounds }: Context) {
     await kv.close();
     await cluster.stopAll(0);
   }
+}
+
+/** A database under load. */
+interface Load {
+  readonly cluster: TestCluster;
+  readonly kv: Client;
+  readonly inFlight: number;
+}
+
+/** Puts until each node that has a share of the load has used `WARM_CPU_MS`. */
+async function warmUp({ cluster, ...load }: Load): Promise<void> {
+  // Counts the average node, too: a node without replicas would never get there.
+  const usedMs = cluster.addresses.map(() => 0);
+  const isWarm = () =>
+    Math.min(...usedMs) >= WARM_CPU_MS ||
+    sum(usedMs) >= 2 * WARM_CPU_MS * usedMs.length;
+  while (!isWarm()) {
+    const { cpuMs } = await puts(cluster, { ...load, forMs: WARM_STEP_MS });
+    cpuMs.forEach((ms, at) => usedMs[at]! += ms);
+  }
+}
+
+/** Warms up two clusters, lets them take turns, and prints their figures and the ratios. */
+async function comparePuts(
+  loads: readonly [Load, Load],
+  { measureMs: forMs, rounds }: Context,
+): Promise<void> {
+  for (const load of loads) await warmUp(load);
+  const measure = ({ cluster, ...load }: Load) =>
+    puts(cluster, { ...load, forMs });
+  const pairs: (readonly [Puts, Puts])[] = [];
+  while (pairs.length < rounds) {
+    pairs.push([await measure(loads[0]), await measure(loads[1])]);
+  }
+  printPairs(pairs, ["perBusiestCpuSecond", "perSecond", "cpuUsPerPut"]);
+}
+
+/** Prints a line for each figure: its spread in both clusters, and the spread of its ratio. */
+function printPairs(
+  pairs: readonly (readonly [Puts, Puts])[],
+  names: readonly Exclude<keyof Puts, "cpuMs" | "shares">[],
+): void {
+  for (const name of names) {
+    const columns = [
+      spreadText(pairs.map(([first]) => first[name])),
+      spreadText(pairs.map(([, second]) => second[name])),
+      spreadText(pairs.map(([first, second]) => second[name] / first[name])),
+    ];
+    console.log(`    ${name}: ${columns.join("; ")}`);
+  }
+}
+
+/**
+ * How many more puts nine nodes take than three. All nodes share the cores of this machine, so the
+ * figure that counts is puts per second of CPU time of the busiest node.
+ */
+async function capacity(context: Context) {
+  const startLoad = async (nodes: number) => {
+    const cluster = await context.start({ nodes, settings: LONG_HISTORY });
+    const kv = await sharded(cluster, PER_THREE_NODES.shards * nodes / 3);
+    return { cluster, kv, inFlight: PER_THREE_NODES.inFlight * nodes / 3 };
+  };
+  const three = await startLoad(3);
+  await using _threeClient = three.kv;
+  const nine = await startLoad(9);
+  await using _nineClient = nine.kv;
+  console.log("  three nodes; nine nodes; ratio");
+  await comparePuts([three, nine], context);
+}
+
+/** A database that was created with its shards, against one that got them by splitting. */
+async function split(context: Context) {
+  const { inFlight } = PER_THREE_NODES;
+  const created = await context.start({ settings: LONG_HISTORY });
+  const grown = await context.start({ settings: LONG_HISTORY });
+  await using createdKv = await sharded(created, SPLIT_SHARDS);
+  await using grownKv = await sharded(grown, 1);
+  for (const kv of [createdKv, grownKv]) {
+    await fill(KEYS, (n) => kv.put(`key-${n}`, VALUE));
+  }
+  await using admin = await connectTo(grown, "default");
+  await admin.databases.split("events", { shards: SPLIT_SHARDS });
+  console.log(`  created with ${SPLIT_SHARDS} shards; split from one; ratio`);
+  await comparePuts([
+    { cluster: created, kv: createdKv, inFlight },
+    { cluster: grown, kv: grownKv, inFlight },
+  ], context);
 }
 
 /** Six busy nodes become nine. Times count from when the last one has joined. */
