@@ -297,7 +297,10 @@ export class Shards {
    */
   async #learnSplit(name: ShardName, deadline: Deadline): Promise<void> {
     const failure = "No node named the new shards";
-    for (let ms = POLL_MS.first; !this.#isOutdated(name); ms *= 2) {
+    // A name from a watch's token can have the right base while a lazy client assumes another.
+    const { sharding } = this.endpoints;
+    const isExplained = () => sharding.isReported && this.#isOutdated(name);
+    for (let ms = POLL_MS.first; !isExplained(); ms *= 2) {
       // The search logs the client in again if necessary, and fails if the database is gone.
       await deadline.wait(this.endpoints.find(), failure);
       this.endpoints.refreshAll();

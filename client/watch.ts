@@ -13,6 +13,9 @@
  * when the buffer is empty. Backpressure on an open stream would instead fill the flow-control
  * window of the HTTP/2 connection, and block all other calls on it.
  *
+ * A shard that splits delivers its changes up to the split, and then ends the stream with
+ * WRONG_SHARD. Once the program has consumed these changes, both new shards continue from there.
+ *
  * @module
  */
 
@@ -56,6 +59,13 @@ import type { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
 import { type Change, changeOf } from "./result.ts";
 import { Condition } from "./condition.ts";
+import type { Shard, Shards } from "./shards.ts";
+import {
+  foreignToken,
+  joinToken,
+  splitToken,
+  withoutShardId,
+} from "./watch_token.ts";
 
 /** Options of {@linkcode Client.watch}. */
 export interface WatchOptions {
@@ -128,15 +138,24 @@ type End = DkvError | "stopped";
 export class Watch<Item = Change>
   implements AsyncIterableIterator<Item>, AsyncDisposable {
   /**
-   * The watch of each shard. The changes of different shards have no common order, and are
-   * delivered as they arrive.
+   * The watch of each shard, with that shard. The changes of different shards have no common order,
+   * and are delivered as they arrive.
    */
-  readonly #parts: readonly ShardWatch[];
+  readonly #parts = new Map<ShardWatch, Shard>();
+  /** The parts whose first stream isn't open yet. */
+  readonly #opening = new Set<ShardWatch>();
+  readonly #shards: Shards;
+  readonly #partOptions: Omit<ShardWatchOptions, "onReady">;
+  /** False if the keys can be in different shards, and so have no common revisions. */
+  readonly #isInOneShard: boolean;
   readonly #convert: (change: Change) => Item | Promise<Item> | null;
   readonly #signal: AbortSignal | undefined;
   /** The parts that may have a change, in the order of arrival. */
   readonly #ready = new Set<ShardWatch>();
   readonly #state = new Condition();
+  /** Aborted when the watch ends, to end the search for the new shards after a split. */
+  readonly #closing = new AbortController();
+  readonly #started = Promise.withResolvers<number>();
   readonly #synced = Promise.withResolvers<void>();
   #isSynced = false;
   /**
@@ -168,19 +187,26 @@ export class Watch<Item = Change>
     const target = key === undefined
       ? prefix.range(listedKeys(options))
       : prefix.key(key);
-    const shards = requests.shardsWith(target, revision);
-    const tokens = typeof from === "string" && splitToken(from, shards.length);
+    const owners = requests.shardsWith(target, revision);
+    const shards = this.#shards = requests.shards;
+    this.#isInOneShard = shards.hashOf(target) !== null;
+    this.#partOptions = { ...options, target, prefix };
     this.#convert = convert;
     this.#signal = signal;
-    this.#parts = shards.map(({ endpoints }, at) => {
-      const onReady = () => (this.#ready.add(part), this.#state.notify());
-      const start = tokens ? tokens[at]! : from;
-      const own = { ...options, target, prefix, from: start, onReady };
-      const part: ShardWatch = new ShardWatch(endpoints, own);
-      part.signal.onabort = () => this.#end(part.signal.reason);
-      return part;
+    const token = typeof from === "number" ? null : splitToken(from, {
+      layout: shards.layout,
+      isLayoutKnown: shards.endpoints.sharding.isReported,
+      key: this.#isInOneShard ? rangeOf(target).start : null,
     });
-    this.#synced.promise.catch(() => {}); // `synced` is optional: no unhandled rejection.
+    if (token === null) {
+      for (const shard of owners) this.#addPart(shard, revision);
+    }
+    for (const { name, position } of token ?? []) {
+      this.#addPart(shards.named(name), position);
+    }
+    // Calling `started` and `synced` is optional, so their rejections must not count as unhandled.
+    this.#started.promise.catch(() => {});
+    this.#synced.promise.catch(() => {});
     this.#checkSynced();
     signal?.addEventListener("abort", this.#onAbort);
     if (signal?.aborted) this.#onAbort();
@@ -192,21 +218,24 @@ export class Watch<Item = Change>
    * default.
    */
   get token(): string {
-    return this.#parts.map(({ token }) => token).join();
+    return joinToken(
+      Array.from(
+        this.#parts,
+        ([part, { name }]) => ({ name, position: part.token }),
+      ),
+    );
   }
 
   /**
    * Waits until the watch is open. Every change after that is delivered. Resolves with the first
-   * revision that the watch covers; 0 if it covers several shards, which have their own revisions.
-   * By default there is no timeout. A timeout rejects with `DEADLINE_EXCEEDED` and doesn't end the
-   * watch.
+   * revision that the watch covers; 0 if its keys can be in different shards, which have their own
+   * revisions. By default there is no timeout. A timeout rejects with `DEADLINE_EXCEEDED` and
+   * doesn't end the watch.
    */
   async started(options: CallOptions = {}): Promise<number> {
     checkOptions(options, CALL_OPTIONS);
-    const all = Promise.all(this.#parts.map(({ started }) => started.promise));
-    const revisions = await new Deadline(options)
-      .wait(all, "The watch did not open");
-    return revisions.length === 1 ? revisions[0]! : 0;
+    return await new Deadline(options)
+      .wait(this.#started.promise, "The watch did not open");
   }
 
   /**
@@ -242,7 +271,7 @@ export class Watch<Item = Change>
 
   /** Ends the watch and discards changes that were not consumed. `for await` calls it. */
   return(): Promise<IteratorResult<Item, undefined>> {
-    for (const part of this.#parts) part.discard();
+    for (const part of this.#parts.keys()) part.discard();
     this.#end(undefined);
     return Promise.resolve({ done: true, value: undefined });
   }
@@ -255,6 +284,58 @@ export class Watch<Item = Change>
   /** Calls `return`, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.return();
+  }
+
+  /** Begins to watch a shard, from a revision or from a position of a token. */
+  #addPart(shard: Shard, from: number | string): void {
+    const onReady = () => (this.#ready.add(part), this.#state.notify());
+    const options = { ...this.#partOptions, from, onReady };
+    const part: ShardWatch = new ShardWatch(shard.endpoints, options);
+    this.#parts.set(part, shard);
+    this.#opening.add(part);
+    part.started.promise.then(
+      (revision) => this.#onOpened(part, revision),
+      () => {}, // The part's signal reports the same error.
+    );
+    part.signal.onabort = () => {
+      const { reason } = part.signal;
+      if (!this.#shards.isSplit(reason)) return this.#end(reason);
+      this.#replace(part, shard).catch((error) => this.#end(error));
+    };
+  }
+
+  #onOpened(part: ShardWatch, revision: number): void {
+    this.#opening.delete(part);
+    if (this.#opening.size > 0) return;
+    this.#started.resolve(this.#isInOneShard ? revision : 0);
+  }
+
+  /**
+   * Replaces the part of a shard that has split by parts for the new shards. They begin only when
+   * the program has consumed the old part, so the changes of each key stay in order.
+   */
+  async #replace(part: ShardWatch, shard: Shard): Promise<void> {
+    const limits = { timeoutMs: Infinity, signal: this.#closing.signal };
+    const { target } = this.#partOptions;
+    const successors = await this.#shards.successors(shard, target, limits);
+    await part.drained();
+    if (this.#ended !== null) return;
+    const position = part.token;
+    // A lazy client has assumed a wrong base. The successors then have none of this part's history.
+    const hasSameBase = shard.name.base === this.#shards.layout.base;
+    if (!hasSameBase && !this.#isInOneShard && position !== "") {
+      throw foreignToken();
+    }
+    for (const successor of successors) {
+      const isParent = hasSameBase &&
+        successor.name.number === shard.name.number;
+      this.#addPart(successor, isParent ? position : withoutShardId(position));
+    }
+    this.#parts.delete(part);
+    this.#onOpened(part, 0);
+    // Wakes `next`, which checks whether only this part has held up `synced`.
+    this.#ready.add(part);
+    this.#state.notify();
   }
 
   /**
@@ -275,7 +356,8 @@ export class Watch<Item = Change>
    * otherwise, `synced` could resolve while the program is still handling the last entry.
    */
   #checkSynced(): void {
-    if (this.#isSynced || this.#parts.some((part) => part.isInCurrent)) return;
+    if (this.#isSynced) return;
+    if (this.#parts.keys().some((part) => part.isInCurrent)) return;
     this.#isSynced = true;
     this.#synced.resolve();
   }
@@ -287,7 +369,9 @@ export class Watch<Item = Change>
     this.#ended = { error };
     this.#signal?.removeEventListener("abort", this.#onAbort);
     const reason = error ?? closedError();
-    for (const part of this.#parts) part.close(reason);
+    this.#closing.abort(reason);
+    for (const part of this.#parts.keys()) part.close(reason);
+    this.#started.reject(reason);
     this.#synced.reject(reason);
     this.#state.notify();
   }
@@ -382,7 +466,7 @@ export class ShardWatch {
     this.#run().catch(close);
   }
 
-  /** This shard's part of the token of the watch. {@linkcode splitToken} describes the format. */
+  /** This shard's part of the token of the watch. `watch_token.ts` describes the format. */
   get token(): string {
     const consumed = this.#consumed;
     const revision = this.isInCurrent
@@ -433,6 +517,11 @@ export class ShardWatch {
     }
   }
 
+  /** Resolves when the program has consumed all changes that have arrived. */
+  async drained(): Promise<void> {
+    await this.#taken.until(() => this.#buffer.length === 0);
+  }
+
   /**
    * Drops the changes that were not consumed. A watch that continues from the token delivers them.
    */
@@ -445,8 +534,8 @@ export class ShardWatch {
     this.#endpoints.connections.dependents.delete(this);
     this.started.reject(reason);
     this.#current = undefined;
-    this.#taken.notify();
     this.#closing.abort(reason);
+    this.#taken.notify();
   }
 
   /**
@@ -489,7 +578,19 @@ export class ShardWatch {
     signal.throwIfAborted();
     this.isInCurrent = false;
     this.#consumed.changes = 0;
+    this.#taken.notify();
     onReady();
+  }
+
+  /**
+   * After a split, waits until the program has consumed the existing entries. The shard still lists
+   * them under its old name, and the new shards could not skip the entries that were delivered.
+   */
+  async #finishCurrent(): Promise<void> {
+    if (!this.isInCurrent || this.#next === 0) return;
+    // The stream of a token from the last revision before the split is refused, and never opens.
+    this.started.resolve(this.#next);
+    await this.#taken.until(() => !this.isInCurrent || this.signal.aborted);
   }
 
   /** Opens one stream after the other until the watch ends. */
@@ -509,6 +610,10 @@ export class ShardWatch {
       if (error === "stopped") {
         await this.#taken.until(() => !this.#buffer.length || signal.aborted);
         continue;
+      }
+      if (hasCode(error, "WRONG_SHARD")) {
+        await this.#finishCurrent();
+        throw error;
       }
       const next = afterFailure(error, {
         attempts: ++failures,
@@ -659,23 +764,6 @@ export class ShardWatch {
 export function sizeOf({ entry, previous, keyBytes }: Change): number {
   return CHANGE_BYTES + keyBytes.length + (entry?.value.length ?? 0) +
     (previous?.value.length ?? 0);
-}
-
-/**
- * Splits the token of a watch into the tokens of its shards, which are separated by commas. Each is
- * empty, or looks like `42.1.9f3a07cg12`: the revision to continue from, how many changes of that
- * revision were delivered, and the end of the shard's id. With `.c` at the end, the watch was still
- * delivering existing entries (`withCurrent`), and the second number counts these entries.
- *
- * @throws {DkvError} MALFORMED
- */
-function splitToken(token: string, shards: number): string[] {
-  const tokens = token === "" ? Array(shards).fill("") : token.split(",");
-  const isValid = tokens.length === shards &&
-    tokens.every((part) => /^(\d{1,15}\.\d{1,15}\.\w*(\.c)?)?$/.test(part));
-  if (isValid) return tokens;
-  const text = "The token doesn't come from a watch of the same keys";
-  throw new DkvError("MALFORMED", text);
 }
 
 /**

@@ -24,6 +24,8 @@ export class KnownLayout {
    * can to a lazy client, calls fail with DATABASE_INVALID.
    */
   isUnsharded = false;
+  /** False until a node has reported the base of `layout`, which a lazy client only assumes. */
+  isReported = false;
 
   /**
    * Takes the layout from a node's status, unless the client knows as many splits already: the node
@@ -42,5 +44,6 @@ export class KnownLayout {
     if (this.layout === null || cuts.length > this.layout.cuts.length) {
       this.layout = layoutOf(shards, cuts);
     }
+    this.isReported ||= shards - cuts.length === this.layout.base;
   }
 }
