@@ -82,6 +82,7 @@ programTest(
       ...grpcurl,
       method,
     ]);
+    await runExamplesOfGuide(address);
   },
 );
 
@@ -192,6 +193,33 @@ async function callEveryService(
     }
     await child.stderr.cancel();
   }
+}
+
+/** Runs the two grpcurl commands of the guide, and checks the line of output that each shows. */
+async function runExamplesOfGuide(address: string): Promise<void> {
+  const guide = await Deno.readTextFile(`${ROOT}docs/guide.md`);
+  const [get, watch] = Array.from(
+    guide.matchAll(/^\$ grpcurl (.*)\n…\n(.*)$/gm),
+    ([, command = "", shown = ""]) => ({
+      args: command.replace("127.0.0.1:50051", address).match(/'.*?'|\S+/g)!
+        .map((word) => word.replaceAll("'", "")),
+      shown,
+    }),
+  );
+  assert(get && watch);
+  const options = { command: "grpcurl" };
+  await using kv = await connect(address);
+  await kv.put("greeting", "hello");
+  assertStringIncludes(await outputOf(get.args, options), get.shown);
+
+  await using child = spawn(watch.args, options);
+  for await (const line of linesOf(child.stdout)) {
+    if (line.includes('"created"')) await kv.put("greeting", "bye");
+    if (!line.includes('"value"')) continue;
+    assertEquals(line, watch.shown);
+    return await child.stderr.cancel();
+  }
+  fail(`The watch has ended\n${await new Response(child.stderr).text()}`);
 }
 
 /** Resolves with true as soon as a process prints a text, and with false if it ends without. */
