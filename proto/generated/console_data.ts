@@ -548,7 +548,7 @@ export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
     writer.latin1(2, message.value);
   }
   if (message.lease !== undefined) {
-    if (deadline.isDeadline(message.lease)) {
+    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
       writer.int64(7, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(3, message.lease);
@@ -979,7 +979,7 @@ export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): v
     writer.latin1(4, message.operand);
   }
   if (message.lease !== undefined) {
-    if (deadline.isDeadline(message.lease)) {
+    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
       writer.int64(8, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(5, message.lease);

@@ -1068,7 +1068,7 @@ export function writeEntry(writer: pb.Writer, message: Entry): void {
     writer.int64(5, message.version);
   }
   if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease)) {
+    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
       writer.int64(7, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(6, message.lease);
@@ -1192,7 +1192,7 @@ export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
     writer.textOrBytes(2, message.value);
   }
   if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease)) {
+    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
       writer.int64(7, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(3, message.lease);
@@ -2065,7 +2065,7 @@ export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): v
     writer.textOrBytes(4, message.operand);
   }
   if (message.lease !== undefined) {
-    if (deadline.isDeadline(message.lease)) {
+    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
       writer.int64(8, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(5, message.lease);
@@ -6647,7 +6647,7 @@ export function writeTimeToLiveResponse(writer: pb.Writer, message: TimeToLiveRe
     writer.close(opened);
   }
   if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease)) {
+    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
       writer.int64(6, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(2, message.lease);
@@ -7071,7 +7071,7 @@ export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {
     writer.boolean(5, message.isEstimate);
   }
   if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease)) {
+    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
       writer.int64(7, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(6, message.lease);

@@ -14,7 +14,6 @@
  * @module
  */
 
-import type protobuf from "protobufjs";
 import { joinBytes } from "../../base/bytes.ts";
 import type { Cancel } from "../../base/clock.ts";
 import { DkvError } from "../../base/errors.ts";
@@ -43,6 +42,11 @@ import {
   type ServerCallOptions,
 } from "./server_call.ts";
 import { WebTextDecoder } from "./web_text.ts";
+import {
+  namesWebLibrary,
+  NODE_USER_AGENT,
+  USER_AGENT_HEADER,
+} from "./old_library.ts";
 
 /** The bytes of the body that are split in one step. */
 const STEP_BYTES = 16 * 1024;
@@ -56,13 +60,15 @@ const decoder = new TextDecoder();
  */
 export function callHeadersOf(
   { header }: HttpRequest,
-  { parent, name }: protobuf.Method,
+  { method: { parent, name }, browser }: JsonMethod,
 ): Headers {
+  const mayBeOldLibrary = browser !== undefined && !namesWebLibrary(header);
   const metadata = (name: string) =>
     header(`grpc-metadata-${name}`) ?? header(name);
   return Object.entries({
     ":path": `/${parent?.fullName.slice(1)}/${name}`,
     "grpc-timeout": header("grpc-timeout"),
+    [USER_AGENT_HEADER]: mayBeOldLibrary ? null : NODE_USER_AGENT,
     [REQUIRE_LEADER_HEADER]: metadata(REQUIRE_LEADER_HEADER),
     [DATABASE_HEADER]: metadata(DATABASE_HEADER),
     [DATABASE_ID_HEADER]: metadata(DATABASE_ID_HEADER),

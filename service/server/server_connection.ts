@@ -505,7 +505,7 @@ export class ServerConnection implements Sender {
       this.#client.onConsoleRequest();
     }
     if ("method" in accepted) {
-      const info = this.#infoOf(callHeadersOf(request, accepted.method));
+      const info = this.#infoOf(callHeadersOf(request, accepted));
       if ("constant" in info) accepted = refusalOf(accepted, info);
       else {
         // HTTP/1.1 has no pings, and a quiet watch or a waiting lock must notice a dead client.

@@ -42,6 +42,8 @@ export class RawClient implements Disposable {
   readonly responses = new Map<number, RawResponse>();
   /** The code of the server's GOAWAY; null if there was none. */
   goAwayCode: number | null = null;
+  /** Gets the payload of each DATA frame. The next read overwrites those bytes. */
+  onData: ((payload: Uint8Array) => void) | null = null;
   readonly #socket: Deno.Conn;
   readonly #reader = new FrameReader({
     expectsPreface: false,
@@ -159,7 +161,10 @@ export class RawClient implements Disposable {
       : null;
     const response = this.responses.get(streamId);
     if (response === undefined) return;
-    if (type === frame.DATA) response.bytes += payload.length;
+    if (type === frame.DATA) {
+      response.bytes += payload.length;
+      this.onData?.(payload);
+    }
     if (type === frame.RST_STREAM) response.resetCode = uint32(payload, 0);
     if (headers === null || (flags & frame.END_STREAM) === 0) return;
     response.status = headerOf(headers, "grpc-status") ?? "none";

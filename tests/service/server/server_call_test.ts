@@ -54,6 +54,7 @@ class Fixture {
       encoding: undefined,
       timeout: undefined,
       wantsHeartbeats: true,
+      isOldLibrary: false,
       credentials: { token: undefined, ...NOBODY },
       database: undefined,
       bytes: 0,
