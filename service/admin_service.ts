@@ -553,11 +553,9 @@ export class AdminService {
           refuse(`The cluster has no node or zone ${printable(place)}`);
         });
       case "split":
-        refuseSplits();
         return await change("split database", () => this.#split(request))
           .catch(asOverloaded);
       case "setShardsMax":
-        refuseSplits();
         return await change("limit the splits of database", () => request);
       case "drain": {
         const { isDraining } = request;
@@ -692,10 +690,6 @@ export class AdminService {
     if (hosts[0]?.length === 0) throw noHostError(state);
     return hosts.map((hosts) => ({ hosts }));
   }
-}
-
-function refuseSplits(): void {
-  throw new DkvError("DATABASE_INVALID", "Splits are not available yet");
 }
 
 /**

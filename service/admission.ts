@@ -27,6 +27,7 @@ import type { CallLimits } from "../base/call.ts";
 import type { Settings } from "../base/config.ts";
 import type { ReadCallback } from "../cluster/group/pending_reads.ts";
 import type { ReadAdmission } from "../cluster/group/read_gate.ts";
+import { wrongShardText } from "./wrong_shard.ts";
 
 export interface CallOptions extends CallLimits {
   /** Whose permissions count. */
@@ -185,6 +186,15 @@ export class Admission implements ReadAdmission {
     return this.isAllowed({ type: "read", range: rangeOf(otherKey) }, caller)
       ? { ...outcome, message: `${outcome.message}: ${quoteKey(otherKey)}` }
       : { ...outcome, violation };
+  }
+
+  /** Adds to the error WRONG_SHARD where to send the call. Returns other errors as they are. */
+  redirect(error: DkvError): DkvError {
+    if (error.code !== "WRONG_SHARD") return error;
+    const database = this.#options.catalogue().database(this.#options.database);
+    if (!database?.isSharded) return error;
+    const place = { database, group: this.#group.id };
+    return new DkvError(error.code, wrongShardText(error.message, place));
   }
 
   /**

@@ -9,7 +9,7 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import {
   type CatalogueReader,
@@ -24,7 +24,7 @@ import {
   parseShardName,
   type ShardName,
 } from "../proto/formats/shard_layout.ts";
-import { idOfDatabase } from "./database_id.ts";
+import { idOfDatabase, refusalOfDatabaseId } from "./database_id.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
 import { printable } from "../store/operations/validate.ts";
@@ -301,6 +301,22 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     const database = this.#databaseOf(name);
     if (database?.name === DEFAULT) return this.serviceOf(DEFAULT).databaseId;
     return database === null ? "" : idOfDatabase(database);
+  }
+
+  /**
+   * The error to report if the search for a database or shard has thrown `error`. After NO_LEADER
+   * and WRONG_SHARD, a client tries again. It would do so in vain if the name of its shard doesn't
+   * fit because its database, which has the id `wantedId`, has been replaced.
+   */
+  errorFor(
+    error: unknown,
+    name: string,
+    wantedId: string | undefined,
+  ): unknown {
+    if (!hasCode(error, "NO_LEADER", "WRONG_SHARD")) return error;
+    const databaseId = this.idOf(name);
+    if (databaseId === "") return error;
+    return refusalOfDatabaseId(wantedId, { databaseId }) ?? error;
   }
 
   /** The database with that name, or with that shard; null if this node knows none. */

@@ -312,9 +312,24 @@ function spansShardKeys(access: Access): boolean {
 
 function checkKey(key: Key | undefined, owned: ShardRange): ErrorResult | null {
   if (key === undefined || hasAllKeys(owned)) return null;
-  if (contains(owned, positionOfLatin1(key, owned.base))) return null;
-  const text = `The key ${printable(key)} is not in this shard`;
+  const position = positionOfLatin1(key, owned.base);
+  if (contains(owned, position)) return null;
+  const text = `The key ${
+    printable(key)
+  } is not in this shard: its position is ${position}`;
   return errorResult("WRONG_SHARD", text);
+}
+
+/**
+ * The quoted key and its hash position in the message of a WRONG_SHARD; null if the error is about
+ * the whole shard. The message has them because a session keeps only an error's code and message.
+ */
+export function foreignKeyIn(
+  message: string,
+): { key: string; position: number } | null {
+  const [, key, position] = message
+    .match(/^The key (.*) is not in this shard: its position is (\d+)$/) ?? [];
+  return key === undefined ? null : { key, position: Number(position) };
 }
 
 /** Refuses a range whose only shard key is foreign. Every shard has a part of any other range. */

@@ -52,12 +52,15 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
    */
   async Status(
     _request,
-    { admin, service, status, header },
+    { admin, router, service, status, header },
     { caller, reader: call },
   ) {
     const { database: name, credentials } = call.info;
-    const isConnecting = call.header(DATABASE_ID_HEADER) === undefined;
-    const all = await status(name, { isConnecting });
+    const wantedId = call.header(DATABASE_ID_HEADER);
+    const all = await status(name, { isConnecting: wantedId === undefined })
+      .catch((error) => {
+        throw router.errorFor(error, name ?? DEFAULT, wantedId);
+      });
     const mayUse = (database = DEFAULT) =>
       admin.authentication.mayUse(credentials, database);
     const mayLook = service.admission.isAllowed({ type: "look" }, caller);

@@ -63,8 +63,9 @@ export function addGrpcServices(
       nodeId: options.nodeId,
       leader: service.leader,
     }),
-    toError: (error) => toError(error, options),
-    toStatus: (error) => toStatus(toError(error, options)),
+    toError: (error) => service.admission.redirect(toError(error, options)),
+    toStatus: (error) =>
+      toStatus(service.admission.redirect(toError(error, options))),
   }));
   const context = inDatabase(DEFAULT);
   const wholeCluster = { ...context, inDatabase: null };

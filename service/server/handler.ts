@@ -245,13 +245,11 @@ function contextByName<C extends UnaryContext>(
   try {
     return inDatabase(database) as C;
   } catch (error) {
-    // These two errors make the client try again. It would do so in vain if the name of its shard
-    // doesn't fit because its database has been replaced.
-    const isRetried = hasCode(error, "NO_LEADER", "WRONG_SHARD");
-    const databaseId = isRetried ? context.router.idOf(database) : "";
-    if (databaseId === "") throw error;
-    const wanted = call.header(DATABASE_ID_HEADER);
-    throw refusalOfDatabaseId(wanted, { databaseId }) ?? error;
+    throw context.router.errorFor(
+      error,
+      database,
+      call.header(DATABASE_ID_HEADER),
+    );
   }
 }
 
@@ -330,10 +328,11 @@ function unaryHandler<Request, C extends UnaryContext>(
   handler: UnaryHandler<Request, object, C>,
 ): Served["run"] {
   return async (call, callback) => {
+    let own = context;
     try {
       if (call.request instanceof InvalidRequest) throw call.request.error;
       const found = contextOrWait(context, call);
-      const own = found instanceof Promise ? await found : found;
+      own = found instanceof Promise ? await found : found;
       const options = optionsOf(call, own);
       checkLeader(own, call);
       // Check the permission before the handler runs, because the handler may end the caller's own
@@ -349,7 +348,7 @@ function unaryHandler<Request, C extends UnaryContext>(
       const { header } = mayInspect ? own : visibleTo(options.caller, own);
       callback(null, { header: header(), ...fields });
     } catch (error) {
-      callback(context.toStatus(error));
+      callback(own.toStatus(error));
     }
   };
 }
@@ -360,10 +359,11 @@ function streamHandler<Request, C extends UnaryContext>(
 ): Served["run"] {
   if ("push" in respond) return pushHandler(context, respond);
   return async (call) => {
+    let own = context;
     try {
       if (call.request instanceof InvalidRequest) throw call.request.error;
       const signal = signalOf(call);
-      const own = contextOf(context, call);
+      own = contextOf(context, call);
       checkLeader(own, call);
       const responses = respond(call.request as Request, own, {
         signal,
@@ -378,7 +378,7 @@ function streamHandler<Request, C extends UnaryContext>(
       }
       call.end();
     } catch (error) {
-      if (!call.cancelled) call.emit("error", context.toStatus(error));
+      if (!call.cancelled) call.emit("error", own.toStatus(error));
     }
   };
 }
@@ -388,15 +388,16 @@ function pushHandler<Request, C extends UnaryContext>(
   handler: PushHandler<Request, object, C>,
 ): Served["run"] {
   return (call) => {
+    let own = context;
     try {
       if (call.request instanceof InvalidRequest) throw call.request.error;
-      const own = contextOf(context, call);
+      own = contextOf(context, call);
       checkLeader(own, call);
       const caller = atShard(call, callerOf(call, own));
       const options = { call, context: visibleTo(caller, own), caller };
       handler.push(call.request as Request, options);
     } catch (error) {
-      call.emit("error", context.toStatus(error));
+      call.emit("error", own.toStatus(error));
     }
   };
 }
@@ -414,8 +415,9 @@ function duplexHandler<C extends UnaryContext>(
   handler: DuplexHandler<unknown, unknown, C>,
 ): Served["run"] {
   return (call) => {
+    let own = context;
     try {
-      const own = contextOf(context, call);
+      own = contextOf(context, call);
       checkLeader(own, call);
       const { authentication } = own.admin;
       const { credentials } = call.info;
@@ -424,7 +426,7 @@ function duplexHandler<C extends UnaryContext>(
       if (credentials.token === undefined) return;
       call.on("data", () => authentication.renew(credentials));
     } catch (error) {
-      call.emit("error", context.toStatus(error));
+      call.emit("error", own.toStatus(error));
     }
   };
 }
