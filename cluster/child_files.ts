@@ -12,6 +12,7 @@
  * @module
  */
 
+import type { Logger } from "../base/log.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { Index } from "../replicate/message.ts";
 import {
@@ -54,6 +55,7 @@ export interface ChildFilesOptions {
   readonly files: Pick<ReplicaFiles, "copy" | "journal" | "exists">;
   readonly scheduler: Pick<Scheduler, "schedule">;
   readonly stepLimits: StepLimits | undefined;
+  readonly logger: Logger;
   /** Called when {@linkcode ChildFiles.advance} has work that shouldn't wait for the next tick. */
   readonly onProgress: () => void;
 }
@@ -146,7 +148,9 @@ export class ChildFiles {
     if (!isDue || parent.disk.isInEntry || files.exists(child)) return;
     parent.guard(() => {
       const options = { files, scheduler, stepLimits, onProgress };
-      const standby = new Standby({ ...options, parent, child });
+      const { database, group: { id: group } } = parent;
+      const logger = this.#options.logger.with({ database, group });
+      const standby = new Standby({ ...options, parent, child, logger });
       this.#attempts.set(child, { parent, standby, beganTick: ticks });
     });
   }

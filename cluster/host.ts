@@ -542,6 +542,7 @@ export class NodeHost<N extends Network = Network> {
       files,
       scheduler,
       stepLimits,
+      logger: this.#options.logger,
       electionTicksMin: this.#options.config.settings.electionTicksMin,
       onFailure: (error) => this.#fail(error),
     });

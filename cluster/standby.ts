@@ -16,6 +16,7 @@
 
 import { assert, DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS, MIB } from "../base/limits.ts";
+import type { Logger } from "../base/log.ts";
 import type { Priority, Scheduler, Step, Steps } from "../base/scheduler.ts";
 import { entryBytes } from "../replicate/log.ts";
 import { simpleConfiguration } from "../replicate/members.ts";
@@ -46,6 +47,7 @@ export interface StandbyOptions {
   readonly files: Pick<ReplicaFiles, "copy" | "journal">;
   readonly scheduler: Pick<Scheduler, "schedule">;
   readonly stepLimits: StepLimits | undefined;
+  readonly logger: Pick<Logger, "info" | "warn">;
   /** Called when the standby has caught up for the first time, is at the split entry, or fails. */
   readonly onProgress: () => void;
 }
@@ -69,10 +71,12 @@ export class Standby {
 
   /** Begins the copy. The parent must not be in the middle of a log entry. */
   constructor(options: StandbyOptions) {
-    const { parent, files } = options;
+    const { parent, child, files, logger } = options;
     this.#options = options;
     this.#source = parent.group.store;
     this.#index = this.#source.appliedIndex;
+    const { bytes } = parent.disk.rows;
+    logger.info("copying the shard for its split", { child, bytes });
     parent.disk.commit(); // The worker copies the rows as of their last commit.
     if (parent.disk.rows.isCommitPostponed) this.#giveUp(this.#noSpace());
     else files.copy(parent.disk, (copy) => this.#onCopied(copy));
@@ -124,7 +128,7 @@ export class Standby {
    * null after a {@linkcode failure}. The standby must be at the split entry.
    */
   adopt(): KeyLoader | null {
-    const { parent, child, files: { journal } } = this.#options;
+    const { parent, child, files: { journal }, logger } = this.#options;
     assert(this.isAtSplit, `The copy for ${child} is not at its split`);
     const { state, ownership } = this.#store!;
     const { appliedIndex: index, appliedTerm: term } = state;
@@ -145,6 +149,7 @@ export class Standby {
       this.#commit(copy);
       copy.adopt(child);
       this.#copy = null;
+      logger.info("the shard has split", { child, index });
     });
     const isAdopted = !this.#hasEnded;
     this.discard();
@@ -257,7 +262,10 @@ export class Standby {
   #giveUp(error: DkvError): void {
     this.discard();
     this.#failure = error;
-    this.#options.onProgress();
+    const { child, logger, onProgress } = this.#options;
+    const reason = error.message;
+    logger.warn("cannot copy the shard for its split", { child, reason });
+    onProgress();
   }
 
   #noSpace(): DkvError {
