@@ -84,7 +84,7 @@ export interface ReplicasOptions {
   readonly children: {
     /** True if the node must wait for the file of a new replica, and not create an empty file. */
     isAwaited(placement: GroupPlacement): boolean;
-    /** The keys of a replica's file, if they are in memory already. */
+    /** The keys of a file that a split has just made, verified and loaded; else undefined. */
     takeLoader(id: GroupId): KeyLoader | undefined;
     /** Called when any replica but `default` has started. */
     onOpened(): void;
@@ -452,13 +452,16 @@ export class Replicas {
     const disk = slot.disk!;
     const { id, database } = slot.spec;
     const onFailure = (error: unknown) => this.#fail(slot, error);
-    this.#files.verify(disk, (error) => {
-      if (error === null) slot.isVerified = true;
-      else onFailure(error);
-    });
     const isMain = database === DEFAULT;
     const { children } = this.#options;
-    const loader = !isMain && children.takeLoader(id) || new KeyLoader();
+    const loaded = isMain ? undefined : children.takeLoader(id);
+    const onVerified = (error: unknown) => {
+      if (error === null) slot.isVerified = true;
+      else onFailure(error);
+    };
+    if (loaded === undefined) this.#files.verify(disk, onVerified);
+    else slot.isVerified = true;
+    const loader = loaded ?? new KeyLoader();
     do yield; while (loader.step(disk.rows));
     // `default` has its own limits, apart from the limits that the other databases share. So
     // overloaded databases can't block the users and the catalogue, which every database needs.

@@ -88,8 +88,8 @@ export interface ReplicaFiles {
    */
   verify(storage: ReplicaStorage, done: (error: unknown) => void): void;
   /**
-   * Copies the committed rows of a replica in the background. Calls `done` later with the copy or
-   * the error.
+   * Copies the committed rows of a replica in the background, and verifies the checksums of the
+   * copy. Calls `done` later with the copy or the error.
    */
   copy(
     storage: ReplicaStorage,
@@ -237,8 +237,10 @@ export class DataDirectory implements ReplicaFiles {
     { path, configuration }: ReplicaStorage,
     done: (copy: ReplicaCopy | DkvError) => void,
   ): void {
-    this.workers.copy(path, configuration.configuration)
-      .then((copied) => CopiedFile.open(copied.path, (id) => this.#pathOf(id)))
+    const { workers } = this;
+    const pathOf = (id: GroupId) => this.#pathOf(id);
+    workers.copy(path, configuration.configuration)
+      .then((copied) => CopiedFile.open(copied.path, { workers, pathOf }))
       .then(done, (error) => done(translateError(path, error) as DkvError));
   }
 

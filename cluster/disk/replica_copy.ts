@@ -9,7 +9,7 @@ import { dirname } from "node:path";
 import { syncDirectory, syncFile } from "../../base/files.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import { translateErrors } from "./errors.ts";
-import { removeSnapshot } from "./snapshots.ts";
+import { removeSnapshot, type SnapshotWorkers } from "./snapshots.ts";
 import { SqliteRows } from "./sqlite.ts";
 
 /** A copy in a real or simulated data directory. It is deleted when the node restarts. */
@@ -32,12 +32,22 @@ export class CopiedFile implements ReplicaCopy {
   readonly #path: string;
   readonly #pathOf: (id: GroupId) => string;
 
-  /** Opens the copy at `path`, or deletes it. `pathOf` returns the path of a replica's file. */
-  static open(path: string, pathOf: (id: GroupId) => string): CopiedFile {
+  /**
+   * Verifies and opens the copy at `path`, and deletes the copy if that fails. `pathOf` returns the
+   * path of a replica's file.
+   */
+  static async open(
+    path: string,
+    { workers, pathOf }: {
+      workers: Pick<SnapshotWorkers, "verify">;
+      pathOf: (id: GroupId) => string;
+    },
+  ): Promise<CopiedFile> {
     try {
+      await workers.verify(path);
       return new CopiedFile(path, pathOf);
     } catch (error) {
-      void removeSnapshot(path);
+      await removeSnapshot(path);
       throw error;
     }
   }

@@ -5,6 +5,7 @@
  * @module
  */
 
+import type { DkvError } from "../../base/errors.ts";
 import type {
   OpenOptions,
   ReplicaFiles,
@@ -137,10 +138,12 @@ export class SimFiles implements ReplicaFiles {
     else this.process.after(disk.verifyMs, () => done(damage));
   }
 
-  copy(disk: SimDisk, done: (copy: ReplicaCopy) => void): void {
+  copy(disk: SimDisk, done: (copy: ReplicaCopy | DkvError) => void): void {
     const image = disk.rows.image();
     const copyMs = this.process.machine.random.pick([1, 20, 500]);
     this.process.after(copyMs, () => {
+      const damage = damageIn(image);
+      if (damage !== null) return done(damage as DkvError);
       const rows = new SqliteRows({ path: ":memory:", image });
       const adopt = (id: GroupId) => this.#adopt(id, rows);
       done({ rows, adopt, discard: () => rows.abandon() });

@@ -655,9 +655,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 6 --only damage --clients 6 --no-noise",
     what: "a node verifies only the file of default",
     file: "cluster/replicas.ts",
-    find: "this.#files.verify(disk,",
-    replace:
-      "if (database !== DEFAULT) slot.isVerified = true; else this.#files.verify(disk,",
+    find: "if (loaded === undefined) this.#files.verify(disk,",
+    replace: "if (isMain) this.#files.verify(disk,",
   },
   {
     name: "damage-stops-node",
