@@ -1,16 +1,24 @@
 /**
- * The keys of a backup and of a running database, in one form that tests can compare.
+ * The keys of a backup and of a running database, in one form that tests can compare, and the means
+ * to make backups of past moments.
  *
  * @module
  */
 
 import { assertEquals } from "@std/assert";
 import { crc32 } from "node:zlib";
-import type { BackupGroup } from "../../../cluster/backup/backup.ts";
+import { fetchBackup } from "../../../cli/backup.ts";
+import type {
+  BackupDatabase,
+  BackupGroup,
+} from "../../../cluster/backup/backup.ts";
+import { follow } from "../../../cluster/backup/follower.ts";
 import { openBackup, type OpenOptions } from "../../../cluster/backup/open.ts";
 import { isDeadline } from "../../../proto/formats/deadline.ts";
+import { layoutOf, ownerOf } from "../../../proto/formats/shard_layout.ts";
 import type { Client } from "../../../client/client.ts";
 import type { StoredEntry } from "../../../store/range.ts";
+import { eventually } from "../../harness/cluster.ts";
 
 /** By key: checksum of the value, create revision, revision, version and lease. */
 export type Keys = Record<string, string>;
@@ -43,6 +51,28 @@ export async function keysOf(group: BackupGroup): Promise<Keys> {
   return keysIn(live.map((one) => ({ ...one, modRevision: one.revision })));
 }
 
+/**
+ * The values of a sharded database by key, as text. Each key comes from the shard that owns it,
+ * because the state of a shard may also have keys that a split has given away.
+ */
+export async function ownedValues(
+  { groups, cuts = [] }: BackupDatabase,
+): Promise<Record<string, string>> {
+  const layout = layoutOf(groups.length, cuts);
+  const values: Record<string, string> = {};
+  for (const [number, group] of groups.entries()) {
+    for (
+      const { type, key, value } of (await Array.fromAsync(group.versions()))
+        .flat()
+    ) {
+      if (ownerOf(key, layout) !== number) continue;
+      if (type === "put") values[key] = new TextDecoder().decode(value);
+      else delete values[key];
+    }
+  }
+  return values;
+}
+
 /** By database. */
 export async function liveKeys(
   clients: ReadonlyMap<string, Client>,
@@ -65,4 +95,33 @@ export function keysIn(entries: readonly StoredEntry[]): Keys {
       one.lease,
     ].join(),
   ]));
+}
+
+/** A Unix time after all earlier writes of a cluster, and before all later writes. */
+export async function momentOf(kv: Client): Promise<number> {
+  const nowMs = async () => (await kv.status()).timeMs;
+  const timeMs = Math.ceil(await nowMs()) + 1;
+  await eventually("a later time", async () => await nowMs() > timeMs + 1);
+  return timeMs;
+}
+
+/** Does what `dkv backup --follow` does, until the result is disposed. */
+export function followInto(
+  directory: string,
+  { client, log = () => {} }: { client: Client; log?: (text: string) => void },
+): AsyncDisposable {
+  const stop = new AbortController();
+  const ended = follow(directory, {
+    retainMs: 86_400_000,
+    fetch: (request, signal) => fetchBackup(client, { request, signal }),
+    isTransient: () => true,
+    log,
+    signal: stop.signal,
+  });
+  return {
+    [Symbol.asyncDispose]() {
+      stop.abort();
+      return ended;
+    },
+  };
 }

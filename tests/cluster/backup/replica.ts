@@ -12,6 +12,7 @@ import {
   encodeBackup,
   FORMAT,
   type Frame,
+  type GroupName,
   type Header,
 } from "../../../cluster/backup/frame.ts";
 import {
@@ -23,6 +24,7 @@ import type { RestoreStep } from "../../../proto/generated/entry.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
+import { childState, type InitialShard } from "../../../store/ownership.ts";
 import { applyOne } from "../../store/requests.ts";
 import { keysIn } from "./contents.ts";
 
@@ -32,10 +34,29 @@ export const ENTRY_MS = 10;
 export const KEYS = [..."abcde"];
 
 export class Replica implements Disposable {
-  readonly group = "default";
-  readonly name = "default";
+  readonly group: string;
+  readonly name: string;
   readonly rows = new SqliteRows({ path: ":memory:" });
-  readonly store = Store.load(this.rows, EMPTY_STATE, LIMITS);
+  store: Store;
+
+  constructor(
+    { group = "default", name = group, initialShard }: Partial<GroupName> & {
+      initialShard?: InitialShard;
+    } = {},
+  ) {
+    this.group = group;
+    this.name = name;
+    this.store = new Store(this.rows, {
+      state: EMPTY_STATE,
+      limits: LIMITS,
+      initialShard,
+    });
+  }
+
+  /** Turns a replica that has just applied a split into a replica of the new shard. */
+  becomeChild(): void {
+    this.store = Store.load(this.rows, childState(this.store.state), LIMITS);
+  }
 
   apply(
     requests: readonly Request[],

@@ -8,16 +8,10 @@
 import { assertEquals } from "@std/assert";
 import { isDeepStrictEqual } from "node:util";
 import { hasCode } from "../../../base/errors.ts";
-import { fetchBackup } from "../../../cli/backup.ts";
 import { type Client, connect } from "../../../client/client.ts";
-import { follow } from "../../../cluster/backup/follower.ts";
 import { CommandLine, jsonLines } from "../../cli/command_line.ts";
-import {
-  clusterTest,
-  eventually,
-  ONE_NODE,
-  TestCluster,
-} from "../../harness/cluster.ts";
+import { followInto, momentOf } from "../../cluster/backup/contents.ts";
+import { clusterTest, ONE_NODE, TestCluster } from "../../harness/cluster.ts";
 import { ROOT } from "../../harness/needs.ts";
 import { type Kind, KINDS, type Place } from "./kinds.ts";
 
@@ -64,14 +58,6 @@ async function countsOf(place: Place): Promise<Counts> {
     browse: nodes.reduce((sum, { keys }) => sum + keys, 0),
     status: keys + messages,
   };
-}
-
-/** A Unix time after all earlier writes of a cluster, and before all later writes. */
-async function momentOf(kv: Client): Promise<number> {
-  const nowMs = async () => (await kv.status()).timeMs;
-  const timeMs = Math.ceil(await nowMs()) + 1;
-  await eventually("a later time", async () => await nowMs() > timeMs + 1);
-  return timeMs;
 }
 
 async function createSample(
@@ -202,24 +188,6 @@ async function quota({ place, before, kind }: Sample): Promise<Cell> {
   }
 }
 
-/** Does what `dkv backup --follow` does, until the result is disposed. */
-function followInto(directory: string, client: Client): AsyncDisposable {
-  const stop = new AbortController();
-  const ended = follow(directory, {
-    retainMs: 86_400_000,
-    fetch: (request, signal) => fetchBackup(client, { request, signal }),
-    isTransient: () => true,
-    log() {},
-    signal: stop.signal,
-  });
-  return {
-    [Symbol.asyncDispose]() {
-      stop.abort();
-      return ended;
-    },
-  };
-}
-
 /** The cells of the table on the page, by row and column. */
 function documentedTable(): Record<string, Record<string, string>> {
   const [[, ...columns] = [], , ...rows] = Deno
@@ -238,7 +206,7 @@ clusterTest("docs: the table of state is true", ONE_NODE, async (cluster) => {
   const [file, directory] = ["all.backup", "archive"]
     .map((name) => cluster.path(name));
   await using following = new AsyncDisposableStack();
-  following.use(followInto(directory!, admin));
+  following.use(followInto(directory!, { client: admin }));
   await using stack = new AsyncDisposableStack();
   const samples = await Promise.all(
     Object.entries(KINDS)
