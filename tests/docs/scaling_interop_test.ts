@@ -6,17 +6,54 @@ import { connect } from "../../client/client.ts";
 import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
 import { ROOT, runInShell, runOn, terminalTest } from "../harness/dkv.ts";
 import { metricsOf } from "../harness/prometheus.ts";
-import { loseNode } from "../torture/new_nodes.ts";
+import { addNode, loseNode } from "../torture/new_nodes.ts";
+
+const PATIENT_MS = 90_000;
+
+/** Runs the commands of the page between two texts. */
+async function runPart(cluster: TestCluster, [from, to]: [string, string]) {
+  const page = Deno.readTextFileSync(`${ROOT}docs/scaling.md`);
+  const part = page.split(from)[1]!.split(to)[0]!;
+  const lines = part.match(/^dkv (database|put|get|member) .*$/gm)!;
+  for (const { code, screen } of await runInShell(cluster, lines)) {
+    assertEquals(code, 0, screen);
+  }
+}
+
+/** Adds a node and splits, while a program counts. No call may fail, and none may count twice. */
+async function growUnderLoad(cluster: TestCluster): Promise<void> {
+  await using kv = await connect(cluster.addresses, {
+    database: "events",
+    timeoutMs: PATIENT_MS,
+  });
+  const keys = [..."abcdefghijkl"].map((name) => `${name}/visits`);
+  let isGrowing = true;
+  const count = async () => {
+    for (let round = 1; isGrowing; round++) {
+      const counts = await Promise.all(keys.map((key) => kv.increment(key)));
+      assertEquals(counts, keys.map(() => round));
+    }
+  };
+  const grow = async () => {
+    await addNode(cluster, { id: "node4" });
+    await runPart(cluster, ["**Split**", "## Split a shard"]);
+    await eventually("a shard on the new node", async () => {
+      const { databases } = await kv.databases.list();
+      const { shards } = databases.find(({ name }) => name === "events")!;
+      return shards.length === 6 &&
+        shards.some(({ nodes }) => nodes.includes("node4"));
+    }, PATIENT_MS);
+  };
+  await Promise.all([count(), grow().finally(() => isGrowing = false)]);
+}
 
 terminalTest(
-  "scaling: the commands of the page create databases and empty a node",
+  "scaling: the commands of the page grow a database from one shard, and empty a node",
   async () => {
-    await using cluster = await TestCluster.start({ nodes: 4 });
-    const page = Deno.readTextFileSync(`${ROOT}docs/scaling.md`);
-    const lines = page.match(/^dkv (database|put|member) .*$/gm) ?? [];
-    for (const { code, screen } of await runInShell(cluster, lines)) {
-      assertEquals(code, 0, screen);
-    }
+    await using cluster = await TestCluster.start({ spares: 1 });
+    await runPart(cluster, ["## Grow from three nodes", "**Add nodes**"]);
+    await growUnderLoad(cluster);
+    await runPart(cluster, ["## Split a shard", "## How data and load"]);
     const dkv = async (...args: string[]) =>
       (await runOn(cluster, ...args)).out;
     assertMatch(await dkv("database"), /node4 is drained/);

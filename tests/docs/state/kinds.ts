@@ -21,6 +21,8 @@ import { bytes } from "../../harness/load.ts";
 export interface Place {
   readonly cluster: TestCluster;
   readonly database: string;
+  /** In a database that was created with one shard: that shard's name before any split. */
+  readonly shard?: string;
   /** A client of `database`. */
   readonly kv: Client;
   /** The name of the state in its database, such as a key or the name of a queue. */
@@ -30,6 +32,8 @@ export interface Place {
 export interface Kind {
   /** The number of shards of the database. Default: none. */
   readonly shards?: number;
+  /** True if only a database without shards can have this state. */
+  readonly needsNoShards?: boolean;
   /** Writes other state that this kind needs, and that doesn't count as this kind. */
   prepare?(place: Place): Promise<unknown>;
   /** Creates the state. Whatever must keep running for it, such as a listener, goes to `stack`. */
@@ -112,16 +116,18 @@ async function settingsOf({ kv, database }: Place) {
  * Sends the same write each time, with the same write id. While the database has the session, the
  * result has the revision of the first time.
  */
-async function repeatWrite({ cluster, database }: Place): Promise<unknown> {
+async function repeatWrite(
+  { cluster, database, shard = database }: Place,
+): Promise<unknown> {
   const writeId = { client: bytes("the same client"), sequence: 1 };
   const response = await cluster.call<{ revision: number }>(
     "node1",
     "KeyValue.Transact",
     {
       writeId,
-      then: [{ delete: { range: { start: bytes("x"), end: bytes("y") } } }],
+      then: [{ delete: { range: { start: bytes("x/"), end: bytes("x0") } } }],
     },
-    { database, timeoutMs: 30_000 },
+    { database: shard, timeoutMs: 30_000 },
   );
   return response.revision;
 }
@@ -154,18 +160,22 @@ export const KINDS: Readonly<Record<string, Kind>> = {
 
   "Leases with their keys": {
     async create({ kv, name }, stack) {
-      const lease = stack.use(await kv.lease({ ttlMs: HOUR_MS }));
+      const lease = stack.use(
+        await kv.prefix(`${name}/`).lease({ ttlMs: HOUR_MS }),
+      );
       await kv.put(name, "value", { lease: lease.id });
     },
     async observe({ kv, name }) {
       const entry = await kv.get(name);
-      const renewed = entry && await orCode(kv.keepAlive(entry.lease));
+      const renewed = entry &&
+        await orCode(kv.prefix(`${name}/`).keepAlive(entry.lease));
       return [entry?.text(), entry?.lease, renewed];
     },
     notice: /1 lease, whose keys|1 left alone because of a lease/,
   },
 
   "Deno KV entries that expire": {
+    needsNoShards: true,
     async create(place) {
       await using denoKv = await openDenoKv(place);
       await denoKv.set([place.name], new Date(7), { expireIn: HOUR_MS });
@@ -242,6 +252,7 @@ export const KINDS: Readonly<Record<string, Kind>> = {
     })),
 
   "Messages of Deno KV": {
+    needsNoShards: true,
     async create(place) {
       await using denoKv = await openDenoKv(place);
       await denoKv.enqueue("work");

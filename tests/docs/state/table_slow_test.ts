@@ -11,11 +11,16 @@ import { hasCode } from "../../../base/errors.ts";
 import { type Client, connect } from "../../../client/client.ts";
 import { CommandLine, jsonLines } from "../../cli/command_line.ts";
 import { followInto, momentOf } from "../../cluster/backup/contents.ts";
-import { clusterTest, ONE_NODE, TestCluster } from "../../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  TestCluster,
+} from "../../harness/cluster.ts";
 import { ROOT } from "../../harness/needs.ts";
 import { type Kind, KINDS, type Place } from "./kinds.ts";
 
-type Cell = "yes" | "says so" | "no";
+type Cell = "yes" | "says so" | "no" | "adds one";
 
 /** One kind of state, created in the cluster of the test. */
 interface Sample {
@@ -73,7 +78,13 @@ async function createSample(
   await admin.databases.create(database, shards ? { shards } : {});
   const options = { ...PATIENT, database };
   const kv = stack.use(await connect(cluster.addresses, options));
-  const place = { cluster, database, kv, name: "first" };
+  const place = {
+    cluster,
+    database,
+    kv,
+    name: "first",
+    ...shards === 1 && { shard: `${database}#0/1` },
+  };
   // Gives the history of the database a beginning, to which a revert can go back.
   await (kind.prepare?.(place) ?? kv.delete("nothing"));
   const before = { ...await countsOf(place), timeMs: await momentOf(kv) };
@@ -135,6 +146,41 @@ async function restoreAs(samples: Sample[], source: string): Promise<Cell[]> {
     const output = await dkv({ cluster }, `restore ${source} ${names}`);
     return await cellOfCopy(sample, { cluster, database, output });
   }));
+}
+
+/**
+ * Creates each kind of state again, in a database with one shard, and then splits that shard so
+ * that the new shard gets nearly all positions, and with them the state.
+ */
+async function split(): Promise<Cell[]> {
+  await using cluster = await TestCluster.start(ONE_NODE);
+  await using admin = await connect(cluster.addresses, PATIENT);
+  await using stack = new AsyncDisposableStack();
+  return await Promise.all(
+    Object.entries(KINDS).map(async ([row, kind]): Promise<Cell> => {
+      if (kind.needsNoShards) return "no";
+      const sample = await createSample([row, { ...kind, shards: 1 }], {
+        admin,
+        cluster,
+        stack,
+      });
+      const { place, original } = sample;
+      const name = place.database;
+      await cluster.call("node1", "Databases.ChangeDatabases", {
+        split: { name, cut: 1 },
+      }, PATIENT);
+      await eventually(
+        `the split of ${name}`,
+        async () => (await place.kv.status()).shards === 2,
+        PATIENT.timeoutMs,
+      );
+      const found = await kind.observe(place);
+      if (isDeepStrictEqual(found, original)) {
+        return "yes";
+      }
+      return original === 1 && found === 2 ? "adds one" : "no";
+    }),
+  );
 }
 
 /** Reverts the creation of the state, and then reverts that revert, which must lose nothing. */
@@ -221,6 +267,7 @@ clusterTest("docs: the table of state is true", ONE_NODE, async (cluster) => {
     "export, import": await exportAndImport(samples),
     "backup, restore": await restoreAll(samples, `'${file}'`),
     "restore --as": await restoreAs(samples, `'${file}'`),
+    "split": await split(),
     "count, browse": await forAll(countAndBrowse),
     "status": await forAll(status),
     "revert": await forAll(revert),
