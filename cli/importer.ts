@@ -8,8 +8,8 @@
  * ```
  *
  * Each batch is imported in one transaction, completely or not at all. A sharded database is an
- * exception: a transaction can't span shards, so each record is written on its own. A batch that an
- * index refuses is the other exception (`base/refused_writes.ts`). The input is validated
+ * exception: a transaction can't span shard keys, so each record is written on its own. A batch
+ * that an index refuses is the other exception (`base/refused_writes.ts`). The input is validated
  * completely before anything is written.
  *
  * @module
@@ -25,7 +25,6 @@ import type { Client } from "../client/client.ts";
 import { leaseOfDeadline } from "../proto/formats/deadline.ts";
 import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
 import { nested } from "../proto/formats/nested_transaction.ts";
-import { shardOf } from "../proto/formats/shard_key.ts";
 import {
   KEY_VALUE_METHODS,
   type Operation,
@@ -290,8 +289,11 @@ interface Put {
 interface BatchWriterOptions {
   readonly source: Source;
   readonly status: NodeStatus;
-  /** Connects to a shard of the database, such as `events#3`. */
-  readonly connectShard: (name: string) => Promise<Client>;
+  /** Calls `run` with a client for the shard that has a key, and again if that shard has split. */
+  readonly withShardOf: (
+    key: Uint8Array,
+    run: (shard: Client) => Promise<void>,
+  ) => Promise<unknown>;
 }
 
 /** Groups records into transactions and keeps a limited number of them in flight. */
@@ -300,9 +302,8 @@ export class BatchWriter implements AsyncDisposable {
   records = 0;
   readonly #client: Client;
   readonly #source: Source;
-  readonly #connectShard: (name: string) => Promise<Client>;
-  /** The number of shards; 0 if the database has none. */
-  readonly #shards: number;
+  readonly #withShardOf: BatchWriterOptions["withShardOf"];
+  readonly #isSharded: boolean;
   readonly #database: string;
   /** The records that were skipped because their expiry time has passed. */
   #expired = 0;
@@ -335,12 +336,12 @@ export class BatchWriter implements AsyncDisposable {
 
   constructor(
     client: Client,
-    { source, status, connectShard }: BatchWriterOptions,
+    { source, status, withShardOf }: BatchWriterOptions,
   ) {
     this.#client = client;
     this.#source = source;
-    this.#connectShard = connectShard;
-    this.#shards = status.shards;
+    this.#withShardOf = withShardOf;
+    this.#isSharded = status.shards > 0;
     this.#database = status.database || "default";
     this.#originMs = status.timeMs - performance.now();
   }
@@ -437,7 +438,7 @@ export class BatchWriter implements AsyncDisposable {
     const keys = [...puts.keys()];
     const write = (keys: readonly Key[]) =>
       this.#write(keys.map((key) => puts.get(key)!));
-    const batches = this.#shards > 0 ? keys.map((key) => [key]) : [keys];
+    const batches = this.#isSharded ? keys.map((key) => [key]) : [keys];
     const writes = allWrites(
       batches.map((batch) => writeAccepted(batch, write)),
     );
@@ -459,7 +460,10 @@ export class BatchWriter implements AsyncDisposable {
     void Promise.allSettled([writes, this.#last]);
   }
 
-  /** Writes records of one shard in one transaction. */
+  /**
+   * Writes records in one transaction. In a sharded database, they must have one shard key. Records
+   * that exchange unique values do, because an index has one shard key.
+   */
   async #write(puts: readonly Put[]): Promise<void> {
     const { key, value, lease } = puts[0]!;
     if (puts.length === 1) await this.#client.put(key, value, { lease });
@@ -467,12 +471,7 @@ export class BatchWriter implements AsyncDisposable {
       await this.#client.transact({
         then: puts.map(({ line: _, ...put }) => put),
       });
-    } else if (this.#shards === 0) await writeNested(this.#client, puts);
-    else {
-      const name = `${this.#database}#${shardOf(key, this.#shards)}`;
-      await using shard = await this.#connectShard(name);
-      await writeNested(shard, puts);
-    }
+    } else await this.#withShardOf(key, (shard) => writeNested(shard, puts));
   }
 
   /** @throws {CommandError} if the postponed records would take too much memory. */

@@ -204,7 +204,8 @@ export const importing = command({
       await using writer = new BatchWriter(client, {
         source,
         status,
-        connectShard: (shard) => connect(cli, { ...PATIENT, shard }),
+        withShardOf: (key, run) =>
+          mapShards(cli, run, { client, key, ...PATIENT }),
       });
       const progress = new ProgressBar("importing");
       await source.each(stop.abortSignal, async (record, line) => {

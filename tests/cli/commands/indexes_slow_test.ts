@@ -148,13 +148,13 @@ async function moveUniqueValues({ cluster, kv, dkv }: Setting): Promise<void> {
   }
 }
 
-for (const shards of [0, 2]) {
+for (const shards of [0, 3]) {
   clusterTest(`dkv index: with ${shards} shards`, ONE_NODE, async (cluster) => {
     const database = shards > 0 ? "sharded" : "default";
     if (shards > 0) {
-      await new CommandLine(cluster).prints(
-        `database create sharded --shards ${shards} --timeout 30s`,
-      );
+      await using admin = await connect(cluster.addresses, PATIENT);
+      await admin.databases.create(database, { shards: 1 });
+      await admin.databases.split(database, { shards });
     }
     await using kv = await connect(cluster.addresses, { ...PATIENT, database });
     const dkv = new CommandLine(cluster, { env: { DKV_DATABASE: database } });
@@ -164,6 +164,8 @@ for (const shards of [0, 2]) {
     const setting = { cluster, kv, dkv };
     await createQueryAndDrop(setting);
     await showNoEntries(setting);
+    // An import warns of other shards that have keys and lower revisions than the export.
+    await kv.delete({ prefix: "" });
     await moveUniqueValues(setting);
   });
 }
