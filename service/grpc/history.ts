@@ -335,7 +335,7 @@ async function undoAll(
     request = undoing(wanted, () => []);
   }
   // Unlike a transaction in the log, the command `revert` may have several shard keys.
-  const { results } = await service.write(
+  const { results, revision } = await service.write(
     onlyReads(request) ? request : { type: "revert", transaction: request },
     options,
   );
@@ -345,7 +345,8 @@ async function undoAll(
     ? Promise.resolve(0)
     : service.reads.read(
       { type: "read", range },
-      options,
+      // If the shard has split since the write, it still serves the revision of the write.
+      dryRun ? options : { ...options, revision },
       ({ keys }) => countConflicts(keys, changed),
     );
   const text = "The keys were reverted, but the conflicts could not be counted";
