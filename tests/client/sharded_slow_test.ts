@@ -56,14 +56,15 @@ clusterTest(
     assertEquals(new Set(await Promise.all(puts)), new Set([true]));
 
     using rpc = await Rpc.open(cluster.address("node1"));
-    // A watch of this key counts a thousand times.
-    const key = new Uint8Array(999 * 256);
+    // A watch of this range counts a thousand times. Every shard has a part of the range.
+    const start = new Uint8Array(999 * 256);
+    const range = { start, end: start.with(0, 1) };
     const createWatches = async (database: string, count: number) => {
       const stream = rpc.duplex<{ created?: unknown }>("KeyValue.Watch", {
         "dkv-database": database,
       });
       for (let watchId = 0; watchId < count; watchId++) {
-        stream.send({ create: { watchId, key } });
+        stream.send({ create: { watchId, range } });
       }
       let created = 0;
       while (count-- > 0) if ((await stream.expect()).created) created++;

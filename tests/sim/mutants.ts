@@ -36,6 +36,58 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
+    name: "split-in-mid-entry",
+    test: "tests/store/split_test.ts",
+    what: "a split takes effect before the later commands of its log entry",
+    file: "store/operations/split.ts",
+    find:
+      "apply(split, { store: { splitting } }) {\n    splitting.request(split);",
+    replace:
+      "apply(split, { store: { splitting }, at }) {\n    splitting.request(split);\n    splitting.endEntry(at.index);",
+  },
+  {
+    name: "refusal-before-session",
+    test: "tests/store/split_test.ts",
+    what:
+      "a shard that has split refuses the retry of a write that it has applied",
+    file: "store.ts",
+    find: "const earlier = writeId === null ? null",
+    replace:
+      "const earlier = writeId === null || this.ownership.isStale(command.caller) ? null",
+  },
+  {
+    name: "delete-takes-foreign-keys",
+    test: "tests/store/split_test.ts",
+    what: "a range delete deletes and counts the keys of another shard",
+    file: "store/keys.ts",
+    find: "if (isOwned !== null && !isOwned(record.key)) return true;",
+    replace: "",
+  },
+  {
+    name: "trim-keeps-queue",
+    test: "tests/store/split_test.ts",
+    what: "a shard keeps the queues that it no longer owns",
+    file: "store/trimming.ts",
+    find: "if (isOwned(name)) continue;",
+    replace: "if (name) continue;",
+  },
+  {
+    name: "late-trim-step",
+    test: "tests/store/split_test.ts",
+    what: "a step of trimming from before a split ends that split's handover",
+    file: "store/trimming.ts",
+    find: "shard?.shardsMin !== shardsMin",
+    replace: "shard === null",
+  },
+  {
+    name: "lease-unbound",
+    test: "tests/store/split_test.ts",
+    what: "a lease isn't bound to the shard key of its first key",
+    file: "store/leases.ts",
+    find: "old?.keys.size === 0 && old.position === undefined",
+    replace: "old?.keys.size === -1",
+  },
+  {
     name: "move-during-split",
     test: "tests/store/catalogue_test.ts",
     what: "a shard moves while it splits",
