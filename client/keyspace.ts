@@ -250,9 +250,13 @@ export class Keyspace extends KeyValue {
   }
 
   /**
-   * True if the client has found no node that serves a key, so that a call would have to wait.
+   * True if the client has found no node that serves a key, so that a call would have to wait. It
+   * sends nothing, so it tells only what earlier calls and connections have shown.
    *
-   * @internal
+   * ```ts
+   * const banner = kv.seemsDown("banner") ? null : await kv.get("banner");
+   * console.log(banner?.text() ?? "Welcome");
+   * ```
    */
   seemsDown(key: Key): boolean {
     const requests = this.#requests;
