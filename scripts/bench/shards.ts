@@ -200,8 +200,8 @@ interface Load {
 
 /** Puts until each node that has a share of the load has used `WARM_CPU_MS`. */
 async function warmUp({ cluster, ...load }: Load): Promise<void> {
-  // Counts the average node, too: a node without replicas would never get there.
   const usedMs = cluster.addresses.map(() => 0);
+  // The second condition ends the wait for a node that has no replicas, and so stays idle.
   const isWarm = () =>
     Math.min(...usedMs) >= WARM_CPU_MS ||
     sum(usedMs) >= 2 * WARM_CPU_MS * usedMs.length;
