@@ -19,7 +19,6 @@ import {
 import { layoutOf, rangeOfShard } from "../proto/formats/shard_layout.ts";
 import type { Database } from "../proto/generated/entry.ts";
 import { TRUSTED } from "../store/caller.ts";
-import type { CatalogueReader } from "../store/catalogue.ts";
 import type { Footprint } from "../store/footprint.ts";
 
 /** Clients wait a second for the status of a node. */
@@ -30,11 +29,14 @@ export type ReadableReplica = GatedReplica & ParallelReader & {
   readonly budgets: Pick<GroupBudgets, "unverified">;
 };
 
+/** What the catalogue says about the shards of a database. */
+type ListedShards = Pick<Database, "groups" | "cuts">;
+
 export function gateOf(
   group: ReadableReplica,
   options: Pick<ReadGateOptions, "database" | "admission" | "countRead"> & {
     /** May be absent for a database without shards. */
-    readonly catalogue?: () => CatalogueReader;
+    readonly catalogue?: () => { database(name: string): ListedShards | null };
   },
 ): ReadGate {
   const { database, catalogue } = options;
@@ -53,9 +55,9 @@ export function gateOf(
  */
 function splitCheckOf(
   group: ReadableReplica,
-  findDatabase: () => Database | null | undefined,
+  findDatabase: () => ListedShards | null | undefined,
 ): () => boolean {
-  let seen: Database | null | undefined;
+  let seen: ListedShards | null | undefined;
   let listedEnd = Infinity;
   return () => {
     const { shard } = group.store.ownership;

@@ -14,6 +14,7 @@ import { Group } from "../../cluster/group/group.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { KeyValueService } from "../../service/key_value_service.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
+import type { InitialShard } from "../../store/ownership.ts";
 import {
   AdminService,
   type AdminServiceOptions,
@@ -78,10 +79,11 @@ export function singleGroup(
 /** Creates the empty replica n1 of a group with these voters. Its messages get lost. */
 export function newReplica(
   voters: string[],
-  { wake = () => {}, budgets, wallMsOf }: {
+  { wake = () => {}, budgets, wallMsOf, initialShard }: {
     wake?: () => void;
     wallMsOf?: (() => number) | undefined;
     budgets?: GroupBudgets | undefined;
+    initialShard?: InitialShard;
   } = {},
 ): Group {
   const settings = defaultSettings();
@@ -94,6 +96,7 @@ export function newReplica(
     }),
     settings,
     budgets,
+    initialShard,
     seed: 1,
     origin: 1,
     clusterId: "c",
