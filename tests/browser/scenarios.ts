@@ -457,6 +457,11 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await Promise.all(
       Array.from("abcdefgh", (name) => events.put(`sess:${name}`, name)),
     );
+    assertEquals(
+      await tab.act("Split events", "Split", { "Shards in total": "4" }),
+      "dkv database split events --shards 4",
+    );
+    assertMatch(await dkv("dkv database list events"), /^ *3 +no/m);
     assertMatch(await dkv("dkv browse --database events"), /^ +8 .* sess:$/m);
     const saved = tab.page.waitForEvent("download");
     await tab.act("Download a backup", "Download");
