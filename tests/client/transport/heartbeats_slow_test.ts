@@ -8,6 +8,7 @@ import { NodeConnection } from "../../../client/transport/connections.ts";
 import { callOf, Endpoint } from "../../../client/transport/endpoints.ts";
 import { FULL_BACKUP } from "../../../cluster/backup/request.ts";
 import { ORIGIN } from "../../../cluster/disk/timeline_block.ts";
+import { shardOf } from "../../../proto/formats/shard_key.ts";
 import { KEY_VALUE_METHODS } from "../../../proto/generated/console_data.ts";
 import {
   KEY_VALUE_LOCK,
@@ -140,12 +141,13 @@ clusterTest(
     const { databases } = await kv.databases.list();
     const shard = databases.find(({ name }) => name === "spread")!.shards
       .findIndex(({ nodes }) => nodes.includes(victim));
+    const key = [..."abcdefghijkl"].find((key) => shardOf(key, 3) === shard)!;
     /** Opens a watch as the console does, and waits until it has begun. */
     const watchAt = async (id: string) => {
       const api = await consoleApiAt(`http://${cluster.address(id)}`);
       const request = {
         type: "create",
-        range: api.keyRange("price"),
+        range: api.keyRange(key),
         ...{ watchId: 1, fromRevision: 0, skipEvents: 0, withPrevious: false },
         ...{ noPuts: false, noDeletes: false },
       } as const;
