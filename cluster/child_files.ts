@@ -106,6 +106,13 @@ export class ChildFiles {
     return index;
   }
 
+  /** About how much memory the keys of all standbys take once they are loaded. */
+  get indexBytes(): number {
+    return this.#attempts.values()
+      .filter(({ standby }) => standby.failure === null)
+      .reduce((sum, { parent }) => sum + parent.indexBytes, 0);
+  }
+
   /** True if a parent has stopped at a split entry, and the last copy of its file has failed. */
   isStuck(parent: HostedReplica): boolean {
     const child = this.#stopped.get(parent)?.group;

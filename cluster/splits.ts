@@ -127,9 +127,14 @@ export class Splits {
     if (shardsMin <= split.child) {
       this.#prepare(parent, splitting);
       if (splitting.isDecided && parent.isLeader) this.#split(parent, split);
-    } else if (parent.isLeader && main.catalogue.group(split.group) === null) {
-      const { index } = splits.find(({ group }) => group === split.group)!;
-      this.#report(parent, { group: split.group, step: "commit", index });
+      return;
+    }
+    // This node's catalogue may still list a split that was given up, although the parent has
+    // already made a later split.
+    const made = splits.find(({ group }) => group === split.group);
+    if (made && parent.isLeader && main.catalogue.group(made.group) === null) {
+      const { group, index } = made;
+      this.#report(parent, { group, step: "commit", index });
     }
   }
 
@@ -173,7 +178,8 @@ export class Splits {
         `It needs ${neededBytes} free bytes on its disk, and has ${freeBytes}`,
       );
     }
-    const roomBytes = Math.max(0, memory.indexBytesMax - memory.indexBytes);
+    const usedBytes = memory.indexBytes + this.children.indexBytes;
+    const roomBytes = Math.max(0, memory.indexBytesMax - usedBytes);
     const text = roomBytes < indexBytes
       ? `It needs ${indexBytes} bytes of memory for a copy of the keys, and has ${roomBytes}`
       : memory.refusal;

@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { DkvError } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 import type {
   OpenOptions,
   ReplicaFiles,
@@ -142,6 +142,7 @@ export class SimFiles implements ReplicaFiles {
     const image = disk.rows.image();
     const copyMs = this.process.machine.random.pick([1, 20, 500]);
     this.process.after(copyMs, () => {
+      if (disk.full) return done(new DkvError("DISK_FULL", "No space left"));
       const damage = damageIn(image);
       if (damage !== null) return done(damage as DkvError);
       const rows = new SqliteRows({ path: ":memory:", image });
