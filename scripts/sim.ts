@@ -40,6 +40,7 @@ const USAGE = `deno task sim             simulates clusters with faults
   --clients N             the number of clients of each group
   --queues                the clients use a queue, and nothing else
   --indexes               the clients create, drop and query indexes, and write their records
+  --splits                an operator splits the shards of one database
   --watches N             the number of watches of each group
   --held-hours N          copies of writes arrive after the clients have been idle for so long
   --safety-ms N           the length of the phase with faults
@@ -69,7 +70,15 @@ deno task sim fuzz        sends random bytes to the HTTP/2 implementation
 const args: { _: unknown[]; [option: string]: unknown } = parseArgs(
   Deno.args.filter((arg) => arg !== "--"),
   {
-    boolean: ["explore", "help", "indexes", "no-noise", "no-shorten", "queues"],
+    boolean: [
+      "explore",
+      "help",
+      "indexes",
+      "no-noise",
+      "no-shorten",
+      "queues",
+      "splits",
+    ],
   },
 );
 const [command = "seeds", ...names] = args._.map(String);
@@ -111,6 +120,7 @@ async function simulate(): Promise<void> {
     isQuiet: Boolean(args["no-noise"]),
     hasQueues: args["queues"] ? true : undefined,
     hasIndexes: args["indexes"] ? true : undefined,
+    hasSplits: args["splits"] ? true : undefined,
     groups: integer("groups"),
     clients: integer("clients"),
     watches: integer("watches"),

@@ -22,6 +22,7 @@ import type { Group } from "../../cluster/group/group.ts";
 import { ownStatement } from "../../cluster/group/parallel_read.ts";
 import type { Result } from "../../store/result.ts";
 import type { Watch } from "../../store/watch.ts";
+import { attemptAt, type Failure, type Responder } from "./attempt.ts";
 import { textOf } from "./checks/states.ts";
 import { WatchCheck } from "./checks/watches.ts";
 import type { SimGroup } from "./group.ts";
@@ -68,14 +69,11 @@ type Transaction = Request & { type: "transact" };
 type Reply =
   | { readonly type: "result"; readonly result: Result }
   | { readonly type: "query"; readonly response: QueryResponse }
-  /** Null if the connection broke or the attempt timed out. */
-  | { readonly type: "error"; readonly error: DkvError | null };
+  | Failure;
 
 /** One attempt, as it arrives at a replica. */
-interface Call {
+interface Call extends Responder<Reply> {
   readonly operation: Operation;
-  readonly respond: (reply: Reply) => void;
-  readonly fail: (error: unknown) => void;
 }
 
 /** Most lists of a run need several such pages. */
@@ -544,48 +542,15 @@ export class Client {
     operation: Operation,
     done: (reply: Reply) => void,
   ): void {
-    const { clock } = this.#host;
-    let isOpen = true;
-    const finish = (reply: Reply) => {
-      if (!isOpen) return;
-      isOpen = false;
-      replica.calls.delete(lost);
-      done(reply);
-    };
-    const lost = () =>
-      clock.after(1, () => finish({ type: "error", error: null }));
-    const respond = (reply: Reply) => {
-      const isLost = this.#random.chance(this.#plan.lostResponses);
-      if (isLost && !this.#host.cluster.isHealed) return;
-      replica.calls.delete(lost);
-      clock.after(
-        (replica.machine.process?.spentMs ?? 0) + this.#random.between(0, 2),
-        () => finish(reply),
-      );
-    };
-    const fail = (error: unknown) => {
-      if (!(error instanceof DkvError)) throw error;
-      respond({ type: "error", error });
-    };
-    clock.after(this.#random.between(0, 2), () => {
-      if (!replica.isUp) {
-        return fail(new DkvError("UNREACHABLE", "connection refused"));
-      }
-      replica.calls.add(lost);
-      replica.whenAvailable(() => {
-        try {
-          const call = { operation, respond, fail };
-          if (operation.query === null) this.#propose(replica, call);
-          else this.#readThroughGate(replica, call);
-        } catch (error) {
-          fail(error);
-        }
-      });
+    attemptAt<Reply>(replica, {
+      random: this.#random,
+      done,
+      handle: (responder) => {
+        const call = { operation, ...responder };
+        if (operation.query === null) this.#propose(replica, call);
+        else this.#readThroughGate(replica, call);
+      },
     });
-    clock.after(
-      this.#plan.timeoutMs + 500,
-      () => finish({ type: "error", error: null }),
-    );
   }
 
   /**

@@ -30,8 +30,9 @@ import { Machine } from "./machine.ts";
 import { LateCopies } from "./late_copies.ts";
 import { Network } from "./network.ts";
 import { Operator } from "./operator.ts";
-import type { Plan } from "./plan.ts";
+import { type Plan, SPLIT_DATABASE } from "./plan.ts";
 import { Random } from "./random.ts";
+import { SplitDatabase } from "./splits/database.ts";
 import { Trace } from "./trace.ts";
 import { must } from "./violation.ts";
 
@@ -47,6 +48,11 @@ const MANY_GROUPS = { progressMs: 60_000, settleMs: 300_000, calmMs: 20_000 };
 const POLL_MS = 73;
 /** A run waits for the end of a history that is at most this long. */
 const HISTORY_END_MS = 5000;
+
+/** A client, with the number of its successful writes. */
+interface Writer {
+  readonly writes: number;
+}
 
 export class Cluster {
   readonly plan: Plan;
@@ -67,6 +73,8 @@ export class Cluster {
   readonly backups: Backups;
   /** The newest one of any node; null until there is a database. */
   catalogue: CatalogueReader | null = null;
+  /** The database that the operator splits; null while it doesn't exist. */
+  splitDatabase: SplitDatabase | null = null;
   isHealed = false;
   /** How far the time of day of all machines is ahead. */
   wallErrorMs = 0;
@@ -159,6 +167,7 @@ export class Cluster {
     this.catalogue = catalogue;
     this.#epoch = catalogue.epoch;
     this.#epochMs = this.clock.nowMs;
+    this.#followSplits(catalogue);
     for (const { id, founders } of catalogue.groups()) {
       if (this.groups.has(id)) continue;
       const members = founders.map((one) => one.id);
@@ -169,6 +178,15 @@ export class Cluster {
       if (group.isDeleted) group.stopClients();
     }
     this.#placements.changed(catalogue);
+  }
+
+  #followSplits(catalogue: CatalogueReader): void {
+    const database = catalogue.database(SPLIT_DATABASE);
+    if (this.splitDatabase?.id !== database?.groups[0]) {
+      this.splitDatabase?.stopClients();
+      this.splitDatabase = database && new SplitDatabase(database, this);
+    }
+    if (database !== null) this.splitDatabase!.follow(database);
   }
 
   // ---------------------------------------------------------------- phases
@@ -238,15 +256,19 @@ export class Cluster {
 
   /** False if a disaster has left no majority. */
   #progress(): boolean {
-    const clients = this.liveGroups.flatMap((group) => group.clients);
-    const before = new Map(clients.map((one) => [one, one.writes]));
-    const isStuck = ({ clients }: SimGroup) =>
-      clients.some((one) => one.writes === (before.get(one) ?? 0));
+    const owners = () => [
+      ...this.liveGroups,
+      ...this.splitDatabase ? [this.splitDatabase] : [],
+    ];
+    const clients = owners().flatMap<Writer>((owner) => owner.clients);
+    const before = new Map(clients.map((client) => [client, client.writes]));
+    const isStuck = ({ clients }: { clients: readonly Writer[] }) =>
+      clients.some((client) => client.writes === (before.get(client) ?? 0));
     // New clients may have to wait until they can replace a session.
     const { sessionIdleMsMin = 0 } = this.plan.limits;
     const problem = this.#await(
       this.#bounds.progressMs + sessionIdleMsMin,
-      () => this.liveGroups.find(isStuck) ?? this.operator.unfinished,
+      () => owners().find(isStuck) ?? this.operator.unfinished,
     );
     const isLost = this.counts.has("disaster") && !this.main.hasMajority;
     must(isLost || !problem, "progress after healing", () => `${problem}`);
@@ -255,17 +277,17 @@ export class Cluster {
 
   #settle(): void {
     const { settleMs, calmMs } = this.#bounds;
-    for (const group of this.liveGroups) group.stopClients();
+    this.#stopClients();
     this.#runFor(this.lateCopies.release());
     // Let pending calls complete or time out.
     this.#runFor(this.plan.client.timeoutMs + 1000);
     const problem = this.#await(settleMs, () => {
       // A late request may have deleted a database, which the operator creates again.
-      for (const group of this.liveGroups) group.stopClients();
+      this.#stopClients();
       if (this.clock.nowMs < this.#epochMs + calmMs) {
         return "replicas keep moving";
       }
-      return this.#placements.problem ??
+      return this.splitDatabase?.unfinished ?? this.#placements.problem ??
         this.liveGroups.find(({ isAlike }) => !isAlike);
     });
     must(!problem, "the cluster converges", () => `${problem}`);
@@ -279,14 +301,22 @@ export class Cluster {
       for (const replica of members) states.compareContents(replica);
       if (this.plan.setsAllClocks) moments.check(members[0]!);
     }
+    this.splitDatabase?.checkContents();
     // Watches reconnect only from time to time. Events of leases that expire meanwhile may still be
     // missing, so only wait for these revisions.
-    const revisions = groups.map(({ oracle }) => oracle.model.revision);
+    const revisions = groups.map(({ oracle }) => oracle.revision);
+    const checkSplitWatches = this.splitDatabase?.expectWatches();
     this.#runFor(2000);
+    checkSplitWatches?.();
     for (const [at, { watches }] of groups.entries()) {
       for (const watch of watches) watch.complete(revisions[at]!);
     }
     this.#awaitEndOfHistory(groups, revisions);
+  }
+
+  #stopClients(): void {
+    for (const group of this.liveGroups) group.stopClients();
+    this.splitDatabase?.stopClients();
   }
 
   /** With a short `historyMs`, every replica must remove the old versions, however few they are. */

@@ -40,8 +40,21 @@ import { must, Violation } from "./violation.ts";
 const CONTENTS_EVERY = 1000;
 /** Of 1,000 parts of Ready cycles during the build of an index, how many a crash follows. */
 const BUILD_CRASHES_PER_MILLE = 30;
+/** Of 1,000 parts of Ready cycles during a split or its deletes, how many a crash follows. */
+const SPLIT_CRASHES_PER_MILLE = 10;
 /** In a run with queues, the longest time between two changes of the quota. */
 const QUOTA_MS_MAX = 2000;
+
+export interface SimGroupOptions {
+  readonly id: GroupId;
+  readonly members: readonly MemberId[];
+  /** Set for a shard of the database that splits, which has no clients of its own. */
+  readonly shard?: {
+    readonly oracle: Oracle;
+    /** The shard whose split has made this one. */
+    readonly parent: SimGroup | undefined;
+  };
+}
 
 export class SimGroup {
   readonly id: GroupId;
@@ -73,16 +86,17 @@ export class SimGroup {
   /** Members that have sent messages, and so perhaps votes. */
   readonly #active = new Set<MemberId>();
   readonly #random: Random;
+  readonly #parent: SimGroup | undefined;
   #parts = 0;
   /** A single voter has no other clock than its own. */
   #wasAlone = false;
 
   constructor(
-    { id, members }: { id: GroupId; members: readonly MemberId[] },
+    { id, members, shard }: SimGroupOptions,
     cluster: Cluster,
   ) {
     const { plan, config: { settings: { tickMs } } } = cluster;
-    const oracle = this.oracle = new Oracle(plan);
+    const oracle = this.oracle = shard?.oracle ?? new Oracle(plan);
     this.history = new History(oracle);
     this.elections = new Elections(oracle);
     this.states = new States(oracle);
@@ -92,6 +106,8 @@ export class SimGroup {
     this.id = id;
     this.cluster = cluster;
     this.clock = cluster.clock;
+    this.#parent = shard?.parent;
+    if (this.#parent) this.moments.inherit(this.#parent.moments);
     this.configuration = simpleConfiguration(members);
     this.everMembers = new Set(members);
     this.replicas = cluster.machines.map((one) => new SimReplica(one, this));
@@ -106,7 +122,7 @@ export class SimGroup {
       }
     };
     const names = (prefix: string, length: number) =>
-      Array.from({ length }, (_, i) => `${prefix}${i + 1}`);
+      shard ? [] : Array.from({ length }, (_, i) => `${prefix}${i + 1}`);
     this.clients = [
       ...names("c", plan.clients),
       ...names("d", plan.denoKvClients),
@@ -245,12 +261,24 @@ export class SimGroup {
       "damage is found at the start",
       () => `${member} of ${this.id} runs with a small, damaged file`,
     );
+    if (!this.#active.has(member) && this.#copiesWrongData(member)) {
+      this.states.diverge(member);
+    }
     if (!disk.file && machine.backup) machine.backup.isOutdated = true;
     disk.onAppend = (entry, before) => {
       this.moments.appended(entry);
       this.#logs.appended(replica, entry, before);
     };
     this.#durability.watch(replica);
+  }
+
+  /** True if a member of a new shard may have begun as the copy of a diverged replica. */
+  #copiesWrongData(member: MemberId): boolean {
+    const parent = this.#parent;
+    return parent !== undefined &&
+      parent.hosts.entries().some(([original, host]) =>
+        host === this.hosts.get(member) && parent.states.hasDiverged(original)
+      );
   }
 
   removed(member: MemberId): void {
@@ -292,24 +320,34 @@ export class SimGroup {
     this.states.afterCycle(replica);
     core.assertInvariants();
     for (const watch of this.watches) watch.afterCycle(replica);
-    checkBounds(replica, this.clients.length);
+    checkBounds(replica, this.clients.length || this.cluster.plan.clients);
     if (replica.group!.store.isPaused) this.#onPause(replica);
-    if (replica.group!.store.indexWork.hasBuilds) this.#onBuild(replica);
+    const { indexWork, ownership } = replica.group!.store;
+    if (indexWork.hasBuilds) {
+      this.#mayCrash(replica, "builds", BUILD_CRASHES_PER_MILLE);
+    }
+    if (typeof ownership.shard?.trimCursor === "string") {
+      this.#mayCrash(replica, "splits", SPLIT_CRASHES_PER_MILLE);
+    }
     if (++this.#parts % CONTENTS_EVERY === 0) {
       this.states.compareContents(replica);
     }
     return result;
   }
 
-  /** A build is over so soon that crashes at random times would rarely interrupt it. */
-  #onBuild({ machine, machine: { process } }: SimReplica): void {
+  /** Builds and splits are over so soon that crashes at random times would rarely interrupt them. */
+  #mayCrash(
+    { machine, machine: { process } }: SimReplica,
+    during: "builds" | "splits",
+    perMille: number,
+  ): void {
     const { cluster } = this;
     if (!cluster.plan.faults.has("crash")) return;
-    if (!this.#random.chance(BUILD_CRASHES_PER_MILLE)) return;
+    if (!this.#random.chance(perMille)) return;
     this.clock.after(0, () => {
       if (machine.process !== process || cluster.isHealed) return;
-      cluster.count("crashes in builds");
-      machine.crash("crash in a build");
+      cluster.count(`crashes in ${during}`);
+      machine.crash(`crash in ${during}`);
     });
   }
 

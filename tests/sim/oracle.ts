@@ -13,7 +13,7 @@ import { assert } from "../../base/errors.ts";
 import { futureMembersOf } from "../../replicate/members.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
 import { toAppliedEntry } from "../../cluster/disk/applied_entry.ts";
-import type { AppliedResult } from "../../store.ts";
+import type { AppliedResult, Store } from "../../store.ts";
 import type { Result } from "../../store/result.ts";
 import { Model } from "../store/model.ts";
 import { QueueModel } from "../store/queues/queue_model.ts";
@@ -40,7 +40,7 @@ export interface Expected {
   readonly sessions: number;
   /** Whether the role of the guest has its permission. */
   readonly isPermitted: boolean;
-  /** Only in a run with queues. */
+  /** Only where a reference store applies the log: with queues, and in shards that split. */
   readonly hash?: number | undefined;
 }
 
@@ -91,6 +91,14 @@ export class Oracle {
   get index(): Index {
     return this.committed.length;
   }
+
+  /** The revision after the last committed entry. */
+  get revision(): number {
+    return this.model.revision;
+  }
+
+  /** Compares the keys of a replica's store, in place of the comparison with `model`. */
+  checkContents?(store: Store, member: string): void;
 
   entry(index: Index): Entry | undefined {
     return this.committed[index - 1];

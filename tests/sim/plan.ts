@@ -96,6 +96,9 @@ export interface DatabasePlan {
   readonly replicas: number;
 }
 
+/** The name of the database that the operator splits: see `splits/database.ts`. */
+export const SPLIT_DATABASE = "split";
+
 /** Most faults wake a group, so a run with idle periods has fewer. */
 const IDLE_FAULTS_RARER = 3;
 const TIMEOUT_MS_MIN = 500;
@@ -161,6 +164,8 @@ export interface PlanChanges {
   readonly hasQueues?: boolean | undefined;
   /** Default: for one seed in 8, unless `groups` is set. Never together with queues. */
   readonly hasIndexes?: boolean | undefined;
+  /** Default: for a third of the other seeds with several groups, unless `groups` is set. */
+  readonly hasSplits?: boolean | undefined;
   /** No lost, duplicated or reordered messages. */
   readonly isQuiet?: boolean;
 }
@@ -170,11 +175,17 @@ export interface PlanChanges {
  */
 export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   const random = new Random(seed, "plan");
-  const kinds = changes.only ?? drawFaults(random);
+  // A run with disasters has only one group.
+  const kinds = (changes.only ?? drawFaults(random))
+    .filter((fault) => !changes.hasSplits || fault !== "disaster");
   const isPlaced = kinds.includes("rollout") ||
     kinds.includes("wrongDirectory");
   const groups = kinds.includes("disaster") ? 1 : changes.groups ??
-    (random.chance(isPlaced ? 900 : 350) ? random.pick(GROUPS) : 1);
+    (changes.hasSplits
+      ? 2
+      : random.chance(isPlaced ? 900 : 350)
+      ? random.pick(GROUPS)
+      : 1);
   const initialMembers = random.pick(
     groups > 1 || isPlaced
       ? [3, 3, 3, 5]
@@ -232,11 +243,11 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   });
 }
 
-/** Turns some plans into runs with queues, or with indexes. */
+/** Turns some plans into runs with queues, with indexes, or with splits. */
 function withWorkload(changes: PlanChanges, plan: Plan): Plan {
   const { seed } = plan;
-  const isDrawn =
-    (changes.groups ?? changes.hasQueues ?? changes.hasIndexes) === undefined;
+  const isDrawn = (changes.groups ?? changes.hasQueues ?? changes.hasIndexes ??
+    changes.hasSplits) === undefined;
   const {
     hasQueues = isDrawn && seed % 16 === 0,
     hasIndexes = isDrawn && seed % 8 === 4,
@@ -252,7 +263,13 @@ function withWorkload(changes: PlanChanges, plan: Plan): Plan {
       watches: 0,
     };
   }
-  if (!hasIndexes) return plan;
+  if (!hasIndexes) {
+    const random = new Random(seed, "splits");
+    const isLucky = random.chance(333);
+    return changes.hasSplits ?? (isDrawn && isLucky)
+      ? withSplits(plan, random)
+      : plan;
+  }
   // With such small steps, many faults happen in the middle of a build or a drop.
   const random = new Random(seed, "indexes");
   const limits = {
@@ -261,6 +278,15 @@ function withWorkload(changes: PlanChanges, plan: Plan): Plan {
     indexDeleteStepEntries: random.pick([1, 4]),
   };
   return { ...plan, hasIndexes, hasAdministrator, limits };
+}
+
+/** Replaces the last database of a plan with the database that splits. */
+function withSplits(plan: Plan, random: Random): Plan {
+  const last = plan.databases.at(-1);
+  if (last === undefined) return plan;
+  const shards = random.pick([1, 1, 2]);
+  const database = { ...last, name: SPLIT_DATABASE, shards };
+  return { ...plan, databases: plan.databases.with(-1, database) };
 }
 
 interface Outline {

@@ -10,7 +10,7 @@ import type { HostedReplica } from "../../cluster/hosted_replica.ts";
 import type { ReadGate } from "../../cluster/group/read_gate.ts";
 import { Admission } from "../../service/admission.ts";
 import { gateOf } from "../../service/gate.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
+import { type CatalogueReader, DEFAULT } from "../../store/catalogue.ts";
 import { defaultSettings } from "../harness/settings.ts";
 import { QuotaModel } from "../store/queues/quota_model.ts";
 import type { SimDisk } from "./disk.ts";
@@ -43,8 +43,13 @@ export class SimReplica {
     return this.group !== null;
   }
 
+  /** The catalogue as the node of this replica knows it. The replica must be up. */
+  get catalogue(): CatalogueReader {
+    return this.machine.process!.host!.group.store.catalogue;
+  }
+
   /** Puts the checks around each part of the replica's Ready cycles. */
-  open({ group, disk }: HostedReplica): void {
+  open({ group, disk, database }: HostedReplica): void {
     this.generation++;
     this.group = group;
     // Only the clients of `default` are users, so each group's own store can decide.
@@ -56,7 +61,12 @@ export class SimReplica {
       catalogue: () => group.store.catalogue,
     });
     const countRead = () => {};
-    this.gate = gateOf(group, { database: group.id, admission, countRead });
+    this.gate = gateOf(group, {
+      database,
+      admission,
+      countRead,
+      catalogue: () => this.catalogue,
+    });
     const { queues } = this.#checks.oracle;
     this.quota = queues && new QuotaModel({
       store: () => group.store,

@@ -85,8 +85,15 @@ export function commandFor(
   seed: number,
   changes: PlanChanges = {},
 ): string {
-  const { isQuiet, hasQueues, hasIndexes, safetyMs, heldHours, ...others } =
-    changes;
+  const {
+    isQuiet,
+    hasQueues,
+    hasIndexes,
+    hasSplits,
+    safetyMs,
+    heldHours,
+    ...others
+  } = changes;
   const options = Object.entries({
     seed,
     ...others,
@@ -98,5 +105,6 @@ export function commandFor(
     );
   if (hasQueues) options.push("--queues");
   if (hasIndexes) options.push("--indexes");
+  if (hasSplits) options.push("--splits");
   return `deno task sim ${options.join(" ")}${isQuiet ? " --no-noise" : ""}`;
 }

@@ -39,10 +39,12 @@ export class Elections {
   readonly #leaders = new Map<Term, MemberId>();
   readonly #oracle: Oracle;
   /** The highest term in which a member has campaigned. */
-  #campaigned: Term = 0;
+  #campaigned: Term;
 
   constructor(oracle: Oracle) {
     this.#oracle = oracle;
+    // A shard that a split has made begins in the term of that split.
+    this.#campaigned = oracle.entry(oracle.index)?.term ?? 0;
   }
 
   /** The number of leaders so far. */

@@ -35,6 +35,13 @@ export class Moments {
     this.#appendedMs.set(name, trueWallMs(this.#group.clock));
   }
 
+  /** Call for a new shard, whose log begins with the entries of its parent. */
+  inherit(parent: Moments): void {
+    for (const { index, term } of this.#group.oracle.committed) {
+      this.#appendedMs.set(`${index} ${term}`, parent.#timeOf(index));
+    }
+  }
+
   /** Asks a replica for all moments of the run. Call when the clocks are right again. */
   check({ group, gate }: SimReplica): void {
     const replica = group!;

@@ -35,6 +35,11 @@ export class States {
     this.#diverged.set(member, true);
   }
 
+  /** True if a member has had another hash at some time. */
+  hasDiverged(member: string): boolean {
+    return this.#diverged.has(member);
+  }
+
   differs(member: string): boolean {
     return this.#diverged.get(member) ?? false;
   }
@@ -117,6 +122,9 @@ export class States {
   compareContents(replica: SimReplica): void {
     const { store } = replica.group!;
     store.assertInvariants();
+    if (this.#oracle.checkContents) {
+      return this.#oracle.checkContents(store, replica.member);
+    }
     // The hash covers the keys of queues.
     if (this.#oracle.queues !== null) return;
     following(

@@ -6,18 +6,25 @@
  * @module
  */
 
-import type { KeyRange } from "../../../store/range.ts";
+import type { Key, KeyRange } from "../../../store/range.ts";
 import type { WatchEvent } from "../../../store.ts";
 import { isPart } from "../../../store/watch.ts";
 import type { Oracle } from "../oracle.ts";
 import { must } from "../violation.ts";
 import { isSameEntry, show } from "./states.ts";
 
+/** The changes that a watch must deliver. Both grow during the run. */
+interface Source {
+  readonly model: Readonly<Pick<Oracle["model"], "events" | "compactRevision">>;
+}
+
 /** One watch and the events it must still deliver. */
 export class WatchCheck {
-  readonly #oracle: Oracle;
+  readonly #oracle: Source;
   readonly #name: string;
   readonly #range: KeyRange;
+  /** False for the keys in the range that belong to other shards. */
+  readonly #includes: (key: Key) => boolean;
   /** All events below this revision were delivered. */
   nextRevision: number;
   /** How many events of that revision were delivered in parts. */
@@ -26,12 +33,18 @@ export class WatchCheck {
   #position = 0;
 
   constructor(
-    oracle: Oracle,
-    options: { name: string; range: KeyRange; fromRevision: number },
+    oracle: Source,
+    options: {
+      name: string;
+      range: KeyRange;
+      fromRevision: number;
+      includes?: (key: Key) => boolean;
+    },
   ) {
     this.#oracle = oracle;
     this.#name = options.name;
     this.#range = options.range;
+    this.#includes = options.includes ?? (() => true);
     this.nextRevision = options.fromRevision;
   }
 
@@ -102,7 +115,7 @@ export class WatchCheck {
       if (event.revision > throughRevision || taken.length === countMax) break;
       if (event.revision < this.nextRevision) continue;
       if (event.key < start || end !== null && event.key >= end) continue;
-      taken.push(event);
+      if (this.#includes(event.key)) taken.push(event);
     }
     return taken;
   }

@@ -1,0 +1,47 @@
+/**
+ * The keys of the database that splits. Each has a letter for its kind, and a shard key in braces:
+ * `k{s3}/1`. So the keys of one kind form a range that spans all shards.
+ *
+ * @module
+ */
+
+import {
+  positionOfLatin1,
+  type ShardRange,
+} from "../../../proto/formats/shard_layout.ts";
+import type { Index } from "../../../proto/generated/kvstore.ts";
+import type { Key, KeyRange } from "../../../store/range.ts";
+
+/** So few that every shard key is used before and after most splits. */
+export const SHARD_KEYS: readonly Key[] = ["s0", "s1", "s2", "s3", "s4", "s5"];
+
+/** All records, keys that expire, and counters. */
+export const DATA: KeyRange = { start: "k", end: "o" };
+
+/** Records are JSON objects with the field `a`, and never expire. */
+export const recordsOf = (shardKey: Key): Key => `k{${shardKey}}/`;
+/** These keys have a lease or a TTL. */
+export const expiringOf = (shardKey: Key): Key => `l{${shardKey}}/`;
+export const counterOf = (shardKey: Key): Key => `n{${shardKey}}`;
+/** The queue whose messages the clients enqueue and finish. */
+export const queueOf = (shardKey: Key): Key => `q{${shardKey}}`;
+/** The queue that has a schedule, and no listener. */
+export const scheduledOf = (shardKey: Key): Key => `t{${shardKey}}`;
+
+export function indexOf(shardKey: Key): Index {
+  const prefix = recordsOf(shardKey);
+  return { prefix, name: "a", fields: ["a"], unique: false };
+}
+
+export function isExpiring(key: Key): boolean {
+  return key.startsWith("l");
+}
+
+export function isIn({ start, end }: KeyRange, key: Key): boolean {
+  return key >= start && (end === null || key < end);
+}
+
+export function owns({ base, start, end }: ShardRange, key: Key): boolean {
+  const position = positionOfLatin1(key, base);
+  return position >= start && position < end;
+}
