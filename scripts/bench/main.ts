@@ -18,6 +18,7 @@ import { large } from "./large.ts";
 import { growth } from "./growth.ts";
 import { BadOption, Options } from "./options.ts";
 import { queue } from "./queue.ts";
+import { replica } from "./replica.ts";
 import { shards } from "./shards.ts";
 import { stall } from "./stall.ts";
 import { summary } from "./summary.ts";
@@ -31,6 +32,7 @@ const BENCHMARKS = new Map(
     api,
     growth,
     large,
+    replica,
     compaction,
     tls,
     shards,
