@@ -1,6 +1,6 @@
 /**
  * The databases of a round: creates them, knows where their replicas are, and disturbs them with
- * moves, new leaders and further databases.
+ * moves, splits, new leaders and further databases.
  *
  * @module
  */
@@ -11,9 +11,11 @@ import {
   type Status,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { databaseOf } from "./keyspaces.ts";
+import { databaseOf, prefixOf } from "./keyspaces.ts";
+import { cutFor, ownerIn } from "./splits.ts";
 import type { Random } from "../sim/random.ts";
 import type {
+  Database,
   ListDatabasesResponse,
   Shard,
 } from "../../proto/generated/kvstore.ts";
@@ -21,6 +23,8 @@ import type {
 export const DEFAULT = "default";
 
 const REPLICAS = 3;
+/** A database is split until it has this many shards. */
+const SHARDS_MAX = 10;
 /** The time limit for a change while nodes fail. */
 const CHANGE_MS_MAX = 90_000;
 /** A replica is up to date if it lacks fewer log entries than this. */
@@ -67,7 +71,10 @@ export class Databases {
     const others = this.names.filter((name) => name !== DEFAULT);
     if (others.length === 0) return null;
     const listed = await this.#list();
-    for (const name of others) {
+    for (const { name, splittingShard } of listed.databases) {
+      if (splittingShard !== undefined) return `${name} is being split`;
+    }
+    for (const name of this.#groupsIn(listed)) {
       const { replicas, isMoving } = shardOf(listed, name);
       if (isMoving || replicas.length !== REPLICAS) {
         return `${name} is moving to ${replicas}`;
@@ -89,6 +96,51 @@ export class Databases {
     return null;
   }
 
+  /** The current names of all groups that the round uses, except `default`: a shard is a group. */
+  async groups(): Promise<string[]> {
+    return this.names.length === 1 ? [] : this.#groupsIn(await this.#list());
+  }
+
+  #groupsIn({ databases }: ListDatabasesResponse): string[] {
+    return this.#stored.flatMap((name) => {
+      if (this.names.includes(name)) return name;
+      const { shards } = databases.find((database) => database.name === name)!;
+      return shards.map((_, number) => `${name}#${number}`);
+    });
+  }
+
+  /** The name of the group that has the keys of a keyspace now. */
+  async groupOf(keyspace: string): Promise<string> {
+    if (prefixOf(keyspace) === "") return keyspace;
+    const database = await this.#describe(keyspace);
+    return `${database.name}#${ownerIn(database, prefixOf(keyspace))}`;
+  }
+
+  /**
+   * Asks once to split the shard of a random keyspace, and doesn't wait for the split. Returns what
+   * has happened; null if the database has enough shards.
+   */
+  async split(): Promise<string | null> {
+    const random = this.#random;
+    const keyspace = random.pick(this.names.filter((name) => prefixOf(name)));
+    const moves = random.chance(667);
+    const database = await this.#describe(keyspace);
+    if (database.shards.length >= SHARDS_MAX) return null;
+    const cut = cutFor(database, { key: prefixOf(keyspace), moves });
+    const text = `the keys of ${keyspace} ${moves ? "move" : "stay"}`;
+    // The cluster refuses while the shard moves, splits or lacks a majority.
+    return await this.#cluster.call(
+      random.pick(this.#cluster.ids),
+      "Databases.ChangeDatabases",
+      { split: { name: database.name, cut } },
+    ).then(() => text, (error) => `${text}, refused: ${error.message}`);
+  }
+
+  async #describe(keyspace: string): Promise<Database> {
+    const { databases } = await this.#list();
+    return databases.find(({ name }) => name === databaseOf(keyspace))!;
+  }
+
   /** Returns the nodes that have the data of a database. */
   async replicas(name: string): Promise<readonly string[]> {
     if (name === DEFAULT) return this.#cluster.ids;
@@ -101,9 +153,7 @@ export class Databases {
 
   /** Lets another replica of a random database lead it. Returns what it has tried. */
   async transfer(): Promise<string> {
-    const name = this.#random.pick(
-      this.names.filter((name) => name !== DEFAULT),
-    );
+    const name = this.#random.pick(await this.groups());
     const replicas = await this.replicas(name);
     const states = await this.states(name, replicas);
     const leader = states.find(({ role }) => role === "leader")?.header.nodeId;

@@ -20,11 +20,28 @@ export function databaseOf(name: string): string {
 
 /** Returns the keys of a keyspace, given a client of its database. */
 export function keyspaceOf(client: Client, name: string): Keyspace {
+  const prefix = prefixOf(name);
+  return prefix === "" ? client : client.prefix(prefix);
+}
+
+/**
+ * The prefix of the keys of a keyspace; empty for a whole database. The number in the name is the
+ * shard that has the prefix when the database is created. A split may hand it to another shard.
+ */
+export function prefixOf(name: string): string {
   const [, shard] = name.split("#");
-  if (shard === undefined) return client;
+  if (shard === undefined) return "";
   for (let number = 0; number < 100; number++) {
     const prefix = `${number}/`;
-    if (shardOf(prefix, SHARDS) === Number(shard)) return client.prefix(prefix);
+    if (shardOf(prefix, SHARDS) === Number(shard)) return prefix;
   }
   assert(false, `No prefix is in shard ${shard}`);
+}
+
+/** The prefix of the keys of `queue.ts` and `transactions.ts` in a database that splits. */
+export const WORK_PREFIX = "work/";
+
+/** The keys of such a workload, given a client of its database. */
+export function keysOf(client: Client, database: string): Keyspace {
+  return database === "default" ? client : client.prefix(WORK_PREFIX);
 }

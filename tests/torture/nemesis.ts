@@ -65,7 +65,7 @@ export const FAULTS = {
   follower: ["reset follower", "flap follower", "restart follower"],
   session: ["outlast sessions"],
   clock: ["clock ahead", "clock behind"],
-  database: ["drain", "transfer database", "new database"],
+  database: ["drain", "transfer database", "new database", "split"],
   data: [
     "full disk",
     "full disks",
@@ -188,6 +188,9 @@ export class Nemesis {
       if (random.below(3) === 0 && others.some(fits)) {
         kinds.push(deck.deal(isOther));
       }
+      // A split is over within a second. So it begins together with many other faults.
+      const maySplit = fits("split") && groups.includes("database");
+      if (maySplit && random.below(3) === 0) kinds.push("split");
       await Promise.all(kinds.map((kind) => this.#inject(kind)));
       await this.#sleep(random.between(500, 3000));
     }
@@ -269,6 +272,7 @@ export class Nemesis {
     "drain": this.#drain,
     "transfer database": this.#transferDatabase,
     "new database": this.#createAnother,
+    "split": this.#split,
     "full disk": this.#fillDisk,
     "full disks": this.#fillDisk,
     "damage": this.#destroyData,
@@ -504,6 +508,11 @@ export class Nemesis {
       onFault("transfer database", await databases.transfer());
       await this.#sleep(random.between(100, 2000));
     }
+  }
+
+  async #split(): Promise<void> {
+    const text = await this.#options.databases.split();
+    if (text !== null) this.#options.onFault("split", text);
   }
 
   async #createAnother(): Promise<void> {

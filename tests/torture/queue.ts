@@ -13,10 +13,12 @@ import {
   assertGreaterOrEqual,
   assertLessOrEqual,
 } from "@std/assert";
-import { type Client, connect } from "../../client/client.ts";
+import { connect, type Keyspace } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { optionsOf } from "../harness/options.ts";
+import { keysOf } from "./keyspaces.ts";
 import { Programs } from "./programs.ts";
+import { Workplace } from "./splits.ts";
 
 const SENDERS = 64;
 const KEYS = 500;
@@ -33,7 +35,7 @@ function keyOf(message: number): string {
   return `${Math.floor(message / RUN_MESSAGES) % KEYS}`;
 }
 
-async function counter(kv: Client, key: string): Promise<number> {
+async function counter(kv: Keyspace, key: string): Promise<number> {
   return Number((await kv.get(key))?.text() ?? 0);
 }
 
@@ -42,7 +44,7 @@ async function counter(kv: Client, key: string): Promise<number> {
  * order.
  */
 async function send(
-  kv: Client,
+  kv: Keyspace,
   { start, end }: { start: number; end: number },
 ): Promise<void> {
   const queue = kv.queue("jobs");
@@ -96,18 +98,34 @@ class Deliveries {
 
 /**
  * Returns a line with the figures. Each of the `kills` hits a listener, and every other one the
- * leader, too.
+ * leader, too. With `splits`, the workload runs in a shard that is split so many times meanwhile.
  */
 export async function tortureQueue(
   cluster: TestCluster,
-  size: { messages: number; listeners: number; kills: number; rate: number },
+  size: {
+    messages: number;
+    listeners: number;
+    kills: number;
+    splits: number;
+    rate: number;
+  },
 ): Promise<string> {
-  await using kv = await connect(cluster.addresses, { timeoutMs: TIMEOUT_MS });
+  const workplace = await Workplace.open(cluster, {
+    name: "queue",
+    splits: size.splits,
+  });
+  const { database } = workplace;
+  await using client = await connect(cluster.addresses, {
+    database,
+    timeoutMs: TIMEOUT_MS,
+  });
+  const kv = keysOf(client, database);
   const rateLimit = { count: size.rate, perMs: PERIOD_MS };
   await kv.queue("jobs").configure({ rateLimit });
   const deliveries = new Deliveries();
   await using listeners = new Programs("queue_worker.ts", [
     cluster.addresses.join(),
+    database,
   ], { onLine: (line) => deliveries.add(line) });
   for (let at = 0; at < size.listeners; at++) listeners.start();
   const startMs = performance.now();
@@ -121,15 +139,17 @@ export async function tortureQueue(
       async () => await counter(kv, "handled") >= start + (end - start) / 3,
       TIMEOUT_MS,
     );
+    await workplace.splitUpTo(round / size.kills);
     await listeners.replaceOldest();
     if (round % 2 === 1) {
-      const leader = await cluster.leader();
+      const leader = await workplace.leader();
       await cluster.kill(leader);
       cluster.launch(leader);
       await cluster.ready(leader);
     }
     await sent;
   }
+  await workplace.finishSplits();
   await eventually("an empty queue", async () => {
     const { ready, delayed, running } = await kv.queue("jobs").status();
     return ready + delayed + running === 0;
@@ -154,6 +174,7 @@ if (import.meta.main) {
     messages: 100_000,
     listeners: 8,
     kills: 20,
+    splits: 0,
     rate: 1500,
   });
   await using cluster = await TestCluster.start();

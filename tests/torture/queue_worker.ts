@@ -9,8 +9,11 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { connect } from "../../client/client.ts";
+import { keysOf } from "./keyspaces.ts";
 
-const kv = await connect(Deno.args[0], { timeoutMs: 60_000 });
+const [endpoints, database = ""] = Deno.args;
+const client = await connect(endpoints, { database, timeoutMs: 60_000 });
+const kv = keysOf(client, database);
 
 await kv.queue("jobs").listen(async (message, { atomic }) => {
   console.log(`began ${message.deliveredAtMs} ${Date.now()}`);

@@ -240,6 +240,8 @@ class Checks {
         },
       );
       if (isMarked) marked.add(name);
+    }
+    for (const name of [DEFAULT, ...await databases.groups()]) {
       await this.try(`replicas of ${name} are equal`, async () => {
         const replicas = await databases.replicas(name);
         await cluster.agreed(name, replicas);
@@ -255,7 +257,8 @@ class Checks {
       await this.try(
         `each replica of ${name} reports its history`,
         async () => {
-          for (const id of await databases.replicas(name)) {
+          const group = await databases.groupOf(name);
+          for (const id of await databases.replicas(group)) {
             await this.#readHistory(name, id);
           }
         },

@@ -55,12 +55,14 @@ clusterTest(
       messages: 2000,
       listeners: 2,
       kills: 2,
+      splits: 0,
       rate: 1000,
     });
     await tortureTransactions(cluster, {
       changes: 600,
       clients: 2,
       kills: 1,
+      splits: 0,
       seed: 1,
     });
   },

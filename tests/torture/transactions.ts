@@ -9,10 +9,12 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { type Client, connect, json } from "../../client/client.ts";
+import { connect, json, type Keyspace } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { NEW_SEED, optionsOf } from "../harness/options.ts";
+import { keysOf } from "./keyspaces.ts";
 import { Programs } from "./programs.ts";
+import { Workplace } from "./splits.ts";
 import { type Logged, membersOf, type Step } from "./transactions_worker.ts";
 
 const TIMEOUT_MS = 300_000;
@@ -40,7 +42,7 @@ function replay(before: State, steps: readonly Step[]): State | null {
 }
 
 /** Replays the transactions in the order of their commits. Returns their number. */
-async function checkHistory(kv: Client, revision: number): Promise<number> {
+async function checkHistory(kv: Keyspace, revision: number): Promise<number> {
   const log = await Array.fromAsync(kv.list({ prefix: "log/", revision }));
   const states = [{ from: 0, state: new Map() as State }];
   for (const entry of log.sort((a, b) => a.modRevision - b.modRevision)) {
@@ -68,7 +70,7 @@ async function checkHistory(kv: Client, revision: number): Promise<number> {
 }
 
 /** Compares the indexes with the sorted records. */
-async function checkIndexes(kv: Client, revision: number): Promise<void> {
+async function checkIndexes(kv: Keyspace, revision: number): Promise<void> {
   const members = membersOf(kv);
   const records = await Array.fromAsync(members.list({ revision }));
   for (const field of ["email", "score"] as const) {
@@ -84,15 +86,31 @@ async function checkIndexes(kv: Client, revision: number): Promise<void> {
 
 /**
  * Returns a line with the figures. Each of the `kills` hits a client, and every other one the
- * leader, too.
+ * leader, too. With `splits`, the workload runs in a shard that is split so many times meanwhile.
  */
 export async function tortureTransactions(
   cluster: TestCluster,
-  size: { changes: number; clients: number; kills: number; seed: number },
+  size: {
+    changes: number;
+    clients: number;
+    kills: number;
+    splits: number;
+    seed: number;
+  },
 ): Promise<string> {
-  await using kv = await connect(cluster.addresses, { timeoutMs: TIMEOUT_MS });
+  const workplace = await Workplace.open(cluster, {
+    name: "transactions",
+    splits: size.splits,
+  });
+  const { database } = workplace;
+  await using client = await connect(cluster.addresses, {
+    database,
+    timeoutMs: TIMEOUT_MS,
+  });
+  const kv = keysOf(client, database);
   await using clients = new Programs("transactions_worker.ts", [
     cluster.addresses.join(),
+    database,
     `${size.seed}`,
   ]);
   for (let at = 0; at < size.clients; at++) clients.start();
@@ -103,13 +121,15 @@ export async function tortureTransactions(
       changes = await kv.increment("changes", { by: 0 });
       return changes >= size.changes * round / (size.kills + 1);
     }, TIMEOUT_MS);
+    if (round > size.kills) await workplace.finishSplits();
     // A write comes after all expiries that are due.
     ({ revision } = await kv.put("round", `${round}`));
     await checkIndexes(kv, revision);
     if (round > size.kills) break;
+    await workplace.splitUpTo(round / size.kills);
     await clients.replaceOldest();
     if (round % 2 === 0) continue;
-    const leader = await cluster.leader();
+    const leader = await workplace.leader();
     await cluster.kill(leader);
     cluster.launch(leader);
     await cluster.ready(leader);
@@ -125,6 +145,7 @@ if (import.meta.main) {
     changes: 100_000,
     clients: 4,
     kills: 20,
+    splits: 0,
     seed: NEW_SEED,
   });
   console.log(`seed ${size.seed}`);

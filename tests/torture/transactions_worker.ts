@@ -7,8 +7,9 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
-import { type Client, connect, json, type Tx } from "../../client/client.ts";
+import { connect, json, type Keyspace, type Tx } from "../../client/client.ts";
 import { Random } from "../sim/random.ts";
+import { keysOf } from "./keyspaces.ts";
 
 const KEYS = 24;
 const RECORDS = 400;
@@ -45,7 +46,7 @@ export interface Member {
   readonly score: number | null;
 }
 
-export function membersOf(kv: Client) {
+export function membersOf(kv: Keyspace) {
   return kv.json<Member, Member, "email" | "score">("member/", undefined, {
     indexes: { email: { unique: true }, score: {} },
   });
@@ -84,7 +85,7 @@ async function randomStep(
   return { type: "list", ...range, ...options, seen };
 }
 
-async function transact(kv: Client, random: Random): Promise<void> {
+async function transact(kv: Keyspace, random: Random): Promise<void> {
   const { revision: after } = await kv.transact({});
   const key = `log/${crypto.randomUUID()}`;
   const writes = random.below(4) > 0;
@@ -99,7 +100,7 @@ async function transact(kv: Client, random: Random): Promise<void> {
   if (!writes) await kv.put(`${key}/read`, json(logged));
 }
 
-function change(kv: Client, random: Random): Promise<unknown> {
+function change(kv: Keyspace, random: Random): Promise<unknown> {
   const members = membersOf(kv);
   const [key = "", other = ""] = [0, 1].map(() => `${random.below(RECORDS)}`);
   const score = random.below(10) === 0 ? null : random.between(-500, 500) / 4;
@@ -129,8 +130,9 @@ async function repeat(run: () => Promise<unknown>): Promise<never> {
 }
 
 if (import.meta.main) {
-  const [endpoints, seed, copy] = Deno.args;
-  const kv = await connect(endpoints, { timeoutMs: 30_000 });
+  const [endpoints, database = "", seed, copy] = Deno.args;
+  const client = await connect(endpoints, { database, timeoutMs: 30_000 });
+  const kv = keysOf(client, database);
   for (let at = 0; at < CHANGERS; at++) {
     const random = new Random(Number(seed), `${copy} ${at}`);
     let changes = 0;
