@@ -96,7 +96,7 @@ async function measure(
 /** Waits until the first shard has three replicas with its data, and none of them is `without`. */
 function settled({ cluster, kv }: Scene, without = "") {
   return eventually("the shard has all its replicas", async () => {
-    const databases = await kv.databases.list();
+    const { databases } = await kv.databases.list();
     const [shard] = databases.find(({ name }) => name === DATABASE)!.shards;
     const { leader, replicas, isMoving } = shard!;
     if (isMoving || replicas.length < 3 || replicas.includes(without)) {
