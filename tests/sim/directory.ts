@@ -170,7 +170,8 @@ export class SimFiles implements ReplicaFiles {
 
   remove(id: GroupId): void {
     const member = this.directory.list?.get(id);
-    if (member) this.process.machine.cluster.groups.get(id)!.removed(member);
+    // The simulator has no group for a new shard whose database is deleted before it is listed.
+    if (member) this.process.machine.cluster.groups.get(id)?.removed(member);
     if (this.exists(id)) this.setAside(id);
   }
 

@@ -286,7 +286,12 @@ function withSplits(plan: Plan, random: Random): Plan {
   if (last === undefined) return plan;
   const shards = random.pick([1, 1, 2]);
   const database = { ...last, name: SPLIT_DATABASE, shards };
-  return { ...plan, databases: plan.databases.with(-1, database) };
+  // The clients of that database are no users, so authentication would lock them out.
+  return {
+    ...plan,
+    databases: plan.databases.with(-1, database),
+    hasAdministrator: false,
+  };
 }
 
 interface Outline {

@@ -50,6 +50,7 @@ export class Trace {
 function describe({ type, from, to, term, ...body }: Message): string {
   const fields = JSON.stringify(body, (name, value) => {
     if (name === "entries") {
+      if (!Array.isArray(value)) return value;
       return value.map((one: Entry) => `${one.index}/${one.term}`);
     }
     return value instanceof Uint8Array ? `${value.length} bytes` : value;

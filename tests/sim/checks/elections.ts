@@ -96,8 +96,10 @@ export class Elections {
     const { role, term } = replica.group!.core;
     // A candidate that died before it sent a request has at least voted for itself.
     if (role === "candidate" || role === "leader") this.#rose(term);
-    const { hardState } = replica.disk.durable;
-    if (hardState.vote === replica.member) this.#rose(hardState.term);
+    // So has a candidate that has begun its next pre-vote within the same cycle.
+    for (const { hardState } of [replica.disk.durable, replica.disk]) {
+      if (hardState.vote === replica.member) this.#rose(hardState.term);
+    }
     must(
       term <= this.#campaigned,
       "only candidates raise terms",

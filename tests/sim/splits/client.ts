@@ -72,6 +72,8 @@ export class SplitClient {
   readonly #random: Random;
   readonly #requests: Requests;
   #layout: ShardLayout;
+  /** It stays the same for some calls, so that leases are used and messages are finished. */
+  #shardKey: Key;
   #isStopped = false;
 
   constructor({ cluster, directory, model, number }: SplitClientOptions) {
@@ -82,6 +84,7 @@ export class SplitClient {
     this.#random = new Random(cluster.plan.seed, this.#name);
     this.#requests = new Requests(this.#random, number);
     this.#layout = directory.layout;
+    this.#shardKey = this.#random.pick(SHARD_KEYS);
   }
 
   /** Begins the next call after a pause. */
@@ -108,7 +111,8 @@ export class SplitClient {
         cuts: cuts.slice(0, random.below(cuts.length + 1)),
       };
     }
-    const shardKey = random.pick(SHARD_KEYS);
+    if (random.chance(150)) this.#shardKey = random.pick(SHARD_KEYS);
+    const shardKey = this.#shardKey;
     if (random.chance(350)) return this.#read(shardKey);
     const { sequence, write } = this.#model.begin(shardKey);
     const { group } = this.#directory.shards[this.#nameOf(shardKey).number]!;

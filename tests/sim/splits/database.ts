@@ -32,7 +32,7 @@ import { ShardWatch } from "./watch.ts";
 /** More shards would leave most of them without a key. */
 const SHARDS_MAX = 5;
 /** The longest time between two requests for a split. */
-const SPLIT_MS_MAX = 3000;
+const SPLIT_MS_MAX = 1500;
 
 export class SplitDatabase implements Directory {
   readonly name: string;

@@ -24,9 +24,9 @@ export const recordsOf = (shardKey: Key): Key => `k{${shardKey}}/`;
 export const expiringOf = (shardKey: Key): Key => `l{${shardKey}}/`;
 export const counterOf = (shardKey: Key): Key => `n{${shardKey}}`;
 /** The queue whose messages the clients enqueue and finish. */
-export const queueOf = (shardKey: Key): Key => `q{${shardKey}}`;
+export const queueOf = (shardKey: Key): Key => `q{${shardKey}}/`;
 /** The queue that has a schedule, and no listener. */
-export const scheduledOf = (shardKey: Key): Key => `t{${shardKey}}`;
+export const scheduledOf = (shardKey: Key): Key => `t{${shardKey}}/`;
 
 export function indexOf(shardKey: Key): Index {
   const prefix = recordsOf(shardKey);
