@@ -51,7 +51,7 @@ export interface SimGroupOptions {
   /** Set for a shard of the database that splits, which has no clients of its own. */
   readonly shard?: {
     readonly oracle: Oracle;
-    /** The shard whose split has made this one. */
+    /** The shard whose split has made this shard. */
     readonly parent: SimGroup | undefined;
   };
 }
@@ -335,7 +335,9 @@ export class SimGroup {
     return result;
   }
 
-  /** Builds and splits are over so soon that crashes at random times would rarely interrupt them. */
+  /**
+   * Builds and splits are over so soon that crashes at random times would rarely interrupt them.
+   */
   #mayCrash(
     { machine, machine: { process } }: SimReplica,
     during: "builds" | "splits",

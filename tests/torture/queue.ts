@@ -98,7 +98,7 @@ class Deliveries {
 
 /**
  * Returns a line with the figures. Each of the `kills` hits a listener, and every other one the
- * leader, too. With `splits`, the workload runs in a shard that is split so many times meanwhile.
+ * leader, too. With `splits`, the workload runs in a shard that is split this often meanwhile.
  */
 export async function tortureQueue(
   cluster: TestCluster,

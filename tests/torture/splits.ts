@@ -36,7 +36,9 @@ export function cutFor(
   return Math.ceil((positionOf(key, layout.base) + (moves ? start : end)) / 2);
 }
 
-/** Where a workload runs: in `default`, or in a database of its own that is split again and again. */
+/**
+ * Where a workload runs: in `default`, or in a database of its own that is split again and again.
+ */
 export class Workplace {
   readonly database: string;
   readonly #cluster: TestCluster;
@@ -98,7 +100,7 @@ export class Workplace {
     }, WAIT_MS_MAX);
   }
 
-  /** Waits until all splits are done, and repeats those that a kill has aborted. */
+  /** Waits until all splits are done, and repeats a split that a kill has aborted. */
   async finishSplits(): Promise<void> {
     if (this.#splits === 0) return;
     await eventually("all splits are done", async () => {

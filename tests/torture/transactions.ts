@@ -86,7 +86,7 @@ async function checkIndexes(kv: Keyspace, revision: number): Promise<void> {
 
 /**
  * Returns a line with the figures. Each of the `kills` hits a client, and every other one the
- * leader, too. With `splits`, the workload runs in a shard that is split so many times meanwhile.
+ * leader, too. With `splits`, the workload runs in a shard that is split this often meanwhile.
  */
 export async function tortureTransactions(
   cluster: TestCluster,

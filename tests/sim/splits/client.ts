@@ -1,7 +1,7 @@
 /**
  * A client of the database that splits. It routes by the layout that it knows, and asks for a newer
- * one only when a shard refuses a call with WRONG_SHARD. Like the client library, it retries a write
- * under the same name, and sends a refused write to the new owner in another session.
+ * one only when a shard refuses a call with WRONG_SHARD. Like the client library, it retries a
+ * write under the same name, and sends a refused write to the new owner in another session.
  *
  * @module
  */

@@ -35,7 +35,9 @@ const LISTENER_LEASES = 1_000_000n;
 
 export class Requests {
   readonly #random: Random;
-  /** The number of the client, which makes its listeners differ from those of other clients. */
+  /**
+   * The number of the client, which makes its listeners differ from the listeners of other clients.
+   */
   readonly #number: number;
   /** The lease that the client has asked for last, by shard key. It may have ended since. */
   readonly #leases = new Map<Key, bigint>();

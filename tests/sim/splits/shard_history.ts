@@ -1,6 +1,6 @@
 /**
- * The changes that clients may see of one shard: those of the keys that the shard owned at the
- * time. The history of a new shard begins with the history of its parent.
+ * The changes that clients may see of one shard: the changes of the keys that the shard owned at
+ * the time. The history of a new shard begins with the history of its parent.
  *
  * @module
  */
