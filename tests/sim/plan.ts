@@ -164,7 +164,7 @@ export interface PlanChanges {
   readonly hasQueues?: boolean | undefined;
   /** Default: for one seed in 8, unless `groups` is set. Never together with queues. */
   readonly hasIndexes?: boolean | undefined;
-  /** Default: for a third of the other seeds with several groups, unless `groups` is set. */
+  /** Default: for a third of the other seeds with databases, unless `groups` or `only` is set. */
   readonly hasSplits?: boolean | undefined;
   /** No lost, duplicated or reordered messages. */
   readonly isQuiet?: boolean;
@@ -265,7 +265,7 @@ function withWorkload(changes: PlanChanges, plan: Plan): Plan {
   }
   if (!hasIndexes) {
     const random = new Random(seed, "splits");
-    const isLucky = random.chance(333);
+    const isLucky = random.chance(333) && changes.only === undefined;
     return changes.hasSplits ?? (isDrawn && isLucky)
       ? withSplits(plan, random)
       : plan;
