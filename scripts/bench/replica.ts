@@ -98,7 +98,7 @@ function settled({ cluster, kv }: Scene, without = "") {
   return eventually("the shard has all its replicas", async () => {
     const { databases } = await kv.databases.list();
     const [shard] = databases.find(({ name }) => name === DATABASE)!.shards;
-    const { leader, replicas, isMoving } = shard!;
+    const { leader, nodes: replicas, isMoving } = shard!;
     if (isMoving || replicas.length < 3 || replicas.includes(without)) {
       return false;
     }

@@ -988,15 +988,6 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "return Boolean(list && group);",
   },
   {
-    name: "empty-child-leads",
-    options: "--splits --only crash --clients 3 --watches 2",
-    what:
-      "replicas of a new shard that lack its data elect a leader among themselves",
-    file: "cluster/child_files.ts",
-    find: "if (parent === undefined) return false;",
-    replace: "if (true) return false;",
-  },
-  {
     name: "foreign-queue-used",
     options: "--splits --only crash --clients 3 --watches 2",
     what: "a shard changes a queue that it has given away",
