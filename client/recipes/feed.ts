@@ -201,7 +201,8 @@ export class Feeds {
     const endMs = performance.now() + timeoutMs;
     const catchUp = async () => {
       // A feed that is replaced during the wait may lack the write. Its successors will have it.
-      for (let waitedFor; waitedFor !== this.all;) {
+      let waitedFor: readonly Feed[] | null = null;
+      while (waitedFor !== this.all) {
         waitedFor = this.all;
         await Promise.all(
           this.#with(shardHash).map((feed) =>
