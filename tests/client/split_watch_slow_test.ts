@@ -129,6 +129,19 @@ clientSteps("split", {
     assertSameChanges(await take(fresh, KEYS.length), afterSplit);
   },
 
+  async "a split ends the stream of a queue"(admin, cluster) {
+    await using kv = await create(cluster, "streams", { shards: 1 });
+    const queue = kv.prefix(`${MOVED}/`).queue("jobs");
+    await queue.configure({ keep: { ageMs: 600_000, bytes: 10_000 } });
+    const id = await queue.enqueue("job");
+    // The old shard never sees the end of the job, so the wait must move to the new shard.
+    const result = queue.result(id);
+    await queue.status();
+    await admin.databases.split("streams", { shards: 2 });
+    await using _listener = await queue.listen(() => "done");
+    assertEquals((await result).state, "completed");
+  },
+
   async "each shard shows only its own keys, queues and indexes"(
     admin,
     cluster,
