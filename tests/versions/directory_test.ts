@@ -8,23 +8,10 @@ import {
   assertNotEquals,
   assertStringIncludes,
 } from "@std/assert";
-import { Buffer } from "node:buffer";
-import { brotliDecompressSync } from "node:zlib";
-import { ROOT, run } from "../harness/dkv.ts";
+import { run } from "../harness/dkv.ts";
 import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { freeAddresses } from "../harness/ports.ts";
-
-/** In Base64, by name. */
-type Files = Record<string, string>;
-
-function filesIn(directory: string): Files {
-  return Object.fromEntries(
-    Array.from(Deno.readDirSync(directory), ({ name }) => [
-      name,
-      Buffer.from(Deno.readFileSync(`${directory}/${name}`)).toString("base64"),
-    ]),
-  );
-}
+import { filesIn, unpackDirectory } from "./frozen.ts";
 
 /** By the folder with a packed directory: the release that the error must name. */
 const RELEASES = {
@@ -39,16 +26,7 @@ for (const [folder, release] of Object.entries(RELEASES)) {
     async () => {
       await using dir = await tempDir();
       const data = `${dir.path}/node1`;
-      const packed = Deno.readFileSync(
-        `${ROOT}tests/versions/${folder}/directory.json.br`,
-      );
-      const { files }: { files: Files } = JSON.parse(
-        brotliDecompressSync(packed).toString(),
-      );
-      Deno.mkdirSync(data);
-      for (const [name, base64] of Object.entries(files)) {
-        Deno.writeFileSync(`${data}/${name}`, Buffer.from(base64, "base64"));
-      }
+      const files = unpackDirectory(folder, data);
       const refuses = async (args: string[], options = {}) => {
         const { code, err } = await run(args, options);
         assertNotEquals(code, 0);

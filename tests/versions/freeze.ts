@@ -1,0 +1,221 @@
+/**
+ * Writes the files that freeze the formats of a release, for `release_test.ts`:
+ *
+ *     deno run -A --deny-sys=hostname tests/versions/freeze.ts tests/versions/0.3.0
+ *
+ * Run it once, just before the release. Later releases must read these files as they are.
+ *
+ * @module
+ */
+
+import { Buffer } from "node:buffer";
+import { fetchBackup } from "../../cli/backup.ts";
+import { type Client, connect } from "../../client/client.ts";
+import { openKv } from "../../client/denokv/kv.ts";
+import { Users } from "../../client/users.ts";
+import { FULL_BACKUP } from "../../cluster/backup/request.ts";
+import { saveBackup } from "../../cluster/backup/save.ts";
+import { followInto } from "../cluster/backup/contents.ts";
+import { eventually, ONE_NODE, TestCluster } from "../harness/cluster.ts";
+import {
+  bodyDecoder,
+  filesIn,
+  type RecordedCall,
+  writePacked,
+} from "./frozen.ts";
+
+const CENTURY_MS = 100 * 365 * 86_400_000;
+const DAY_MS = 86_400_000;
+/** The files are dated back to this time, so that they are in the past on every machine. */
+const ORIGIN_MS = Date.UTC(2025, 0);
+/** In the database `events`, these shard keys end up in three different shards. */
+const OWNERS = ["ann/", "bob/", "eve/", "joe/", "kim/"];
+
+/** The error of the dead letters. Its real stack would put this machine's paths into the files. */
+const FAILURE = Object.assign(new Error("failed"), { stack: "Error: failed" });
+
+/** Gives a shard key one of each kind of state. */
+async function fill(
+  root: Client,
+  { prefix, stack }: { prefix: string; stack: AsyncDisposableStack },
+) {
+  const kv = root.prefix(prefix);
+  await kv.put("key", "old");
+  await kv.put("key", prefix);
+  await kv.put("expiring", "", { ttlMs: CENTURY_MS });
+  const lease = stack.use(await kv.lease({ ttlMs: DAY_MS }));
+  await kv.put("leased", "", { lease: lease.id });
+  stack.use(await kv.lock("lock", { ttlMs: DAY_MS }));
+  await kv.indexes.create({ prefix: "user/", name: "email", unique: true });
+  await kv.put("user/1", '{"email":"a@b.c"}');
+  const mail = kv.queue("mail");
+  await mail.configure({ defaults: { priority: 2 } });
+  await mail.enqueue("dead", { id: "dead", backoffMs: [] });
+  {
+    await using _ = await mail.listen(
+      () => Promise.reject(FAILURE),
+      { onError() {} },
+    );
+    await eventually(
+      "a dead letter",
+      async () => (await mail.status()).dead === 1,
+    );
+  }
+  await mail.enqueue("ready", { id: "ready", key: "order" });
+  await mail.enqueue("blocked", { id: "blocked", key: "order" });
+  await mail.enqueue("delayed", { id: "delayed", delayMs: CENTURY_MS });
+  await kv.queue("reports").schedule("rare", "sales", { everyMs: CENTURY_MS });
+}
+
+/** Writes the state of all databases, and splits `events` afterwards. */
+async function fillCluster(
+  cluster: TestCluster,
+  stack: AsyncDisposableStack,
+): Promise<void> {
+  const admin = stack.use(await connect(cluster.addresses));
+  await admin.databases.create("events", {
+    shards: 1,
+    quota: { keys: 10_000 },
+  });
+  const events = stack.use(
+    await connect(cluster.addresses, { database: "events" }),
+  );
+  await fill(admin, { prefix: "ann/", stack });
+  for (const prefix of OWNERS) await fill(events, { prefix, stack });
+  await using denoKv = await openKv(cluster.addresses);
+  await denoKv.set(["date"], new Date(7));
+  const users = new Users(admin);
+  await users.add("ann", "correct horse battery staple");
+  await users.addRole("reader");
+  await users.grantPermission("reader", "read", { prefix: "ann/" });
+  await users.grantRole("ann", "reader");
+  await admin.databases.split("events", { shards: 3 });
+  await admin.databases.setShardsMax("events", 8);
+  for (const prefix of OWNERS) {
+    await events.put(`${prefix}late`, "after the split");
+  }
+}
+
+/** Calls that need nothing but the frozen directory, and the calls before them. */
+async function makeReplayableCalls(events: Client): Promise<void> {
+  const kv = events.prefix("bob/");
+  await kv.put("new/put", "value", { ttlMs: CENTURY_MS });
+  await kv.increment("new/count", { by: 5 });
+  await kv.append("new/log", "line");
+  await kv.getMany(["key", "absent"]);
+  await kv.transaction(async (tx) => {
+    tx.put("new/copy", (await tx.get("key"))!.value);
+  });
+  await kv.delete("late");
+  await kv.put("user/2", '{"email":"a@b.c"}').catch(() => {});
+  await kv.queue("new").enqueue("work", { id: "job", priority: 3 });
+  await kv.queue("mail").status();
+  await kv.keepAlive((await kv.get("leased"))!.lease);
+  await kv.tryLock("lock");
+  await Array.fromAsync(
+    kv.indexes.query({ prefix: "user/", name: "email" }, { equals: ["a@b.c"] }),
+  );
+  await Array.fromAsync(events.list());
+  await events.count();
+  await events.databases.list();
+}
+
+/** Calls that keep a stream open. */
+async function makeStreamingCalls(events: Client): Promise<void> {
+  const kv = events.prefix("bob/");
+  await using watch = kv.watch({ prefix: "watched" });
+  await watch.started();
+  await kv.put("watched", "");
+  await watch.next();
+  const queue = kv.queue("new");
+  await using _ = await queue.listen(() => {});
+  await eventually(
+    "a finished job",
+    async () => await queue.get("job") === null,
+  );
+}
+
+/** Records what the client library sends over `fetch`, and what the node responds. */
+async function recordCalls(cluster: TestCluster): Promise<RecordedCall[]> {
+  const posts: (
+    & Pick<RecordedCall, "path" | "headers" | "isReplayable">
+    & Record<"request" | "response", Uint8Array[]>
+  )[] = [];
+  let isReplayable = true;
+  const { fetch } = globalThis;
+  globalThis.fetch = async (url, init) => {
+    const request = new Request(url, init);
+    const post = {
+      path: new URL(request.url).pathname,
+      headers: Object.fromEntries(request.headers),
+      isReplayable,
+      request: [await request.bytes()],
+      response: [] as Uint8Array[],
+    };
+    posts.push(post);
+    const response = await fetch(url, init);
+    const copying = new TransformStream<Uint8Array, Uint8Array>({
+      transform(chunk, queue) {
+        post.response.push(chunk.slice());
+        queue.enqueue(chunk);
+      },
+    });
+    return new Response(response.body?.pipeThrough(copying), response);
+  };
+  {
+    await using events = await connect(`http://${cluster.addresses[0]}`, {
+      database: "events",
+      timeoutMs: 60_000,
+    });
+    await makeReplayableCalls(events);
+    isReplayable = false;
+    await makeStreamingCalls(events);
+  }
+  globalThis.fetch = fetch;
+  const decode = await bodyDecoder();
+  return posts.map((post) => {
+    const bodyOf = (side: "request" | "response") => {
+      const body = Buffer.concat(post[side]);
+      return {
+        base64: body.toString("base64"),
+        messages: decode(post.path, side, body),
+      };
+    };
+    return {
+      ...post,
+      request: bodyOf("request"),
+      response: bodyOf("response"),
+    };
+  });
+}
+
+async function freeze(folder: string): Promise<void> {
+  Deno.mkdirSync(folder);
+  await using cluster = await TestCluster.start(ONE_NODE);
+  await using client = await connect(cluster.addresses);
+  // Holds the leases and locks until all files are written.
+  await using stack = new AsyncDisposableStack();
+  {
+    const based = Promise.withResolvers<void>();
+    await using _ = followInto(`${folder}/followed`, {
+      client,
+      log: () => based.resolve(),
+    });
+    await based.promise;
+    await fillCluster(cluster, stack);
+  }
+  Deno.removeSync(`${folder}/followed/lock`);
+  await saveBackup(fetchBackup(client, { request: FULL_BACKUP }), {
+    path: `${folder}/all.backup`,
+  });
+  // The node runs in this process, and is idle. So this is what a kill would leave: the last writes
+  // are only in the journal. The reserve has no contents.
+  const { "groups.reserve": _, ...files } = filesIn(cluster.dataDir("node1"));
+  writePacked(`${folder}/directory.json.br`, { files });
+  writePacked(`${folder}/calls.json.br`, await recordCalls(cluster));
+}
+
+const { now } = Date;
+const shiftMs = ORIGIN_MS - now();
+Date.now = () => now() + shiftMs;
+await freeze(Deno.args[0]!);

@@ -1,0 +1,174 @@
+/**
+ * This code reads what dkv 0.3.0 wrote: the data directory of a killed node, a backup, a directory
+ * of `backup --follow`, and the calls of its client library. `freeze.ts` made these files. If a
+ * test here fails, a format has changed: keep reading the old format, and don't write the files
+ * again.
+ *
+ * All files have the same state. The database `events` was created with one shard and split into
+ * three. Each of its shard keys, and `ann/` in `default`, has one of each kind of state.
+ */
+
+import { assertEquals, assertGreater } from "@std/assert";
+import { Buffer } from "node:buffer";
+import { type Client, connect } from "../../client/client.ts";
+import { openKv } from "../../client/denokv/kv.ts";
+import { Users } from "../../client/users.ts";
+import { CommandLine } from "../cli/command_line.ts";
+import { clusterTest, ONE_NODE, type TestCluster } from "../harness/cluster.ts";
+import { CLUSTER_NEEDS, needs, ROOT } from "../harness/needs.ts";
+import {
+  bodyDecoder,
+  readPacked,
+  type RecordedCall,
+  unpackDirectory,
+} from "./frozen.ts";
+
+const FOLDER = `${ROOT}tests/versions/0.3.0`;
+const PATIENT = { timeoutMs: 30_000 };
+const EVENTS = { ...PATIENT, database: "events" };
+const OWNERS = ["ann/", "bob/", "eve/", "joe/", "kim/"];
+
+async function checkShardKey(root: Client, prefix: string): Promise<void> {
+  const kv = root.prefix(prefix);
+  const [key, expiring, leased] = await kv.getMany([
+    "key",
+    "expiring",
+    "leased",
+  ]);
+  assertEquals(key?.text(), prefix);
+  assertEquals(new Date(expiring!.expiresAtMs!).getUTCFullYear(), 2124);
+  await kv.keepAlive(leased!.lease);
+  assertEquals(await kv.tryLock("lock"), null);
+  const records = kv.indexes.query({ prefix: "user/", name: "email" }, {
+    equals: ["a@b.c"],
+  });
+  assertEquals(await Array.fromAsync(records, ({ key }) => key), ["user/1"]);
+  const mail = kv.queue("mail");
+  for (const state of ["ready", "blocked", "delayed", "dead"]) {
+    const message = await mail.get(state);
+    assertEquals([message?.state, message?.text(), message?.priority], [
+      state,
+      state,
+      2,
+    ]);
+  }
+  const schedules = await kv.queue("reports").schedules();
+  assertEquals(schedules.map(({ name }) => name), ["rare"]);
+}
+
+async function checkState(cluster: TestCluster): Promise<void> {
+  await using root = await connect(cluster.addresses, PATIENT);
+  await using events = await connect(cluster.addresses, EVENTS);
+  await Promise.all([
+    checkShardKey(root, "ann/"),
+    ...OWNERS.map((prefix) => checkShardKey(events, prefix)),
+  ]);
+  const late = await events.getMany(OWNERS.map((prefix) => `${prefix}late`));
+  assertEquals(
+    late.map((entry) => entry?.text()),
+    OWNERS.map(() => "after the split"),
+  );
+  assertEquals(await events.count(), 5 * OWNERS.length);
+  // A lease is still bound to its shard key. `bob/` is in the same shard as `ann/`.
+  const { lease } = (await events.get("ann/leased"))!;
+  const refusal = await events.put("bob/other", "", { lease }).catch((
+    error,
+  ) => error);
+  assertEquals(refusal.code, "CROSS_SHARD");
+
+  const [, { shards, quota, shardsMax } = {}] =
+    (await root.databases.list()).databases;
+  assertEquals([shards?.length, quota?.keys, shardsMax], [3, 10_000, 8]);
+  const ann = (await new Users(root).list()).users.find(({ name }) =>
+    name === "ann"
+  );
+  assertEquals([ann?.hasPassword, ann?.roles], [true, ["reader"]]);
+  await using denoKv = await openKv(cluster.addresses, PATIENT);
+  assertEquals((await denoKv.get(["date"])).value, new Date(7));
+}
+
+/** The status of a call, and the codes of the errors in its messages. */
+function outcomeOf(body: Buffer, messages: object[]): string[] {
+  const text = body.toString("latin1") + JSON.stringify(messages);
+  return text.match(/grpc-status: ?\d+|"code":"\w+"/g) ?? [];
+}
+
+/** Sends the recorded calls again. Each must end as it did then. */
+async function replayCalls(cluster: TestCluster): Promise<void> {
+  const decode = await bodyDecoder();
+  const calls = readPacked<RecordedCall[]>(`${FOLDER}/calls.json.br`);
+  for (const { path, headers, request, response, isReplayable } of calls) {
+    if (!isReplayable) continue;
+    const body = Buffer.from(request.base64, "base64");
+    const url = `http://${cluster.addresses[0]}${path}`;
+    const answer = await fetch(url, { method: "POST", headers, body });
+    const bytes = Buffer.from(await answer.bytes());
+    assertEquals(
+      outcomeOf(bytes, decode(path, "response", bytes)),
+      outcomeOf(Buffer.from(response.base64, "base64"), response.messages),
+      `${path} ${JSON.stringify(request.messages)}`,
+    );
+  }
+}
+
+for (const file of ["all.backup", "followed"]) {
+  clusterTest(
+    `versions: ${file} of 0.3.0 restores`,
+    ONE_NODE,
+    async (cluster) => {
+      await new CommandLine(cluster).prints(`restore '${FOLDER}/${file}'`);
+      await checkState(cluster);
+    },
+  );
+}
+
+clusterTest(
+  "versions: a node starts from a directory of 0.3.0, and serves the client library of 0.3.0",
+  ONE_NODE,
+  async (cluster) => {
+    await cluster.stop("node1");
+    Deno.removeSync(cluster.dataDir("node1"), { recursive: true });
+    unpackDirectory("0.3.0", cluster.dataDir("node1"));
+    await cluster.restart("node1");
+    await cluster.ready("node1");
+    await checkState(cluster);
+    await replayCalls(cluster);
+    await using events = await connect(cluster.addresses, EVENTS);
+    const kv = events.prefix("bob/");
+    const written = await Array.fromAsync(
+      kv.list({ prefix: "new/" }),
+      (entry) => `${entry.key} ${entry.text()}`,
+    );
+    assertEquals(written, [
+      "new/copy bob/",
+      "new/count 5",
+      "new/log line",
+      "new/put value",
+    ]);
+    assertEquals(await kv.getMany(["late", "user/2"]), [null, null]);
+    assertEquals((await kv.queue("new").get("job"))?.priority, 3);
+    // The history from before the splits is there, too.
+    const { createRevision: revision } = (await kv.get("key"))!;
+    assertEquals((await kv.get("key", { revision }))?.text(), "old");
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "versions: kvstore.proto reads the messages of 0.3.0 as that release did",
+  async () => {
+    const decode = await bodyDecoder();
+    const calls = readPacked<RecordedCall[]>(`${FOLDER}/calls.json.br`);
+    assertGreater(calls.length, 0);
+    for (const call of calls) {
+      for (const side of ["request", "response"] as const) {
+        const { base64, messages } = call[side];
+        assertEquals(
+          decode(call.path, side, Buffer.from(base64, "base64")),
+          messages,
+          call.path,
+        );
+      }
+    }
+  },
+);
