@@ -989,6 +989,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "foreign-queue-used",
+    seed: 7,
     options: "--splits --only crash --clients 3 --watches 2",
     what: "a shard changes a queue that it has given away",
     file: "store/ownership.ts",
@@ -1005,6 +1006,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "foreign-past-shown",
+    seed: 5,
     options: "--splits --only crash --clients 3 --watches 2",
     what: "a read of an old revision shows the keys of the other shard",
     file: "store/ownership.ts",
@@ -1021,7 +1023,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "watch-ends-before-split",
-    options: "--splits --only crash --clients 3 --watches 2",
+    test: "tests/store/reads/split_test.ts",
     what: "a watch ends without the last revision before a split",
     file: "store/watch.ts",
     find: "watcher.nextRevision <= lastRevision",
