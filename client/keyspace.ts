@@ -254,6 +254,9 @@ export class Keyspace extends KeyValue {
    * sends nothing, so it tells only what earlier calls and connections have shown.
    *
    * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
    * const banner = kv.seemsDown("banner") ? null : await kv.get("banner");
    * console.log(banner?.text() ?? "Welcome");
    * ```
