@@ -43,7 +43,8 @@ export interface ConnectOptions extends CallOptions {
   readonly lazy?: boolean;
   /**
    * The number of shards of `database`. Only a `lazy` client of a sharded database needs it,
-   * because such a client can't ask the cluster before its first call.
+   * because such a client can't ask the cluster before its first call. The number may be from
+   * before or after any split.
    */
   readonly shards?: number;
   /**

@@ -8,7 +8,13 @@ import {
   planCuts,
 } from "../../proto/formats/shard_layout.ts";
 import { eventually, ONE_NODE, type TestCluster } from "../harness/cluster.ts";
-import { clientSteps, create, keysOf, rejectsWith } from "./helpers.ts";
+import {
+  clientSteps,
+  create,
+  keysOf,
+  rejectsWith,
+  untilCandidates,
+} from "./helpers.ts";
 
 const timeoutMs = 60_000;
 const USERS = ["ann", "bob", "cat", "dan", "eve", "fay", "gus", "hal"];
@@ -125,9 +131,10 @@ clientSteps("split", {
 
   async "leases, locks and listeners go on"(admin, cluster) {
     await using events = await create(cluster, "holders", { shards: 1 });
+    await using shard = await connectTo(cluster, "holders#0");
     const checks = await Promise.all([STAYS, LEAVES].flatMap((user) => [
       holdLease(events, user),
-      waitForLock(events, user),
+      waitForLock(events, user, shard),
       runJob(events, user),
     ]));
     await admin.databases.split("holders", { shards: 2 });
@@ -263,10 +270,10 @@ async function callInOrder(
   );
 }
 
-/** Begins something before a split, and returns the check for after the split. */
-type Scenario = (kv: Client, user: string) => Promise<() => Promise<void>>;
+/** The functions below begin something before a split, and return the check for afterwards. */
+type Check = () => Promise<void>;
 
-const holdLease: Scenario = async (events, user) => {
+async function holdLease(events: Client, user: string): Promise<Check> {
   const kv = events.prefix(`${user}/`);
   const other = events.prefix(`${user === STAYS ? LEAVES : STAYS}/`);
   const { lease } = await kv.grant({ ttlMs: timeoutMs });
@@ -283,22 +290,30 @@ const holdLease: Scenario = async (events, user) => {
     assertEquals(await kv.get("leased"), null);
     await rejectsWith("LEASE_NOT_FOUND", kv.keepAlive(lease));
   };
-};
+}
 
-const waitForLock: Scenario = async (kv, user) => {
+/** `shard` is connected to the only shard, where it can list the candidates. */
+async function waitForLock(
+  kv: Client,
+  user: string,
+  shard: Client,
+): Promise<Check> {
   const name = `${user}/lock`;
   const first = await kv.lock(name, { ttlMs: timeoutMs });
   const waiting = kv.lock(name, { ttlMs: timeoutMs });
+  await untilCandidates(shard, name, 2);
+  const { revision } = await kv.put(`${user}/mark`, "");
   return async () => {
     assert((await kv.atomic().guard(first.guard).commit()).ok);
     assertEquals(first.signal.reason, undefined);
     await first.release();
     await using second = await waiting;
     assertGreater(second.token, first.token);
+    assertGreater(revision, second.token, "the waiter has kept its place");
   };
-};
+}
 
-const runJob: Scenario = async (kv, user) => {
+async function runJob(kv: Client, user: string): Promise<Check> {
   const queue = jobsOf(kv, user);
   await queue.configure({ keep: { ageMs: timeoutMs, bytes: 10_000 } });
   const runs: string[] = [];
@@ -317,4 +332,4 @@ const runJob: Scenario = async (kv, user) => {
     await listener.stop();
     assertEquals([runs, errors], [["before", "after"], []]);
   };
-};
+}
