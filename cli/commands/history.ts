@@ -323,8 +323,7 @@ export const compact = command({
  */
 async function compactAll(client: Client): Promise<number> {
   // Get the current revision from a transaction. The status of a node could be behind.
-  const read = { type: "get", key: "any" } as const;
-  const { revision } = await client.transact({ then: [read] });
+  const { revision } = await client.transact({});
   await client.compact(revision).catch((error) => {
     // REVISION_COMPACTED isn't an error here. It means that nothing has changed since the last
     // compaction.

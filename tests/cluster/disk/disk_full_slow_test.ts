@@ -329,7 +329,7 @@ smallDisksTest(
 
     for (let at = 0; at < count; at++) await kv.delete(String(at));
     const compacted = await runOn(cluster, "compact", "--database", "events");
-    assertStringIncludes(compacted.out, "in 64 shards");
+    assertStringIncludes(compacted.out, "in 64 shards", compacted.err);
     await eventually("default accepts writes", () => admin.put("a", value));
   },
 );
