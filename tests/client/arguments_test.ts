@@ -13,6 +13,7 @@ const WITHOUT: readonly string[] = ["constructor", "atomic", "close"];
 
 /** Valid arguments before the options, for each method that takes options. */
 const ARGUMENTS: Readonly<Record<string, readonly unknown[]>> = {
+  clear: [],
   put: ["k", "v"],
   putIfAbsent: ["k", "v"],
   get: ["k"],
@@ -203,7 +204,7 @@ Deno.test("arguments: every method is tested", () => {
     !(name in ARGUMENTS) && !WITHOUT.includes(name) &&
     !WRONG.some(([, call]) => call.toString().includes(`kv.${name}(`))
   );
-  // `request`, `retry` and `atomicWrite` are internal.
+  // `request`, `retry`, `atomicWrite` and `seemsDown` are internal.
   assertEquals(missing, [
     "endpoints",
     "clusterId",
@@ -212,6 +213,7 @@ Deno.test("arguments: every method is tested", () => {
     "retry",
     "atomicWrite",
     "indexes",
+    "seemsDown",
   ]);
 });
 

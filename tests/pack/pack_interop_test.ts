@@ -22,7 +22,7 @@ const BUN = "bun@1.4.5";
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 
 /**
- * The size of the client, bundled and minified, which is about 265 KB:
+ * The size of the client, bundled and minified, which is about 288 KB:
  *
  * ```text
  *   21  base/http2/
@@ -32,7 +32,8 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
  *   38  all that users call: keyspaces, watches, leases, locks, elections, databases
  *   20  queues, sharded databases, JSON views and the order of calls
  *   60  transactions, caches, mirrors, fetch and tracing
- *   60  queries of indexes, Extended JSON, migrations, the controls of queues, and the rest
+ *   12  splits of shards: requesting and following them
+ *   70  queries of indexes, Extended JSON, migrations, the controls of queues, and the rest
  * ```
  *
  * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a
