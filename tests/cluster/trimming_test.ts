@@ -49,6 +49,9 @@ clusterTest(
     const entries = await kv.getMany(USERS.map((user) => `${user}a`));
     assertEquals(entries.map((entry) => entry?.text()), USERS.map(() => "old"));
 
+    const compacted = await runOn(cluster, "compact", "--database", database);
+    assertMatch(compacted.out, /in 2 shards/, compacted.err);
+
     // Each user has a key, the definition of an index, and a message, which counts twice.
     const { shards, cuts = [] } = await kv.status();
     const inParent = USERS.filter((user) =>
