@@ -11,6 +11,8 @@
  */
 
 import type { Client } from "../client/client.ts";
+import { toRange } from "../client/keys.ts";
+import { shardKeyOfRange } from "../proto/formats/shard_key.ts";
 import { formatShardName, layoutOf } from "../proto/formats/shard_layout.ts";
 import {
   allShards,
@@ -39,6 +41,17 @@ export interface ShardSelection<Progress> extends Connecting {
   readonly key?: Uint8Array | undefined;
   /** The progress with which each shard begins. It must be plain data. */
   readonly progress?: Progress;
+}
+
+/**
+ * The option `key` for the work on a prefix or range; undefined if any shard may have some of its
+ * keys. Keys with one shard key need that option, because all other shards refuse a call for them.
+ */
+export function keyOfOnlyShard(
+  keys: Parameters<typeof toRange>[0],
+): Uint8Array | undefined {
+  const { start, end } = toRange(keys);
+  return shardKeyOfRange(start, end) === null ? undefined : start;
 }
 
 /**

@@ -27,7 +27,7 @@ import {
 } from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
-import { mapShards } from "../shards.ts";
+import { keyOfOnlyShard, mapShards } from "../shards.ts";
 import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
 
 /** Long enough to outlast an election. */
@@ -123,7 +123,11 @@ async function noteLeftOut(
   const [ofCluster, indexes] = await Promise.all([
     isEverything(range) ? describeCluster(client) : [],
     describeIndexes(client, range),
-    mapShards(cli, count, { client, ...PATIENT }),
+    mapShards(cli, count, {
+      client,
+      key: keyOfOnlyShard({ range }),
+      ...PATIENT,
+    }),
   ]);
   const parts = [
     ...ofCluster,

@@ -45,7 +45,7 @@ import {
   selectsAll,
   STATE_FLAGS,
 } from "../selection.ts";
-import { mapShards } from "../shards.ts";
+import { keyOfOnlyShard, mapShards } from "../shards.ts";
 import {
   bold,
   dim,
@@ -419,7 +419,10 @@ export const browse = command({
         }
         progress.start = page.next;
       } while (progress.start.length > 0);
-    }, { progress: { start: NO_BYTES } });
+    }, {
+      key: keyOfOnlyShard({ prefix: query.prefix }),
+      progress: { start: NO_BYTES },
+    });
     for (const node of shared.values()) await printNode(cli, node);
     return count > 0 ? EXIT.done : EXIT.notFound;
   },

@@ -24,7 +24,7 @@ import {
 import { formsOf, type Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
 import { prefixOf } from "../selection.ts";
-import { mapShards } from "../shards.ts";
+import { keyOfOnlyShard, mapShards } from "../shards.ts";
 import {
   bold,
   dim,
@@ -275,6 +275,7 @@ export const locks = command({
     const lists = await mapShards(
       cli,
       (shard) => shard.request(KEY_VALUE_METHODS.ListLocks, { prefix }),
+      { key: keyOfOnlyShard({ prefix }) },
     );
     const all = lists.flatMap(({ locks }) => locks);
     for (const { name, candidates } of all) {

@@ -197,6 +197,9 @@ clusterTest(
     await writeAll(kv, "newest");
     for (const key of KEYS.slice(0, 8)) {
       await dkv.prints(`get ${key} ${at}`, "old");
+      const folder = key.replace("key", "");
+      await dkv.prints(`browse ${folder}`, /^[^\n]*key\n$/);
+      await dkv.exits(`locks ${folder}`, 1, "dkv: No lock is held\n");
       await dkv.prints(
         `history ${key}`,
         /^\d+\t\S+.*\tput\tnewest\n(?:.*\tput\t(?:old|new)\n)+$/,
