@@ -224,7 +224,8 @@ export class Databases {
    *
    * @throws {DkvError} DATABASE_NOT_FOUND; DATABASE_INVALID if the database isn't sharded, already
    *   has more shards, or has no such shard; DATABASE_LIMIT; DISK_FULL, OVERLOADED or NO_LEADER if
-   *   the shard's nodes lack disk space, memory or a majority.
+   *   the shard's nodes lack disk space, memory or a majority; DATABASE_REPLACED if the database is
+   *   deleted and created again meanwhile.
    */
   async split(name: string, options: SplitOptions): Promise<void> {
     checkArgument("name", { kind: "text", value: name });

@@ -6,9 +6,14 @@
  * @module
  */
 
-import { DkvError, hasCode, isErrorCode } from "../base/errors.ts";
+import {
+  DkvError,
+  hasCode,
+  isErrorCode,
+  OutcomeUnknownError,
+} from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { afterChange } from "../base/outcome.ts";
+import { counted } from "../base/text.ts";
 import { delay } from "../base/timer.ts";
 import {
   layoutOf,
@@ -29,7 +34,7 @@ type SplitState =
     Database,
     "name" | "isSharded" | "cuts" | "splittingShard" | "splitError"
   >
-  & { readonly shards: readonly unknown[] };
+  & { readonly shards: readonly { readonly group: string }[] };
 
 /** The calls that the splitter makes. */
 export interface SplitCalls {
@@ -46,6 +51,11 @@ export class Splitter {
   readonly #limits: CallOptions;
   readonly #calls: SplitCalls;
   readonly #endMs: number;
+  /**
+   * The Raft group of shard 0, once the splitter has seen the database. A database that is deleted
+   * and created again has another group, and the caller hasn't asked to split that database.
+   */
+  #firstGroup: string | undefined;
 
   constructor(name: string, limits: CallOptions, calls: SplitCalls) {
     this.#name = name;
@@ -80,9 +90,9 @@ export class Splitter {
     const layout = layoutIn(await this.#idleState());
     const count = shardCountOf(layout);
     if (shard >= count) {
-      const text = `Database ${this.#name} has no shard ${shard}, only 0 to ${
-        count - 1
-      }`;
+      const numbers = count === 1 ? "shard 0" : `0 to ${count - 1}`;
+      const text =
+        `Database ${this.#name} has no shard ${shard}, only ${numbers}`;
       throw new DkvError("DATABASE_INVALID", text);
     }
     const { start, end } = rangeOfShard(layout, shard);
@@ -93,10 +103,7 @@ export class Splitter {
   async #cutAt(cut: number, before: ShardLayout): Promise<ShardLayout> {
     while (true) {
       await this.#begin(cut);
-      const state = await afterChange(
-        this.#idleState(),
-        `A split of database ${this.#name} has begun, and the cluster goes on with it`,
-      );
+      const state = await this.#stateAfterSplit();
       const layout = layoutIn(state);
       if (layout.cuts.includes(cut)) return layout;
       // Without an error, the split was given up, and a later split has cleared the reason.
@@ -105,8 +112,8 @@ export class Splitter {
       throw new DkvError(
         isErrorCode(code) ? code : "INTERNAL",
         `Database ${this.#name} stays at ${
-          shardCountOf(before)
-        } shards. ${message}`,
+          counted(shardCountOf(before), "shard")
+        }. ${message}`,
       );
     }
   }
@@ -124,6 +131,23 @@ export class Splitter {
     }
   }
 
+  /** Waits for the end of a split that has begun. An error says what becomes of that split. */
+  async #stateAfterSplit(): Promise<SplitState> {
+    const name = this.#name;
+    try {
+      return await this.#idleState();
+    } catch (error) {
+      if (hasCode(error, "DATABASE_NOT_FOUND", "DATABASE_REPLACED")) {
+        const text = `Database ${name} was deleted while it was being split`;
+        throw new DkvError(error.code, text);
+      }
+      throw new OutcomeUnknownError(
+        error,
+        `A split of database ${name} has begun, and the cluster goes on with it`,
+      );
+    }
+  }
+
   /** The state of the database, as soon as none of its shards is being split. */
   async #idleState(): Promise<SplitState> {
     const name = this.#name;
@@ -132,6 +156,12 @@ export class Splitter {
       const state = databases.find((database) => database.name === name);
       if (state === undefined) {
         throw new DkvError("DATABASE_NOT_FOUND", `Database not found: ${name}`);
+      }
+      const group = state.shards[0]?.group;
+      this.#firstGroup ??= group;
+      if (group !== this.#firstGroup) {
+        const text = `Database ${name} was deleted and created again`;
+        throw new DkvError("DATABASE_REPLACED", text);
       }
       if (!state.isSharded) {
         const text =
