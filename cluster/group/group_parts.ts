@@ -165,6 +165,8 @@ function seriesOf(
     core: ReplicaStatus;
     store: () => Store;
     outputs: GroupOptions["outputs"];
+    settings: GroupOptions["settings"];
+    logClock: LogClock;
   },
   { requests, batcher }: { requests: Requests; batcher: Batcher },
 ): StepSeries[] {

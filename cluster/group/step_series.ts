@@ -19,16 +19,33 @@ export interface StepSeriesOptions {
   ) => void;
 }
 
+/** Makes a series pause between its steps. */
+export interface StepPace {
+  /** True while the next step must wait. The series asks again on each tick. */
+  readonly isPausing: boolean;
+  stepBegan(): void;
+  stepEnded(): void;
+}
+
 /** Proposes the steps of one kind of work during one term of leadership. */
 export class StepSeries {
   readonly #options: StepSeriesOptions;
   readonly #nextStep: () => Request | null;
+  readonly #pace: StepPace | undefined;
   #isInFlight = false;
 
-  /** `nextStep` returns the command for the next step, or null if there is nothing to do now. */
-  constructor(options: StepSeriesOptions, nextStep: () => Request | null) {
+  /**
+   * `nextStep` returns the command for the next step, or null if there is nothing to do now.
+   * Without a `pace`, each step begins as soon as the previous step has ended.
+   */
+  constructor(
+    options: StepSeriesOptions,
+    nextStep: () => Request | null,
+    pace?: StepPace,
+  ) {
     this.#options = options;
     this.#nextStep = nextStep;
+    this.#pace = pace;
   }
 
   /** True if a step would have something to do. A quiescent group must then wake up. */
@@ -36,15 +53,17 @@ export class StepSeries {
     return this.#nextStep() !== null;
   }
 
-  /** Call on each tick. Starts a series of steps, which goes on until one fails or none is due. */
+  /** Call on each tick. Proposes steps until a step fails, a pause begins, or none is due. */
   tick(): void {
     const { core, propose } = this.#options;
-    if (this.#isInFlight || !core.canPropose) return;
+    if (this.#isInFlight || !core.canPropose || this.#pace?.isPausing) return;
     const step = this.#nextStep();
     if (step === null) return;
     this.#isInFlight = true;
+    this.#pace?.stepBegan();
     propose(step, (outcome) => {
       this.#isInFlight = false;
+      this.#pace?.stepEnded();
       if (!(outcome instanceof Error) && outcome.type === "done") this.tick();
     });
   }
