@@ -6,6 +6,7 @@
 
 import { format } from "@std/fmt/bytes";
 import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { counted } from "../../base/text.ts";
 import type {
   Client,
@@ -24,7 +25,7 @@ import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
 import { UsageError } from "../exit.ts";
 import { defined, number, text, toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
-import { note, table } from "../terminal.ts";
+import { note, StoppedError, StopSignals, table } from "../terminal.ts";
 
 /** It may take a while until all shards of a new database have elected their leaders. */
 const TIMEOUT_MS = 30_000;
@@ -39,7 +40,8 @@ const FLAGS = {
   shard: number("split: divide only the shard with this number", { max: 9999 }),
   "shards-max": number(
     "split: let the cluster split by itself up to N shards; 0: never",
-    { max: 9999 },
+    // The cluster would refuse a higher number only after the splits of the same command.
+    { max: LIMITS.shardsMax },
   ),
   replicas: number(
     "create: number of nodes with a copy of the data; default 3",
@@ -138,14 +140,32 @@ async function split(client: Client, name: string, cli: Cli): Promise<void> {
     cli.refuse(["shard"], "can't be combined with --shards");
   }
   const before = find(await databases.list(), name).shards;
-  if (shards !== undefined) await databases.split(name, { shards });
-  if (shard !== undefined) await databases.split(name, { shard });
+  if (shards !== undefined) await awaitSplit(client, name, { shards });
+  if (shard !== undefined) await awaitSplit(client, name, { shard });
   if (shardsMax !== undefined) await databases.setShardsMax(name, shardsMax);
   for (const [at, { hotShardKey }] of before.entries()) {
     if (hotShardKey === undefined || at !== (shard ?? at)) continue;
     note(
       `Most requests of shard ${at} are for one shard key, which can't be split: ${hotShardKey}`,
     );
+  }
+}
+
+/** Splits shards. After Ctrl-C, it says what the cluster still does, and what it doesn't. */
+async function awaitSplit(
+  { databases }: Client,
+  name: string,
+  target: { shards: number } | { shard: number },
+): Promise<void> {
+  using stop = new StopSignals();
+  try {
+    await databases.split(name, { ...target, signal: stop.abortSignal });
+  } catch (error) {
+    if (stop.received === null) throw error;
+    note(
+      `Stopped. The cluster completes a split that has begun, but not the remaining ones. See: dkv database list ${name}`,
+    );
+    throw new StoppedError(stop.received);
   }
 }
 

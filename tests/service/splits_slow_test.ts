@@ -11,7 +11,8 @@ import {
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { layoutOf, ownerOf } from "../../proto/formats/shard_layout.ts";
-import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
+import { CommandLine } from "../cli/command_line.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 
 const PATIENT_CALLS = { timeoutMs: 30_000 };
@@ -157,6 +158,8 @@ clusterTest(
       assertMatch(await refusalOf(code, call()), text);
     }
     assertEquals((await dkv("database split events")).code, 2);
+    const tooMany = "database split events --shards 4 --shards-max 2000";
+    assertEquals((await dkv(tooMany)).code, 2);
     assertEquals((await eventsOf(admin)).shards.length, 3);
 
     // The name of a shard that the new database lacks must not make its client wait for a split.
@@ -166,5 +169,17 @@ clusterTest(
     await databases.delete("events");
     await databases.create("events", { shards: 1 });
     await refusalOf("DATABASE_REPLACED", before.get(key));
+
+    // Ctrl-C, long before the last of the splits.
+    const splitting = new CommandLine(cluster).start(
+      "database split events --shards 1000",
+    );
+    await eventually(
+      "the first split",
+      async () => (await eventsOf(admin)).shards.length > 1,
+    );
+    const stopped = await splitting.end("SIGINT");
+    assertEquals(stopped.code, 130);
+    assertStringIncludes(stopped.err, "completes a split that has begun");
   },
 );
