@@ -1,6 +1,6 @@
 /** Backups, restores and the commands for history, across real splits of a busy database. */
 
-import { assertEquals, assertGreater } from "@std/assert";
+import { assertEquals, assertGreater, assertMatch } from "@std/assert";
 import { fetchBackup } from "../../../cli/backup.ts";
 import { type Client, connect } from "../../../client/client.ts";
 import { Archive } from "../../../cluster/backup/archive.ts";
@@ -175,9 +175,11 @@ clusterTest(
         (await dkv.json(`diff --prefix= ${at}`)).length,
         2 * KEYS.length,
       );
-      const [{ reverted, conflicts }] = await dkv.json(
-        `revert --prefix= ${at}`,
-      );
+      const { code, out, err } = await dkv.run(`--json revert --prefix= ${at}`);
+      assertEquals(code, 0, err);
+      // If a shard splits while the command counts its queues, the command prints a general note.
+      assertMatch(err, /^(dkv: a revert leaves out any queues, .*\n)?$/);
+      const { reverted, conflicts } = JSON.parse(out);
       assertEquals([reverted, conflicts], [KEYS.length, 0]);
     };
     const save = async () => {
