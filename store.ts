@@ -55,6 +55,10 @@ import { IndexReader } from "./store/secondary/index_reader.ts";
 import { loadIndexes } from "./store/secondary/indexes.ts";
 import type { IndexWork } from "./store/secondary/lifecycle.ts";
 import { Sessions } from "./store/sessions.ts";
+import {
+  findLargestShardKey,
+  type LargestShardKey,
+} from "./store/shard_key_sizes.ts";
 import { Splitting } from "./store/splitting.ts";
 import { Trimming } from "./store/trimming.ts";
 import type { LogPosition } from "./store/command.ts";
@@ -324,6 +328,11 @@ export class Store {
     const indexes = this.#parts.indexLifecycle.counts;
     const { unfinished: messages } = this.#parts.messageIndex.totals;
     return { keys: this.#index.dataKeys, messages, ...indexes && { indexes } };
+  }
+
+  /** Estimates from a sample which shard key has the most data; undefined if it can't tell. */
+  largestShardKey(): LargestShardKey | undefined {
+    return findLargestShardKey({ ...this.#parts, index: this.#index });
   }
 
   /** What a quota of keys counts: all keys, and the messages of queues as the keys they equal. */

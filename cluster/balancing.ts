@@ -286,10 +286,9 @@ export class Balancing {
       timeMs,
       usageOf: (id) => {
         const { leader, leaderLoad: load, bytes } = groupsById.get(id)!;
-        const { hotShardKey, hotPercent } = this.#reports.get(id) ?? {};
         const canSplit = leader !== null && !placed.has(id) &&
           !isMoving(catalogue.group(id)!);
-        return { load, bytes, hotShardKey, hotPercent, canSplit };
+        return { ...this.#reports.get(id), load, bytes, canSplit };
       },
     });
     if (split) this.#main.changeCatalogue({ type: "beginSplit", ...split });

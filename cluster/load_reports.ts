@@ -20,6 +20,7 @@ import type {
 } from "../replicate/message.ts";
 import type { GroupId, HostId } from "../store/catalogue.ts";
 import type { Contents } from "../store/index/key_census.ts";
+import type { LargestShardKey } from "../store/shard_key_sizes.ts";
 import type { Redundancy } from "./placement/redundancy.ts";
 import {
   type HotShardKey,
@@ -32,8 +33,8 @@ export const REPORT_TICKS = 40;
 const NEWS_TICKS = 5;
 
 /**
- * The report about a shard names its busiest shard key from this many requests per second on, or if
- * the shard is large. Looking for that key in every shard would cost too much.
+ * The report about a shard names its busiest shard key from this many requests per second on.
+ * Looking for that key in every shard would cost too much.
  */
 const HOT_KEY_REQUESTS_MIN = 1000;
 
@@ -54,6 +55,8 @@ export interface ReplicaWork {
   bytes(): number;
   /** Searches the samples of recent requests. Undefined if unsharded, or with too few samples. */
   hotShardKey?(): HotShardKey | undefined;
+  /** Samples the keys and queues. Undefined if unsharded, or if the samples can't tell. */
+  largestShardKey?(): LargestShardKey | undefined;
   readonly contents: Contents;
   /** The newest configuration that the replica has applied. */
   readonly configuration: Configuration;
@@ -157,14 +160,13 @@ export class LoadReports {
       const writes = Math.round((work.writes - before.writes) / seconds);
       const reads = Math.round((work.reads - before.reads) / seconds);
       const bytes = work.bytes();
-      const mayNeedSplit = writes + reads >= HOT_KEY_REQUESTS_MIN ||
-        bytes > LARGE_SHARD_BYTES;
       loads.push({
         group: work.group,
         writes,
         reads,
         bytes,
-        ...mayNeedSplit && work.hotShardKey?.(),
+        ...writes + reads >= HOT_KEY_REQUESTS_MIN && work.hotShardKey?.(),
+        ...bytes > LARGE_SHARD_BYTES && work.largestShardKey?.(),
         ...work.contents,
         voters: [...voters, ...votersOutgoing],
       });

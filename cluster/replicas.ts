@@ -293,6 +293,7 @@ export class Replicas {
         reads: this.#observer?.readsOf(group) ?? 0,
         bytes: () => disk.rows.usedBytes,
         hotShardKey: () => this.#observer?.hotShardKeyOf?.(replica),
+        largestShardKey: () => group.store.largestShardKey(),
         contents: group.store.contents,
         configuration: group.configuration,
       }];

@@ -146,7 +146,7 @@ async function split(client: Client, name: string, cli: Cli): Promise<void> {
   for (const [at, { hotShardKey }] of before.entries()) {
     if (hotShardKey === undefined || at !== (shard ?? at)) continue;
     note(
-      `Most requests of shard ${at} are for one shard key, which can't be split: ${hotShardKey}`,
+      `Most of the requests or data of shard ${at} have one shard key, which can't be split: ${hotShardKey}`,
     );
   }
 }

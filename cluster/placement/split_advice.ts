@@ -21,8 +21,8 @@ export const LARGE_SHARD_BYTES = 2 ** 30;
 /** A shard is busy if its leader needs more than this share of a CPU core for `BUSY_MS`. */
 const BUSY_LOAD = 0.6;
 const BUSY_MS = 60_000;
-/** If one shard key gets more than this share of a shard's requests, a split wouldn't help. */
-const HOT_PERCENT = 80;
+/** A split wouldn't help if one shard key has more than this share of the requests or the data. */
+const DOMINANT_PERCENT = 80;
 /**
  * After a split, both shards keep the deleted keys of the other half in their history. They shrink
  * when that history has been compacted, which takes up to this many times `historyMs`.
@@ -44,6 +44,8 @@ export interface ShardUsage {
   readonly bytes: number;
   readonly hotShardKey?: Key | undefined;
   readonly hotPercent?: number | undefined;
+  readonly largestShardKey?: Key | undefined;
+  readonly largestPercent?: number | undefined;
   /** False while the shard moves, or has no leader. */
   readonly canSplit: boolean;
 }
@@ -52,7 +54,10 @@ export interface ShardUsage {
 export interface SplitAdvice {
   /** Null if the shard is neither too busy nor too large. */
   readonly reason: "busy" | "large" | null;
-  /** The shard key that gets nearly all requests, so that a split wouldn't help; or null. */
+  /**
+   * The shard key with nearly all requests of a busy shard, or with nearly all data of a large
+   * shard, so that a split wouldn't help. Null if there is no such key.
+   */
   readonly hotShardKey: Key | null;
 }
 
@@ -161,13 +166,29 @@ export class SplitAdvisor {
       : null;
     const isBusy = busySinceMs !== null && timeMs - busySinceMs >= BUSY_MS;
     const isLarge = usage.bytes > LARGE_SHARD_BYTES && timeMs >= shrunkMs;
-    const { hotShardKey = null, hotPercent = 0 } = usage;
-    const advice: SplitAdvice = {
-      reason: isBusy ? "busy" : isLarge ? "large" : null,
-      hotShardKey: hotPercent > HOT_PERCENT ? hotShardKey : null,
-    };
+    const advice = adviceFor(usage, { isBusy, isLarge });
     return { end, shrunkMs, busySinceMs, advice };
   }
+}
+
+/** For a shard that is both busy and large, prefers the problem that a split would solve. */
+function adviceFor(
+  usage: ShardUsage,
+  { isBusy, isLarge }: { isBusy: boolean; isLarge: boolean },
+): SplitAdvice {
+  const ifDominant = (shardKey: Key | null = null, percent = 0) =>
+    percent > DOMINANT_PERCENT ? shardKey : null;
+  const problems: SplitAdvice[] = [];
+  if (isBusy) {
+    const hotShardKey = ifDominant(usage.hotShardKey, usage.hotPercent);
+    problems.push({ reason: "busy", hotShardKey });
+  }
+  if (isLarge) {
+    const hotShardKey = ifDominant(usage.largestShardKey, usage.largestPercent);
+    problems.push({ reason: "large", hotShardKey });
+  }
+  return problems.find(({ hotShardKey }) => hotShardKey === null) ??
+    problems[0] ?? { reason: null, hotShardKey: null };
 }
 
 /**
@@ -182,7 +203,10 @@ export function adviceText(
   const problem = reason === "busy"
     ? `needs more than ${100 * BUSY_LOAD} % of a CPU core`
     : `is larger than ${LARGE_SHARD_BYTES / 2 ** 30} GiB`;
+  const cause = reason === "busy"
+    ? "most requests are for"
+    : "most of its data has";
   return hotShardKey === null
     ? `${problem}; split it with dkv database split ${database} --shard ${shard}`
-    : `${problem}, but most requests are for one shard key, which can't be split`;
+    : `${problem}, but ${cause} one shard key, which can't be split`;
 }

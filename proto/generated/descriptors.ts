@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "d88cab90cfa818b5046ad94113487c3cc40a5ad72515c8af65b9c92cff522aca";
+export const SOURCES_HASH: string = "52c0a176e62c29ad4dc52db80d44a2f247dc137613090bd7e74e98c63db8b11d";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -13632,8 +13632,8 @@ export interface Shard {
   /** Says why the shard should be split, or why a split wouldn't help. Usually absent. */
   readonly splitAdvice?: string | undefined;
   /**
-   * The shard key that gets more than 80 % of the requests of a busy or large shard, quoted for
-   * display. Absent if there is none, and unless the user may read all keys.
+   * The shard key with more than 80 % of the requests of a busy shard, or of the data of a large
+   * shard, quoted for display. Absent if there is none, and unless the user may read all keys.
    */
   readonly hotShardKey?: string | undefined;
 }

@@ -2568,6 +2568,12 @@ export interface GroupLoad {
   readonly hotShardKey?: string | undefined;
   /** The share of `hot_shard_key` in the samples. */
   readonly hotPercent?: number | undefined;
+  /**
+   * The shard key with the most data, estimated from a sample. Absent unless the shard is large.
+   */
+  readonly largestShardKey?: string | undefined;
+  /** The share of `largest_shard_key` in the shard's keys and messages. */
+  readonly largestPercent?: number | undefined;
 }
 
 export function readGroupLoad(reader: pb.Reader): GroupLoad {
@@ -2581,6 +2587,8 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
   let $indexes: GroupLoad["indexes"];
   let $hotShardKey: GroupLoad["hotShardKey"];
   let $hotPercent: GroupLoad["hotPercent"];
+  let $largestShardKey: GroupLoad["largestShardKey"];
+  let $largestPercent: GroupLoad["largestPercent"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2626,10 +2634,18 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         $hotPercent = reader.uint64("hotPercent");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21]);
+      case 178: {
+        $largestShardKey = reader.latin1();
+        break;
+      }
+      case 184: {
+        $largestPercent = reader.uint64("largestPercent");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23]);
     }
   }
-  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, keys: $keys, messages: $messages, indexes: $indexes, hotShardKey: $hotShardKey, hotPercent: $hotPercent };
+  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, keys: $keys, messages: $messages, indexes: $indexes, hotShardKey: $hotShardKey, hotPercent: $hotPercent, largestShardKey: $largestShardKey, largestPercent: $largestPercent };
 }
 
 export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
@@ -2664,6 +2680,12 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
   }
   if (message.hotPercent !== undefined) {
     writer.uint64(21, message.hotPercent);
+  }
+  if (message.largestShardKey !== undefined) {
+    writer.latin1(22, message.largestShardKey);
+  }
+  if (message.largestPercent !== undefined) {
+    writer.uint64(23, message.largestPercent);
   }
 }
 

@@ -88,7 +88,7 @@ const PEER: Target = {
   name: "peer",
   files: ["peer.proto"],
   side: "server",
-  scalars: [["bytes", /^GroupLoad\.hotShardKey$/, "latin1"]],
+  scalars: [["bytes", /^GroupLoad\.(hot|largest)ShardKey$/, "latin1"]],
   required: /\.(hello|message|meta|configuration|change)$/,
   optional: /^ConfigurationChange\.|^Configuration\.(learnersHeld|places)$/,
   flat: /^(Message|Entry)\./,

@@ -112,6 +112,11 @@ class Records {
     return this.#size;
   }
 
+  /** The highest id so far. The ids of removed keys leave gaps, whose versions are 0. */
+  get lastId(): number {
+    return this.#table.end - 1;
+  }
+
   /** About how much memory the keys and their older versions take. */
   get bytes(): number {
     return this.#keyBytes + this.#older.bytes;
@@ -284,7 +289,7 @@ class Records {
     );
     let found = this.#size;
     for (let id = this.#free; id !== 0; id = this.revision(id)) found++;
-    const made = this.#table.end - 1;
+    const made = this.lastId;
     assert(found === made, `${found} ids found, ${made} in use or free`);
   }
 
@@ -410,7 +415,10 @@ export class KeyIndex {
   }
 
   /** Reads the records of keys by their ids. */
-  get records(): Pick<Records, "get" | "keys" | "revisionAt" | "visitLeased"> {
+  get records(): Pick<
+    Records,
+    "get" | "keys" | "lastId" | "revisionAt" | "visitLeased"
+  > {
     return this.#records;
   }
 

@@ -62,6 +62,7 @@ export class QueueIndex {
   /** For each NAME, the number of unfinished messages with an id of the form NAME@…. */
   readonly #occurrences = new ReusableKeyMap<number>();
   #keptBytes = 0;
+  #unfinishedBytes = 0;
 
   /** `state` is the queue's encoded `QueueState`, if it has a row. */
   constructor(queue: Key, state: Uint8Array = NO_BYTES) {
@@ -77,6 +78,11 @@ export class QueueIndex {
   /** The size of the completed messages that are kept, as `keptBytesOf` counts it. */
   get keptBytes(): number {
     return this.#keptBytes;
+  }
+
+  /** About how many bytes all messages take, with their payloads. */
+  get messageBytes(): number {
+    return this.#keptBytes + this.#unfinishedBytes;
   }
 
   /** The message with an id, in any state, even if only its id is kept. Never a successor. */
@@ -235,7 +241,7 @@ export class QueueIndex {
         return void this.#bareIds.set(head, undefined);
       }
       this.#keptBytes += keptBytesOf(head);
-    } else this.#countOccurrence(head.id, 1);
+    } else this.#countUnfinished(head, 1);
     this.#setOf(head).set(head, undefined);
     if (ownsOrderKey(head)) this.#orderKeyOwners.set(head, undefined);
     if (state !== "running") return;
@@ -252,7 +258,7 @@ export class QueueIndex {
     if (state === "completed") {
       if (head.keptUntilMs === 0) return void this.#bareIds.delete(head);
       this.#keptBytes -= keptBytesOf(head);
-    } else this.#countOccurrence(head.id, -1);
+    } else this.#countUnfinished(head, -1);
     const wasFiled = this.#setOf(head).delete(head);
     assert(wasFiled, "A message has changed without its index");
     if (ownsOrderKey(head)) this.#orderKeyOwners.delete(head);
@@ -267,6 +273,11 @@ export class QueueIndex {
   #setOf(head: Head): SortedSet<Head> {
     const isApart = head.state === "ready" && isSuspect(head);
     return isApart ? this.#suspects : this.#byState[head.state];
+  }
+
+  #countUnfinished(head: Head, change: 1 | -1): void {
+    this.#unfinishedBytes += change * keptBytesOf(head);
+    this.#countOccurrence(head.id, change);
   }
 
   #countOccurrence(id: string, change: 1 | -1): void {

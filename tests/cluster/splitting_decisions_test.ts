@@ -210,3 +210,19 @@ Deno.test("splits: a shard whose load comes from one shard key isn't split, and 
   leader.run(4);
   assertEquals(leader.events.splitting?.split.child, 1);
 });
+
+Deno.test("splits: a shard whose size comes from one shard key isn't split, and the key is named", () => {
+  const leader = new Leader();
+  leader.allow(4);
+  leader.load = { ...LARGE, largestShardKey: "ann", largestPercent: 95 };
+  leader.run(4);
+  assertEquals(leader.balancing.splitAdviceOn("g1"), {
+    reason: "large",
+    hotShardKey: "ann",
+  });
+  assertEquals(leader.events.splitting, undefined);
+  // A split does shrink a shard in which one shard key has only the most requests.
+  leader.load = { ...LARGE, hotShardKey: "ann", hotPercent: 95 };
+  leader.run(4);
+  assertEquals(leader.events.splitting?.split.child, 1);
+});

@@ -182,6 +182,30 @@ Deno.test("shard: a lease is bound to the shard key of its grant, its queue or i
   }
 });
 
+Deno.test("shard: a sample finds the shard key with the most data, in keys or in a queue", () => {
+  const shard = new Shard();
+  const largest = () => shard.store.largestShardKey();
+  assertEquals(largest(), undefined);
+  // The first key is always in the sample. Its single large value must not decide.
+  const large = put("bob/large", "v".repeat(60_000));
+  assertEquals(shard.outcomes(STALE, large), ["ok"]);
+  for (let at = 0; at < 1000; at++) {
+    shard.apply(STALE, put(`{ann}${at}`, "v".repeat(300)), put(`user${at}`));
+  }
+  assertEquals(largest()?.largestShardKey, "ann");
+  assert(largest()!.largestPercent > 85);
+
+  shard.apply(STALE, delRange(prefixRange("{ann}")));
+  assert(largest()!.largestPercent < 2);
+  const job = enqueue(`${MOVED}queue:jobs/`, { value: new Uint8Array(500) });
+  for (let at = 0; at < 400; at++) shard.apply(STALE, transact(job));
+  assertEquals(`${largest()?.largestShardKey}/`, MOVED);
+  assert(largest()!.largestPercent > 85);
+
+  shard.apply(TRUSTED, SPLIT);
+  assertEquals(largest(), undefined);
+});
+
 Deno.test("split: takes effect once, at the end of its log entry", () => {
   const shard = new Shard();
   const commands = [
