@@ -10,7 +10,8 @@ needs(
       assertStringIncludes(Deno.readTextFileSync(ROOT + path), text, path);
     check("CHANGELOG.md", `\n## ${RELEASE}\n`);
     for (const { name, isDirectory } of Deno.readDirSync(`${ROOT}examples`)) {
-      if (isDirectory) {
+      // The Python example installs no package of dkv.
+      if (isDirectory && name !== "python") {
         check(
           `examples/${name}/package.json`,
           `-${RELEASE}.tgz`,
