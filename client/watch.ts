@@ -357,7 +357,7 @@ export class Watch<Item = Change>
    */
   #checkSynced(): void {
     if (this.#isSynced) return;
-    if (this.#parts.keys().some((part) => part.isInCurrent)) return;
+    if ([...this.#parts.keys()].some((part) => part.isInCurrent)) return;
     this.#isSynced = true;
     this.#synced.resolve();
   }
