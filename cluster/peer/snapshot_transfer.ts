@@ -223,6 +223,8 @@ export class SnapshotReceiver extends AcceptedCall {
    * for that step, which takes longer the larger the snapshot is.
    */
   #finishing = false;
+  /** Sends the signs of life while the sink finishes. */
+  #signsOfLife: ReturnType<typeof setInterval> | undefined;
 
   constructor(call: ServerCall, options: SnapshotReceiverOptions) {
     super(call, options);
@@ -324,14 +326,14 @@ export class SnapshotReceiver extends AcceptedCall {
   async #finish(): Promise<void> {
     this.#finishing = true;
     const bytes = this.#receivedBytes;
-    const timer = setInterval(
+    this.#signsOfLife = setInterval(
       () => this.#write({ type: "written", bytes, done: false }),
       this.options.limits.snapshotFinishMsMax / SIGNS_OF_LIFE,
     );
     try {
       await this.#sink?.finish();
     } finally {
-      clearInterval(timer);
+      clearInterval(this.#signsOfLife);
     }
     this.#sink = null;
   }
@@ -344,6 +346,9 @@ export class SnapshotReceiver extends AcceptedCall {
 
   protected override close(error: DkvError | null): boolean {
     if (!super.close(error)) return false;
+    // A node that fails drops the sink's work, so `finish` never returns. The timer would then keep
+    // a program alive that has embedded the node.
+    clearInterval(this.#signsOfLife);
     // Abort the sink only after the chunk that is being written, so that the two don't overlap.
     this.#handled.then(() => this.#sink?.abort());
     return true;
