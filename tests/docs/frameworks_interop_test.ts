@@ -27,10 +27,12 @@ export function GET() {
 }`;
 
 /** The files that the page shows, by the paths in their first lines. */
-const FILES: ReadonlyMap<string, string> = new Map(
-  blocksOf(Deno.readTextFileSync(`${ROOT}docs/frameworks.md`), "ts")
-    .map((text) => [text.match(/^\/\/ (\S+)/)![1]!, text]),
-);
+function filesOfPage(): ReadonlyMap<string, string> {
+  return new Map(
+    blocksOf(Deno.readTextFileSync(`${ROOT}docs/frameworks.md`), "ts")
+      .map((text) => [text.match(/^\/\/ (\S+)/)![1]!, text]),
+  );
+}
 
 function write(project: PackedProject, path: string, text: string): void {
   Deno.mkdirSync(dirname(`${project.path}/${path}`), { recursive: true });
@@ -42,7 +44,7 @@ async function testVitest(project: PackedProject): Promise<void> {
   write(
     project,
     "app/visits/copy.test.ts",
-    FILES.get("app/visits/route.test.ts")!,
+    filesOfPage().get("app/visits/route.test.ts")!,
   );
   const options = [
     "--maxWorkers=2",
@@ -64,7 +66,7 @@ async function testNext(project: PackedProject): Promise<void> {
   const editClient = (edit: number) =>
     project.write(
       "lib/kv.ts",
-      `${FILES.get("lib/kv.ts")}export const edit = ${edit};\n`,
+      `${filesOfPage().get("lib/kv.ts")}export const edit = ${edit};\n`,
     );
   editClient(0);
   write(project, "app/probe/route.js", PROBE);
@@ -105,7 +107,7 @@ needs(
     await using dir = await tempDir();
     const project = await PackedProject.create(t, dir);
     if (project === null) return;
-    for (const [path, text] of FILES) write(project, path, text);
+    for (const [path, text] of filesOfPage()) write(project, path, text);
     const install =
       "npm install --prefix . --no-audit --prefer-offline ./*.tgz";
     await project.run("bash", "-c", [install, ...PACKAGES].join(" "));
