@@ -23,9 +23,8 @@ export async function diverge(
   { database = "default", group = "default" } = {},
 ): Promise<string> {
   await eventually("logs with the same last entry", async () => {
-    await cluster.call(VICTIM, "KeyValue.Get", { key: Uint8Array.of(1) }, {
-      database,
-    });
+    const key = new TextEncoder().encode("lost");
+    await cluster.call(VICTIM, "KeyValue.Get", { key }, { database });
     await cluster.agreed(database);
     await cluster.killAll();
     const isAdded = addEntries(cluster, group);
