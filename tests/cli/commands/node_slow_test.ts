@@ -73,7 +73,7 @@ programTest(
     );
     await using cluster = new Subprocess("bash", {
       args: [binary, "cluster", "--config", "nodes.json"],
-      env: { DKV_BINARY: binary, DKV_LISTEN: "127.0.0.1:1" },
+      env: { DKV_BINARY: binary },
       cwd: dir.path,
     });
     await cluster.waitForLine("│ dkv node --id node2");
