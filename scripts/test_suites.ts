@@ -24,7 +24,7 @@ export const LONGEST_FILES: readonly string[] = [
   "tests/client/client_test.ts",
   "tests/service/etcd/permission_table_test.ts",
   "tests/versions/backup_test.ts",
-  "tests/service/denokv/kv_connect_slow_test.ts",
+  "tests/service/denokv/kv_connect_interop_test.ts",
   "tests/cluster/backup/backup_slow_test.ts",
   "tests/base/tls/tls_slow_test.ts",
   "tests/cluster/backup/restore_slow_test.ts",
