@@ -344,7 +344,7 @@ needs(
     assertEquals(
       Array.from(Deno.readDirSync(`${project.path}/data`), ({ name }) => name)
         .sort(),
-      nodes.map(({ id }) => id),
+      [".gitignore", ...nodes.map(({ id }) => id)],
     );
     const { success } = await outcomeOf(["install", "--no-save", BUN], {
       command: "npm",
