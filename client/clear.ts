@@ -73,7 +73,7 @@ async function listLeases(requests: Requests, options: CallOptions) {
   return lists.flat();
 }
 
-/** Calls `remove` for each item. A lease or an index that is gone by then is no error. */
+/** Calls `remove` for each item. Ignores leases and indexes that were already removed. */
 async function removeEach<Item>(
   items: readonly Item[],
   remove: (item: Item) => Promise<unknown>,

@@ -229,8 +229,8 @@ export class Watch<Item = Change>
   /**
    * Waits until the watch is open. Every change after that is delivered. Resolves with the first
    * revision that the watch covers; 0 if its keys can be in different shards, which have their own
-   * revisions. By default there is no timeout. A timeout rejects with `DEADLINE_EXCEEDED` and
-   * doesn't end the watch.
+   * revisions. By default, the call waits without a limit. If a timeout passes, the call rejects
+   * with `DEADLINE_EXCEEDED`, and the watch goes on.
    */
   async started(options: CallOptions = {}): Promise<number> {
     checkOptions(options, CALL_OPTIONS);

@@ -102,7 +102,7 @@ function search() {
   return survived("");
 }
 
-/** Runs `deno task sim` and returns what it prints. */
+/** Runs the simulator in the folder `cwd`, and returns the simulator's output. */
 function run(options: string, cwd: string) {
   const args = `run -q --no-prompt -P=sim scripts/sim.ts ${options}`.split(" ");
   const output = new Deno.Command("deno", { args, cwd }).outputSync();

@@ -35,7 +35,7 @@ export interface ShardKeySizesNeeds {
   readonly ownership: Pick<Ownership, "shard">;
 }
 
-/** A key or the name of a queue, and how many bytes of the shard it stands for. */
+/** A sampled key or queue name, with the estimated number of bytes that the sample represents. */
 interface Sample {
   readonly key: Key;
   readonly bytes: number;

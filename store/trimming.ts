@@ -1,6 +1,8 @@
 /**
- * Deletes the "foreign" state of a shard: what it still holds after a split, but another shard owns
- * now. The leader proposes one bounded step after the other (`cluster/group/trim_steps.ts`). The
+ * After a split, a shard still holds keys, indexes and queues that another shard now owns. This
+ * module deletes that "foreign" state.
+ *
+ * The leader proposes one bounded step after the other (`cluster/group/trim_steps.ts`). The
  * cursor in the store's state says where the next step begins:
  *
  * ```text

@@ -151,7 +151,7 @@ async function split(client: Client, name: string, cli: Cli): Promise<void> {
   }
 }
 
-/** Splits shards. After Ctrl-C, it says what the cluster still does, and what it doesn't. */
+/** Splits shards. After Ctrl-C, the command prints which work the cluster will still finish. */
 async function awaitSplit(
   { databases }: Client,
   name: string,

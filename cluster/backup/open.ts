@@ -158,8 +158,9 @@ export async function backupOf(
 }
 
 /**
- * One database of the catalogue, with its shards at the moment that is restored. If the newest
- * state is wanted, whatever is missing only adds a warning, and null stands for a missing database.
+ * One database of the catalogue, with its shards at the moment that is restored. If the caller
+ * asks for the newest state, missing data causes a warning instead of an error, and the function
+ * returns null for a missing database.
  */
 async function databaseOf(
   archive: Archive,

@@ -50,7 +50,7 @@ export interface ShardUsage {
   readonly canSplit: boolean;
 }
 
-/** What is wrong with a shard. */
+/** Why a shard should be split, or which shard key makes a split useless. */
 export interface SplitAdvice {
   /** Null if the shard is neither too busy nor too large. */
   readonly reason: "busy" | "large" | null;

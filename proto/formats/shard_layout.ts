@@ -139,8 +139,8 @@ export function planCuts(layout: ShardLayout, shards: number): number[] {
     );
     widest.pieces++;
   }
-  // A split copies its whole shard. So each cut is made near the middle of what is left to divide,
-  // which leaves the least to copy for the later cuts. The loop also visits the spans that it adds.
+  // A split copies its whole shard. So the plan cuts each span near its middle, which leaves the
+  // later splits the least data to copy. The loop also visits the spans that it adds.
   const spans = plans.map((plan) => ({ plan, from: 0, to: plan.pieces }));
   const cuts: number[] = [];
   for (const { plan, from, to } of spans) {

@@ -1,5 +1,6 @@
 /**
- * How a client of the database that splits names a shard, and what it may expect under that name.
+ * Chooses the shard name that a simulated client sends while its database splits, and defines which
+ * responses the client may get for that name.
  *
  * @module
  */
