@@ -870,7 +870,7 @@ export interface Compare {
   readonly createRevision?: number | undefined;
   readonly modRevision?: number | undefined;
   readonly value?: string | undefined;
-  /** A key with a TTL doesn't equal 0: that stands for a key with neither a lease nor a TTL. */
+  /** The value 0 matches only a key that has neither a lease nor a TTL, or an absent key. */
   readonly lease?: bigint | undefined;
   /**
    * Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are

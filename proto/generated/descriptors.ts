@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "52c0a176e62c29ad4dc52db80d44a2f247dc137613090bd7e74e98c63db8b11d";
+export const SOURCES_HASH: string = "23339706927f8b7b9223beff8fe263fbdc63dc1e94fb308e8e9b289984abd927";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

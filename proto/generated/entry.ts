@@ -3335,7 +3335,7 @@ export interface SplitStep {
   readonly database: string;
   /** The group of the new shard. It tells this split from earlier and later splits. */
   readonly group: string;
-  /** What has happened. */
+  /** The step of the split that a node reports. */
   readonly step: SplitStepStep;
   /** For READY: the host that is ready. */
   readonly host?: string | undefined;
@@ -3409,7 +3409,7 @@ export function writeSplitStep(writer: pb.Writer, message: SplitStep): void {
   }
 }
 
-/** What has happened. */
+/** The step of the split that a node reports. */
 export type SplitStepStep = "ready" | "abort" | "decide" | "commit" | "finish";
 
 export function readSplitStepStep(reader: pb.Reader): SplitStepStep {
@@ -6092,7 +6092,7 @@ export interface Database {
   readonly splitting?: Splitting | undefined;
   /** Why the last split was given up. The next split clears it. */
   readonly splitError?: imported.Error | undefined;
-  /** Automatic splits stop at this number of shards. Absent: there are no automatic splits. */
+  /** The cluster splits shards by itself until there are this many. If absent, it never does so. */
   readonly shardsMax?: number | undefined;
 }
 
