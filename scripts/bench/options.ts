@@ -28,6 +28,7 @@ const RANGES = {
   keys: [1024, 10_000_000],
   sizes: [1024, 10_000_000],
   megabytes: [1, 1000],
+  puts: [1, 2048],
 } as const;
 
 /** With these options, a run doesn't measure everything. */

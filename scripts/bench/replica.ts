@@ -1,10 +1,12 @@
 /**
  * What a restart, a snapshot, a move and a split of one large shard cost, and how long they make a
- * program wait. The waits must not grow with the number of keys.
+ * program wait. The waits must not grow with the number of keys, and a split must not make a
+ * program wait longer than a move does.
  *
  * @module
  */
 
+import { delay } from "../../base/timer.ts";
 import { closedLoop } from "../../cli/load.ts";
 import type { Client } from "../../client/client.ts";
 import { eventually, TestCluster } from "../../tests/harness/cluster.ts";
@@ -18,17 +20,20 @@ const DATABASE = "large";
 const SHARD = `${DATABASE}#0`;
 const MIB = 2 ** 20;
 const WORK_MS_MAX = 30 * 60_000;
-/** The puts in flight while the work goes on. */
-const PROBES = 4;
+/** How long the puts run alone, to show which waits no work has caused. */
+const ALONE_MS = 5000;
 
 interface Scene {
   readonly cluster: TestCluster;
   readonly kv: Client;
   readonly keys: number;
+  /** The puts in flight while the work goes on. */
+  readonly inFlight: number;
 }
 
 /** In this order, because the split leaves no large shard. */
 const WORKS = [
+  { name: "nothing", run: () => delay(ALONE_MS) },
   {
     name: "restart",
     run: (scene: Scene) => restart(scene, { isWiped: false }),
@@ -37,30 +42,57 @@ const WORKS = [
     name: "snapshot",
     run: (scene: Scene) => restart(scene, { isWiped: true }),
   },
-  { name: "move", run: move },
+  { name: "move-follower", run: (scene: Scene) => move(scene, "follower") },
+  { name: "move-leader", run: (scene: Scene) => move(scene, "leader") },
   { name: "split", run: split },
 ];
 
 export const replica: Benchmark = {
   usage: `one large shard on four nodes (about a minute for each million keys)
   --keys N         number of keys (20000000)
-  --works A,B      what to measure: ${WORKS.map(({ name }) => name)} (all)`,
+  --puts N         puts in flight during each work (64)
+  --rounds N       how often to fill the shard and do the works (1)
+  --works A,B      what to measure (all): ${WORKS.map(({ name }) => name)}`,
   async run(options, cleanup) {
     const keys = options.number("keys", 20_000_000);
+    const inFlight = options.number("puts", 64);
+    const rounds = options.number("rounds", 1);
+    const works = options.select("works", WORKS);
     const cluster = await cleanup.own(() => TestCluster.start({ nodes: 4 }));
     const admin = await cleanup.own(() => connectTo(cluster));
-    await admin.databases.create(DATABASE, { shards: 1 });
-    const kv = await cleanup.own(() => connectTo(cluster, DATABASE));
-    await fill(keys, (n) => kv.put(keyOf(n), VALUE));
-    const scene = { cluster, kv, keys };
-    const rows = [];
-    for (const { name, run } of options.select("works", WORKS)) {
-      rows.push({ "Work": name, ...await measure(scene, () => run(scene)) });
-      console.log(Object.entries(rows.at(-1)!).flat().join(" "));
+    const results = new Map<string, Figures[]>();
+    for (let round = 0; round < rounds; round++) {
+      await admin.databases.create(DATABASE, { shards: 1 });
+      await cleanup.within(async (inner) => {
+        const kv = await inner.own(() => connectTo(cluster, DATABASE));
+        await fill(keys, (n) => kv.put(keyOf(n), VALUE));
+        const scene = { cluster, kv, keys, inFlight };
+        for (const { name, run } of works) {
+          const figures = await measure(scene, () => run(scene));
+          results.getOrInsert(name, []).push(figures);
+          console.log(Object.entries(rowOf(name, [figures])).flat().join(" "));
+        }
+      });
+      await admin.databases.delete(DATABASE);
     }
-    await report.print({ [`${keys} keys with 100-byte values`]: rows });
+    const title =
+      `${keys} keys with 100-byte values, ${inFlight} puts in flight`;
+    const rows = [...results].map(([name, all]) => rowOf(name, all));
+    await report.print({ [title]: rows });
   },
 };
+
+/** The results of one work in one round, by their headings. */
+type Figures = Readonly<Record<string, number>>;
+
+/** The median and the range of each figure in all rounds. */
+function rowOf(work: string, rounds: readonly Figures[]): report.Cells {
+  const cells = Object.keys(rounds[0]!).map((heading) => [
+    heading,
+    report.spreadText(rounds.map((figures) => figures[heading]!)),
+  ]);
+  return { "Work": work, ...Object.fromEntries(cells) };
+}
 
 /** Each key is its own shard key, so that a split divides the keys. */
 function keyOf(n: number): string {
@@ -69,37 +101,84 @@ function keyOf(n: number): string {
 
 /** Does some work while a program puts keys. */
 async function measure(
-  { cluster, kv, keys }: Scene,
-  work: () => Promise<void>,
-) {
+  scene: Scene,
+  work: () => Promise<unknown>,
+): Promise<Figures> {
+  const { cluster, kv, keys, inFlight } = scene;
   const stop = new AbortController();
-  let [longestMs, failed] = [0, 0];
-  const put = async (n: number) => {
-    const startMs = performance.now();
-    await kv.put(keyOf(n % keys), VALUE).catch(() => failed++);
-    longestMs = Math.max(longestMs, performance.now() - startMs);
-  };
-  const probing = closedLoop(put, { inFlight: PROBES, signal: stop.signal });
+  let failed = 0;
+  const put = (n: number) =>
+    kv.put(keyOf(n % keys), VALUE).catch(() => failed++);
+  const [termsBefore, earlierLines] = [await terms(scene), logOf(cluster)];
+  const putting = closedLoop(put, { inFlight, signal: stop.signal });
   const startMs = performance.now();
   await work().finally(() => stop.abort());
   const seconds = (performance.now() - startMs) / 1000;
-  await probing;
+  const { perSecond, p99Ms, maxMs } = await putting;
+  const handovers = [...logOf(cluster).difference(earlierLines)]
+    .filter((line) => /became leader .* handed over/.test(line)).length;
+  const newTerms = termsSince(termsBefore, await terms(scene));
   const usage = await usageOf(cluster.ids.map((id) => cluster.node(id).pid));
   return {
     seconds,
-    "longest put ms": longestMs,
+    "puts/s": perSecond,
+    "p99 ms": p99Ms,
+    "longest put ms": maxMs,
     failed,
+    elections: newTerms - handovers,
+    handovers,
     "memory MiB": Math.max(...usage.map(({ rssBytes }) => rssBytes)) / MIB,
   };
 }
 
+function logOf(cluster: TestCluster): Set<string> {
+  return new Set(cluster.ids.flatMap((id) => cluster.linesOf(id)));
+}
+
+async function shardsOf({ kv }: Scene) {
+  const { databases } = await kv.databases.list();
+  return databases.find(({ name }) => name === DATABASE)!.shards;
+}
+
+/** The status of the leader of each shard. */
+function leaderStates(scene: Scene) {
+  return eventually("each shard has a leader", async () => {
+    const leaders = (await shardsOf(scene)).map(({ leader }) => leader);
+    if (leaders.includes("")) return false;
+    const states = await Promise.all(
+      leaders.map((leader, number) =>
+        scene.cluster.status(leader, { database: `${DATABASE}#${number}` })
+      ),
+    );
+    return states.every(({ role }) => role === "leader") && states;
+  });
+}
+
+/** The Raft terms of `default` and of the shards, in that order. */
+async function terms(scene: Scene): Promise<number[]> {
+  const main = await scene.cluster.status(await scene.cluster.leader());
+  return [main, ...await leaderStates(scene)].map(({ term }) => term);
+}
+
+/**
+ * How many terms have begun between two results of {@linkcode terms}. A new shard starts in the
+ * term of the shard that has split, and the next term, with its first leader, doesn't count.
+ */
+function termsSince(before: number[], after: number[]): number {
+  const firstTerm = before[1]! + 1;
+  return report.sum(after.map((term, at) => term - (before[at] ?? firstTerm)));
+}
+
 /** Waits until the first shard has three replicas with its data, and none of them is `without`. */
-function settled({ cluster, kv }: Scene, without = "") {
+function settled(scene: Scene, without = "") {
+  const { cluster } = scene;
   return eventually("the shard has all its replicas", async () => {
-    const { databases } = await kv.databases.list();
-    const [shard] = databases.find(({ name }) => name === DATABASE)!.shards;
+    const [shard] = await shardsOf(scene);
     const { leader, nodes: replicas, isMoving } = shard!;
-    if (isMoving || replicas.length < 3 || replicas.includes(without)) {
+    if (
+      leader === "" || isMoving || replicas.length < 3 ||
+      replicas.includes(without)
+    ) {
       return false;
     }
     const { appliedIndex } = await cluster.status(leader, { database: SHARD });
@@ -112,7 +191,9 @@ function settled({ cluster, kv }: Scene, without = "") {
         state.appliedIndex >= appliedIndex
       );
     });
-    return { follower: replicas.find((id) => id !== leader)! };
+    const follower = replicas.find((id) => id !== leader)!;
+    const spare = cluster.ids.find((id) => !replicas.includes(id))!;
+    return { leader, follower, spare };
   }, WORK_MS_MAX);
 }
 
@@ -132,13 +213,26 @@ async function restart(scene: Scene, { isWiped }: { isWiped: boolean }) {
   await settled(scene);
 }
 
-async function move(scene: Scene) {
-  const { follower } = await settled(scene);
-  await scene.kv.databases.drain(follower);
-  await settled(scene, follower);
+/** Moves one replica to the spare node, as an operator does before removing a node. */
+async function move(scene: Scene, role: "leader" | "follower") {
+  const { [role]: node } = await settled(scene);
+  await scene.kv.databases.drain(node);
+  await settled(scene, node);
+  await scene.kv.databases.drain(node, false);
 }
 
-/** Ends when both shards serve. They go on deleting each other's keys. */
-function split({ kv }: Scene) {
-  return kv.databases.split(DATABASE, { shards: 2 });
+/**
+ * Ends when each half has deleted the keys of the other half. The spare node is drained meanwhile.
+ * Otherwise, the balancer would move a replica there, and the figures would include that move.
+ */
+async function split(scene: Scene) {
+  const { kv: { databases }, keys } = scene;
+  const { spare } = await settled(scene);
+  await databases.drain(spare);
+  await databases.split(DATABASE, { shards: 2 });
+  await eventually("each key is in one shard only", async () => {
+    const states = await leaderStates(scene);
+    return report.sum(states.map((state) => state.keys)) === keys;
+  }, WORK_MS_MAX);
+  await databases.drain(spare, false);
 }
