@@ -27,14 +27,16 @@ const GROWTH_STEP_MS = 15_000;
 /** V8 needs this much CPU time of a node to optimize its code. Until then, puts cost far more. */
 const WARM_CPU_MS = 10_000;
 const WARM_STEP_MS = 5000;
-/** The load and the shards for every three nodes, so that batches keep their size. */
-const PER_THREE_NODES = { inFlight: 1024, shards: 3 };
+/** The load grows with the nodes and their shards, so that batches keep their size. */
+const IN_FLIGHT_PER_THREE_NODES = 1024;
 const SPLIT_SHARDS = 8;
 /** Without compaction, which would only run in groups with many revisions. */
 const LONG_HISTORY = { historyRevisionsMax: 1_000_000_000 };
 
 interface Context {
   start(options?: TestClusterOptions): Promise<TestCluster>;
+  /** Connects a client, which is closed when the part ends. */
+  own(connect: () => Promise<Client>): Promise<Client>;
   readonly measureMs: number;
   /** Until the leaders of a new database are where they should be, and its code is optimized. */
   readonly warmMs: number;
@@ -43,18 +45,20 @@ interface Context {
 
 export const shards: Benchmark = {
   usage: `what shards cost, and how load spreads to new nodes
-  --parts A,B      idle,rate,cost,capacity,split,growth (all; up to five minutes each)
+  --parts A,B      idle,rate,cost,single,capacity,ceiling,split,growth
+                   (all; up to five minutes each)
   --seconds S      duration of each measurement (5)
   --rounds N       number of rounds (7)`,
   async run(options, cleanup) {
     const measureMs = 1000 * options.number("seconds", 5);
     const rounds = options.number("rounds", 7);
-    const parts = [idle, rate, cost, capacity, split, growth];
+    const parts = [idle, rate, cost, single, capacity, ceiling, split, growth];
     for (const part of options.select("parts", parts)) {
       console.log(`${part.name}:`);
       await cleanup.within((inner) => {
         const start = (more = {}) => inner.own(() => TestCluster.start(more));
-        return part({ start, measureMs, warmMs: 5 * measureMs, rounds });
+        const own = (connect: () => Promise<Client>) => inner.own(connect);
+        return part({ start, own, measureMs, warmMs: 5 * measureMs, rounds });
       });
     }
   },
@@ -80,9 +84,12 @@ async function usageOf(address: string): Promise<Usage> {
   };
 }
 
+/** The nodes whose usage is measured: a cluster, or several clusters together. */
+type Nodes = Pick<TestCluster, "addresses">;
+
 /** What each node uses while `run` runs, and its memory at the end. */
 async function usageDuring(
-  { addresses }: TestCluster,
+  { addresses }: Nodes,
   run: () => Promise<unknown>,
 ): Promise<Usage[]> {
   const before = await Promise.all(addresses.map(usageOf));
@@ -95,24 +102,33 @@ async function usageDuring(
   }));
 }
 
-/** Creates the database `events`, and connects to it. */
-async function sharded(cluster: TestCluster, shards: number): Promise<Client> {
+/** Creates the database `events`, and connects to it. Without `shards`, it is unsharded. */
+async function eventsOn(
+  cluster: TestCluster,
+  shards?: number,
+): Promise<Client> {
   await using admin = await connectTo(cluster, "default");
-  await admin.databases.create("events", { shards });
+  await admin.databases.create("events", shards ? { shards } : {});
   return await connectTo(cluster, "events");
 }
 
-/** Each key is its own shard key. */
-async function puts(
-  cluster: TestCluster,
-  { kv, inFlight, forMs }: { kv: Client; inFlight: number; forMs: number },
-) {
-  const run = (n: number) => kv.put(`key-${n % KEYS}`, VALUE);
+/** Writers of keys. Each of the clients has `inFlight` puts in flight. */
+interface Load {
+  readonly cluster: Nodes;
+  readonly clients: readonly Client[];
+  readonly inFlight: number;
+}
+
+/** Puts keys for some time. Each key is its own shard key. */
+async function puts({ cluster, clients, inFlight }: Load, forMs: number) {
+  const putWith = (kv: Client) =>
+    closedLoop((n) => kv.put(`key-${n % KEYS}`, VALUE), { inFlight, forMs });
   let count = 0;
   let seconds = 0;
   const nodes = await usageDuring(cluster, async () => {
     const startMs = performance.now();
-    count = (await closedLoop(run, { inFlight, forMs })).count;
+    const loops = await Promise.all(clients.map(putWith));
+    count = sum(loops.map((loop) => loop.count));
     seconds = (performance.now() - startMs) / 1000;
   });
   const cpuMs = nodes.map(({ cpuMs }) => cpuMs);
@@ -134,7 +150,7 @@ type Puts = Awaited<ReturnType<typeof puts>>;
 async function idle({ start }: Context) {
   const one = await start();
   const many = await start();
-  const clients = [connectTo(one, "default"), sharded(many, SHARDS)];
+  const clients = [connectTo(one, "default"), eventsOn(many, SHARDS)];
   for (await using kv of await Promise.all(clients)) {
     await fill(1000, (n) => kv.put(String(n), VALUE));
   }
@@ -157,12 +173,12 @@ async function idle({ start }: Context) {
 async function rate({ start, measureMs, warmMs, rounds }: Context) {
   const one = await start({ settings: LONG_HISTORY });
   const many = await start({ settings: LONG_HISTORY });
-  await using single = await connectTo(one, "default");
-  await using events = await sharded(many, SHARDS);
+  await using main = await connectTo(one, "default");
+  await using events = await eventsOn(many, SHARDS);
   const both = async (inFlight: number, forMs: number) =>
     [
-      await puts(one, { kv: single, inFlight, forMs }),
-      await puts(many, { kv: events, inFlight, forMs }),
+      await puts({ cluster: one, clients: [main], inFlight }, forMs),
+      await puts({ cluster: many, clients: [events], inFlight }, forMs),
     ] as const;
   await both(4096, warmMs);
   for (const inFlight of [4096, 256]) {
@@ -178,12 +194,12 @@ async function cost({ start, measureMs, warmMs, rounds }: Context) {
   for (const nodes of [3, 6, 9]) {
     const cluster = await start({ nodes });
     const shards = 8 * nodes;
-    const kv = await sharded(cluster, shards);
-    const load = { kv, inFlight: 64 * shards };
-    await puts(cluster, { ...load, forMs: warmMs * nodes / 3 });
+    const kv = await eventsOn(cluster, shards);
+    const load = { cluster, clients: [kv], inFlight: 64 * shards };
+    await puts(load, warmMs * nodes / 3);
     const us: number[] = [];
     while (us.length < rounds) {
-      us.push((await puts(cluster, { ...load, forMs: measureMs })).cpuUsPerPut);
+      us.push((await puts(load, measureMs)).cpuUsPerPut);
     }
     console.log(`  ${nodes} nodes, ${shards} shards: ${spreadText(us)} µs`);
     await kv.close();
@@ -191,22 +207,15 @@ async function cost({ start, measureMs, warmMs, rounds }: Context) {
   }
 }
 
-/** A database under load. */
-interface Load {
-  readonly cluster: TestCluster;
-  readonly kv: Client;
-  readonly inFlight: number;
-}
-
 /** Puts until each node that has a share of the load has used `WARM_CPU_MS`. */
-async function warmUp({ cluster, ...load }: Load): Promise<void> {
-  const usedMs = cluster.addresses.map(() => 0);
+async function warmUp(load: Load): Promise<void> {
+  const usedMs = load.cluster.addresses.map(() => 0);
   // The second condition ends the wait for a node that has no replicas, and so stays idle.
   const isWarm = () =>
     Math.min(...usedMs) >= WARM_CPU_MS ||
     sum(usedMs) >= 2 * WARM_CPU_MS * usedMs.length;
   while (!isWarm()) {
-    const { cpuMs } = await puts(cluster, { ...load, forMs: WARM_STEP_MS });
+    const { cpuMs } = await puts(load, WARM_STEP_MS);
     cpuMs.forEach((ms, at) => usedMs[at]! += ms);
   }
 }
@@ -217,11 +226,9 @@ async function comparePuts(
   { measureMs: forMs, rounds }: Context,
 ): Promise<void> {
   for (const load of loads) await warmUp(load);
-  const measure = ({ cluster, ...load }: Load) =>
-    puts(cluster, { ...load, forMs });
   const pairs: (readonly [Puts, Puts])[] = [];
   while (pairs.length < rounds) {
-    pairs.push([await measure(loads[0]), await measure(loads[1])]);
+    pairs.push([await puts(loads[0], forMs), await puts(loads[1], forMs)]);
   }
   printPairs(pairs, ["perBusiestCpuSecond", "perSecond", "cpuUsPerPut"]);
 }
@@ -241,49 +248,77 @@ function printPairs(
   }
 }
 
+/** Starts a cluster with the database `events`, and a load that grows with the nodes. */
+async function startLoad(
+  { start, own }: Context,
+  { nodes, shards }: { nodes: number; shards: number | undefined },
+) {
+  const cluster = await start({ nodes, settings: LONG_HISTORY });
+  const kv = await own(() => eventsOn(cluster, shards));
+  const inFlight = IN_FLIGHT_PER_THREE_NODES * nodes / 3;
+  return { cluster, clients: [kv] as const, inFlight };
+}
+
+/** An unsharded database against a database with one shard, which can be split later. */
+async function single(context: Context) {
+  const plain = await startLoad(context, { nodes: 3, shards: undefined });
+  const shard = await startLoad(context, { nodes: 3, shards: 1 });
+  console.log("  unsharded; one shard; ratio");
+  await comparePuts([plain, shard], context);
+}
+
 /**
- * How many more puts nine nodes take than three. All nodes share the cores of this machine, so the
- * figure that counts is puts per second of CPU time of the busiest node.
+ * How many more puts nine nodes take than three, with one shard for each node. All nodes share the
+ * cores of this machine, so the figure that counts is puts per second of CPU time of the busiest
+ * node.
  */
 async function capacity(context: Context) {
-  const startLoad = async (nodes: number) => {
-    const cluster = await context.start({ nodes, settings: LONG_HISTORY });
-    const kv = await sharded(cluster, PER_THREE_NODES.shards * nodes / 3);
-    return { cluster, kv, inFlight: PER_THREE_NODES.inFlight * nodes / 3 };
-  };
-  const three = await startLoad(3);
-  await using _threeClient = three.kv;
-  const nine = await startLoad(9);
-  await using _nineClient = nine.kv;
+  const three = await startLoad(context, { nodes: 3, shards: 3 });
+  const nine = await startLoad(context, { nodes: 9, shards: 9 });
   console.log("  three nodes; nine nodes; ratio");
   await comparePuts([three, nine], context);
 }
 
+/**
+ * The control for {@linkcode capacity}: three separate clusters of three nodes, which know nothing
+ * of each other, against one of them. With a core for each node, the ratio would be 3. What it
+ * lacks is lost because nine busy processes share the cores and caches of this machine.
+ */
+async function ceiling(context: Context) {
+  const loads: Load[] = [];
+  while (loads.length < 3) {
+    loads.push(await startLoad(context, { nodes: 3, shards: 3 }));
+  }
+  const together = {
+    cluster: { addresses: loads.flatMap(({ cluster }) => cluster.addresses) },
+    clients: loads.flatMap(({ clients }) => clients),
+    inFlight: IN_FLIGHT_PER_THREE_NODES,
+  };
+  // A fourth cluster is the baseline. One of the three would get twice their time to warm up.
+  const alone = await startLoad(context, { nodes: 3, shards: 3 });
+  console.log("  three nodes; three clusters of three nodes; ratio");
+  await comparePuts([alone, together], context);
+}
+
 /** A database that was created with its shards, against one that got them by splitting. */
 async function split(context: Context) {
-  const { inFlight } = PER_THREE_NODES;
-  const created = await context.start({ settings: LONG_HISTORY });
-  const grown = await context.start({ settings: LONG_HISTORY });
-  await using createdKv = await sharded(created, SPLIT_SHARDS);
-  await using grownKv = await sharded(grown, 1);
-  for (const kv of [createdKv, grownKv]) {
+  const created = await startLoad(context, { nodes: 3, shards: SPLIT_SHARDS });
+  const grown = await startLoad(context, { nodes: 3, shards: 1 });
+  for (const { clients: [kv] } of [created, grown]) {
     await fill(KEYS, (n) => kv.put(`key-${n}`, VALUE));
   }
-  await using admin = await connectTo(grown, "default");
+  await using admin = await connectTo(grown.cluster, "default");
   await admin.databases.split("events", { shards: SPLIT_SHARDS });
   console.log(`  created with ${SPLIT_SHARDS} shards; split from one; ratio`);
-  await comparePuts([
-    { cluster: created, kv: createdKv, inFlight },
-    { cluster: grown, kv: grownKv, inFlight },
-  ], context);
+  await comparePuts([created, grown], context);
 }
 
 /** Six busy nodes become nine. Times count from when the last one has joined. */
 async function growth({ start }: Context) {
   const cluster = await start({ nodes: 6, spares: 3 });
   const step = async (kv: Client, label: () => string) => {
-    const load = { kv, inFlight: 1024, forMs: GROWTH_STEP_MS };
-    const { perSecond, cpuUsPerPut, shares } = await puts(cluster, load);
+    const load = { cluster, clients: [kv], inFlight: 1024 };
+    const { perSecond, cpuUsPerPut, shares } = await puts(load, GROWTH_STEP_MS);
     console.log(
       `  ${label()}: ${perSecond.toFixed(0)} puts/s, ` +
         `${cpuUsPerPut.toFixed(0)} µs per put, CPU time / mean: ` +
@@ -291,7 +326,7 @@ async function growth({ start }: Context) {
     );
   };
   {
-    await using kv = await sharded(cluster, SHARDS);
+    await using kv = await eventsOn(cluster, SHARDS);
     for (let steps = 0; steps < 2; steps++) await step(kv, () => "six nodes");
   }
   for (const id of ["node7", "node8", "node9"]) await addNode(cluster, { id });
