@@ -116,7 +116,8 @@ export async function saveDirectories(
   }
   const { missing } = await save(chunks(), { cli, path });
   if (missing.length === 0) return;
-  const names = missing.map(({ name }) => name).join(", ");
+  const names = missing.map(({ name }) => name)
+    .sort((a, b) => a.localeCompare(b, "en", { numeric: true })).join(", ");
   throw new DkvError(
     "BACKUP_INCOMPLETE",
     `The backup lacks ${names}. Everything else in it can be restored`,

@@ -16,6 +16,7 @@ import { formatTime } from "../../base/text.ts";
 import { ORIGIN, type SettingRow } from "../disk/timeline_block.ts";
 import type { Store } from "../../store.ts";
 import { DEFAULT, type GroupId, UNLIMITED } from "../../store/catalogue.ts";
+import type { InitialShard } from "../../store/ownership.ts";
 import {
   childName,
   describe,
@@ -25,14 +26,18 @@ import {
   type GroupName,
   groupNames,
 } from "./frame.ts";
+import { findInheritance, hasSplitOff } from "./inheritance.ts";
 import { databasesIn, placementsIn } from "./open.ts";
-import { fullSection, settingsFrames } from "./section.ts";
+import { fullSection, type SectionSource, settingsFrames } from "./section.ts";
 import {
+  isNewer,
   replay,
   type ReplicaCopy,
   type Settings,
   StoppedNode,
 } from "./stopped_node.ts";
+
+const NO_COPY = "no directory has an intact copy";
 
 /** The newest copy of a group, after its replay. */
 interface Newest extends ReplicaCopy {
@@ -45,7 +50,8 @@ interface Newest extends ReplicaCopy {
 }
 
 /**
- * Yields the bytes of the backup. A group without an intact copy is saved as empty, and listed as
+ * Yields the bytes of the backup. A shard without an intact copy gets its keys from a shard that
+ * had them before a split. Any other group without an intact copy is saved as empty, and listed as
  * missing. It needs as much memory as a node with `default` and the largest other group.
  *
  * @param scratch An empty directory with space for those two groups, the larger one twice.
@@ -78,6 +84,13 @@ class Salvage {
   readonly #nodes: readonly StoppedNode[];
   readonly #outdated: ReadonlySet<StoppedNode>;
   readonly #warnings: Set<string>;
+  /** The groups to save besides `default`. A saved shard adds the shards that it has split off. */
+  readonly #wanted = new Map<GroupId, GroupName>();
+  /** For each group that was made by a split, the shard from which it was split off. */
+  readonly #parents = new Map<GroupId, GroupName>();
+  /** The new shards that have taken no writes, because their split hasn't reached the catalogue. */
+  readonly #unborn = new Set<GroupId>();
+  #placements: ReadonlyMap<GroupId, GroupPlacement> = new Map();
 
   constructor(nodes: readonly StoppedNode[], warnings: Set<string>) {
     this.#nodes = nodes;
@@ -89,12 +102,14 @@ class Salvage {
 
   async *bytes(): AsyncGenerator<Uint8Array> {
     using main = this.#newest(DEFAULT);
-    const known = this.#settingsOf(main);
-    const settings = {
-      ...known,
-      rows: [...known.rows, ...this.#orphans(known)],
-    };
+    const settings = this.#settingsOf(main);
     const groups = databasesIn(settings.rows).flatMap(groupNames);
+    this.#placements = placementsIn(settings.rows);
+    for (const name of groups) {
+      if (name.group !== DEFAULT) this.#wanted.set(name.group, name);
+      const parent = this.#placements.get(name.group)?.parent;
+      if (parent) this.#parents.set(name.group, this.#wanted.get(parent)!);
+    }
     yield* encodeBackup({
       format: FORMAT,
       release: RELEASE,
@@ -104,75 +119,124 @@ class Salvage {
       isIncremental: false,
       round: 0,
       hasDigest: false,
-    }, this.#frames(groups, { main, settings }));
+    }, this.#frames(main, settings));
   }
 
-  *#frames(
-    groups: readonly GroupName[],
-    { main, settings }: { main: Newest | null; settings: Settings },
-  ): Generator<Frame> {
-    const placements = placementsIn(settings.rows);
-    const wanted = new Map(groups.map((name) => [name.group, name]));
-    /** The shards whose keys the saved copy of their parent still has. */
-    const held = new Set<GroupId>();
+  /**
+   * `default` comes last, because its section has the catalogue. Only the other groups can tell
+   * which files belong to no database, and so need an entry there.
+   */
+  *#frames(main: Newest | null, settings: Settings): Generator<Frame> {
     // The loop also visits the shards that it adds, which the catalogue doesn't list yet.
-    for (const name of wanted.values()) {
-      const isMain = name.group === DEFAULT;
-      const placement = placements.get(name.group);
-      using other = isMain ? null : this.#newest(name.group, placement);
-      const newest = isMain ? main : other;
-      if (newest === null && held.has(name.group)) {
-        // Without a section, the restore fills the shard from its parent's section.
-        if (placement === undefined) continue;
-        this.#warnings.add(
-          `${name.name} may lack all writes since its split: no directory has an intact copy`,
-        );
-        continue;
+    for (const name of this.#wanted.values()) yield* this.#group(name);
+    const rows = [...settings.rows];
+    const orphans = this.#orphans(settings);
+    for (const group of orphans) {
+      const name = `recovered-${group}`;
+      this.#warnings.add(
+        `The name of the database or shard in ${group}.db is lost: it is saved as ${name}`,
+      );
+      rows.push(unshardedDatabase({ group, name }));
+      for (const child of yield* this.#group({ group, name })) {
+        orphans.add(child);
       }
-      if (newest === null || newest.store.isRestoring) {
-        const reason = newest === null
-          ? "no directory has an intact copy"
-          : "its restore had not finished";
-        yield* this.#lost({ ...name, reason }, isMain ? settings : null);
-        continue;
-      }
-      const { store, storage } = newest;
-      for (const split of store.state.shard?.splits ?? []) {
-        wanted.getOrInsert(split.group, childName(name, split));
-      }
-      for (const child of heldChildren(name.group, { store, placements })) {
-        held.add(child);
-      }
-      const { voters, votersOutgoing } = storage.configuration.configuration;
-      const hosts = isMain ? [voters, votersOutgoing] : hostsOf(placement);
-      this.#checkWitnesses(newest, { ...name, hosts });
-      const source = { ...name, store, rows: storage.rows };
-      // The replay has applied whole entries, so the section never has to wait for a paused entry.
-      yield* fullSection(source, isMain ? settings.rows : [])
-        .filter((frame) => frame !== null);
     }
+    const name = { group: DEFAULT, name: DEFAULT };
+    yield* this.#newestSection(main, name, { ...settings, rows });
     for (const node of this.#nodes) node.checkUnchanged();
     for (const text of this.#warnings) yield describe("warning", text);
   }
 
-  #newest(group: GroupId, placement?: GroupPlacement): Newest | null {
+  /** Saves a group other than `default`. Returns the unlisted groups that it has split off. */
+  *#group(name: GroupName): Generator<Frame, GroupId[]> {
+    using newest = this.#newest(name.group);
+    if (newest === null && (yield* this.#inheritedSection(name))) return [];
+    yield* this.#newestSection(newest, name, null);
+    const { splits = [], handover } = newest?.store.state.shard ?? {};
+    const unlisted = splits.filter(({ group }) => !this.#wanted.has(group));
+    for (const split of unlisted) {
+      this.#wanted.set(split.group, childName(name, split));
+      this.#parents.set(split.group, name);
+      if (split.group === handover?.group) this.#unborn.add(split.group);
+    }
+    return unlisted.map(({ group }) => group);
+  }
+
+  /** Saves the newest copy of a group. Only `default` has `settings`. */
+  *#newestSection(
+    newest: Newest | null,
+    name: GroupName,
+    settings: Settings | null,
+  ): Generator<Frame> {
+    if (newest === null || newest.store.isRestoring) {
+      const reason = newest === null ? NO_COPY : "its restore had not finished";
+      return yield* this.#lost({ ...name, reason }, settings);
+    }
+    const { store, storage } = newest;
+    const { voters, votersOutgoing } = storage.configuration.configuration;
+    const hosts = name.group === DEFAULT
+      ? [voters, votersOutgoing]
+      : hostsOf(this.#placements.get(name.group));
+    this.#checkWitnesses(newest, { ...name, hosts });
+    yield* framesOf(
+      { ...name, store, rows: storage.rows },
+      settings?.rows ?? [],
+    );
+  }
+
+  /**
+   * Saves a shard that has no copy of its own, from a copy of a shard that had its keys before a
+   * split. The section has the other keys of that copy, too, and a restore deletes them. Returns
+   * false if no copy has any keys of the shard.
+   */
+  *#inheritedSection(name: GroupName): Generator<Frame, boolean> {
+    const search = { nodes: this.#nodes, parents: this.#parents };
+    const found = findInheritance(name.group, search);
+    if (found === null) return false;
+    const { ancestor, heir, isComplete } = found;
+    using copy = found.copy;
+    const store = replay(
+      copy,
+      this.#initialShard(ancestor.group),
+      (state) => hasSplitOff(state, heir),
+    );
+    const origin = `${ancestor.name} in ${copy.node.path}`;
+    if (!isComplete) {
+      const reason = `${NO_COPY}, and ${origin} has only a part of its keys`;
+      this.#warnings.add(`Keys of ${name.name} are missing: ${reason}`);
+      yield describe("missing", { ...name, isDeleted: false, reason });
+    } else if (!this.#unborn.has(name.group)) {
+      this.#warnings.add(
+        `${
+          mayLackWrites(name.name, store)
+        }: ${NO_COPY}, so its keys come from ${origin}`,
+      );
+    }
+    const { rows } = copy.storage;
+    yield* framesOf({ ...name, store: withoutSplits(store), rows }, []);
+    return true;
+  }
+
+  #newest(group: GroupId): Newest | null {
     let best = null as ReplicaCopy | null;
     const witnesses: string[] = [];
     for (const node of this.#nodes) {
       const copy = node.open(group);
       if (copy === null) continue;
       if (copy.hasLog && !this.#outdated.has(node)) witnesses.push(node.host);
-      const isNewer = best === null ||
-        (copy.last.term - best.last.term || copy.last.index - best.last.index) >
-          0;
-      using older = isNewer ? best : copy;
-      if (isNewer) best = copy;
+      const isBest = best === null || isNewer(copy, best);
+      using older = isBest ? best : copy;
+      if (isBest) best = copy;
       if (older !== null) checkSameCluster(older, best!);
     }
     if (best === null) return null;
-    const { range, shardsMin = 0 } = placement ?? {};
-    const store = replay(best, range && { range, shardsMin });
+    const store = replay(best, this.#initialShard(group));
     return Object.assign(best, { store, witnesses });
+  }
+
+  #initialShard(group: GroupId): InitialShard | undefined {
+    const { range, shardsMin = 0 } = this.#placements.get(group) ?? {};
+    return range && { range, shardsMin };
   }
 
   #settingsOf(main: Newest | null): Settings {
@@ -192,30 +256,25 @@ class Salvage {
   }
 
   /**
-   * Invents a database for each group that has a file, but was created after the state of the
-   * salvaged catalogue, so that its data isn't lost. A group that is older and missing from the
-   * catalogue was deleted on purpose, and is left out.
+   * The groups that have a file, but were created after the state of the salvaged catalogue, and
+   * that no saved shard has split off. Each gets a database of its own, so that its data isn't
+   * lost. A group that is older and missing from the catalogue was deleted on purpose.
    */
-  #orphans({ rows, state }: Settings): SettingRow[] {
-    const unlisted = new Set(this.#nodes.flatMap(({ groups }) => groups));
-    for (const { kind, name } of rows) {
-      if (kind === "group") unlisted.delete(name);
-    }
+  #orphans({ rows, state }: Settings): Set<GroupId> {
+    const splitting = databasesIn(rows).map(({ splitting }) =>
+      splitting?.split?.group
+    );
     // The id `default` yields NaN here, so that group is never included.
-    return [...unlisted].filter((id) => Number(id.slice(1)) > state.lastGroup)
-      .map((id) => {
-        const name = `recovered-${id}`;
-        this.#warnings.add(
-          `The name of the database or shard in ${id}.db is lost: it is saved as ${name}`,
-        );
-        const data = encode(writeDatabase, {
-          groups: [id],
-          isSharded: false,
-          replicas: 3,
-          quota: UNLIMITED,
-        });
-        return { kind: "database", name, data };
-      });
+    const isLater = (id: GroupId) =>
+      Number(id.slice(1)) > state.lastGroup || splitting.includes(id);
+    const isKnown = (id: GroupId) =>
+      this.#placements.has(id) || this.#wanted.has(id);
+    const files = this.#nodes.flatMap(({ groups }) => groups);
+    // A parent has a lower number than its children, and must be saved before them.
+    return new Set(
+      files.filter((id) => isLater(id) && !isKnown(id))
+        .sort((a, b) => Number(a.slice(1)) - Number(b.slice(1))),
+    );
   }
 
   /**
@@ -246,11 +305,9 @@ class Salvage {
     const absent = new Set(hosts.flat()).difference(new Set(witnesses));
     const [voters = []] = hosts;
     if (voters.length > 0 && 2 * absent.size <= voters.length) return;
-    const { revision, wallTimeMs } = store.state;
-    const time = wallTimeMs === 0 ? "" : ` (${formatTime(wallTimeMs)})`;
     const others = [...absent].sort().join(", ") || "other nodes";
     this.#warnings.add(
-      `${name} may lack writes after revision ${revision}${time}: ${node.path} ends there, ` +
+      `${mayLackWrites(name, store)}: ${node.path} ends there, ` +
         `and the logs of ${others} are not available`,
     );
   }
@@ -266,21 +323,43 @@ function hostsOf(placement: GroupPlacement | undefined): string[][] {
   return [replicas, former].map((some) => some.map(({ host }) => host));
 }
 
-/**
- * The children of a shard whose keys its store has: the store is from before their split, or hasn't
- * begun to delete their keys.
- */
-function heldChildren(
-  group: GroupId,
-  { store, placements }: {
-    store: Store;
-    placements: ReadonlyMap<GroupId, GroupPlacement>;
-  },
-): GroupId[] {
-  const later = [...placements].filter(([, { parent, splitIndex = 0 }]) =>
-    parent === group && splitIndex > store.appliedIndex
-  ).map(([child]) => child);
-  return later.concat(store.state.shard?.handover?.group ?? []);
+/** The beginning of the warning about a group whose saved state may not be its last. */
+function mayLackWrites(name: string, { state }: Store): string {
+  const { revision, wallTimeMs } = state;
+  const time = wallTimeMs === 0 ? "" : ` (${formatTime(wallTimeMs)})`;
+  return `${name} may lack writes after revision ${revision}${time}`;
+}
+
+/** A replay applies whole entries, so the section never has to wait for a paused entry. */
+function framesOf(
+  source: SectionSource,
+  settings: readonly SettingRow[],
+): Iterable<Frame> {
+  return fullSection(source, settings).filter((frame) => frame !== null);
+}
+
+/** The data of a store for the section of another shard, which hasn't made that store's splits. */
+function withoutSplits(store: Store): SectionSource["store"] {
+  const { metrics, contents, isPaused } = store;
+  const { shard: _, ...state } = store.state;
+  return {
+    state,
+    metrics,
+    contents,
+    isPaused,
+    leaseRows: () => store.leaseRows(),
+  };
+}
+
+/** The catalogue's row for a database with one group. */
+function unshardedDatabase({ group, name }: GroupName): SettingRow {
+  const data = encode(writeDatabase, {
+    groups: [group],
+    isSharded: false,
+    replicas: 3,
+    quota: UNLIMITED,
+  });
+  return { kind: "database", name, data };
 }
 
 function checkSameCluster(a: ReplicaCopy, b: ReplicaCopy): void {

@@ -94,7 +94,9 @@ export class StoppedNode implements Disposable {
     const segments = new SegmentFiles(main, { isReadOnly: true });
     this.#journal = segments.list().length === 0
       ? null
-      : this.#unlessDamaged(() => new Journal({ path: main, segments }));
+      : this.#unlessDamaged(() =>
+        new Journal({ path: main, segments, keepsRecords: true })
+      );
   }
 
   /**
@@ -235,19 +237,27 @@ export class StoppedNode implements Disposable {
   }
 }
 
+/** True if a copy has a later last entry than another copy of the same group. */
+export function isNewer({ last }: ReplicaCopy, other: ReplicaCopy): boolean {
+  return (last.term - other.last.term || last.index - other.last.index) > 0;
+}
+
 /**
  * Loads the store of a copy, and applies its whole log, even beyond its commit index. The leader
  * may have acknowledged entries to clients before this replica learned that they were committed, so
  * stopping at the commit index could lose writes. A shard needs its `initialShard`, or it would
- * apply the writes that the running shard has refused.
+ * apply the writes that the running shard has refused. The replay ends early as soon as `isDone`
+ * returns true for the store's state.
  */
 export function replay(
   { storage, last }: ReplicaCopy,
   initialShard: InitialShard | undefined,
+  isDone?: (state: StoreState) => boolean,
 ): Store {
   const { rows, storeState: state } = storage;
   const store = new Store(rows, { state, limits: LIMITS, initialShard });
   for (let index = store.appliedIndex + 1; index <= last.index; index++) {
+    if (isDone?.(store.state)) break;
     const entry = storage.entries(index, index + 1, Infinity)[0]!;
     if (entry.type === "configuration") {
       storage.saveConfiguration(entry.configuration, index);

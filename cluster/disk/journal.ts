@@ -70,6 +70,11 @@ export interface JournalOptions {
   readonly reserveBytes?: number | undefined;
   /** Gets the duration of each sync, in seconds. */
   readonly syncTimes?: Histogram | undefined;
+  /**
+   * True to keep the records of a group after its log was opened, so that the log can be opened
+   * again. Only for a journal that gets no new records.
+   */
+  readonly keepsRecords?: boolean;
 }
 
 /**
@@ -196,7 +201,7 @@ export class Journal {
       write: (record) => this.#unwritten.push(record),
       fail,
     });
-    this.#unopened.delete(group);
+    if (!this.#options.keepsRecords) this.#unopened.delete(group);
     this.#logs.set(group, log);
     return log;
   }

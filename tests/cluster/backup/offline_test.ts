@@ -1,12 +1,12 @@
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertMatch } from "@std/assert";
 import { crc32 } from "node:zlib";
 import { offlineBackup } from "../../../cluster/backup/offline.ts";
 import { openBackup } from "../../../cluster/backup/open.ts";
 import { saveBackup } from "../../../cluster/backup/save.ts";
 import { connect } from "../../../client/client.ts";
-import { clusterTest } from "../../harness/cluster.ts";
+import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
 import { createKinds } from "../../harness/kinds.ts";
-import { savedKeys } from "./contents.ts";
+import { ownedValues, savedKeys } from "./contents.ts";
 
 clusterTest(
   "backup/offline: reads the files and the journal of a killed node",
@@ -71,5 +71,69 @@ clusterTest(
     };
     assertEquals(await warningsWith(cluster.dataDir("node2")), 0);
     assertEquals(await warningsWith(copy), 1);
+  },
+);
+
+clusterTest(
+  "backup/offline: a new shard without a file gets its keys from an older shard that has them",
+  { ...ONE_NODE, settings: { tickMs: 10 } },
+  async (cluster) => {
+    const keys = Array.from({ length: 40 }, (_, at) => `${at}/key`);
+    const allWith = (value: string) =>
+      Object.fromEntries(keys.map((key) => [key, value]));
+    const writeAll = async (value: string) => {
+      await using kv = await connect(cluster.addresses, { database: "events" });
+      await Promise.all(keys.map((key) => kv.put(key, value)));
+    };
+    await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await admin.databases.create("events", { shards: 1 });
+    await writeAll("old");
+    const [old, data] = [cluster.path("old"), cluster.dataDir("node1")];
+    await cluster.stop("node1");
+    await cluster.copyData("node1", old);
+    await cluster.restart("node1");
+    await writeAll("new");
+    // The group g1 splits off g2, and g2 splits off g3.
+    for (const shard of [0, 1]) {
+      await admin.databases.split("events", { shard });
+    }
+    await eventually("each key is in one shard only", async () => {
+      const shards = await Promise.all(
+        [0, 1, 2].map((shard) =>
+          cluster.status("node1", { database: `events#${shard}` })
+        ),
+      );
+      return shards.reduce((sum, { keys }) => sum + keys, 0) === keys.length;
+    });
+    await admin.close();
+    await cluster.stop("node1");
+    for (const group of ["g2", "g3"]) Deno.removeSync(`${data}/${group}.db`);
+    const save = async (...directories: string[]) => {
+      const path = `${Deno.makeTempDirSync({ dir: cluster.path(".") })}/file`;
+      const bytes = offlineBackup(directories, cluster.path("."));
+      const { missing } = await saveBackup(bytes, { path });
+      return { ...await openBackup(path), missing };
+    };
+
+    // The only copy of g1 has deleted the keys of both new shards.
+    const lost = (await save(data)).missing.map(({ name }) => name);
+    assertEquals(lost, ["events#1", "events#2"]);
+
+    // The newest copy of g1 has deleted them, but a copy from before both splits hasn't.
+    const mixed = await save(data, old);
+    const values = await ownedValues(mixed.databases[1]!);
+    assertEquals([mixed.missing, Object.keys(values).length], [
+      [],
+      keys.length,
+    ]);
+    assertEquals(new Set(Object.values(values)), new Set(["old", "new"]));
+    assertMatch(mixed.warnings.join(), /events#2 may lack writes after /);
+
+    // The file of g1 is from before the splits, and its log goes on to the deletes. A replica is in
+    // that state while it waits at a split for the space to make the new shard.
+    Deno.copyFileSync(`${old}/g1.db`, `${data}/g1.db`);
+    const stalled = await save(old, data);
+    assertEquals(stalled.missing, []);
+    assertEquals(await ownedValues(stalled.databases[1]!), allWith("new"));
   },
 );
