@@ -16,6 +16,7 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import { prefixEnd, toLatin1 } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { counted, formatCount, listed, printable } from "../base/text.ts";
+import type { CallOptions } from "../client/arguments.ts";
 import type { Client } from "../client/client.ts";
 import { toBytes } from "../client/keys.ts";
 import { Users } from "../client/users.ts";
@@ -37,82 +38,101 @@ const NAMED_INDEXES_MAX = 5;
 /** The connection to a shard, or to a database without shards. */
 type Shard = Pick<Client, "request">;
 
-/** Adds up the queues of several shards, with their messages, schedules and settings. */
-export class QueueCounter {
-  #queues = 0;
-  #schedules = 0;
-  /** The completed messages that the queues keep. */
-  #completed = 0;
-  /** The queues that are paused, or have another setting. */
-  #configured = 0;
-  readonly #messages = {
-    ready: 0,
-    delayed: 0,
-    running: 0,
-    dead: 0,
-    blocked: 0,
+/**
+ * The numbers of queues, of their schedules, and of their messages in each state. `completed`
+ * counts the completed messages that the queues keep, and `configured` the queues that are paused
+ * or have another setting.
+ */
+export type QueueCounts = Record<typeof QUEUE_COUNTS[number], number>;
+
+const QUEUE_COUNTS = [
+  "queues",
+  "schedules",
+  "completed",
+  "configured",
+  ...MESSAGE_STATES,
+] as const;
+
+/**
+ * Counts the queues of a shard whose paths are in a range, as far as the user may read them. Null
+ * if the shard can't tell.
+ *
+ * @throws {DkvError} WRONG_SHARD if the shard has split: count in its successors instead
+ */
+export async function countQueues(
+  shard: Shard,
+  range: Range,
+  limits: CallOptions = {},
+): Promise<QueueCounts | null> {
+  const countOne = async (status: QueueStatus): Promise<QueueCounts> => {
+    const { schedules, settings } = await shard
+      .request(QUEUES_METHODS.GetQueue, { queue: status.queue }, limits);
+    const configured = Number(Object.values(settings ?? {}).some(Boolean));
+    return { ...status, queues: 1, schedules: schedules.length, configured };
   };
-  #hasFailed = false;
-
-  /** Counts the queues of a shard whose paths are in a range, as far as the user may read them. */
-  async add(shard: Shard, range: Range): Promise<void> {
-    if (this.#hasFailed) return;
-    try {
-      for await (const page of queuesIn(shard, range)) {
-        await Promise.all(page.map((status) => this.#addQueue(shard, status)));
-      }
-    } catch (error) {
-      if (!(error instanceof DkvError)) throw error;
-      this.#hasFailed = true;
+  try {
+    let total = sumOf([]);
+    for await (const page of queuesIn(shard, range, limits)) {
+      total = sumOf([total, ...await Promise.all(page.map(countOne))]);
     }
+    return total;
+  } catch (error) {
+    return noCountAfter(error);
   }
+}
 
-  /** Null if there are no queues. */
-  describe(): string | null {
-    if (this.#hasFailed) return "any queues, with their messages and schedules";
-    if (this.#queues === 0) return null;
-    const states = MESSAGE_STATES.filter((state) => this.#messages[state] > 0)
-      .map((state) => `${formatCount(this.#messages[state])} ${state}`);
-    const total = Object.values(this.#messages).reduce((a, b) => a + b);
-    const contents = listed([
-      counted(total, "message") + (total > 0 ? ` (${states.join(", ")})` : ""),
-      ...this.#completed > 0
-        ? [counted(this.#completed, "completed message")]
-        : [],
-      counted(this.#schedules, "schedule"),
-      ...this.#configured > 0
-        ? [`the settings of ${counted(this.#configured, "queue")}`]
-        : [],
-      "any kept ids",
-    ]);
-    return `${counted(this.#queues, "queue")} with ${contents}`;
+/** Describes the queues of several shards; null if there are none. */
+export function describeQueues(
+  shards: readonly (QueueCounts | null)[],
+): string | null {
+  if (!shards.every((counts) => counts !== null)) {
+    return "any queues, with their messages and schedules";
   }
+  const counts = sumOf(shards);
+  const { queues, schedules, completed, configured } = counts;
+  if (queues === 0) return null;
+  const states = MESSAGE_STATES.filter((state) => counts[state] > 0)
+    .map((state) => `${formatCount(counts[state])} ${state}`);
+  const total = MESSAGE_STATES.reduce((sum, state) => sum + counts[state], 0);
+  const contents = listed([
+    counted(total, "message") + (total > 0 ? ` (${states.join(", ")})` : ""),
+    ...completed > 0 ? [counted(completed, "completed message")] : [],
+    counted(schedules, "schedule"),
+    ...configured > 0
+      ? [`the settings of ${counted(configured, "queue")}`]
+      : [],
+    "any kept ids",
+  ]);
+  return `${counted(queues, "queue")} with ${contents}`;
+}
 
-  async #addQueue(shard: Shard, status: QueueStatus): Promise<void> {
-    this.#queues++;
-    for (const state of MESSAGE_STATES) this.#messages[state] += status[state];
-    const request = { queue: status.queue };
-    const details = await shard.request(
-      QUEUES_METHODS.GetQueue,
-      request,
-      BRIEFLY,
-    );
-    this.#schedules += details.schedules.length;
-    this.#completed += status.completed;
-    if (Object.values(details.settings ?? {}).some(Boolean)) this.#configured++;
-  }
+function sumOf(parts: readonly QueueCounts[]): QueueCounts {
+  const sums = QUEUE_COUNTS.map((name) =>
+    [name, parts.reduce((sum, part) => sum + part[name], 0)] as const
+  );
+  return Object.fromEntries(sums) as QueueCounts;
+}
+
+/**
+ * Returns null for an error of the cluster, after which a count is unknown. Throws other errors,
+ * and also WRONG_SHARD, because the successors of a shard that has split can give the count.
+ */
+function noCountAfter(error: unknown): null {
+  if (error instanceof DkvError && error.code !== "WRONG_SHARD") return null;
+  throw error;
 }
 
 /** Yields the queues whose paths are in a range, at most `QUEUE_CALLS_MAX` at a time. */
 async function* queuesIn(
   shard: Shard,
   range: Range,
+  limits: CallOptions,
 ): AsyncGenerator<QueueStatus[]> {
   const prefix = prefixOf(range);
   let { start } = range;
   do {
     const page = await shard
-      .request(QUEUES_METHODS.ListQueues, { prefix, start }, BRIEFLY)
+      .request(QUEUES_METHODS.ListQueues, { prefix, start }, limits)
       .catch((error) => {
         // The node refuses the list if the user may read none of the queues.
         if (!hasCode(error, "PERMISSION_DENIED")) throw error;
@@ -124,35 +144,38 @@ async function* queuesIn(
   } while (start.length > 0 && isWithin(range, start));
 }
 
-/** Adds up the locks and elections of several shards. */
-export class LockCounter {
-  #locks = 0;
-  /** True if a shard has more locks than it lists. */
-  #hasMore = false;
-  #hasFailed = false;
-
-  /** Counts the locks and elections of a shard whose names are in a range. */
-  async add(shard: Shard, range: Range): Promise<void> {
-    if (this.#hasFailed) return;
-    try {
-      const request = { prefix: prefixOf(range) };
-      const { locks, more } = await shard
-        .request(KEY_VALUE_METHODS.ListLocks, request, BRIEFLY);
-      this.#locks += locks.filter(({ name }) => isWithin(range, name)).length;
-      this.#hasMore ||= more;
-    } catch (error) {
-      if (!(error instanceof DkvError)) throw error;
-      this.#hasFailed = true;
-    }
+/**
+ * Counts the locks and elections of a shard whose names are in a range. Null if the shard can't
+ * tell, or has more than it lists.
+ *
+ * @throws {DkvError} WRONG_SHARD if the shard has split: count in its successors instead
+ */
+export async function countLocks(
+  shard: Shard,
+  range: Range,
+): Promise<number | null> {
+  try {
+    const request = { prefix: prefixOf(range) };
+    const { locks, more } = await shard
+      .request(KEY_VALUE_METHODS.ListLocks, request, BRIEFLY);
+    if (more) return null;
+    return locks.filter(({ name }) => isWithin(range, name)).length;
+  } catch (error) {
+    return noCountAfter(error);
   }
+}
 
-  /** Null if there are no locks and no elections. */
-  describe(): string | null {
-    if (this.#hasFailed || this.#hasMore) return "any locks and elections";
-    if (this.#locks === 0) return null;
-    if (this.#locks === 1) return "1 lock or election";
-    return `${formatCount(this.#locks)} locks or elections`;
+/** Describes the locks and elections of several shards; null if there are none. */
+export function describeLocks(
+  shards: readonly (number | null)[],
+): string | null {
+  if (!shards.every((count) => count !== null)) {
+    return "any locks and elections";
   }
+  const locks = shards.reduce((sum, count) => sum + count, 0);
+  if (locks === 0) return null;
+  if (locks === 1) return "1 lock or election";
+  return `${formatCount(locks)} locks or elections`;
 }
 
 /** Names the indexes that cover keys of a range; null if there are none. */

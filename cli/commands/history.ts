@@ -34,7 +34,7 @@ import { EXIT, notFound, UsageError } from "../exit.ts";
 import { defined, moment, number, toggle, unixMsOf } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
-import { QueueCounter } from "../left_out.ts";
+import { countQueues, describeQueues, type QueueCounts } from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import {
   keyOf,
@@ -169,11 +169,11 @@ export const revert = command({
   async run(cli) {
     const { "dry-run": dryRun = false } = cli.flags;
     const reverter = new Reverter();
-    const queues = new QueueCounter();
+    const queues: (QueueCounts | null)[] = [];
     await forEachShard(cli, async (shard, { period, progress, owns }) => {
       const calls = revertCalls(shard, { period, dryRun, owns });
       await reverter.revertShard(progress, calls);
-      await queues.add(shard, period.range);
+      queues.push(await countQueues(shard, period.range));
     });
     const { reverted, conflicts, skipped } = reverter;
     const refused = Array.from(
@@ -192,7 +192,7 @@ export const revert = command({
       parts.filter(Boolean).join("; "),
     );
     noteRefused(refused);
-    const untouched = queues.describe();
+    const untouched = describeQueues(queues);
     if (untouched !== null) note(`dkv: a revert leaves out ${untouched}`);
     return conflicts + refused.length > 0 ? EXIT.notFound : EXIT.done;
   },

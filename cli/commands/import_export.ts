@@ -20,10 +20,13 @@ import { BatchWriter, Source } from "../importer.ts";
 import type { Invocation } from "../invocation.ts";
 import { ExportChecksum, formatRecord } from "../json_lines.ts";
 import {
+  BRIEFLY,
+  countLocks,
+  countQueues,
   describeCluster,
   describeIndexes,
-  LockCounter,
-  QueueCounter,
+  describeLocks,
+  describeQueues,
 } from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
@@ -116,11 +119,9 @@ async function noteLeftOut(
     range: Range;
   },
 ): Promise<void> {
-  const queues = new QueueCounter();
-  const locks = new LockCounter();
   const count = (shard: Client) =>
-    Promise.all([queues.add(shard, range), locks.add(shard, range)]);
-  const [ofCluster, indexes] = await Promise.all([
+    Promise.all([countQueues(shard, range, BRIEFLY), countLocks(shard, range)]);
+  const [ofCluster, indexes, counts] = await Promise.all([
     isEverything(range) ? describeCluster(client) : [],
     describeIndexes(client, range),
     mapShards(cli, count, {
@@ -132,8 +133,8 @@ async function noteLeftOut(
   const parts = [
     ...ofCluster,
     indexes,
-    queues.describe(),
-    locks.describe(),
+    describeQueues(counts.map(([queues]) => queues)),
+    describeLocks(counts.map(([, locks]) => locks)),
     ...exporter.describeLeftOut(),
   ].filter((part) => part !== null);
   if (parts.length === 0) return;

@@ -1,6 +1,6 @@
 /** Backups, restores and the commands for history, across real splits of a busy database. */
 
-import { assertEquals, assertGreater, assertMatch } from "@std/assert";
+import { assertEquals, assertGreater, assertStringIncludes } from "@std/assert";
 import { fetchBackup } from "../../../cli/backup.ts";
 import { type Client, connect } from "../../../client/client.ts";
 import { Archive } from "../../../cluster/backup/archive.ts";
@@ -20,6 +20,9 @@ import { followInto, momentOf, ownedValues } from "./contents.ts";
 
 const EVENTS = { database: "events", timeoutMs: 60_000 };
 const KEYS = Array.from({ length: 32 }, (_, at) => `${at}/key`);
+/** How `revert` and `export` describe one queue for each key. */
+const QUEUES =
+  "32 queues with 32 messages (32 ready), 0 schedules and any kept ids";
 /** `restore --at` is checked for at most this many moments. */
 const MOMENTS_MAX = 40;
 
@@ -168,6 +171,9 @@ clusterTest(
         kv.put(`${key}/leased`, "", { lease: leases[at]!.id })
       ),
     );
+    await Promise.all(
+      KEYS.map((key) => kv.prefix(`${key}/`).queue("jobs").enqueue("")),
+    );
     const splitting = admin.databases.split("events", { shards: 5 });
     const revert = async () => {
       await writeAll(kv, "new");
@@ -176,9 +182,7 @@ clusterTest(
         2 * KEYS.length,
       );
       const { code, out, err } = await dkv.run(`--json revert --prefix= ${at}`);
-      assertEquals(code, 0, err);
-      // If a shard splits while the command counts its queues, the command prints a general note.
-      assertMatch(err, /^(dkv: a revert leaves out any queues, .*\n)?$/);
+      assertEquals([code, err], [0, `dkv: a revert leaves out ${QUEUES}\n`]);
       const { reverted, conflicts } = JSON.parse(out);
       assertEquals([reverted, conflicts], [KEYS.length, 0]);
     };
@@ -189,6 +193,7 @@ clusterTest(
         [0, KEYS.length],
         err,
       );
+      assertStringIncludes(err, QUEUES);
     };
     await Promise.all([
       repeatDuring(splitting, revert),
