@@ -136,6 +136,12 @@ export class Databases {
     ).then(() => text, (error) => `${text}, refused: ${error.message}`);
   }
 
+  /** The number of splits that have been completed so far. */
+  async countSplits(): Promise<number> {
+    const { databases } = await this.#list();
+    return databases.flatMap(({ cuts = [] }) => cuts).length;
+  }
+
   async #describe(keyspace: string): Promise<Database> {
     const { databases } = await this.#list();
     return databases.find(({ name }) => name === databaseOf(keyspace))!;

@@ -124,7 +124,7 @@ function summarize(results: readonly RoundResult[], passed: boolean): void {
   const total = sumOf(results);
   const max = (name: "longestMs" | "longestUntouchedMs" | "highestMib") =>
     Math.round(Math.max(...results.map((one) => one[name] ?? 0)));
-  const sum = (name: "elections" | "snapshots") =>
+  const sum = (name: "elections" | "snapshots" | "splits" | "jobs") =>
     results.reduce((sum, one) => sum + one[name], 0);
   const faults = results.flatMap(({ faults }) => faults);
   console.log("\ntorture:");
@@ -136,6 +136,8 @@ function summarize(results: readonly RoundResult[], passed: boolean): void {
   row("operations", countText(total.counts));
   row("changes", total.events);
   row("elections, snapshots", `${sum("elections")}, ${sum("snapshots")}`);
+  row("completed splits", sum("splits"));
+  row("jobs", sum("jobs"));
   row("longest time without acknowledged write", `${max("longestMs")} ms`);
   row("  while a majority had no faults", `${max("longestUntouchedMs")} ms`);
   const memory = max("highestMib") === 0

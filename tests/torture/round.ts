@@ -21,7 +21,8 @@ import { Availability } from "./availability.ts";
 import { ClientProcesses } from "./client_processes.ts";
 import { checkRecords, type CheckResult } from "./checker.ts";
 import { Databases, DEFAULT } from "./databases.ts";
-import { databaseOf, keyspaceOf } from "./keyspaces.ts";
+import { Jobs } from "./jobs.ts";
+import { databaseOf, keyspaceOf, prefixOf } from "./keyspaces.ts";
 import { Memory } from "../harness/memory.ts";
 import {
   type Deck,
@@ -75,6 +76,10 @@ export interface RoundResult extends CheckResult {
   readonly highestMib: number | null;
   readonly elections: number;
   readonly snapshots: number;
+  /** The number of jobs that the queues of the sharded database have run. */
+  readonly jobs: number;
+  /** The number of splits that were completed. */
+  readonly splits: number;
   /** The latest output of the nodes. */
   readonly output: string;
 }
@@ -142,6 +147,7 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
   await injecting;
   await checks.try("all nodes start again", () => nemesis.heal());
   await administrator[Symbol.asyncDispose]();
+  const jobs = await checks.countJobs();
   await checks.finish();
   const { highestMib } = memory;
   if ((highestMib ?? 0) > MEMORY_MIB_MAX) {
@@ -156,6 +162,8 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
     highestMib,
     elections: output.elections,
     snapshots: output.snapshots,
+    jobs,
+    splits: await parts.databases.countSplits().catch(() => 0),
     output: cluster.output(),
   };
 }
@@ -198,7 +206,11 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
     },
   });
   await stack.use(clientProcesses).start();
-  return { cluster, clientProcesses, databases, disks, availability };
+  const queues: Jobs[] = [];
+  for (const keyspace of names.filter((name) => prefixOf(name) !== "")) {
+    queues.push(stack.use(await Jobs.start(cluster.addresses, keyspace)));
+  }
+  return { cluster, clientProcesses, databases, disks, availability, queues };
 }
 
 type Parts =
@@ -213,6 +225,17 @@ class Checks {
 
   constructor(parts: Parts) {
     this.#parts = parts;
+  }
+
+  /** Checks the effects of all jobs, ends their listeners, and returns the number of jobs. */
+  async countJobs(): Promise<number> {
+    let count = 0;
+    for (await using jobs of this.#parts.queues) {
+      await this.try("each job is applied once", async () => {
+        count += await jobs.check();
+      });
+    }
+    return count;
   }
 
   /** Waits until clients and watches are complete, and reads the history of each node. */
