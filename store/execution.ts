@@ -32,7 +32,7 @@ import {
 import type { Keys, KeyWrite } from "./keys.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { StoreLimits } from "./limits.ts";
-import type { Ownership } from "./ownership.ts";
+import { hasOneShardKey, type Ownership } from "./ownership.ts";
 import type { Queues } from "./queues/queues.ts";
 import {
   isOneKey,
@@ -305,6 +305,36 @@ export class Execution {
   }
 
   /**
+   * True if the entries of a range must be read with {@linkcode Execution.readOwned}, because a
+   * split may have left keys of another shard in it. That can only happen to a range delete outside
+   * of a transaction: all other reads in the log have one shard key.
+   */
+  mayReturnForeign(range: KeyRange): boolean {
+    return !this.#deferReads && this.#ownership.currentFilter !== null &&
+      !hasOneShardKey(range);
+  }
+
+  /**
+   * Reads the entries of a range that belong to this shard, in the first phase. Returns an error if
+   * they are too large. It takes steps, because it may have to pass any number of other keys.
+   */
+  *readOwned(range: KeyRange): Steps<Selected | ErrorResult> {
+    const { mvcc, keys: { pace } } = this;
+    const isOwned = this.#ownership.currentFilter!;
+    const owned: Key[] = [];
+    let error: ErrorResult | null = null;
+    yield* mvcc.visitInSteps(range, pace, ({ key, valueBytes }) => {
+      if (!isOwned(key)) return true;
+      owned.push(key);
+      error = this.spend(ENTRY_OVERHEAD_BYTES + key.length + valueBytes);
+      return error === null;
+    });
+    if (error !== null) return error;
+    const entries = owned.map((key) => mvcc.get(key, 0)!);
+    return { ...NOTHING, entries, revision: mvcc.revision };
+  }
+
+  /**
    * Postpones a change of queues until {@linkcode Execution.finishQueues}, which copies what
    * `change` returns into `result`. Messages have no history in which readers could skip the
    * changes of a paused transaction, so they must change after its last pause.
@@ -412,11 +442,7 @@ export class Execution {
     const bytesMax = this.limits.responseBytesMax;
     const options = { revision: 0, limit, keysOnly, reverse, bytesMax };
     const { entries, more } = mvcc.list(range, options);
-    // Only the previous entries of a range delete can have keys of another shard, and that read has
-    // no limit. All other reads in the log have one shard key.
-    const isOwned = this.#ownership.currentFilter;
-    const owned = isOwned ? entries.filter(({ key }) => isOwned(key)) : entries;
-    return { entries: owned, count: 0, more, revision };
+    return { entries, count: 0, more, revision };
   }
 
   /**

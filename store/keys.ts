@@ -207,10 +207,15 @@ export class Keys {
     this.#deleteDetached(record, { revision, isExpired: false });
   }
 
-  /** Deletes a lease and, in one revision, its keys. Returns the number of keys. */
+  /**
+   * Deletes a lease and, in one revision, its keys. Returns the number of keys, not counting the
+   * keys that belong to another shard.
+   */
   *endLease(lease: bigint, { isExpired = false } = {}): Steps<number> {
     const keys = this.#leases.keys(lease);
     const revision = this.#mvcc.revision + 1;
+    const isOwned = this.#ownership.currentFilter;
+    let deleted = 0;
     for (const key of keys.keys()) {
       while (!this.pace.take()) yield;
       const record = this.#mvcc.find(key);
@@ -220,9 +225,10 @@ export class Keys {
       );
       this.#deleteDetached(record, { revision, isExpired });
       if (isBookkeeping(key)) this.#endedBookkeeping.push(record);
+      if (isOwned === null || isOwned(key)) deleted++;
     }
     this.#leases.end(lease);
-    return keys.size;
+    return deleted;
   }
 
   get isExpiryDue(): boolean {

@@ -4,12 +4,17 @@
  * @module
  */
 
+import type { Steps } from "../../base/scheduler.ts";
 import type { DeleteRequest } from "../../proto/generated/kvstore.ts";
-import type { Selected } from "../execution.ts";
+import type { Execution, Selected } from "../execution.ts";
 import { withPrevious } from "../footprint.ts";
-import { isOneKey, targetOf } from "../range.ts";
-import { type OperationResult, withDeferred } from "../result.ts";
-import type { OperationDefinition } from "./definition.ts";
+import { isOneKey, type KeyRange, targetOf } from "../range.ts";
+import {
+  type ErrorResult,
+  type OperationResult,
+  withDeferred,
+} from "../result.ts";
+import type { OperationDefinition, PreparedChange } from "./definition.ts";
 import { checkTarget, refuseWriteId } from "./validate.ts";
 
 export const DELETE: OperationDefinition<DeleteRequest> = {
@@ -28,22 +33,43 @@ export const DELETE: OperationDefinition<DeleteRequest> = {
     const range = targetOf(request);
     const { returnPrevious } = request;
     execution.announceDelete(range);
-    const readPrevious = execution.selectPrevious(returnPrevious && range);
-    const { keys, mvcc, revision } = execution;
-    const resultOf = (
-      { entries: previous, deferred }: Selected,
-      deleted: number,
-    ): OperationResult =>
-      withDeferred(
-        { type: "delete", revision: mvcc.revision, deleted, previous },
-        deferred,
-      );
-    if (isOneKey(range)) {
-      return () =>
-        resultOf(readPrevious(), Number(keys.delete(range.start, revision)));
+    if (returnPrevious && execution.mayReturnForeign(range)) {
+      return prepareAmongForeign(range, execution);
     }
-    return function* () {
-      return resultOf(readPrevious(), yield* keys.deleteRange(range, revision));
-    };
+    const readPrevious = execution.selectPrevious(returnPrevious && range);
+    return changeOf(range, execution, readPrevious);
   },
 };
+
+/** Prepares a delete that returns its entries, in a shard that still has another shard's keys. */
+function* prepareAmongForeign(
+  range: KeyRange,
+  execution: Execution,
+): Steps<ErrorResult | PreparedChange> {
+  const previous = yield* execution.readOwned(range);
+  if ("code" in previous) return previous;
+  return changeOf(range, execution, () => previous);
+}
+
+/** The second phase of a delete. It calls `readPrevious` before it deletes anything. */
+function changeOf(
+  range: KeyRange,
+  { keys, mvcc, revision }: Execution,
+  readPrevious: () => Selected,
+): PreparedChange {
+  const resultOf = (
+    { entries: previous, deferred }: Selected,
+    deleted: number,
+  ): OperationResult =>
+    withDeferred(
+      { type: "delete", revision: mvcc.revision, deleted, previous },
+      deferred,
+    );
+  if (isOneKey(range)) {
+    return () =>
+      resultOf(readPrevious(), Number(keys.delete(range.start, revision)));
+  }
+  return function* () {
+    return resultOf(readPrevious(), yield* keys.deleteRange(range, revision));
+  };
+}
