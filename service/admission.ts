@@ -194,7 +194,7 @@ export class Admission implements ReadAdmission {
     const database = this.#options.catalogue().database(this.#options.database);
     if (!database?.isSharded) return error;
     const place = { database, group: this.#group.id };
-    return new DkvError(error.code, wrongShardText(error.message, place));
+    return new DkvError(error.code, wrongShardText(error, place));
   }
 
   /**

@@ -6,6 +6,7 @@
  * @module
  */
 
+import type { DkvError } from "../base/errors.ts";
 import {
   currentName,
   formatShardName,
@@ -16,28 +17,28 @@ import {
 } from "../proto/formats/shard_layout.ts";
 import type { Database, GroupId } from "../store/catalogue.ts";
 import { layoutOfDatabase } from "../store/catalogue_splits.ts";
-import { foreignKeyIn } from "../store/ownership.ts";
+import { ForeignKeyError } from "../store/result.ts";
 
 /** An error names at most this many shards. */
 const NAMES_MAX = 8;
 
 /**
- * The message for a client whose call the store of `group` has refused with `message`. It stays as
+ * The message for a client whose call the store of `group` has refused with `error`. It stays as
  * it is while this node's catalogue doesn't explain the refusal yet.
  */
 export function wrongShardText(
-  message: string,
+  error: DkvError,
   { database, group }: { database: Database; group: GroupId },
 ): string {
+  const { message } = error;
   const { name, groups } = database;
   const shard = groups.indexOf(group);
   if (shard < 0) return message;
   const layout = layoutAfterDecided(database);
-  const foreign = foreignKeyIn(message);
-  if (foreign !== null) {
-    const owner = ownerAt(foreign.position, layout);
+  if (error instanceof ForeignKeyError) {
+    const owner = ownerAt(error.position, layout);
     if (owner === shard) return message;
-    return `The key ${foreign.key} belongs to shard ${name}#${owner}, not to ${name}#${shard}`;
+    return `${message}: it belongs to shard ${name}#${owner}, not to ${name}#${shard}`;
   }
   const names = descendantsOf(layout, shard)
     .map((number) => formatShardName(name, currentName(layout, number)));

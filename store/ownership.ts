@@ -10,7 +10,7 @@
  * @module
  */
 
-import { assert, DkvError } from "../base/errors.ts";
+import { assert } from "../base/errors.ts";
 import { fromLatin1 } from "../base/latin1.ts";
 import { shardKeyOfRange } from "../proto/formats/shard_key.ts";
 import {
@@ -31,7 +31,7 @@ import {
 import { type Leases, unknownLease } from "./leases.ts";
 import { printable } from "./operations/validate.ts";
 import { isOneKey, type Key, type KeyRange } from "./range.ts";
-import { type ErrorResult, errorResult } from "./result.ts";
+import { errorOfResult, type ErrorResult, errorResult } from "./result.ts";
 import type { PastSplit, ShardState, StoreState } from "./rows.ts";
 
 const WAS_SPLIT = errorResult("WRONG_SHARD", "This shard was split");
@@ -118,6 +118,12 @@ export class Ownership {
     const { shard } = this;
     if (shard === null || shard.trimCursor === null) return null;
     return filterOf(shard.range);
+  }
+
+  /** Like {@linkcode currentFilter}, for all revisions: the history keeps trimmed keys. */
+  get historyFilter(): KeyFilter | null {
+    const { shard } = this;
+    return shard && filterOf(shard.range);
   }
 
   /** False for a lease whose shard key a split has given to another shard. */
@@ -235,7 +241,7 @@ export class Ownership {
       if (!usesData(access)) return null;
       const missed = this.#firstMissed(known);
       if (missed === undefined || revision <= 0 || revision > missed.revision) {
-        throw toError(WAS_SPLIT);
+        throw errorOfResult(WAS_SPLIT);
       }
       return checkRead(access, rangeBefore(missed, shard));
     }
@@ -243,12 +249,14 @@ export class Ownership {
     // The rest of that list would silently lack the keys of the new shard.
     const isAmbiguous = known === undefined && revision > 0 &&
       revision <= (shard.splits.at(-1)?.revision ?? 0);
-    if (isAmbiguous && someOf(access, spansShardKeys)) throw toError(WAS_SPLIT);
+    if (isAmbiguous && someOf(access, spansShardKeys)) {
+      throw errorOfResult(WAS_SPLIT);
+    }
     const hasForeignKeys = shard.trimCursor !== null ||
       revision > 0 && revision < shard.trimmedRevision;
     if (hasForeignKeys) return checkRead(access, shard.range);
     const refusal = findIn(access, this.#checkReadOwned);
-    if (refusal !== null) throw toError(refusal);
+    if (refusal !== null) throw errorOfResult(refusal);
     return null;
   }
 
@@ -260,7 +268,7 @@ export class Ownership {
   watchScope(known: number): WatchScope {
     const { shard } = this;
     if (shard === null || known >= shard.shardsMin) {
-      return { filter: shard && filterOf(shard.range), lastRevision: Infinity };
+      return { filter: this.historyFilter, lastRevision: Infinity };
     }
     const missed = this.#firstMissed(known);
     return {
@@ -314,22 +322,8 @@ function checkKey(key: Key | undefined, owned: ShardRange): ErrorResult | null {
   if (key === undefined || hasAllKeys(owned)) return null;
   const position = positionOfLatin1(key, owned.base);
   if (contains(owned, position)) return null;
-  const text = `The key ${
-    printable(key)
-  } is not in this shard: its position is ${position}`;
-  return errorResult("WRONG_SHARD", text);
-}
-
-/**
- * The quoted key and its hash position in the message of a WRONG_SHARD; null if the error is about
- * the whole shard. The message has them because a session keeps only an error's code and message.
- */
-export function foreignKeyIn(
-  message: string,
-): { key: string; position: number } | null {
-  const [, key, position] = message
-    .match(/^The key (.*) is not in this shard: its position is (\d+)$/) ?? [];
-  return key === undefined ? null : { key, position: Number(position) };
+  const text = `The key ${printable(key)} is not in this shard`;
+  return { ...errorResult("WRONG_SHARD", text), foreignPosition: position };
 }
 
 /** Refuses a range whose only shard key is foreign. Every shard has a part of any other range. */
@@ -351,13 +345,9 @@ function checkRead(footprint: Footprint, owned: ShardRange): KeyFilter | null {
     footprint,
     (access) => checkKeyRange(rangeOfAccess(access), owned),
   );
-  if (refusal !== null) throw toError(refusal);
+  if (refusal !== null) throw errorOfResult(refusal);
   const namesKeys = someOf(footprint, (access) => !!rangeOfAccess(access));
   return namesKeys && !someOf(footprint, spansShardKeys)
     ? null
     : filterOf(owned);
-}
-
-function toError({ code, message }: ErrorResult): DkvError {
-  return new DkvError(code, message);
 }

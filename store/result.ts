@@ -36,6 +36,26 @@ export interface ErrorResult {
   readonly message: string;
   /** Has `otherKey` whether or not the caller may read that key. */
   readonly violation?: IndexViolation | undefined;
+  /** See {@linkcode ForeignKeyError.position}. */
+  readonly foreignPosition?: number | undefined;
+}
+
+/** The error WRONG_SHARD for a key that belongs to another shard. */
+export class ForeignKeyError extends DkvError {
+  /** The hash position of the key, from which the service finds the shard that owns the key. */
+  readonly position: number;
+
+  constructor(message: string, position: number) {
+    super("WRONG_SHARD", message);
+    this.position = position;
+  }
+}
+
+/** Turns the result of a failed command or read into an error to throw. */
+export function errorOfResult(result: ErrorResult): DkvError {
+  return result.foreignPosition === undefined
+    ? DkvError.fromResponse(result)
+    : new ForeignKeyError(result.message, result.foreignPosition);
 }
 
 /** The result of one command. */
@@ -61,7 +81,7 @@ export function expectResult<Type extends AnyResult["type"]>(
 ): ResultOf<Type> | Error {
   if (outcome instanceof Error) return outcome;
   if (outcome.type === expect) return outcome as ResultOf<Type>;
-  if (outcome.type === "error") return DkvError.fromResponse(outcome);
+  if (outcome.type === "error") return errorOfResult(outcome);
   return new DkvError(
     "SEQUENCE_STALE",
     `Sequence number was used for a write of type ${outcome.type}, not ${expect}`,

@@ -564,9 +564,12 @@ function hashClient(client: string): number {
 
 function encodeSession(session: Session): Uint8Array {
   const results: StoredResult[] = [];
-  session.results.forEach((result, sequence) =>
-    results.push({ sequence, result })
-  );
+  session.results.forEach((result, sequence) => {
+    const foreignPosition = result.type === "error"
+      ? result.foreignPosition
+      : undefined;
+    results.push({ sequence, result, foreignPosition });
+  });
   const { doneBelow, givenUp, knownSince, isEnded, active } = session;
   return encode(writeSession, {
     doneBelow,
@@ -591,10 +594,11 @@ function decodeSession({ name: client, data }: SessionRow): Session {
     reader,
   );
   const results = new SlidingMap<Result>();
-  for (const { sequence, result } of stored) {
+  for (const { sequence, result, foreignPosition } of stored) {
     if (result.type !== "error") results.set(sequence, copyResult(result));
     else if (isErrorCode(result.code)) {
-      results.set(sequence, { ...copyResult(result), code: result.code });
+      const error = { ...result, code: result.code, foreignPosition };
+      results.set(sequence, copyResult(error));
     } else throw reader.malformed(`error code ${JSON.stringify(result.code)}`);
   }
   return {

@@ -6529,11 +6529,16 @@ export interface StoredResult {
   readonly sequence: number;
   /** The result of its first attempt. */
   readonly result: Result;
+  /**
+   * If the result is the error that a key belongs to another shard: the hash position of that key.
+   */
+  readonly foreignPosition?: number | undefined;
 }
 
 export function readStoredResult(reader: pb.Reader): StoredResult {
   let $sequence: StoredResult["sequence"] = 0;
   let $result: StoredResult["result"] | null = null;
+  let $foreignPosition: StoredResult["foreignPosition"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -6546,11 +6551,15 @@ export function readStoredResult(reader: pb.Reader): StoredResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $foreignPosition = reader.int64("foreignPosition");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
   $result ??= reader.absent(readResult);
-  return { sequence: $sequence, result: $result };
+  return { sequence: $sequence, result: $result, foreignPosition: $foreignPosition };
 }
 
 export function writeStoredResult(writer: pb.Writer, message: StoredResult): void {
@@ -6561,6 +6570,9 @@ export function writeStoredResult(writer: pb.Writer, message: StoredResult): voi
     const opened = writer.open(2);
     writeResult(writer, message.result);
     writer.close(opened);
+  }
+  if (message.foreignPosition !== undefined) {
+    writer.int64(3, message.foreignPosition);
   }
 }
 

@@ -99,7 +99,8 @@ clusterTest(
     const split =
       "Shard events#0 was split: use events#0/2/1, events#1/3/1 and events#2/3/1";
     const key = KEYS.find((key) => ownerOf(key, layoutOf(3, cuts)) === 2)!;
-    const moved = `The key "${key}" belongs to shard events#2, not to events#0`;
+    const moved =
+      `The key "${key}" is not in this shard: it belongs to shard events#2, not to events#0`;
     for (const [client, text] of [[old, split], [countless, moved]] as const) {
       for (
         const call of [
