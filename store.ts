@@ -177,7 +177,8 @@ export class Store {
     const mvcc = this.#mvcc = new Mvcc(versions);
     const visible = this.#visible = new VisibleKeys(mvcc);
     const forReaders = { ...versions, mvcc: visible };
-    const compactor = new Compactor(versions);
+    const ownership = new Ownership({ state, leases }, initialShard);
+    this.ownership = ownership;
     const keyHistory = this.keyHistory = new KeyHistory(forReaders);
     this.eventHistory = new EventHistory({ ...forReaders, keyHistory });
     this.indexes = new IndexReader(mvcc);
@@ -186,7 +187,6 @@ export class Store {
     const users = new Users(base);
     const catalogue = new Catalogue(base);
     const pace = new Pace();
-    this.ownership = new Ownership({ state, leases }, initialShard);
     const parts = {
       ...base,
       ...loadIndexes({ ...base, mvcc, pace }),
@@ -194,11 +194,11 @@ export class Store {
       leases,
       renewals,
       mvcc,
-      compactor,
+      compactor: new Compactor({ ...versions, ownership }),
       users,
       catalogue,
       messageIndex,
-      ownership: this.ownership,
+      ownership,
     };
     const keys = new Keys(parts);
     const queues = new Queues({ ...parts, keys });

@@ -10,6 +10,7 @@ import { assert } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import type { KeyIndex } from "./index/key_index.ts";
 import { PositionQueue } from "./index/position_queue.ts";
+import type { Ownership } from "./ownership.ts";
 import { type DeletedSpan, spanOf, summarize } from "./removed_deletes.ts";
 import type { Renewals } from "./renewals.ts";
 import type { Rows, StoreState } from "./rows.ts";
@@ -37,6 +38,7 @@ export interface CompactorNeeds {
     >
   >;
   readonly renewals: Pick<Renewals, "remove">;
+  readonly ownership: Pick<Ownership, "historyFilter">;
 }
 
 export class Compactor {
@@ -44,6 +46,7 @@ export class Compactor {
   readonly #rows: CompactorNeeds["rows"];
   readonly #state: CompactorNeeds["state"];
   readonly #renewals: CompactorNeeds["renewals"];
+  readonly #ownership: CompactorNeeds["ownership"];
   /**
    * The positions of the rows whose versions the index has dropped, but which are still on the
    * disk.
@@ -55,6 +58,7 @@ export class Compactor {
     this.#rows = store.rows;
     this.#state = store.state;
     this.#renewals = store.renewals;
+    this.#ownership = store.ownership;
   }
 
   /** About how many bytes of memory the list of rows that await their removal takes. */
@@ -131,11 +135,13 @@ export class Compactor {
 
   /**
    * Drops up to `countMax` versions from the index that a compaction to `target` has made
-   * unreadable. It adds the deletes among them to the summary in `removed_deletes.ts`. Returns true
-   * if more versions may be left.
+   * unreadable. It adds the deletes among them to the summary in `removed_deletes.ts`, except for
+   * the keys of other shards, which no watch of this shard sees. Returns true if more versions may
+   * be left.
    */
   #dropVersions(target: number, countMax: number): boolean {
     const spans: DeletedSpan[] = [];
+    const isOwned = this.#ownership.historyFilter;
     const hasMore = this.#index.dropCompacted(
       target,
       countMax,
@@ -145,9 +151,8 @@ export class Compactor {
           deleted === undefined ||
           deleted.revision < this.#state.watchableRevision
         ) return;
-        spans.push(
-          spanOf(this.#index.records.keys.key(deleted.id), deleted.revision),
-        );
+        const key = this.#index.records.keys.key(deleted.id);
+        if (isOwned?.(key) ?? true) spans.push(spanOf(key, deleted.revision));
       },
     );
     if (spans.length > 0) {

@@ -117,14 +117,20 @@ export class EventHistory {
    * an older revision if the range didn't change between that revision and the compact revision. A
    * put at `fromRevision` itself is allowed, because the compaction has then kept it. That
    * matters because etcd's client for Go resumes a watch that has had no events from there.
+   * Only the changes of keys that pass `filter` count.
    */
-  hasChangesFrom(range: KeyRange, fromRevision: number): boolean {
+  hasChangesFrom(
+    range: KeyRange,
+    fromRevision: number,
+    filter: KeyFilter | null = null,
+  ): boolean {
     if (fromRevision >= this.#state.compactRevision) return true;
     if (fromRevision < this.#state.watchableRevision) return false;
     const { revision, rest } = this.#keyHistory.lastChange(range, {
       after: fromRevision,
       through: this.#state.compactRevision,
       keysMax: QUIET_KEYS_SEARCHED_MAX,
+      filter,
     });
     if (revision > fromRevision || rest !== null) return false;
     // The summary of removed deletes is approximate, and may blame a key for the delete of its
@@ -156,7 +162,7 @@ export class EventHistory {
     if (fromRevision > this.#mvcc.revision) {
       return { events: [], rows: 0, ...atEnd };
     }
-    if (!this.hasChangesFrom(options.range, fromRevision)) {
+    if (!this.hasChangesFrom(options.range, fromRevision, filter)) {
       throw compactedError(fromRevision, this.#state.compactRevision);
     }
     const events: WatchEvent[] = [];

@@ -294,6 +294,11 @@ export interface ShardState {
   readonly trimCursor: Key | null;
   /** The revision at which trimming last ended. Earlier revisions have keys of other shards. */
   readonly trimmedRevision: number;
+  /**
+   * How many revisions trimming has taken, since the history last had no trimming in it. They don't
+   * count towards the length of the history. Default: 0.
+   */
+  readonly trimRevisions?: number;
   /** The width of the hash range whose rows the shard may still hold. Quotas depend on it. */
   readonly heldWidth: number;
 }

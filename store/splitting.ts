@@ -69,6 +69,7 @@ export class Splitting {
       handover: { child, group, founders, index },
       trimCursor: "",
       trimmedRevision,
+      trimRevisions: hasForeignRows ? old.trimRevisions ?? 0 : 0,
       heldWidth: hasForeignRows ? old.heldWidth : widthOf(range),
     };
     digest.number(DIGEST_KIND);

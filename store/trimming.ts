@@ -87,6 +87,7 @@ export class Trimming {
     const { shard, currentFilter: isOwned } = ownership;
     if (isOwned === null || shard?.shardsMin !== shardsMin) return;
     const cursor = shard.trimCursor!;
+    const revisionBefore = mvcc.revision;
     const trimCursor = cursor === ""
       ? yield* this.#trimIndexes(isOwned)
       : cursor.startsWith(PHASE.queues)
@@ -95,7 +96,15 @@ export class Trimming {
     const trimmedRevision = trimCursor === null
       ? mvcc.revision
       : shard.trimmedRevision;
-    state.shard = { ...shard, handover: null, trimCursor, trimmedRevision };
+    const trimRevisions = (shard.trimRevisions ?? 0) + mvcc.revision -
+      revisionBefore;
+    state.shard = {
+      ...shard,
+      handover: null,
+      trimCursor,
+      trimmedRevision,
+      trimRevisions,
+    };
     digest.number(DIGEST_KIND);
     digest.text(trimCursor ?? "end");
   }

@@ -290,10 +290,17 @@ export class Watchers {
     }
     if (this.#isClosed) throw shuttingDown();
     const { ownership } = this.#store;
-    ownership.filterFor({ type: "read", range }, caller, fromRevision);
     const knownShards = ownership.shard === null || caller.type === "trusted"
       ? null
       : knownShardsOf(caller) ?? ownership.shard.shardsMin;
+    const scope = knownShards === null
+      ? EVERYTHING
+      : ownership.watchScope(knownShards);
+    // A watch from after a split that its client has missed gets no changes. It opens nevertheless,
+    // and then ends, so that the client can check first that its revision is from this database.
+    if (fromRevision <= scope.lastRevision) {
+      ownership.filterFor({ type: "read", range }, caller, fromRevision);
+    }
     this.#budget.check(weightOf(options), "watches");
     const nextRevision = fromRevision === 0
       ? this.#store.revision + 1
@@ -301,9 +308,7 @@ export class Watchers {
     const watcher: Watcher = {
       options,
       knownShards,
-      scope: knownShards === null
-        ? EVERYTHING
-        : ownership.watchScope(knownShards),
+      scope,
       nextRevision,
       nextPosition: 0,
       state: "ended",
@@ -493,17 +498,7 @@ export class Watchers {
     let moved = false;
     for (const watcher of this.#late) {
       if (turns-- === 0) break;
-      if (this.#endAtSplit(watcher)) continue;
-      const { compactRevision, eventHistory } = this.#store;
-      if (
-        !eventHistory.hasChangesFrom(
-          watcher.options.range,
-          watcher.nextRevision,
-        )
-      ) {
-        this.#cancelCompacted(watcher, compactRevision);
-        continue;
-      }
+      if (this.#endAtSplit(watcher) || this.#endIfCompacted(watcher)) continue;
       if (!watcher.options.hasRoom()) continue;
       if (pages === PAGES_PER_CALL_MAX || rows >= ROWS_PER_CALL_MAX) {
         return true;
@@ -522,9 +517,35 @@ export class Watchers {
   #endAtSplit(watcher: Watcher): boolean {
     const { lastRevision } = watcher.scope;
     if (watcher.nextRevision <= lastRevision) return false;
-    watcher.options.progressed?.(lastRevision);
-    const text = `This shard was split after revision ${lastRevision}`;
-    this.#cancel(watcher, new DkvError("WRONG_SHARD", text));
+    // A watcher that began later would take the report as a step back.
+    if (watcher.nextRevision === lastRevision + 1) {
+      watcher.options.progressed?.(lastRevision);
+    }
+    this.#cancel(watcher, wasSplit(lastRevision));
+    return true;
+  }
+
+  /**
+   * Ends the watch, and returns true, if a compaction may have removed changes that it needs.
+   *
+   * A watch of keys that haven't changed can go on from a compacted revision. But a shard forgets
+   * the keys that a split has taken from it. So it sends a watcher that has missed the split on to
+   * both new shards, and each decides for its own keys. That is impossible in the middle of a
+   * revision, because the new shards can't tell which of its changes were delivered.
+   */
+  #endIfCompacted(watcher: Watcher): boolean {
+    const { compactRevision, eventHistory } = this.#store;
+    const { nextRevision, options: { range }, scope } = watcher;
+    if (nextRevision >= compactRevision) return false;
+    if (scope.lastRevision === Infinity) {
+      if (eventHistory.hasChangesFrom(range, nextRevision, scope.filter)) {
+        return false;
+      }
+    } else if (watcher.skip === 0 && !watcher.isInRevision) {
+      this.#cancel(watcher, wasSplit(scope.lastRevision));
+      return true;
+    }
+    this.#cancelCompacted(watcher, compactRevision);
     return true;
   }
 
@@ -750,6 +771,11 @@ function matches(
  */
 function weightOf({ range: { start, end } }: WatchOptions): number {
   return 1 + (start.length + (end?.length ?? 0) >> 9);
+}
+
+function wasSplit(lastRevision: number): DkvError {
+  const text = `This shard was split after revision ${lastRevision}`;
+  return new DkvError("WRONG_SHARD", text);
 }
 
 function shuttingDown(): DkvError {

@@ -15,7 +15,11 @@ import type { Point } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { StoreMetrics } from "../../store.ts";
-import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
+import {
+  EMPTY_STATE,
+  type ShardState,
+  type StoreState,
+} from "../../store/rows.ts";
 
 /**
  * The leader compacts by age at most this many times within `historyMs`, because each compaction
@@ -76,14 +80,19 @@ export class CompactionPolicy {
 
   /** The revision to compact to now, or null. */
   next(
-    now: { timeMs: number; revision: number; compactRevision: number },
+    now: {
+      timeMs: number;
+      revision: number;
+      compactRevision: number;
+      shard?: ShardState | undefined;
+    },
   ): number | null {
     const { historyMs, historyRevisionsMax } = this.#settings;
     const { timeMs, revision, compactRevision } = now;
     const done = Math.max(compactRevision, this.#last.revision);
     if (!hasHistory({ revision, compactRevision: done })) return null;
     const step = Math.min(STEP_REVISIONS, historyRevisionsMax / 10);
-    const byCount = revision - historyRevisionsMax;
+    const byCount = withoutTrimming(revision - historyRevisionsMax, now.shard);
     const isAgeDue = timeMs - this.#last.timeMs >= historyMs / AGE_STEPS;
     const target = Math.max(
       byCount >= done + step ? byCount : 0,
@@ -109,6 +118,18 @@ export class CompactionPolicy {
     const { before } = this.#timeline((point) => point.timeMs > timeMs);
     return (before ?? this.#oldest).revision;
   }
+}
+
+/**
+ * Lowers the revision at which the history begins by the revisions that the trimming after a split
+ * has taken, as long as the history has some of them. No program has made these revisions, and in a
+ * large shard, they could push all revisions from before the split out of the history.
+ */
+function withoutTrimming(first: number, shard: ShardState | undefined): number {
+  if (shard === undefined) return first;
+  const hasTrimming = shard.trimCursor !== null ||
+    first < shard.trimmedRevision;
+  return hasTrimming ? first - (shard.trimRevisions ?? 0) : first;
 }
 
 /** The part of the store that {@linkcode RowRemoval} needs. */

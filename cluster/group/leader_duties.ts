@@ -111,8 +111,13 @@ export class LeaderDuties {
     const { logClock: { timeMs }, propose } = this.#options;
     const store = this.#options.store();
     if (store.isRestoring) return;
-    const { revision, compactRevision } = store.state;
-    const next = this.#compaction.next({ timeMs, revision, compactRevision });
+    const { revision, compactRevision, shard } = store.state;
+    const next = this.#compaction.next({
+      timeMs,
+      revision,
+      compactRevision,
+      shard,
+    });
     if (next === null) return;
     propose({
       type: "compact",

@@ -1,7 +1,9 @@
 /** What a shard accepts and refuses around a split, and what is left of it after trimming. */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
+import { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
+import { CompactionPolicy } from "../../cluster/group/compaction.ts";
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
 import {
   INITIAL_WIDTH,
@@ -14,6 +16,7 @@ import type { Request } from "../../store/command.ts";
 import { childState, type InitialShard } from "../../store/ownership.ts";
 import { rangeOf } from "../../store/range.ts";
 import { prefixRange } from "../../store/secondary/layout.ts";
+import { Watchers } from "../../store/watch.ts";
 import { Random } from "../sim/random.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import {
@@ -41,6 +44,15 @@ const UPPER = { range: { ...WHOLE.range, start: CUT }, shardsMin: 2 };
 const SPLIT = splitAt(CUT, 1);
 const STALE: Caller = { type: "anonymous", knownShards: 1 };
 const CURRENT: Caller = { type: "anonymous", knownShards: 2 };
+
+const LIMITS = { ...TEST_LIMITS, responseBytesMax: 10_000 };
+const WATCH_LIMITS = {
+  watchSliceBytes: 1 << 20,
+  electionTicksMin: 1,
+  tickMs: 50,
+  historyMs: Infinity,
+  historyRevisionsMax: 100,
+};
 
 const USERS = Array.from({ length: 12 }, (_, at) => `user${at}/`);
 const staysInParent = (key: string) => positionOfLatin1(key, 1) < CUT;
@@ -74,7 +86,7 @@ class Shard {
   }
 
   restart(state = this.store.state): Store {
-    const options = { state, limits: TEST_LIMITS, initialShard: this.#initial };
+    const options = { state, limits: LIMITS, initialShard: this.#initial };
     return this.store = new Store(this.rows, options);
   }
 
@@ -103,6 +115,32 @@ class Shard {
 
   keys(range = ALL): string[] {
     return this.store.ranges.list(range, LIST).entries.map(({ key }) => key);
+  }
+
+  /** Compacts all of the history, as the leader does when it is old. */
+  compactByAge(): void {
+    const { revision } = this.store;
+    const request = { revision, raise: false, isAutomatic: true };
+    this.apply(TRUSTED, { type: "compact", ...request });
+  }
+
+  /** What a watch of all keys gets from the history: keys, reports of progress, and its error. */
+  watch(caller: Caller, fromRevision: number): string[] {
+    const watchers = new Watchers(this.store, WATCH_LIMITS, new Budget(1));
+    const received: string[] = [];
+    watchers.add({
+      ...{ caller, range: ALL, fromRevision },
+      ...{ withPrevious: false, noPuts: false, noDeletes: false },
+      hasRoom: () => true,
+      deliver(events) {
+        received.push(...events.map(({ key }) => key));
+        return true;
+      },
+      progressed: (revision) => received.push(`through ${revision}`),
+      cancel: ({ code }) => received.push(code),
+    });
+    while (watchers.deliverHistory());
+    return received;
   }
 
   /** Everything that the shard holds, as sorted lines that each begin with a key. */
@@ -250,6 +288,14 @@ Deno.test("split: a retry gets its first result, and any other stale write is re
     assertEquals(outcomes, foreign.map(() => "WRONG_SHARD"));
   }
   assertEquals(shard.keys(), [`${MOVED}a`]);
+
+  // The error keeps the position of the key, by which the node names the key's shard.
+  for (let attempt = 0; attempt < 2; attempt++) {
+    const [refusal] = shard.apply(CURRENT, write(3, MOVED));
+    assert(refusal?.type === "error");
+    assertEquals(refusal.foreignPosition, positionOfLatin1(MOVED, 1));
+    shard.restart();
+  }
 });
 
 Deno.test("split: a range delete neither deletes, counts nor returns foreign keys", () => {
@@ -261,6 +307,105 @@ Deno.test("split: a range delete neither deletes, counts nor returns foreign key
   assertEquals(result.deleted, 1);
   assertEquals(result.previous.map(({ key }) => key), [KEPT]);
   assertEquals(shard.keys(), [MOVED]);
+});
+
+Deno.test("split: foreign keys don't count towards the size of the entries that a range delete returns", () => {
+  const shard = new Shard();
+  const large = "v".repeat(LIMITS.responseBytesMax / 10);
+  for (let at = 0; at < 11; at++) {
+    shard.apply(STALE, put(`{${MOVED.slice(0, -1)}}${at}`, large));
+  }
+  shard.apply(STALE, put(KEPT));
+  assertEquals(shard.outcomes(STALE, delRange(ALL, true)), [
+    "REQUEST_TOO_LARGE",
+  ]);
+  shard.apply(TRUSTED, SPLIT);
+  const [result] = shard.apply(CURRENT, delRange(ALL, true));
+  assert(result?.type === "delete", outcome(result!));
+  assertEquals(result.previous.map(({ key }) => key), [KEPT]);
+
+  for (let at = 0; at < 11; at++) shard.apply(CURRENT, put(KEPT + at, large));
+  assertEquals(shard.outcomes(CURRENT, delRange(ALL, true)), [
+    "REQUEST_TOO_LARGE",
+  ]);
+});
+
+Deno.test("split: the revocation of a lease with several shard keys doesn't count foreign keys", () => {
+  // Only the backup of an old release has such a lease.
+  const source = new Shard();
+  source.apply(
+    TRUSTED,
+    grant(1n, 60_000),
+    put(KEPT, "", 1n),
+    put(MOVED, "", 1n),
+  );
+  const shard = new Shard();
+  for (const step of restoreSteps(source, { id: "r", revision: 100 })) {
+    shard.apply(TRUSTED, { type: "restore", step });
+  }
+  shard.apply(TRUSTED, SPLIT);
+  const [result] = shard.apply(CURRENT, { type: "revoke", lease: 1n });
+  assert(result?.type === "revoked");
+  assertEquals(result.deleted, 1);
+});
+
+Deno.test("split: a stale watch from after the split opens, and ends without going back", () => {
+  const shard = new Shard();
+  shard.apply(STALE, put(MOVED));
+  shard.apply(TRUSTED, SPLIT);
+  const { revision } = shard.store;
+  const ending = [`through ${revision}`, "WRONG_SHARD"];
+  assertEquals(shard.watch(STALE, revision), [MOVED, ...ending]);
+  assertEquals(shard.watch(STALE, revision + 1), ending);
+  assertEquals(shard.watch(STALE, revision + 2), ["WRONG_SHARD"]);
+  assertThrows(() => shard.watch(STALE, 0), DkvError, "split");
+});
+
+Deno.test("trimming: its revisions don't use up the history", () => {
+  const shard = new Shard();
+  const settings = { ...WATCH_LIMITS, historyRevisionsMax: 3 };
+  const compacted = () =>
+    new CompactionPolicy(settings, () => ({ before: null, after: null }))
+      .next(shard.store.state) ?? 0;
+  for (let at = 0; at < 3000; at++) shard.apply(STALE, put(`user${at}`));
+  const before = compacted();
+  for (const split of [SPLIT, splitAt(CUT / 2, 2)]) {
+    shard.apply(TRUSTED, split);
+    const { revision } = shard.store;
+    while (shard.trimStep()) assertEquals(compacted(), before);
+    assert(shard.store.revision > revision + 1);
+  }
+  shard.restart();
+  shard.apply(TRUSTED, put("a"));
+  assertEquals(compacted(), before + 1);
+  shard.apply(TRUSTED, put("a"), put("a"));
+  assertEquals(compacted(), shard.store.state.shard!.trimmedRevision);
+});
+
+Deno.test("trimming: a watch of keys that nobody has changed can start before its compacted deletes", () => {
+  const shard = new Shard();
+  shard.apply(STALE, put(KEPT), put(MOVED));
+  const from = shard.store.revision + 1;
+  shard.apply(
+    STALE,
+    put(bookkeepingKey("lock", KEPT)),
+    put(bookkeepingKey("lock", KEPT)),
+  );
+  shard.apply(TRUSTED, SPLIT);
+  while (shard.trimStep());
+  shard.apply(CURRENT, put(bookkeepingKey("lock", KEPT)));
+  shard.compactByAge();
+  for (const isRemoved of [false, true]) {
+    while (isRemoved && shard.store.removeCompacted(1000));
+    assertEquals(shard.watch(CURRENT, from), []);
+    // Only the new shard still knows whether its keys have changed.
+    assertEquals(shard.watch(STALE, from), ["WRONG_SHARD"]);
+  }
+
+  shard.apply(CURRENT, del(KEPT), put(bookkeepingKey("lock", KEPT)));
+  shard.compactByAge();
+  while (shard.store.removeCompacted(1000));
+  assertEquals(shard.watch(CURRENT, from), ["REVISION_COMPACTED"]);
 });
 
 Deno.test("split: a stale reader sees the range before the first split that it has missed", () => {

@@ -177,8 +177,10 @@ export class ShardWatch {
     if (error.code !== "WRONG_SHARD") return;
     const lastRevision = this.#shard.oracle.lastRevisionFor(this.name.known);
     const { nextRevision } = this.#check;
+    // From a compacted revision, the successors decide whether the watch can go on.
+    const isHandedOn = nextRevision < compactRevision && this.#check.skip === 0;
     must(
-      nextRevision > lastRevision,
+      nextRevision > lastRevision || isHandedOn,
       "a watch gets everything before a split",
       () =>
         `a watch ends before ${nextRevision}; the split is at ${lastRevision}`,
