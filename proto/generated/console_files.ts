@@ -49,7 +49,6 @@ import base_http2_message_reader_ts from "../../base/http2/message_reader.ts" wi
 import base_is_bytes_ts from "../../base/is_bytes.ts" with { type: "text" };
 import base_latin1_ts from "../../base/latin1.ts" with { type: "text" };
 import base_limits_ts from "../../base/limits.ts" with { type: "text" };
-import base_outcome_ts from "../../base/outcome.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
 import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "text" };
 import base_text_ts from "../../base/text.ts" with { type: "text" };
@@ -102,7 +101,6 @@ import service_console_queue_samples_ts from "../../service/console/queue_sample
 import service_console_queue_text_ts from "../../service/console/queue_text.ts" with { type: "text" };
 import service_console_queue_view_ts from "../../service/console/queue_view.ts" with { type: "text" };
 import service_console_queues_ts from "../../service/console/queues.ts" with { type: "text" };
-import service_console_successors_ts from "../../service/console/successors.ts" with { type: "text" };
 import service_console_timeline_ts from "../../service/console/timeline.ts" with { type: "text" };
 import service_console_top_ts from "../../service/console/top.ts" with { type: "text" };
 import service_console_units_ts from "../../service/console/units.ts" with { type: "text" };
@@ -118,7 +116,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/is_bytes.ts": base_is_bytes_ts,
   "base/latin1.ts": base_latin1_ts,
   "base/limits.ts": base_limits_ts,
-  "base/outcome.ts": base_outcome_ts,
   "base/protobuf.ts": base_protobuf_ts,
   "base/refused_writes.ts": base_refused_writes_ts,
   "base/text.ts": base_text_ts,
@@ -171,7 +168,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "service/console/queue_text.ts": service_console_queue_text_ts,
   "service/console/queue_view.ts": service_console_queue_view_ts,
   "service/console/queues.ts": service_console_queues_ts,
-  "service/console/successors.ts": service_console_successors_ts,
   "service/console/timeline.ts": service_console_timeline_ts,
   "service/console/top.ts": service_console_top_ts,
   "service/console/units.ts": service_console_units_ts,

@@ -17,7 +17,9 @@ import {
   formatShardName,
   layoutOf,
   ownerOf,
+  parseShardName,
 } from "../../proto/formats/shard_layout.ts";
+import { successorsAfter } from "../../proto/formats/shard_successors.ts";
 import { formatWriteId } from "../../proto/formats/write_id.ts";
 import {
   CLUSTER_METHODS,
@@ -201,6 +203,88 @@ export function callShards<Request extends object, Response>(
   );
 }
 
+/** One of the two shards into which a shard was split. */
+export interface Successor {
+  /** Its full name. */
+  readonly database: string;
+  owns(key: Bytes): boolean;
+}
+
+/**
+ * The successors of a shard that may have keys of `range`, if the shard has returned `error`
+ * because it has split.
+ *
+ * @throws `error`, if it has another cause
+ */
+export async function successorsWith(
+  error: unknown,
+  { shard, range }: { shard: string; range: Range },
+): Promise<Successor[]> {
+  const { database, number, known, base } = parseShardName(shard);
+  if (number === undefined || known === undefined || base === undefined) {
+    throw error;
+  }
+  const both = await successorsAfter(error, {
+    name: { number, known, base },
+    status: () => call(CLUSTER_METHODS.Status, {}, { database }),
+  });
+  return both.map(({ name, owns }) => ({
+    database: formatShardName(database, name),
+    owns: (key: Bytes) => owns(fromLatin1(key)),
+  })).filter(({ owns }) => !hasOneShardKey(range) || owns(range.start));
+}
+
+/**
+ * Makes a call in each shard, and in place of a shard that has split, in its successors that may
+ * have keys of `range`. It is for what a user does: a dialog can be open for long, and keeps its
+ * shards. A view needs none of this, because it loads again with the next list of databases.
+ */
+export async function callAcross<Request extends object, Response>(
+  method: ClientMethod<Request, Response>,
+  request: NoInfer<Request>,
+  { shards, range, ...options }: ShardOptions & { readonly range: Range },
+): Promise<Response[]> {
+  const responses = shards.map(async (database) => {
+    try {
+      return [
+        await inTurn(() => call(method, request, { ...options, database })),
+      ];
+    } catch (error) {
+      const successors = await successorsWith(error, {
+        shard: database,
+        range,
+      });
+      const shards = successors.map((successor) => successor.database);
+      return await callAcross(method, request, { ...options, shards, range });
+    }
+  });
+  return (await Promise.all(responses)).flat();
+}
+
+export interface OwnerOptions extends CallOptions {
+  /** The database or shard that has `key`, or had it before a split. */
+  readonly database: string;
+  /** A key, the name of a queue, or the prefix of an index. */
+  readonly key: Bytes;
+}
+
+/** Like {@linkcode callAcross}, for a call about one shard key. */
+export async function callOwner<Request extends object, Response>(
+  method: ClientMethod<Request, Response>,
+  request: NoInfer<Request>,
+  options: OwnerOptions,
+): Promise<Response> {
+  try {
+    return await call(method, request, options);
+  } catch (error) {
+    const place = { shard: options.database, range: keyRange(options.key) };
+    const [owner] = await successorsWith(error, place);
+    if (owner === undefined) throw error;
+    const { database } = owner;
+    return await callOwner(method, request, { ...options, database });
+  }
+}
+
 function lost(isWrite: boolean, cause: DkvError): DkvError {
   const message = attemptText(cause);
   const text =
@@ -212,18 +296,19 @@ function lost(isWrite: boolean, cause: DkvError): DkvError {
 
 /**
  * Runs operations if all comparisons hold. Otherwise, it throws an error with the text `refusal`.
+ * `key` is any of the keys.
  */
 export async function writeIf(
   compares: readonly Compare[],
   then: readonly Operation[],
-  { database, refusal }: { database: string; refusal: string },
+  { refusal, ...place }: { database: string; key: Bytes; refusal: string },
 ): Promise<void> {
   // A static import would make the first page download the messages about keys.
   const { KEY_VALUE_METHODS } = await import(
     "../../proto/generated/console_data.ts"
   );
   const request = { compares, then, else: [] };
-  const result = await call(KEY_VALUE_METHODS.Transact, request, { database });
+  const result = await callOwner(KEY_VALUE_METHODS.Transact, request, place);
   if (!result.succeeded) throw new Error(refusal);
 }
 

@@ -27,12 +27,15 @@ import { type Action, actionButton } from "./action.ts";
 import {
   type Bytes,
   call,
+  callAcross,
   callShards,
   hasOneRevision,
   inTurn,
   keyRange,
   shardsOf,
   stream,
+  type Successor,
+  successorsWith,
 } from "./api.ts";
 import {
   commandText,
@@ -43,7 +46,6 @@ import {
   keyWord,
   preview,
 } from "./display.ts";
-import { type Successor, successorsWith } from "./successors.ts";
 import { type Ends, Timeline } from "./timeline.ts";
 import { timeText } from "./units.ts";
 import { href, hrefWith } from "./location.ts";
@@ -164,11 +166,15 @@ async function stepBack(
   { range, isInOneShard, revisions }: Span,
   options: { signal?: AbortSignal } = {},
 ): Promise<boolean> {
-  const changes = await Promise.all(
+  const changes = (await Promise.all(
     revisions.map(({ database, fromRevision: revision }) =>
-      call(LastChange, { range, revision }, { ...options, database })
+      callAcross(LastChange, { range, revision }, {
+        ...options,
+        shards: [database],
+        range,
+      })
     ),
-  );
+  )).flat();
   const { revision, timeMs } = changes.sort((a, b) => b.timeMs - a.timeMs)[0]!;
   if ((isInOneShard ? revision : timeMs) === 0) return false;
   location.replace(hrefWith({

@@ -28,7 +28,7 @@ import {
   type Answers,
   commandLine,
 } from "./action.ts";
-import { type Bytes, call, inTurn, shardsOf } from "./api.ts";
+import { type Bytes, call, callOwner, inTurn, shardsOf } from "./api.ts";
 import {
   bytesOf,
   commandText,
@@ -177,10 +177,10 @@ function createAction(database: Database, prefix: Bytes): Action {
       indexCommand("create", indexOf(answer), { database: database.name }),
     async run(answer) {
       const index = indexOf(answer);
-      const { indexes: [info] } = await call(
+      const { indexes: [info] } = await callOwner(
         CreateIndexes,
         { indexes: [index] },
-        { database: shardsWith(database, index.prefix)[0]! },
+        { database: shardsWith(database, index.prefix)[0]!, key: index.prefix },
       );
       if (info?.error) throw new Error(info.error.message);
       // The list has only the indexes of the open prefix.
@@ -201,7 +201,11 @@ function dropAction(index: Index, database: string): Action {
     isDestructive: true,
     confirmation: index.name,
     command: () => indexCommand("drop", index, { database }),
-    run: async () => void await call(DropIndex, { index }, { database }),
+    run: async () =>
+      void await callOwner(DropIndex, { index }, {
+        database,
+        key: index.prefix,
+      }),
   };
 }
 

@@ -25,7 +25,7 @@ import { type Action, actionButton, type Question } from "./action.ts";
 import {
   type Bytes,
   call,
-  callShards,
+  callAcross,
   hasOneRevision,
   inTurn,
   keyRange,
@@ -49,7 +49,6 @@ import {
 import { sizeText } from "./units.ts";
 import { href, hrefWith } from "./location.ts";
 import { EDITED_BYTES_MAX, ValueEditor, ValueView } from "./value.ts";
-import { successorsWith } from "./successors.ts";
 import {
   badge,
   card,
@@ -320,7 +319,7 @@ async function countKeys(
   },
 ): Promise<number> {
   const request = { range, serializable };
-  const counts = await callShards(Count, request, options);
+  const counts = await callAcross(Count, request, { ...options, range });
   return counts.reduce((sum, { count }) => sum + count, 0);
 }
 
@@ -375,6 +374,7 @@ function createAction(database: Database, prefix: Bytes): Action {
       const put = { type: "put", key, value, ttlMs } as const;
       await writeIf([{ key, version: 0 }], [put], {
         database: shardsOf(database, keyRange(key))[0]!,
+        key,
         refusal: "This key already exists. Select it to edit its value.",
       });
       location.assign(hrefWith({ key, folder: undefined }));
@@ -399,7 +399,7 @@ function expireAction({ key, modRevision }: Entry, database: string): Action {
       const ttlMs = ttlMsOf(answer(TTL.name));
       return writeIf([{ key, modRevision }], [
         { type: "modify", function: "touch", key, lease: 0n, ttlMs },
-      ], { database, refusal: CHANGED });
+      ], { database, key, refusal: CHANGED });
     },
   };
 }
@@ -420,6 +420,7 @@ function renameAction({ key, modRevision }: Entry, database: string): Action {
         { type: "rename", from: key, to },
       ], {
         database,
+        key,
         refusal: "The new name is taken, or somebody has changed this key.",
       });
       location.assign(hrefWith({ key: to }));
@@ -439,6 +440,7 @@ function deleteKeyAction(entry: Entry, database: string): Action {
     run: () =>
       writeIf([{ key, modRevision }], [{ type: "delete", key }], {
         database,
+        key,
         refusal: CHANGED,
       }),
   };
@@ -446,23 +448,6 @@ function deleteKeyAction(entry: Entry, database: string): Action {
 
 /** The nodes delete a large range in steps, which can take longer than their default timeout. */
 const DELETE_TIMEOUT_MS = 600_000;
-
-/** Deletes a range in each shard, or in its successors if the shard has split. */
-async function deleteInShards(
-  range: Range,
-  shards: readonly string[],
-): Promise<{ deleted: number; revision: number }[]> {
-  const results = shards.map(async (shard) => {
-    const options = { database: shard, timeoutMs: DELETE_TIMEOUT_MS };
-    try {
-      return [await inTurn(() => call(Delete, { range }, options))];
-    } catch (error) {
-      const successors = await successorsWith(error, { shard, range });
-      return deleteInShards(range, successors.map(({ database }) => database));
-    }
-  });
-  return (await Promise.all(results)).flat();
-}
 
 function deleteFolderAction(
   prefix: Bytes,
@@ -487,7 +472,11 @@ function deleteFolderAction(
         counted(now, "key")
       }.`;
       if (now > 2 * keys) throw new Error(refusal);
-      const results = await deleteInShards(range, shards);
+      const results = await callAcross(Delete, { range }, {
+        shards,
+        range,
+        timeoutMs: DELETE_TIMEOUT_MS,
+      });
       const deleted = results.reduce((sum, { deleted }) => sum + deleted, 0);
       const before = String(results[0]!.revision - 1);
       const place = {

@@ -17,7 +17,7 @@ import {
   type QueueStatus,
 } from "../../proto/generated/console_data.ts";
 import { actionButton, type Answers } from "./action.ts";
-import { type Bytes, call, type CallOptions } from "./api.ts";
+import { type Bytes, callOwner, type OwnerOptions } from "./api.ts";
 import { bytesOf, commandText, lineOf } from "./display.ts";
 import { nameOf, type Place } from "./queue_text.ts";
 import { capitalized } from "./units.ts";
@@ -45,11 +45,11 @@ export function changeButton(verb: Verb, place: Place, id = ""): VNode {
     ...verb !== "retry" && { isDestructive: true },
     command: () => commandFor(place, [verb, ...id ? [id] : []], { all: !id }),
     async run(_, { signal }) {
-      const options = { database, signal };
+      const options = { database, key: queue, signal };
       const { GetQueue } = QUEUES_METHODS;
-      const which = id
-        ? { id }
-        : { allThrough: (await call(GetQueue, { queue }, options)).sequence };
+      const which = id ? { id } : {
+        allThrough: (await callOwner(GetQueue, { queue }, options)).sequence,
+      };
       const request = { type: "changeMessages", queue, action: verb } as const;
       for (let start: Bytes | undefined = ""; start !== undefined;) {
         const { count, next }: QueueChangeResponse = await write(
@@ -91,7 +91,7 @@ export function addButton(place: Place): VNode {
     command: (answer) => commandFor(place, ["add", answer("Value")]),
     async run(answer) {
       const value = bytesOf(answer("Value"));
-      await write({ type: "enqueue", queue, value }, { database });
+      await write({ type: "enqueue", queue, value }, { database, key: queue });
     },
   }, "");
 }
@@ -153,7 +153,7 @@ export function keepButton(place: Place, { keep }: QueueSettings): VNode {
 export function scheduleButtons(place: Place, name: string): VNode[] {
   const { queue, database } = place;
   const change = async (operation: Operation) => {
-    const { count } = await write(operation, { database });
+    const { count } = await write(operation, { database, key: queue });
     if (count === 0) throw new Error("This schedule is gone.");
   };
   const run = actionButton("Run now", {
@@ -186,16 +186,23 @@ async function configure(
   { queue, database }: Place,
   settings: Partial<ConfigureQueueRequest>,
 ): Promise<void> {
-  await write({ type: "configureQueue", ...settings, queue }, { database });
+  await write({ type: "configureQueue", ...settings, queue }, {
+    database,
+    key: queue,
+  });
 }
 
 /** Runs one operation. The count is 0 for an operation that reports none, such as an enqueue. */
 async function write(
   operation: Operation,
-  options: CallOptions,
+  options: OwnerOptions,
 ): Promise<QueueChangeResponse> {
   const request = { compares: [], then: [operation], else: [] };
-  const { results } = await call(KEY_VALUE_METHODS.Transact, request, options);
+  const { results } = await callOwner(
+    KEY_VALUE_METHODS.Transact,
+    request,
+    options,
+  );
   const [result] = results;
   return result && "count" in result ? result : { count: 0 };
 }

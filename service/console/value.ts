@@ -13,7 +13,7 @@ import {
   KEY_VALUE_METHODS,
 } from "../../proto/generated/console_data.ts";
 import { commandLine } from "./action.ts";
-import { type Bytes, call } from "./api.ts";
+import { type Bytes, callOwner } from "./api.ts";
 import {
   bytesOf,
   commandText,
@@ -163,10 +163,10 @@ async function save(
   const write = seen
     ? { type: "modify", key, function: "set", operand: value } as const
     : { type: "put", key, value } as const;
-  const { results: [read] } = await call(
+  const { results: [read] } = await callOwner(
     KEY_VALUE_METHODS.Transact,
     { compares, then: [write], else: [{ type: "get", key }] },
-    { database },
+    { database, key },
   );
   return read?.type === "get" ? { current: read.entry, mine } : null;
 }

@@ -63,6 +63,7 @@ export interface Loaded<T> {
 }
 
 const RETRY_MS = 3000;
+const SPLIT_RETRY_MS = 500;
 
 /**
  * True for errors that may go away by themselves, so that a retry makes sense: the errors of an
@@ -116,7 +117,11 @@ export function useLoad<T>(
     };
     load(signal).then(
       (data) => settle({ data, error: undefined, atMs: Date.now() }),
-      (error) => settle({ error }),
+      (error) => {
+        if (!hasCode(error, "WRONG_SHARD")) return settle({ error });
+        // A shard has just split. The view stays as it is until the list of databases has that.
+        if (!signal.aborted) timer = setTimeout(poll, SPLIT_RETRY_MS);
+      },
     );
     return () => {
       stop.abort();

@@ -56,7 +56,7 @@ clusterTest(
       api.writeIf([], [{
         type: "put",
         ...{ key: "price", value, lease: 0n, returnPrevious: false },
-      }], { database: "default", refusal: "" });
+      }], { database: "default", key: "price", refusal: "" });
     /** Makes a put that times out in the proxy. Returns the function that delivers the put. */
     const delayedPut = async (value: string) => {
       const delayed = Promise.withResolvers<Send>();
