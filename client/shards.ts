@@ -195,6 +195,12 @@ export class Shards {
     return this.#successorsOf(shard).filter((half) => this.has(half, hash));
   }
 
+  /** Waits until the client knows the real layout, with at least `count` shards. */
+  async learnShards(count: number, limits: CallOptions): Promise<void> {
+    const hasThem = () => shardCountOf(this.layout) >= count;
+    await this.#learnUntil(hasThem, this.#deadline(limits));
+  }
+
   /**
    * Makes a call in each of the shards, and returns all results. For a shard that has split, it
    * makes the call in the successors that can have keys of `target`.
@@ -296,11 +302,18 @@ export class Shards {
    * nodes report the new shard only a moment later.
    */
   async #learnSplit(name: ShardName, deadline: Deadline): Promise<void> {
+    await this.#learnUntil(() => this.#isOutdated(name), deadline);
+  }
+
+  /** Queries the nodes until they have reported a layout for which `isEnough` returns true. */
+  async #learnUntil(
+    isEnough: () => boolean,
+    deadline: Deadline,
+  ): Promise<void> {
     const failure = "No node named the new shards";
     // A name from a watch's token can have the right base while a lazy client assumes another.
     const { sharding } = this.endpoints;
-    const isExplained = () => sharding.isReported && this.#isOutdated(name);
-    for (let ms = POLL_MS.first; !isExplained(); ms *= 2) {
+    for (let ms = POLL_MS.first; !sharding.isReported || !isEnough(); ms *= 2) {
       // The search logs the client in again if necessary, and fails if the database is gone.
       await deadline.wait(this.endpoints.find(), failure);
       this.endpoints.refreshAll();

@@ -14,7 +14,8 @@
  * window of the HTTP/2 connection, and block all other calls on it.
  *
  * A shard that splits delivers its changes up to the split, and then ends the stream with
- * WRONG_SHARD. Once the program has consumed these changes, both new shards continue from there.
+ * WRONG_SHARD. Both new shards continue from there at once, but the program gets their changes only
+ * when it has consumed the changes of the old shard.
  *
  * @module
  */
@@ -22,6 +23,7 @@
 import { DkvError, hasCode, unreachable } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
 import { delay } from "../base/timer.ts";
+import type { ShardName } from "../proto/formats/shard_layout.ts";
 import {
   KEY_VALUE_WATCH,
   readWatchResponse,
@@ -61,10 +63,11 @@ import { type Change, changeOf } from "./result.ts";
 import { Condition } from "./condition.ts";
 import type { Shard, Shards } from "./shards.ts";
 import {
+  fitsSplits,
   foreignToken,
   joinToken,
+  replacedHistory,
   splitToken,
-  withoutShardId,
 } from "./watch_token.ts";
 
 /** Options of {@linkcode Client.watch}. */
@@ -142,6 +145,12 @@ export class Watch<Item = Change>
    * and are delivered as they arrive.
    */
   readonly #parts = new Map<ShardWatch, Shard>();
+  /**
+   * For each part whose shard has split: the parts for the new shards. They fill their buffers, but
+   * take the old part's place in `#parts` only once it is consumed, so that the changes of each key
+   * stay in order. If they opened only then, a compaction could overtake a slow program.
+   */
+  readonly #heirs = new Map<ShardWatch, Map<ShardWatch, Shard>>();
   /** The parts whose first stream isn't open yet. */
   readonly #opening = new Set<ShardWatch>();
   readonly #shards: Shards;
@@ -196,14 +205,17 @@ export class Watch<Item = Change>
     const token = typeof from === "number" ? null : splitToken(from, {
       layout: shards.layout,
       isLayoutKnown: shards.endpoints.sharding.isReported,
-      key: this.#isInOneShard ? rangeOf(target).start : null,
+      key: this.#anyKey,
     });
-    if (token === null) {
-      for (const shard of owners) this.#addPart(shard, revision);
+    for (const shard of token === null ? owners : []) {
+      this.#parts.set(this.#open(shard, revision), shard);
     }
     for (const { name, position } of token ?? []) {
-      this.#addPart(shards.named(name), position);
+      const shard = shards.named(name);
+      this.#parts.set(this.#open(shard, position), shard);
     }
+    this.#checkSplits(token?.map(({ name }) => name) ?? [])
+      .catch((error) => this.#end(error));
     // Calling `started` and `synced` is optional, so their rejections must not count as unhandled.
     this.#started.promise.catch(() => {});
     this.#synced.promise.catch(() => {});
@@ -286,12 +298,27 @@ export class Watch<Item = Change>
     await this.return();
   }
 
+  /** One of the watched keys, if all are in one shard; otherwise null. */
+  get #anyKey(): Uint8Array | null {
+    return this.#isInOneShard ? rangeOf(this.#partOptions.target).start : null;
+  }
+
+  /** Rejects unless the database has had the splits that the names in a token tell of. */
+  async #checkSplits(names: readonly ShardName[]): Promise<void> {
+    if (names.every(({ known, base }) => known === base)) return;
+    const count = Math.max(...names.map(({ known }) => known));
+    const limits = { timeoutMs: Infinity, signal: this.#closing.signal };
+    // If the database has fewer shards, the nodes refuse a part, which ends this wait.
+    await this.#shards.learnShards(count, limits);
+    const watched = { layout: this.#shards.layout, key: this.#anyKey };
+    if (!fitsSplits(names, watched)) throw replacedHistory();
+  }
+
   /** Begins to watch a shard, from a revision or from a position of a token. */
-  #addPart(shard: Shard, from: number | string): void {
+  #open(shard: Shard, from: number | string): ShardWatch {
     const onReady = () => (this.#ready.add(part), this.#state.notify());
     const options = { ...this.#partOptions, from, onReady };
     const part: ShardWatch = new ShardWatch(shard.endpoints, options);
-    this.#parts.set(part, shard);
     this.#opening.add(part);
     part.started.promise.then(
       (revision) => this.#onOpened(part, revision),
@@ -299,9 +326,15 @@ export class Watch<Item = Change>
     );
     part.signal.onabort = () => {
       const { reason } = part.signal;
-      if (!this.#shards.isSplit(reason)) return this.#end(reason);
-      this.#replace(part, shard).catch((error) => this.#end(error));
+      const { known, base } = shard.name;
+      if (this.#shards.isSplit(reason)) {
+        this.#openHeirs(part, shard).catch((error) => this.#end(error));
+      } else if (known > base && hasCode(reason, "DATABASE_INVALID")) {
+        // A token names a split that the database hasn't had.
+        this.#end(replacedHistory(reason));
+      } else this.#end(reason);
     };
+    return part;
   }
 
   #onOpened(part: ShardWatch, revision: number): void {
@@ -310,30 +343,44 @@ export class Watch<Item = Change>
     this.#started.resolve(this.#isInOneShard ? revision : 0);
   }
 
-  /**
-   * Replaces the part of a shard that has split by parts for the new shards. They begin only when
-   * the program has consumed the old part, so the changes of each key stay in order.
-   */
-  async #replace(part: ShardWatch, shard: Shard): Promise<void> {
+  /** Continues the part of a shard that has split in the new shards. */
+  async #openHeirs(part: ShardWatch, shard: Shard): Promise<void> {
     const limits = { timeoutMs: Infinity, signal: this.#closing.signal };
     const { target } = this.#partOptions;
     const successors = await this.#shards.successors(shard, target, limits);
-    await part.drained();
     if (this.#ended !== null) return;
-    const position = part.token;
+    const position = part.tokenAfterBuffer;
     // A lazy client has assumed a wrong base. The successors then have none of this part's history.
     const hasSameBase = shard.name.base === this.#shards.layout.base;
     if (!hasSameBase && !this.#isInOneShard && position !== "") {
       throw foreignToken();
     }
-    for (const successor of successors) {
-      const isParent = hasSameBase &&
-        successor.name.number === shard.name.number;
-      this.#addPart(successor, isParent ? position : withoutShardId(position));
+    // The new shards can't tell which changes of a revision the token's count stands for.
+    if (part.hasSkippedPart && !this.#isInOneShard) {
+      const text =
+        "The token is from inside a revision that has been compacted";
+      throw new DkvError("REVISION_COMPACTED", text);
     }
-    this.#parts.delete(part);
+    const heirs = new Map(
+      successors.map((next) => [this.#open(next, position), next]),
+    );
+    this.#heirs.set(part, heirs);
     this.#onOpened(part, 0);
-    // Wakes `next`, which checks whether only this part has held up `synced`.
+    this.#replaceIfConsumed(part);
+  }
+
+  /** Replaces a part by its heirs, if it has any, and the program has consumed all before them. */
+  #replaceIfConsumed(part: ShardWatch): void {
+    const heirs = this.#heirs.get(part);
+    if (heirs === undefined || part.hasBuffered) return;
+    if (!this.#parts.delete(part)) return;
+    this.#heirs.delete(part);
+    for (const [heir, shard] of heirs) {
+      this.#parts.set(heir, shard);
+      this.#ready.add(heir);
+      this.#replaceIfConsumed(heir);
+    }
+    // Wakes `next` even without heirs: it checks whether only this part has held up `synced`.
     this.#ready.add(part);
     this.#state.notify();
   }
@@ -344,7 +391,9 @@ export class Watch<Item = Change>
   #take(): Change | undefined {
     for (const part of this.#ready) {
       this.#ready.delete(part);
+      if (!this.#parts.has(part)) continue;
       const change = part.take();
+      this.#replaceIfConsumed(part);
       if (change === undefined) continue;
       this.#ready.add(part);
       return change;
@@ -370,7 +419,11 @@ export class Watch<Item = Change>
     this.#signal?.removeEventListener("abort", this.#onAbort);
     const reason = error ?? closedError();
     this.#closing.abort(reason);
-    for (const part of this.#parts.keys()) part.close(reason);
+    for (const parts of [this.#parts, ...this.#heirs.values()]) {
+      for (const part of parts.keys()) part.close(reason);
+    }
+    // The token must stay before the changes that the program hasn't got.
+    this.#heirs.clear();
     this.#started.reject(reason);
     this.#synced.reject(reason);
     this.#state.notify();
@@ -439,6 +492,7 @@ export class ShardWatch {
   #clusterId: string;
   /** The revision of the store when the last stream was opened. */
   #revision = 0;
+  #hasOpened = false;
   #openMs = OPEN_MS;
   /**
    * Asks the node to confirm that the watch is up to date (`ConfirmWatch`); null unless a stream is
@@ -468,14 +522,23 @@ export class ShardWatch {
 
   /** This shard's part of the token of the watch. `watch_token.ts` describes the format. */
   get token(): string {
-    const consumed = this.#consumed;
-    const revision = this.isInCurrent
-      ? consumed.revision
-      : this.#buffer[this.#first]?.revision ?? this.#next;
-    if (revision === 0) return "";
-    const changes = revision === consumed.revision ? consumed.changes : 0;
-    const end = this.isInCurrent ? ".c" : "";
-    return `${revision}.${changes}.${this.#clusterId}${end}`;
+    return this.#tokenBefore(this.#buffer[this.#first]?.revision ?? this.#next);
+  }
+
+  /** What the token will be once the program has consumed the changes that have arrived. */
+  get tokenAfterBuffer(): string {
+    return this.#tokenBefore(this.#next);
+  }
+
+  /** True if changes have arrived that the program hasn't consumed. */
+  get hasBuffered(): boolean {
+    return this.#buffer.length > 0;
+  }
+
+  /** True if the watch began at a token from inside a revision that hasn't arrived since. */
+  get hasSkippedPart(): boolean {
+    return !this.isInCurrent && this.#skipped > 0 &&
+      this.#consumed.revision === this.#next;
   }
 
   /** True if only a part of the latest revision has arrived. */
@@ -517,11 +580,6 @@ export class ShardWatch {
     }
   }
 
-  /** Resolves when the program has consumed all changes that have arrived. */
-  async drained(): Promise<void> {
-    await this.#taken.until(() => this.#buffer.length === 0);
-  }
-
   /**
    * Drops the changes that were not consumed. A watch that continues from the token delivers them.
    */
@@ -536,6 +594,16 @@ export class ShardWatch {
     this.#current = undefined;
     this.#closing.abort(reason);
     this.#taken.notify();
+  }
+
+  /** The token for the case that the next change to consume has the revision `next`. */
+  #tokenBefore(next: number): string {
+    const consumed = this.#consumed;
+    const revision = this.isInCurrent ? consumed.revision : next;
+    if (revision === 0) return "";
+    const changes = revision === consumed.revision ? consumed.changes : 0;
+    const end = this.isInCurrent ? ".c" : "";
+    return `${revision}.${changes}.${this.#clusterId}${end}`;
   }
 
   /**
@@ -587,9 +655,7 @@ export class ShardWatch {
    * them under its old name, and the new shards could not skip the entries that were delivered.
    */
   async #finishCurrent(): Promise<void> {
-    if (!this.isInCurrent || this.#next === 0) return;
-    // The stream of a token from the last revision before the split is refused, and never opens.
-    this.started.resolve(this.#next);
+    if (!this.#hasOpened) return;
     await this.#taken.until(() => !this.isInCurrent || this.signal.aborted);
   }
 
@@ -715,10 +781,9 @@ export class ShardWatch {
         if (this.#ask === null) answered();
         this.#openMs = OPEN_MS;
         if (this.#isOtherCluster(response.clusterId, header.revision)) {
-          const text =
-            "The cluster or the database was replaced, so the history that this watch needs is gone";
-          return new DkvError("REVISION_COMPACTED", text);
+          return replacedHistory();
         }
+        this.#hasOpened = true;
         this.#next = response.fromRevision;
         this.started.resolve(response.fromRevision);
         return null;

@@ -3,7 +3,7 @@
  *
  * ```text
  *   42.1.9f3a07cg12         from revision 42, of which 1 change was delivered; the end of the
- *                           shard's id follows
+ *                           id of the shard's history follows
  *   42.7.9f3a07cg12.c       still delivering the existing entries (`withCurrent`), 7 so far
  *   2/5/1:42.1.9f3a07cg12   with the name of the shard, once a watched shard has split
  * ```
@@ -17,7 +17,9 @@
 
 import { DkvError } from "../base/errors.ts";
 import {
+  INITIAL_WIDTH,
   ownerOf,
+  rangeOfShard,
   shardCountOf,
   type ShardLayout,
   type ShardName,
@@ -73,9 +75,29 @@ export function splitToken(
   return parts;
 }
 
-/** The same position, for a shard that has inherited the history, and so has another id. */
-export function withoutShardId(position: string): string {
-  return position.replace(/^(\d+\.\d+\.)\w*/, "$1");
+/**
+ * True if the shards with these names have had each watched key exactly once. If not, the token is
+ * from a database that was split in another way. The layout must know the splits in the names.
+ */
+export function fitsSplits(
+  names: readonly ShardName[],
+  { layout, key }: Omit<WatchedKeys, "isLayoutKnown">,
+): boolean {
+  const { base } = layout;
+  if (names.some((name) => name.base !== base)) return false;
+  if (key !== null) return mayOwn(names[0]!, key, layout);
+  const ranges = names.map(({ number, known }) =>
+    rangeOfShard({ base, cuts: layout.cuts.slice(0, known - base) }, number)
+  ).sort((left, right) => left.start - right.start);
+  return ranges.at(-1)!.end === base * INITIAL_WIDTH &&
+    ranges.every(({ start }, at) => start === (ranges[at - 1]?.end ?? 0));
+}
+
+/** The error for a token, or a running watch, from another cluster or database. */
+export function replacedHistory(cause?: unknown): DkvError {
+  const text =
+    "The cluster or the database was replaced, so the history that this watch needs is gone";
+  return new DkvError("REVISION_COMPACTED", text, cause ? { cause } : {});
 }
 
 /** The error for a token that doesn't fit the watch. */
@@ -95,7 +117,7 @@ function impliedName(
 
 /**
  * False if these shards lack some of the watched keys, or have some twice. The names may know of
- * splits that the layout doesn't have yet, so a token that was made up can pass.
+ * splits that the layout doesn't have yet, so {@linkcode fitsSplits} must check them later.
  */
 function coverKeys(names: readonly ShardName[], watched: WatchedKeys): boolean {
   const { layout, isLayoutKnown, key } = watched;

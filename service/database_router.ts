@@ -10,6 +10,7 @@
  */
 
 import { DkvError, hasCode } from "../base/errors.ts";
+import { counted } from "../base/text.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import {
   type CatalogueReader,
@@ -21,9 +22,12 @@ import {
   type PlacedReplica,
 } from "../store/catalogue.ts";
 import {
+  INITIAL_WIDTH,
   parseShardName,
+  rangeOfShard,
   type ShardName,
 } from "../proto/formats/shard_layout.ts";
+import { layoutOfDatabase } from "../store/catalogue_splits.ts";
 import { idOfDatabase, refusalOfDatabaseId } from "./database_id.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
@@ -130,7 +134,7 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
    * knows, so that the other databases stay available. A database that is being restored is the
    * exception: only the restore connects to it, and may just have replaced it.
    *
-   * @throws {DkvError} NO_LEADER
+   * @throws {DkvError} NO_LEADER; DATABASE_INVALID for a name from a split that hasn't happened
    */
   async learnOf(
     name: string,
@@ -138,7 +142,10 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   ): Promise<void> {
     const main = this.serviceOf(DEFAULT);
     const isKnown = this.#knownGroup(name) !== null || this.shardsOf(name) > 0;
-    if (!isKnown) return await main.catchUp();
+    if (!isKnown) {
+      await main.catchUp();
+      return checkSplitsExist(name, this.#databaseOf(name));
+    }
     if (!isConnecting) return;
     if (this.#databaseOf(name)?.isRestoring) return await main.catchUp();
     if (main.leader === "") return;
@@ -306,14 +313,17 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   /**
    * The error to report if the search for a database or shard has thrown `error`. After NO_LEADER
    * and WRONG_SHARD, a client tries again. It would do so in vain if the name of its shard doesn't
-   * fit because its database, which has the id `wantedId`, has been replaced.
+   * fit because its database, which has the id `wantedId`, has been replaced. A replacement also
+   * explains a name from a split that the database hasn't had.
    */
   errorFor(
     error: unknown,
     name: string,
     wantedId: string | undefined,
   ): unknown {
-    if (!hasCode(error, "NO_LEADER", "WRONG_SHARD")) return error;
+    const isMisfit = hasCode(error, "NO_LEADER", "WRONG_SHARD") ||
+      error instanceof UnknownSplitError;
+    if (!isMisfit) return error;
     const databaseId = this.idOf(name);
     if (databaseId === "") return error;
     return refusalOfDatabaseId(wantedId, { databaseId }) ?? error;
@@ -333,6 +343,18 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   /** Where the shards of a database have been split, oldest first. */
   cutsOf(name: string): readonly number[] {
     return this.#options.catalogue().database(name)?.cuts ?? [];
+  }
+
+  /**
+   * The group whose history a group of a database continues: the shard that was created with the
+   * database, and from which splits have made `group`. For all other groups, it is `group` itself.
+   */
+  originOf(name: string, group: GroupId): GroupId {
+    const database = this.#databaseOf(name);
+    const shard = database?.groups.indexOf(group) ?? -1;
+    if (database === null || shard < 0) return group;
+    const { start } = rangeOfShard(layoutOfDatabase(database), shard);
+    return database.groups[Math.floor(start / INITIAL_WIDTH)]!;
   }
 
   /**
@@ -378,6 +400,26 @@ function groupOf(
   }
   return refusalOfShardName(database, shardName) ??
     database.groups[shardName.number ?? 0]!;
+}
+
+/** The error of {@linkcode checkSplitsExist}. */
+class UnknownSplitError extends DkvError {}
+
+/**
+ * Throws if the name of a shard counts more shards than a current catalogue has, as in the token of
+ * a watch from a database that was replaced. Otherwise, the client would wait for ever for the node
+ * to learn of them.
+ */
+function checkSplitsExist(name: string, database: Database | null): void {
+  const { known = 0, base } = parseShardName(name);
+  if (!database?.isSharded || base !== layoutOfDatabase(database).base) return;
+  const shards = database.groups.length;
+  // Errors name the new shard of a split before the catalogue lists that shard.
+  if (known <= shards + Number(database.splitting?.isDecided ?? false)) return;
+  const text = `Database ${database.name} has ${
+    counted(shards, "shard")
+  }, not ${known}`;
+  throw new UnknownSplitError("DATABASE_INVALID", text);
 }
 
 /** The error if the numbers in a name don't select a group of the database; otherwise null. */

@@ -833,7 +833,9 @@ export class Endpoints {
     if (endpoint.probes > 0) return;
     this.#query(endpoint).catch((error) => {
       // No node will ever accept this name of a shard, and the connection isn't to blame.
-      if (hasCode(error, "WRONG_SHARD")) return clearInterval(this.#recheck);
+      if (hasCode(error, "WRONG_SHARD", "DATABASE_INVALID")) {
+        return clearInterval(this.#recheck);
+      }
       this.avoid(endpoint, error);
       endpoint.connection.reset();
     });

@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "23339706927f8b7b9223beff8fe263fbdc63dc1e94fb308e8e9b289984abd927";
+export const SOURCES_HASH: string = "42792b5ddef07ce8ce2ad4a1cb889da4ee9ed1612c9bd74810a97a7093f102a5";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

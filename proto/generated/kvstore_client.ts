@@ -4785,7 +4785,8 @@ export interface WatchCreated {
   /**
    * Random, and new for each cluster. If it differs when a client resumes a watch, the nodes have
    * started again without their data, so the revisions mean something else. Empty while the cluster
-   * is being bootstrapped. Outside of `default`, it ends in an id of the database or shard.
+   * is being bootstrapped. Outside of `default`, it ends in an id of the database or shard. Both
+   * shards of a split keep that id.
    */
   readonly clusterId: string;
 }

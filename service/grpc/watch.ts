@@ -150,7 +150,8 @@ class WatchStream {
       caughtUp,
       cancel: (error, compactRevision) => {
         this.#watches.delete(watchId);
-        this.#sendCancelled(watchId, error, compactRevision);
+        const explained = this.#context.toError(error);
+        this.#sendCancelled(watchId, explained, compactRevision);
       },
     });
     const confirm = async () => {
@@ -239,10 +240,11 @@ class WatchStream {
 /**
  * Identifies the history to which a watch's revisions belong, so that a client doesn't resume a
  * watch in another history. Ids of groups are never reused, so a database that is deleted and
- * created again gets another id.
+ * created again gets another id. Both shards of a split continue one history, and keep its id.
  */
-function historyIdOf({ service, admin }: Context): string {
+function historyIdOf({ service, admin, router }: Context): string {
   // Ask the group `default`: a new group doesn't know the id of the cluster yet.
   const { clusterId } = admin;
-  return clusterId + (service.groupId === DEFAULT ? "" : service.groupId);
+  if (service.groupId === DEFAULT) return clusterId;
+  return clusterId + router.originOf(service.database, service.groupId);
 }

@@ -9,7 +9,11 @@ import {
   type Watch,
 } from "../../client/client.ts";
 import { INITIAL_WIDTH, ownerOf } from "../../proto/formats/shard_layout.ts";
+import { KEY_VALUE_METHODS as CONSOLE_METHODS } from "../../proto/generated/console_data.ts";
 import { HISTORY_METHODS } from "../../proto/generated/kvstore_client.ts";
+import { eventually, ONE_NODE } from "../harness/cluster.ts";
+import { runOn } from "../harness/dkv.ts";
+import { consoleApiAt } from "../service/console/api.ts";
 import { clientSteps, create, keysOf, rejectsWith } from "./helpers.ts";
 
 const USERS = ["ann", "bob", "cat", "dan", "eve", "fay", "gus", "hal"];
@@ -129,6 +133,102 @@ clientSteps("split", {
     assertSameChanges(await take(fresh, KEYS.length), afterSplit);
   },
 
+  async "a token doesn't go on in another database with the same name"(
+    admin,
+    cluster,
+  ) {
+    const database = "replaced";
+    const prefixes = ["", `${MOVED}/`];
+    /** The tokens of each prefix, for 1, 2 and 3 shards. */
+    const tokens: { prefix: string; from: string }[] = [];
+    {
+      await using kv = await create(cluster, database, { shards: 1 });
+      for (const shards of [1, 2, 3]) {
+        await admin.databases.split(database, { shards });
+        await putAll(kv, "old");
+        for (const prefix of prefixes) {
+          await using watch = kv.watch({ prefix });
+          await watch.started();
+          tokens.push({ prefix, from: watch.token });
+        }
+      }
+    }
+    await admin.databases.delete(database);
+    await using kv = await create(cluster, database, { shards: 1 });
+    // The split comes before the revisions of all tokens.
+    await admin.databases.split(database, { shards: 2 });
+    for (let round = 0; round < 5; round++) await putAll(kv, "new");
+    for (const lazily of [{}, { lazy: true, shards: 2 }]) {
+      await using other = await connect(cluster.addresses, {
+        database,
+        ...lazily,
+      });
+      for (const options of tokens) {
+        const signal = AbortSignal.timeout(30_000);
+        await rejectsWith(
+          "REVISION_COMPACTED",
+          other.watch({ ...options, signal }).next(),
+        );
+      }
+    }
+  },
+
+  async "a program that is slow to take a change doesn't miss the changes after a split"(
+    admin,
+    cluster,
+  ) {
+    const database = "slow";
+    await using kv = await create(cluster, database, { shards: 1 });
+    await using watch = kv.watch();
+    await watch.started();
+    const expected = await putAll(kv, "before");
+    await admin.databases.split(database, { shards: 2 });
+    await eventually(
+      "watches of both new shards",
+      async () => await cluster.metric(cluster.ids[0]!, "dkv_watchers") === 2,
+    );
+    expected.push(...await putAll(kv, "after"));
+    await using late = kv.watch({ from: watch.token });
+    assertSameChanges(await take(late, expected.length), expected);
+    const { code, err } = await runOn(
+      cluster,
+      "compact",
+      "--database",
+      database,
+    );
+    assertEquals(code, 0, err);
+    assertSameChanges(await take(watch, expected.length), expected);
+  },
+
+  async "the console's calls go on from a shard that has split twice"(
+    admin,
+    cluster,
+  ) {
+    const database = "console";
+    await using kv = await create(cluster, database, { shards: 1 });
+    await admin.databases.split(database, { shards: 4 });
+    const api = await consoleApiAt(`http://${cluster.addresses[0]}`);
+    const stale = `${database}#0/1/1`;
+    for (const key of KEYS) {
+      const put = { type: "put", key, value: "v" } as const;
+      await api.writeIf([{ key, version: 0 }], [put], {
+        database: stale,
+        key,
+        refusal: "applied twice",
+      });
+    }
+    assertEquals(await keysOf(kv, {}), KEYS);
+    const range = { start: "", end: "" };
+    const counts = await api.callAcross(CONSOLE_METHODS.Count, { range }, {
+      shards: [stale],
+      range,
+    });
+    assertEquals(
+      counts.reduce((sum, { count }) => sum + count, 0),
+      KEYS.length,
+    );
+  },
+
   async "a split ends the stream of a queue"(admin, cluster) {
     await using kv = await create(cluster, "streams", { shards: 1 });
     const queue = kv.prefix(`${MOVED}/`).queue("jobs");
@@ -181,4 +281,4 @@ clientSteps("split", {
       await rejectsWith("WRONG_SHARD", part.watch({ key: foreign }).next());
     }
   },
-});
+}, { ...ONE_NODE, settings: { tickMs: 10 } });

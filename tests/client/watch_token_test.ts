@@ -1,6 +1,7 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import {
+  fitsSplits,
   joinToken,
   splitToken,
   type WatchedKeys,
@@ -39,6 +40,17 @@ Deno.test("watch token: names the shards that the watch had, also after later sp
   };
   assertEquals(namesIn(afterSplit, lazy), names);
   assertEquals(splitToken(",", ALL_KEYS), null);
+});
+
+Deno.test("watch token: the shards of a database that was split in another order don't fit", () => {
+  const [quarter, half] = [2 ** 30, 2 ** 31];
+  const names = [[0, 2], [1, 3], [2, 3]]
+    .map(([number = 0, known = 0]) => ({ number, known, base: 1 }));
+  const fit = (...cuts: number[]) =>
+    fitsSplits(names, { layout: { base: 1, cuts }, key: null });
+  assertEquals(fit(quarter, half), true);
+  assertEquals(fit(quarter, half, 1), true);
+  assertEquals(fit(half, quarter), false);
 });
 
 Deno.test("watch token: one that would miss keys or deliver them twice is refused", () => {
