@@ -109,6 +109,7 @@ async function measure(
   let failed = 0;
   const put = (n: number) =>
     kv.put(keyOf(n % keys), VALUE).catch(() => failed++);
+  await settled(scene);
   const [termsBefore, earlierLines] = [await terms(scene), logOf(cluster)];
   const putting = closedLoop(put, { inFlight, signal: stop.signal });
   const startMs = performance.now();
@@ -175,12 +176,11 @@ function settled(scene: Scene, without = "") {
   return eventually("the shard has all its replicas", async () => {
     const [shard] = await shardsOf(scene);
     const { leader, nodes: replicas, isMoving } = shard!;
-    if (
-      leader === "" || isMoving || replicas.length < 3 ||
-      replicas.includes(without)
-    ) {
-      return false;
-    }
+    const isComplete = !isMoving && replicas.length === 3;
+    if (!isComplete || replicas.includes(without)) return false;
+    // Until the first replica leads, a handover is still to come, and would count for the next
+    // work.
+    if (leader !== replicas[0]) return false;
     const { appliedIndex } = await cluster.status(leader, { database: SHARD });
     await eventually("the replicas have caught up", async () => {
       const states = await Promise.all(
