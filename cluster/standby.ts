@@ -77,7 +77,9 @@ export class Standby {
     this.#index = this.#source.appliedIndex;
     const { bytes } = parent.disk.rows;
     logger.info("copying the shard for its split", { child, bytes });
-    parent.disk.commit(); // The worker copies the rows as of their last commit.
+    // The worker copies the rows as of their last commit. That commit needn't be durable: after a
+    // crash, the parent gets the same rows from its log.
+    parent.disk.commit({ inBackground: true });
     if (parent.disk.rows.isCommitPostponed) this.#giveUp(this.#noSpace());
     else files.copy(parent.disk, (copy) => this.#onCopied(copy));
   }

@@ -6,9 +6,11 @@
  */
 
 import { dirname } from "node:path";
+import { DkvError } from "../../base/errors.ts";
 import { syncDirectory, syncFile } from "../../base/files.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import { translateErrors } from "./errors.ts";
+import { fileBytes } from "./free_space.ts";
 import { removeSnapshot, type SnapshotWorkers } from "./snapshots.ts";
 import { SqliteRows } from "./sqlite.ts";
 
@@ -53,15 +55,20 @@ export class CopiedFile implements ReplicaCopy {
   }
 
   private constructor(path: string, pathOf: (id: GroupId) => string) {
-    this.rows = new SqliteRows({ path });
+    // Each commit makes a checkpoint, so that little is left for `adopt`, for which clients wait.
+    this.rows = new SqliteRows({ path, walBytes: 0 });
     this.#path = path;
     this.#pathOf = pathOf;
   }
 
   adopt(id: GroupId): void {
     const target = this.#pathOf(id);
-    this.rows.toSingleFile();
-    this.rows.abandon();
+    // Closing copies the write-ahead log into the file. SQLite reports no failure of that, but then
+    // keeps the log. Turning the log off, and on again in the replica, would take eight more syncs.
+    this.rows.close();
+    if (fileBytes(`${this.#path}-wal`) > 0) {
+      throw new DkvError("DISK_FULL", `No space left to complete ${target}`);
+    }
     translateErrors(target, () => {
       syncFile(this.#path);
       Deno.renameSync(this.#path, target);
