@@ -577,6 +577,7 @@ export class Node {
           await databaseStatus(database, {
             router,
             replicas: host.replicas,
+            splitPauses: host.splitPauses,
             isConnecting,
           }),
       }),
@@ -786,13 +787,15 @@ function checkAbsent(config: Config, absent: readonly string[]): void {
 /** The fields of the status that differ if a client uses another database than `default`. */
 async function databaseStatus(
   name: string,
-  { router, replicas, isConnecting }: {
+  { router, replicas, splitPauses, isConnecting }: {
     router: DatabaseRouter;
     replicas: Pick<Replicas, "get">;
+    splitPauses: NodeHost["splitPauses"];
     isConnecting: boolean;
   },
 ): Promise<Partial<Omit<StatusResponse, "header">>> {
   await router.learnOf(name, { isConnecting });
+  await splitPauses.ended(name);
   const shards = router.shardsOf(name), databaseId = router.idOf(name);
   // A sharded database has no single log or leader. The client asks about each shard separately.
   if (shards > 0) {

@@ -22,7 +22,6 @@
 
 import { compareBytes } from "../base/byte_order.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
-import { delay } from "../base/timer.ts";
 import {
   shardHashOf,
   shardKeyOf,
@@ -299,7 +298,8 @@ export class Shards {
 
   /**
    * Queries the nodes until a name is outdated. A shard refuses calls from its split on, but the
-   * nodes report the new shard only a moment later.
+   * new shard serves only a moment later. A node holds its answer until then, so one query is
+   * usually enough (`cluster/split_pauses.ts`).
    */
   async #learnSplit(name: ShardName, deadline: Deadline): Promise<void> {
     await this.#learnUntil(() => this.#isOutdated(name), deadline);
@@ -316,8 +316,10 @@ export class Shards {
     for (let ms = POLL_MS.first; !sharding.isReported || !isEnough(); ms *= 2) {
       // The search logs the client in again if necessary, and fails if the database is gone.
       await deadline.wait(this.endpoints.find(), failure);
+      if (isExplained()) return;
       this.endpoints.refreshAll();
-      await deadline.wait(delay(Math.min(ms, POLL_MS.max)), failure);
+      const pauseMs = Math.min(ms, POLL_MS.max);
+      await deadline.wait(sharding.changeWithin(pauseMs), failure);
     }
   }
 }

@@ -211,6 +211,11 @@ export class NodeHost<N extends Network = Network> {
     return this.maintenance.writeRefusal;
   }
 
+  /** Tells when a split no longer holds up the clients of a database. */
+  get splitPauses(): Pick<Splits["pauses"], "ended"> {
+    return this.#splits.pauses;
+  }
+
   /** What this node tells other nodes that start or connect, as of this moment. */
   get data(): MemberData {
     const main = this.defaultGroup;
@@ -419,6 +424,7 @@ export class NodeHost<N extends Network = Network> {
     // Both branches drop messages that name another sender. Otherwise, a program that listens at
     // the address of a stopped node could speak for any member.
     for (const { group, message } of envelopes) {
+      if (message.type === "vote") this.#splits.keep(group, memberId, message);
       if (message.type !== "load") {
         this.replicas.receive(group, memberId, message);
       } else if (message.from === memberId) {
@@ -529,6 +535,7 @@ export class NodeHost<N extends Network = Network> {
       refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
       usersChanged: () => this.replicas.checkPermissions(this.users),
       catalogueChanged: () => this.#splits.notice(),
+      roleChanged: () => this.#splits.notice(),
       isSplitFinished: (child) => this.#splits.isFinished(child),
     };
   }
@@ -543,7 +550,7 @@ export class NodeHost<N extends Network = Network> {
       scheduler,
       stepLimits,
       logger: this.#options.logger,
-      electionTicksMin: this.#options.config.settings.electionTicksMin,
+      tickMs: this.#options.config.settings.tickMs,
       onFailure: (error) => this.#fail(error),
     });
   }

@@ -144,6 +144,7 @@ export type SharedOutputs = Required<
     | "refusalToRemove"
     | "usersChanged"
     | "catalogueChanged"
+    | "roleChanged"
     | "isSplitFinished"
   >
 >;

@@ -26,11 +26,12 @@ import type {
   SplitStep,
   Splitting,
 } from "../proto/generated/entry.ts";
-import type { MemberId } from "../replicate/message.ts";
-import type { CatalogueReader, GroupId } from "../store/catalogue.ts";
+import type { MemberId, Message } from "../replicate/message.ts";
+import type { CatalogueReader, GroupId, HostId } from "../store/catalogue.ts";
 import { ChildFiles, type ChildFilesOptions } from "./child_files.ts";
 import type { HostedReplica } from "./hosted_replica.ts";
 import { nodeOfMember } from "./peer/identity.ts";
+import { SplitPauses } from "./split_pauses.ts";
 
 export interface SplitsOptions extends Omit<ChildFilesOptions, "onProgress"> {
   /** The group `default`. */
@@ -43,6 +44,8 @@ export interface SplitsOptions extends Omit<ChildFilesOptions, "onProgress"> {
   readonly replicas: ChildFilesOptions["replicas"] & {
     /** Opens the replicas that the catalogue has placed on this node. */
     followCatalogue(): void;
+    /** Gives a replica a message from another node, if that node may send the message. */
+    receive(id: GroupId, host: HostId, message: Message): void;
   };
   readonly files: ChildFilesOptions["files"] & { readonly spareBytes: number };
   readonly memory: {
@@ -51,17 +54,22 @@ export interface SplitsOptions extends Omit<ChildFilesOptions, "onProgress"> {
     readonly refusal: string | null;
   };
   readonly scheduler: Pick<Scheduler, "schedule">;
-  /** The shortest election timeout. */
-  readonly electionTicksMin: number;
+  readonly tickMs: number;
   /** Called with an error that isn't limited to one replica. It must stop the node. */
   readonly onFailure: (error: unknown) => void;
 }
 
 export class Splits {
   readonly children: ChildFiles;
+  readonly pauses: SplitPauses;
   readonly #options: SplitsOptions;
   /** The proposals that have no result yet, as `child/step`. They aren't repeated meanwhile. */
   readonly #pending = new Set<string>();
+  /** For each child that this node hasn't opened yet, the last request for its vote. */
+  readonly #earlyVoteRequests = new Map<
+    GroupId,
+    { readonly host: HostId; readonly message: Message }
+  >();
   #isScheduled = false;
   #isClosed = false;
 
@@ -69,6 +77,9 @@ export class Splits {
     this.#options = options;
     const onProgress = () => this.#advanceSoon();
     this.children = new ChildFiles({ ...options, onProgress });
+    const knowsLeader = (id: GroupId) =>
+      Boolean(options.replicas.get(id)?.group.core.leader);
+    this.pauses = new SplitPauses({ ...options, knowsLeader });
   }
 
   /** Call on every tick. */
@@ -78,15 +89,37 @@ export class Splits {
     for (const { splitting } of catalogue.splittingDatabases()) {
       if (!this.#isClosed) this.#advance(splitting);
     }
+    for (const child of this.#earlyVoteRequests.keys()) {
+      if (!catalogue.splittingOf(child)) this.#earlyVoteRequests.delete(child);
+    }
+    this.pauses.update();
   }
 
   /**
-   * Call when the catalogue has changed, or a replica has started. Clients wait during the last
-   * steps of a split, so those steps don't wait for the next tick.
+   * Call with each request for a vote. If it is for a child that this node is about to open, the
+   * child gets it then. The founders open a child at slightly different times, and without these
+   * requests, the founder that is first would have to wait for an election timeout.
+   */
+  keep(
+    group: GroupId,
+    host: HostId,
+    message: Message & { type: "vote" },
+  ): void {
+    const { main, replicas } = this.#options;
+    const { founders = [] } = main.catalogue.splittingOf(group)?.split ?? {};
+    const isFounder = founders.some((founder) => founder.host === host);
+    if (!isFounder || replicas.get(group) !== undefined) return;
+    this.#earlyVoteRequests.set(group, { host, message });
+  }
+
+  /**
+   * Call when the catalogue has changed, or a replica has started or has a new leader. Clients wait
+   * during the last steps of a split, so those steps don't wait for the next tick.
    */
   notice(): void {
     const { catalogue } = this.#options.main;
     if (catalogue.splittingDatabases().length > 0) this.#advanceSoon();
+    else this.pauses.update();
   }
 
   /** True once a majority has a child, as far as this node's catalogue knows. */
@@ -100,6 +133,7 @@ export class Splits {
   close(): void {
     this.#isClosed = true;
     this.children.close();
+    this.pauses.close();
   }
 
   #advanceSoon(): void {
@@ -201,15 +235,20 @@ export class Splits {
 
   /** Helps a child to its first leader, and reports when a majority has the child. */
   #finish(child: HostedReplica, parent: HostedReplica | undefined): void {
-    const { id: group, core, ticks, leadership } = child.group;
+    const { main, replicas } = this.#options;
+    const { id: group, core, leadership } = child.group;
     if (core.hasCommittedInTerm) {
       return this.#report(child, { group, step: "finish" });
     }
+    const early = this.#earlyVoteRequests.get(group);
+    this.#earlyVoteRequests.delete(group);
+    if (early !== undefined) replicas.receive(group, early.host, early.message);
     // Clients would otherwise wait for an election timeout. Only one founder campaigns early, so
-    // that the votes aren't split. It repeats that, because the others may not have started yet.
-    const isFirst = parent?.isLeader && ticks < this.#options.electionTicksMin;
-    if (isFirst && core.leader === null && core.role !== "candidate") {
-      leadership.campaign();
+    // that the votes aren't split. The child begins in the term of the split entry.
+    const { splitIndex } = main.catalogue.group(group) ?? {};
+    if (parent?.isLeader && core.lastIndex === splitIndex) {
+      const term = core.committedTerm(splitIndex);
+      if (term === core.term) leadership.campaignFirst(term);
     }
   }
 

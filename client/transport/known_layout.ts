@@ -26,6 +26,21 @@ export class KnownLayout {
   isUnsharded = false;
   /** False until a node has reported the base of `layout`, which a lazy client only assumes. */
   isReported = false;
+  /** The callbacks that end the waits of {@linkcode changeWithin}. */
+  readonly #waiters = new Set<() => void>();
+
+  /** Resolves when a node has reported a newer layout, or after `ms`. */
+  changeWithin(ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      const end = () => {
+        clearTimeout(timer);
+        this.#waiters.delete(end);
+        resolve();
+      };
+      const timer = setTimeout(end, ms);
+      this.#waiters.add(end);
+    });
+  }
 
   /**
    * Takes the layout from a node's status, unless the client knows as many splits already: the node
@@ -43,6 +58,7 @@ export class KnownLayout {
     this.database = database;
     if (this.layout === null || cuts.length > this.layout.cuts.length) {
       this.layout = layoutOf(shards, cuts);
+      for (const end of this.#waiters) end();
     }
     this.isReported ||= shards - cuts.length === this.layout.base;
   }

@@ -61,7 +61,7 @@ export interface ApplierOptions {
   >;
   readonly jobs: Pick<Jobs, "run" | "isScheduled">;
   readonly logClock: Pick<LogClock, "set">;
-  readonly pacing: Pick<Pacing, "flush">;
+  readonly pacing: Pick<Pacing, "flush" | "clientsWait">;
   readonly proposals: Pick<
     Proposals,
     "settle" | "requeueBefore" | "settleSubmittedUnknown"
@@ -265,7 +265,13 @@ export class Applier {
       this.watchers.checkPermissions();
       outputs.usersChanged();
     }
-    if (store.catalogue.epoch !== epoch) outputs.catalogueChanged();
+    const isNewCatalogue = store.catalogue.epoch !== epoch;
+    if (isNewCatalogue) outputs.catalogueChanged();
+    // The clients of a shard that splits wait until the other nodes have applied the split, and the
+    // catalogue's change that follows. So the leader must not hold back these commits.
+    if (isNewCatalogue || store.ownership.shard?.handover?.index === index) {
+      this.#options.pacing.clientsWait();
+    }
     this.watchers.publish(store.takeEvents(), this.#stepLimits.eventsKeptMax);
     if (!done) return false;
     this.queueSignals.publish(store.takeQueueSignals());

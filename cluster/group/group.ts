@@ -584,6 +584,7 @@ export class Group {
     this.#leading = role === "leader" ? this.#parts.createLeaderParts() : null;
     this.leadership.roleChanged();
     this.#parts.housekeeping.roleChanged();
+    this.#out.roleChanged();
     if (role === "leader") {
       // Followers submit the writes that the last leader has lost as soon as they see a commit of
       // the new term, so don't delay that commit index.

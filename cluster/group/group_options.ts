@@ -75,6 +75,8 @@ export interface GroupOutputs {
   usersChanged(): void;
   /** Called when the catalogue has changed. Only `default` has a catalogue. */
   catalogueChanged(): void;
+  /** Called when this replica's role, its term or the leader that it knows has changed. */
+  roleChanged(): void;
   /**
    * Called while the last applied entry is a split. Returns false if the replica must apply nothing
    * more, because its node hasn't made the new shard from it yet. The node then wakes the group.

@@ -11,9 +11,10 @@
  * @module
  */
 
+import type { Input } from "../../replicate/effect.ts";
 import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
 import { hasQuorum, isVoter } from "../../replicate/members.ts";
-import type { MemberId, Message } from "../../replicate/message.ts";
+import type { MemberId, Message, Term } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
@@ -55,7 +56,7 @@ export interface LeadershipOptions {
   >;
   /** Queues a transfer of leadership or a campaign for the next Ready cycle. */
   readonly enqueue: (
-    input: { type: "transfer"; target: MemberId | null } | { type: "campaign" },
+    input: Input & { type: "transfer" | "firstCampaign" },
   ) => void;
 }
 
@@ -246,9 +247,9 @@ export class Leadership {
     this.#options.enqueue({ type: "transfer", target });
   }
 
-  /** Asks for votes without waiting for the election timeout. A live leader stays in office. */
-  campaign(): void {
-    this.#options.enqueue({ type: "campaign" });
+  /** Asks for votes at once, if this replica is still in the term in which its group began. */
+  campaignFirst(term: Term): void {
+    this.#options.enqueue({ type: "firstCampaign", term });
   }
 
   /**

@@ -87,7 +87,7 @@ export class Pacing {
     this.#options = options;
   }
 
-  /** Call when a follower says that its clients wait for the commit index. */
+  /** Call when clients wait until a follower knows the commit index. */
   clientsWait(): void {
     this.#clientsWaitTicks = CLIENTS_WAIT_TICKS;
   }

@@ -3,7 +3,7 @@
  * time, and its checks watch every replica.
  */
 
-import { assert, assertEquals, assertMatch } from "@std/assert";
+import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
 import { INITIAL_WIDTH } from "../../proto/formats/shard_layout.ts";
 import { type GroupId, UNLIMITED } from "../../store/catalogue.ts";
 import { Cluster } from "../sim/cluster.ts";
@@ -102,18 +102,71 @@ function wasCopied(cluster: Cluster, machine: Machine, id: GroupId): boolean {
   return cluster.groups.get(id)!.on(machine).disk.file !== undefined;
 }
 
-Deno.test("splits: each node copies its own replica, and the leader leads both shards without an election timeout", () => {
+Deno.test("splits: each node copies its own replica, and the leader leads both shards without waiting for a tick", () => {
   using world = shardedCluster();
   const { cluster, leader, until } = world;
   const { term } = replicaOn(leader, "g1")!.core;
+  // Without clients, no later entry tells the followers that the split entry is committed.
+  cluster.splitDatabase!.stopClients();
   const child = world.begin();
   until(() => hasSplit(leader, child));
   const splitMs = cluster.clock.nowMs;
   until(() => replicaOn(leader, child)?.core.hasCommittedInTerm);
-  assert(cluster.clock.nowMs - splitMs < 2 * cluster.config.settings.tickMs);
-  world.settle();
+  const { tickMs } = cluster.config.settings;
+  assertLess(cluster.clock.nowMs - splitMs, 0.75 * tickMs);
+  assertEquals(replicaOn(leader, child)!.core.term, term + 1);
+  world.awaitEnd();
   assertEquals(replicaOn(leader, "g1")!.core.term, term);
+  world.settle();
   assert(world.machines.every((node) => wasCopied(cluster, node, child)));
+});
+
+Deno.test("splits: a founder that opens the new shard late still votes in the first campaign", () => {
+  using world = shardedCluster();
+  const { cluster, leader, second, third, until } = world;
+  const { network, clock } = cluster;
+  const main = third.host!.defaultGroup;
+  cluster.main.leader!.group!.transferLeadership(main.member);
+  until(() => main.isLeader);
+  const child = world.begin();
+  until(() => hasSplit(leader, child));
+  // The second node hears late that the catalogue lists the shard, and its vote is needed.
+  network.clog(third.name, second.name, 100);
+  until(() => replicaOn(leader, child)?.core.role === "candidate");
+  network.clog(third.name, leader.name, 300);
+  assertEquals(replicaOn(second, child), undefined);
+  until(() => replicaOn(second, child));
+  const openedMs = clock.nowMs;
+  until(() => replicaOn(leader, child)!.core.role === "leader");
+  assertLess(clock.nowMs - openedMs, cluster.config.settings.tickMs);
+});
+
+Deno.test("splits: a node holds a client's question until the new shard has a leader, but not for long", async () => {
+  using world = shardedCluster();
+  const { leader, second, third, run, until } = world;
+  const isHeld = async () => {
+    const ended = leader.host!.splitPauses.ended(NAME).then(() => false);
+    return await Promise.race([
+      ended,
+      Promise.resolve().then().then(() => true),
+    ]);
+  };
+  const first = world.begin();
+  run(1);
+  assertEquals(await isHeld(), false, "the shard serves while it is copied");
+  until(() => replicaOn(leader, first));
+  assertEquals(await isHeld(), true);
+  until(() => replicaOn(leader, first)!.core.hasCommittedInTerm);
+  assertEquals(await isHeld(), false);
+
+  world.awaitEnd();
+  const leaderless = world.begin();
+  until(() => hasSplit(leader, leaderless));
+  for (const machine of [second, third]) machine.crash("no majority", NEVER_MS);
+  run(200);
+  assertEquals(await isHeld(), true);
+  run(400);
+  assertEquals(await isHeld(), false);
 });
 
 Deno.test("splits: a node that crashes at any write after the split entry still makes its copy", () => {

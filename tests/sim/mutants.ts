@@ -112,6 +112,24 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "if (id) return false;",
   },
   {
+    name: "early-vote-request-lost",
+    test: "tests/cluster/splits_test.ts",
+    what:
+      "a founder forgets a request for its vote in a shard that it opens later",
+    file: "cluster/splits.ts",
+    find: "if (!isFounder || replicas.get(group) !== undefined) return;",
+    replace: "if (isFounder || replicas) return;",
+  },
+  {
+    name: "split-commit-held-back",
+    test: "tests/cluster/splits_test.ts",
+    what:
+      "followers learn only from the next heartbeat that a split is committed",
+    file: "cluster/group/applier.ts",
+    find: "this.#options.pacing.clientsWait();",
+    replace: "",
+  },
+  {
     name: "trim-before-finish",
     test: "tests/cluster/splits_test.ts",
     what: "a shard deletes keys before a majority has the new shard",

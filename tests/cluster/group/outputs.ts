@@ -87,6 +87,7 @@ export function testOutputs(
     timed: () => {},
     usersChanged: () => {},
     catalogueChanged: () => {},
+    roleChanged: () => {},
     hasChild: () => true,
     isSplitFinished: () => true,
     standbyIndex: () => Infinity,
