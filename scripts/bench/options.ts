@@ -25,7 +25,7 @@ const RANGES = {
   seconds: [0.001, 600],
   rounds: [1, 1000],
   // Up to 1,024 puts are in flight, and the keys in one transaction must differ.
-  keys: [1024, 10_000_000],
+  keys: [1024, 20_000_000],
   sizes: [1024, 10_000_000],
   megabytes: [1, 1000],
   puts: [1, 2048],

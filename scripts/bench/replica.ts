@@ -14,7 +14,7 @@ import { usageOf } from "../../tests/harness/memory.ts";
 import { connectTo } from "./dkv.ts";
 import type { Benchmark } from "./options.ts";
 import * as report from "./report.ts";
-import { fill, VALUE } from "./workloads.ts";
+import { VALUE } from "./workloads.ts";
 
 const DATABASE = "large";
 const SHARD = `${DATABASE}#0`;
@@ -22,6 +22,20 @@ const MIB = 2 ** 20;
 const WORK_MS_MAX = 30 * 60_000;
 /** How long the puts run alone, to show which waits no work has caused. */
 const ALONE_MS = 5000;
+/** This many keys have the same shard key, so that one transaction can put them all. */
+const BATCH_KEYS = 100;
+const BATCHES_IN_FLIGHT = 64;
+/** The filling prints a line after each this many keys. */
+const PROGRESS_KEYS = 1_000_000;
+/**
+ * A split holds the keys twice. The default limits of the keys and of V8's heap are too low for
+ * that with 20 million keys and their history.
+ */
+const NODES = {
+  nodes: 4,
+  settings: { indexBytesMax: 6144 * MIB },
+  wrapper: ["env", "DENO_V8_FLAGS=--max-old-space-size=8192"],
+};
 
 interface Scene {
   readonly cluster: TestCluster;
@@ -58,17 +72,27 @@ export const replica: Benchmark = {
     const inFlight = options.number("puts", 64);
     const rounds = options.number("rounds", 1);
     const works = options.select("works", WORKS);
-    const cluster = await cleanup.own(() => TestCluster.start({ nodes: 4 }));
+    const cluster = await cleanup.own(() => TestCluster.start(NODES));
     const admin = await cleanup.own(() => connectTo(cluster));
     const results = new Map<string, Figures[]>();
+    const failed: string[] = [];
     for (let round = 0; round < rounds; round++) {
       await admin.databases.create(DATABASE, { shards: 1 });
       await cleanup.within(async (inner) => {
         const kv = await inner.own(() => connectTo(cluster, DATABASE));
-        await fill(keys, (n) => kv.put(keyOf(n), VALUE));
+        await fill(kv, keys);
         const scene = { cluster, kv, keys, inFlight };
         for (const { name, run } of works) {
-          const figures = await measure(scene, () => run(scene));
+          const figures = await measure(scene, () => run(scene)).catch(
+            (error) => {
+              // Filling the shard took minutes, so the other works are still worth trying.
+              console.error(
+                `${name} has failed: ${error}\n${cluster.output()}`,
+              );
+              failed.push(name);
+            },
+          );
+          if (figures === undefined) continue;
           results.getOrInsert(name, []).push(figures);
           console.log(Object.entries(rowOf(name, [figures])).flat().join(" "));
         }
@@ -79,6 +103,7 @@ export const replica: Benchmark = {
       `${keys} keys with 100-byte values, ${inFlight} puts in flight`;
     const rows = [...results].map(([name, all]) => rowOf(name, all));
     await report.print({ [title]: rows });
+    if (failed.length > 0) throw new Error(`These have failed: ${failed}`);
   },
 };
 
@@ -94,9 +119,26 @@ function rowOf(work: string, rounds: readonly Figures[]): report.Cells {
   return { "Work": work, ...Object.fromEntries(cells) };
 }
 
-/** Each key is its own shard key, so that a split divides the keys. */
+/** The keys have many shard keys, so that a split divides them: `0001234/56`. */
 function keyOf(n: number): string {
-  return `key${String(n).padStart(10, "0")}`;
+  const shardKey = String(Math.floor(n / BATCH_KEYS)).padStart(7, "0");
+  return `${shardKey}/${String(n % BATCH_KEYS).padStart(2, "0")}`;
+}
+
+async function fill(kv: Client, keys: number): Promise<void> {
+  const startMs = performance.now();
+  const putBatch = async (batch: number) => {
+    const first = batch * BATCH_KEYS;
+    const end = Math.min(keys, first + BATCH_KEYS);
+    const write = kv.atomic();
+    for (let n = first; n < end; n++) write.put(keyOf(n), VALUE);
+    await write.commit();
+    if (end % PROGRESS_KEYS !== 0) return;
+    const seconds = Math.round((performance.now() - startMs) / 1000);
+    console.log(`${end} keys after ${seconds} s`);
+  };
+  const count = Math.ceil(keys / BATCH_KEYS);
+  await closedLoop(putBatch, { count, inFlight: BATCHES_IN_FLIGHT });
 }
 
 /** Does some work while a program puts keys. */
@@ -107,8 +149,9 @@ async function measure(
   const { cluster, kv, keys, inFlight } = scene;
   const stop = new AbortController();
   let failed = 0;
+  // Consecutive puts have different shard keys.
   const put = (n: number) =>
-    kv.put(keyOf(n % keys), VALUE).catch(() => failed++);
+    kv.put(keyOf(n * (BATCH_KEYS + 1) % keys), VALUE).catch(() => failed++);
   await settled(scene);
   const [termsBefore, earlierLines] = [await terms(scene), logOf(cluster)];
   const putting = closedLoop(put, { inFlight, signal: stop.signal });
