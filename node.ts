@@ -11,7 +11,7 @@ import { ReadQueue } from "./service/read_queue.ts";
 import { NodeResources } from "./base/resources.ts";
 import { memoryLimitOf } from "./base/memory.ts";
 import { SYSTEM_CLOCK } from "./base/clock.ts";
-import { Scheduler } from "./base/scheduler.ts";
+import { allSteps, Scheduler, type Steps } from "./base/scheduler.ts";
 import {
   type Config,
   hostNamesOf,
@@ -77,6 +77,7 @@ export { nodeOf, parseConfig, readConfig } from "./base/config.ts";
 
 const UNPROTECTED =
   "With httpHosts, other machines can reach this node, so its HTTP APIs need a login. Run: dkv auth enable";
+const LOADING = "loading the keys of the database default";
 const LIST_DATABASES = "/kvstore.v1.Databases/ListDatabases";
 /** How long a stopping node waits for open requests. */
 const STOP_GRACE_MS = 5000;
@@ -85,6 +86,11 @@ const CLOSE_GRACE_MS = 1000;
 const FROZEN =
   "this process was frozen: it was stopped, its machine was paused, or it got no CPU time";
 const LISTEN_RETRY_MS = 500;
+/**
+ * A node opens its ports when it has loaded the keys of `default`, or after this time. Without open
+ * ports, a node with many keys would fail its liveness probe, and be restarted again and again.
+ */
+const BRIEF_LOAD_MS = 1000;
 /** How often the node looks for a new certificate, and for new rules of time zones. */
 const FILES_CHECK_MS = 5000;
 /**
@@ -110,6 +116,8 @@ export interface NodeOptions {
    */
   without?: readonly string[];
   logger: Logger;
+  /** Stops the node, also while {@linkcode Node.start} is still loading its keys. */
+  signal?: AbortSignal;
 }
 
 /** The services for clients. */
@@ -146,7 +154,9 @@ export class Node {
    * and it never changes.
    */
   #clusterId = "";
-  /** Null while the data directory is empty. */
+  /** Settles when the data directory that the node has started with is open, or is given up. */
+  readonly #opened: Promise<void>;
+  /** Null while the data directory is empty, and while the keys of `default` are being loaded. */
   #host: NodeHost<Peers> | null = null;
   /** Null until the node takes part in the cluster. */
   #services: Services | null = null;
@@ -165,8 +175,13 @@ export class Node {
     quietGrpc();
     const waiting = Promise.withResolvers<void>();
     const node = new Node(options, waiting.resolve);
+    options.signal?.addEventListener("abort", () => void node.stop());
+    await node.#awaitBriefLoad();
     try {
-      const entering = node.#listen(waiting.resolve).then(() => node.#enter());
+      const entering = Promise.all([
+        node.#opened,
+        node.#listen(waiting.resolve),
+      ]).then(() => node.#enter());
       await Promise.race([entering, waiting.promise]);
       entering.catch((error) => node.#fail(error));
     } catch (error) {
@@ -222,7 +237,6 @@ export class Node {
     this.#server.setNotReady(`${id} is starting`, { isBrief: true });
     this.#metrics = new NodeMetrics(config.settings);
     this.#http = this.#makeRoutes();
-    if (isMember(this.#identity)) this.#host = this.#open(this.#identity);
     this.#bootstrap = new Bootstrap({
       config,
       identity: () => this.#identity,
@@ -241,7 +255,9 @@ export class Node {
       },
       log: (reason) => logger.info(reason),
     });
-    serveQuestions(this.#server, this.#bootstrap, this.#credentials);
+    this.#opened = this.#scheduler.complete(this.#openExisting(), {
+      priority: "bulk",
+    });
   }
 
   /** Resolves when the node has ended: with undefined after `stop`, otherwise with the error. */
@@ -258,6 +274,8 @@ export class Node {
     clearInterval(this.#timeZonesTimer);
     this.#bootstrap.stop();
     this.#host?.health.stop();
+    // `start` reports an error of the data directory.
+    if (!wasRunning) await this.#opened.catch(() => {});
     if (wasRunning) await this.#host?.transferLeadership();
     this.#services?.etcd.stop();
     await this.#server.drain(STOP_GRACE_MS);
@@ -343,11 +361,31 @@ export class Node {
 
   // ---------------------------------------------------------------- start
 
+  /** Opens the data directory if it has data, and then begins to answer nodes that start. */
+  *#openExisting(): Steps<void> {
+    if (isMember(this.#identity)) yield* this.#open(this.#identity);
+    // An earlier answer would lack the members and the journal positions that this node knows.
+    serveQuestions(this.#server, this.#bootstrap, this.#credentials);
+  }
+
+  /** Waits until the data directory is open, but no longer than `BRIEF_LOAD_MS`. */
+  async #awaitBriefLoad(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<"slow">();
+    const timer = setTimeout(resolve, BRIEF_LOAD_MS, "slow");
+    const outcome = await Promise.race([this.#opened, promise])
+      .finally(() => clearTimeout(timer));
+    if (outcome !== "slow") return;
+    const { id, logger } = this.#options;
+    logger.info(LOADING);
+    this.#server.setNotReady(`${id} is ${LOADING}`);
+  }
+
   /**
    * Opens the node's ports. While its host name doesn't resolve to this machine, it calls
    * `onWaiting` and tries again, because DNS often lags behind the start of a container.
    */
   async #listen(onWaiting: () => void): Promise<void> {
+    if (this.#state !== "starting") return;
     const { config, id, logger } = this.#options;
     const { address: grpcAddress, listen, listenHttp } = nodeOf(config, id);
     this.#watchCertificate();
@@ -474,10 +512,10 @@ export class Node {
       saveIdentity(directory, identity);
       this.#identity = identity;
       this.#bootstrap.announce();
-      this.#host = this.#open(identity);
+      allSteps(this.#open(identity)); // An empty directory has no keys to load.
       this.#logEntry(decision);
     }
-    this.#serve(this.#host);
+    this.#serve(this.#host!);
   }
 
   #logEntry(decision: FinalDecision): void {
@@ -494,8 +532,11 @@ export class Node {
     } else logger.info("joining the cluster as a new member");
   }
 
-  /** Opens the replicas in the data directory. They don't run until the host is started. */
-  #open(identity: MemberIdentity): NodeHost<Peers> {
+  /**
+   * Opens the data directory, loads the keys of `default` in steps, and creates the host, unless
+   * the node is stopped meanwhile. The replicas don't run until the host is started.
+   */
+  *#open(identity: MemberIdentity): Steps<void> {
     const { config, directory, logger } = this.#options;
     const environment = processEnvironment(directory, {
       scheduler: this.#scheduler,
@@ -504,10 +545,14 @@ export class Node {
       memoryBytesMax: memoryLimitOf(config.settings),
       timeZones: () => this.#timeZones.current,
     });
-    return new NodeHost({
+    const isWanted = () => this.#state === "starting";
+    const defaultKeys = yield* environment.files.loadDefault(isWanted);
+    if (defaultKeys === null) return;
+    this.#host = new NodeHost({
       config,
       directory,
       identity,
+      defaultKeys,
       saveIdentity: (next) => saveIdentity(directory, next),
       known: this.#known,
       ask: askWith(this.#credentials),

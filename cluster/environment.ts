@@ -55,7 +55,7 @@ export function processEnvironment(
     readonly memoryBytesMax?: number;
     readonly timeZones: () => TimeZones;
   },
-): Environment<Peers> {
+): Environment<Peers> & { readonly files: DataDirectory } {
   const { scheduler } = options;
   const files = new DataDirectory(directory, options);
   const slots = new Map<string, Budget>();

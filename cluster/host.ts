@@ -14,6 +14,7 @@ import { TokenBucket } from "../base/token_bucket.ts";
 import type { Hello, Messages } from "../proto/generated/peer.ts";
 import type { MemberId } from "../replicate/message.ts";
 import { DEFAULT } from "../store/catalogue.ts";
+import type { KeyLoader } from "../store/index/key_loader.ts";
 import { Balancing } from "./balancing.ts";
 import type { MemberData } from "./bootstrap.ts";
 import { ClockWarning } from "./clock_warning.ts";
@@ -71,6 +72,8 @@ export interface NodeHostOptions {
   /** The path of the data directory. */
   readonly directory: string;
   readonly identity: MemberIdentity;
+  /** The loaded keys of `default`. Without them, the constructor loads the keys at once. */
+  readonly defaultKeys?: KeyLoader;
   /** Replaces the identity in the data directory, durably. */
   readonly saveIdentity: (identity: MemberIdentity) => void;
   /** What this node remembers about the data directories of the other members. */
@@ -107,7 +110,7 @@ export class NodeHost<N extends Network = Network> {
   readonly peers: N;
   readonly memory: NodeMemory;
   readonly health: NodeHealth;
-  readonly #options: NodeHostOptions;
+  readonly #options: Omit<NodeHostOptions, "defaultKeys">;
   readonly #environment: Environment<N>;
   readonly #ticker: Ticker;
   readonly #clocks: PeerClocks;
@@ -126,7 +129,11 @@ export class NodeHost<N extends Network = Network> {
   #failure: { readonly error: unknown } | null = null;
 
   /** @throws {DkvError} DATA_CORRUPT, IDENTITY_MISMATCH */
-  constructor(options: NodeHostOptions, environment: Environment<N>) {
+  constructor(
+    // The keys aren't kept with the options, or they would stay after a snapshot has replaced them.
+    { defaultKeys, ...options }: NodeHostOptions,
+    environment: Environment<N>,
+  ) {
     const { config: { settings }, identity, logger } = options;
     const { clock } = environment;
     this.#options = options;
@@ -156,7 +163,7 @@ export class NodeHost<N extends Network = Network> {
     });
     // The replicas need the parts above, and the parts below need the replica of `default`. A part
     // reaches a later part only through a callback, and must not call it from its constructor.
-    this.replicas = this.#makeReplicas();
+    this.replicas = this.#makeReplicas(defaultKeys);
     const main = this.defaultGroup;
     this.addresses = this.#makeAddresses();
     this.users = new KnownUsers(main, () => clock.nowMs());
@@ -463,7 +470,7 @@ export class NodeHost<N extends Network = Network> {
     });
   }
 
-  #makeReplicas(): Replicas {
+  #makeReplicas(defaultKeys: KeyLoader | undefined): Replicas {
     const { identity, directory, credentials, logger } = this.#options;
     const environment = this.#environment;
     const links = this.#makeLinks();
@@ -486,7 +493,7 @@ export class NodeHost<N extends Network = Network> {
       mayLeave: (group) => this.redundancy.mayLeave(group),
       onFailure: (error) => this.#fail(error),
       logger,
-    });
+    }, defaultKeys);
   }
 
   #makeLinks(): ReplicaLinks {

@@ -143,11 +143,12 @@ export class Replicas {
   #state: "starting" | "running" | "halted" = "starting";
 
   /**
-   * Opens `default`. The other replicas follow after the first tick.
+   * Opens `default`, whose keys the caller has loaded in steps, or which has few keys. The other
+   * replicas follow after the first tick.
    *
    * @throws {DkvError} DATA_CORRUPT, DISK_FULL, DISK_FAILED
    */
-  constructor(options: ReplicasOptions) {
+  constructor(options: ReplicasOptions, defaultKeys = new KeyLoader()) {
     const { identity, founding, logger } = options;
     this.#options = options;
     this.#hostId = identity.memberId;
@@ -164,7 +165,8 @@ export class Replicas {
     });
     try {
       this.#openFile(slot);
-      Array.from(this.#start(slot));
+      this.#verify(slot);
+      this.#run(slot, defaultKeys);
       this.main = slot.replica!;
       this.defaultGroup = new DefaultGroup(this.main.group);
       this.list = new ReplicaList({
@@ -445,25 +447,34 @@ export class Replicas {
     });
   }
 
-  /**
-   * Loads the keys of a replica in steps, and then starts it. The file is verified meanwhile. The
-   * replica needn't wait for that, because every read checks the rows that it returns.
-   */
+  /** Loads the keys of a replica in steps, and then starts it. */
   *#start(slot: Slot): Generator<void> {
-    const disk = slot.disk!;
-    const { id, database } = slot.spec;
-    const onFailure = (error: unknown) => this.#fail(slot, error);
-    const isMain = database === DEFAULT;
     const { children } = this.#options;
-    const loaded = isMain ? undefined : children.takeLoader(id);
-    const onVerified = (error: unknown) => {
-      if (error === null) slot.isVerified = true;
-      else onFailure(error);
-    };
-    if (loaded === undefined) this.#files.verify(disk, onVerified);
+    const { rows } = slot.disk!;
+    const loaded = children.takeLoader(slot.spec.id);
+    if (loaded === undefined) this.#verify(slot);
     else slot.isVerified = true;
     const loader = loaded ?? new KeyLoader();
-    do yield; while (loader.step(disk.rows));
+    do yield; while (loader.step(rows));
+    this.#run(slot, loader);
+    children.onOpened();
+  }
+
+  /**
+   * Begins to verify the file of a replica. The replica needn't wait for the result, because every
+   * read checks the rows that it returns.
+   */
+  #verify(slot: Slot): void {
+    this.#files.verify(slot.disk!, (error) => {
+      if (error === null) slot.isVerified = true;
+      else this.#fail(slot, error);
+    });
+  }
+
+  /** Starts a replica whose file is open. */
+  #run(slot: Slot, loader: KeyLoader): void {
+    const { database } = slot.spec;
+    const isMain = database === DEFAULT;
     // `default` has its own limits, apart from the limits that the other databases share. So
     // overloaded databases can't block the users and the catalogue, which every database needs.
     const parent = isMain ? new GroupBudgets() : this.#nodeBudgets;
@@ -472,13 +483,12 @@ export class Replicas {
     this.#budgets.set(database, budgets);
     slot.replica = this.#options.start({
       ...slot.spec,
-      disk,
+      disk: slot.disk!,
       loader,
       budgets,
-      onFailure,
+      onFailure: (error) => this.#fail(slot, error),
     });
     this.#observer?.opened(slot.replica);
-    if (!isMain) children.onOpened();
   }
 
   /** Runs steps between the node's other work, until the replica stops. */

@@ -93,8 +93,10 @@ async function runInProcess(
     certificates: certificates ?? certificatesBeside(dataDir, id),
     without: flags.without?.split(",") ?? [],
     logger: new Logger({ node: id, level, format }),
+    signal: stop.abortSignal,
   });
-  stop.onSignal(() => void running.stop());
+  // The signal may have arrived before the start, while the modules were loading.
+  if (stop.received !== null) void running.stop();
   return await running.ended === undefined ? 0 : 1;
 }
 

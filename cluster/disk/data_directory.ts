@@ -26,8 +26,10 @@ import {
 import { LIMITS } from "../../base/limits.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Histogram } from "../../base/metrics.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
+import { KeyLoader } from "../../store/index/key_loader.ts";
 import { CheckpointThread } from "./checkpointer.ts";
 import { NodeDamageError, translateError, translateErrors } from "./errors.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
@@ -162,6 +164,32 @@ export class DataDirectory implements ReplicaFiles {
     });
   }
 
+  /**
+   * Loads the keys of `default` in steps, before its replica is opened. If that fails, or if
+   * `isWanted` turns false, the method closes the directory. In the second case, it returns null.
+   *
+   * @throws {DkvError} as the constructor
+   */
+  *loadDefault(isWanted: () => boolean): Steps<KeyLoader | null> {
+    const loader = new KeyLoader();
+    let rows: SqliteRows | undefined;
+    let isComplete = false;
+    try {
+      rows = this.#lockDefault();
+      while (loader.step(rows)) {
+        yield;
+        if (!isWanted()) return null;
+      }
+      isComplete = true;
+      return loader;
+    } catch (error) {
+      throw NodeDamageError.from(error);
+    } finally {
+      rows?.abandon();
+      if (!isComplete) this.close();
+    }
+  }
+
   get spareBytes(): number {
     return availableBytes(this.path) - this.reserve.missingBytes;
   }
@@ -273,12 +301,7 @@ export class DataDirectory implements ReplicaFiles {
    */
   #openJournal(): Journal {
     const path = this.#pathOf(DEFAULT);
-    let lock: SqliteRows;
-    try {
-      lock = this.#usingReserve(() => new SqliteRows({ path }));
-    } catch (error) {
-      throw NodeDamageError.from(error);
-    }
+    const lock = this.#lockDefault();
     try {
       const segments = new SegmentFiles(path, {
         commitsMs: () => 1000 * this.#options.times.commit.sum,
@@ -291,6 +314,16 @@ export class DataDirectory implements ReplicaFiles {
       );
     } finally {
       lock.abandon();
+    }
+  }
+
+  /** Opens the SQLite file of `default`. No other process can open the file until it is closed. */
+  #lockDefault(): SqliteRows {
+    const path = this.#pathOf(DEFAULT);
+    try {
+      return this.#usingReserve(() => new SqliteRows({ path }));
+    } catch (error) {
+      throw NodeDamageError.from(error);
     }
   }
 
