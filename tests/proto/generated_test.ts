@@ -8,6 +8,7 @@ import protobuf from "protobufjs";
 import { DkvError } from "../../base/errors.ts";
 import { encode, Reader, type Writer } from "../../base/protobuf.ts";
 import { SOURCES_HASH } from "../../proto/generated/descriptors.ts";
+import { generateConsoleFiles } from "../../scripts/generate/console_files.ts";
 import { hashOfSources } from "../../scripts/generate/descriptors.ts";
 import { generate } from "../../scripts/generate/module.ts";
 import { Schema } from "../../scripts/generate/schema.ts";
@@ -44,6 +45,16 @@ needs(["read"], "generated: the modules are current", () => {
   );
   assertEquals(stale.map(({ name }) => name), [], "Run: deno task generate");
 });
+
+needs(
+  ["read"],
+  "generated: the list of the console's scripts is current",
+  () => {
+    const path = `${ROOT}proto/generated/console_files.ts`;
+    const saved = Deno.readTextFileSync(path);
+    assertEquals(saved, generateConsoleFiles(), "Run: deno task generate");
+  },
+);
 
 needs(["read"], "generated: the descriptors are current", () => {
   assertEquals(SOURCES_HASH, hashOfSources(), "Run: deno task generate");
