@@ -91,11 +91,12 @@ export class WriteAheadLog {
   /** Size of the log since SQLite last restarted it. */
   #bytes = 0;
   #restBytes = 0;
-  /** The size that the log had when the checkpointer was last started. */
+  /** The size that the log had when the last checkpoint began. */
   #begunBytes = 0;
   /**
-   * How much further the log may exceed its limit after a very large commit. It gives the
-   * checkpointer time to copy that commit, which would otherwise block the node.
+   * How much further the log may exceed its limit after a very large commit, or after a reader has
+   * held up the checkpoints. It gives the checkpointer time to copy that backlog, which would
+   * otherwise block the node.
    */
   #extraBytes = 0;
   /** True if the last checkpoint failed because the file couldn't grow. */
@@ -149,6 +150,11 @@ export class WriteAheadLog {
     if (restBytes <= this.#limitBytes) this.#extraBytes = 0;
     // Pages are at least half full, so a commit takes at most twice its size in the log.
     this.#extraBytes = Math.max(this.#extraBytes, 2 * largeBytes);
+    // No checkpoint gets past a worker that is copying or verifying the file. The larger the file
+    // is, the longer that takes, and the larger is the backlog when the worker has finished.
+    const isHeldUp = this.#checkpointer?.state === "idle" &&
+      this.#bytes - restBytes < this.#begunBytes;
+    if (isHeldUp) this.#extraBytes = 2 * this.#bytes;
     // After a checkpoint has failed on a full disk, only `truncate` tries again, because its caller
     // can release reserved space for the checkpoint.
     if (this.#full) return;
@@ -185,7 +191,7 @@ export class WriteAheadLog {
       const [busy] = translateErrors(this.#path, () => checkpoint.get()!);
       if (busy !== 0) return; // A checkpointer that timed out is still copying.
       this.#full = false;
-      this.#measure();
+      if (this.#measure() > 0) this.#begunBytes = this.#bytes;
     } catch (error) {
       if (!hasCode(error, "DISK_FULL")) throw error;
       this.#full = true;

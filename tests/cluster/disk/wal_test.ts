@@ -141,6 +141,29 @@ directoryTest(
 );
 
 directoryTest(
+  "WriteAheadLog: the checkpointer copies the backlog that a long reader leaves",
+  (directory) => {
+    const checkpointer = new FakeCheckpointer("idle");
+    using file = new TestFile(`${directory}/file.db`, checkpointer);
+    using reader = new DatabaseSync(file.path);
+    reader.exec("BEGIN; SELECT count(*) FROM sqlite_schema");
+    while (file.walBytes < 3 * LIMIT_BYTES) commitRow(file.rows, 60_000);
+    reader.exec("COMMIT");
+    const { fileBytes } = file;
+    const { begun } = checkpointer;
+    while (checkpointer.begun === begun && file.fileBytes === fileBytes) {
+      commitRow(file.rows, 60_000);
+    }
+    assertEquals(file.fileBytes, fileBytes, "a commit has copied the backlog");
+    // Once the checkpointer has copied the backlog, the log restarts.
+    reader.exec("PRAGMA wal_checkpoint(PASSIVE)");
+    const { walBytes } = file;
+    for (let count = 0; count < 10; count++) commitRow(file.rows, 60_000);
+    assertLess(file.walBytes, walBytes + 3 * 60_000);
+  },
+);
+
+directoryTest(
   "WriteAheadLog: a commit makes the checkpoint that the checkpointer could not make",
   (directory) => {
     const checkpointer = new FakeCheckpointer("failed");
