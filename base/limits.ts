@@ -418,6 +418,11 @@ export const LIMITS = {
   peerWindowBytes: 32 * MIB,
   /** A piece of a snapshot. */
   snapshotChunkBytes: 256 * KIB,
+  /**
+   * How much of a snapshot, or of the copy for a split, a node writes between two syncs. One sync
+   * of gigabytes would occupy the disk for seconds, and the writes of clients would wait for it.
+   */
+  copySyncBytes: 2 * MIB,
 } as const;
 
 // ------------------------------------------------------------------ names

@@ -168,8 +168,14 @@ export class Snapshots implements SnapshotTransfers {
   receive(meta: SnapshotMeta): IncomingSnapshot {
     const path = `${this.#options.files.path}/incoming-${randomHex(8)}.db`;
     const file = Deno.openSync(path, NEW_FILE);
+    let unsyncedBytes = 0;
     return {
-      write: (bytes) => writeAll(file, bytes),
+      write: async (bytes) => {
+        await writeAll(file, bytes);
+        if ((unsyncedBytes += bytes.length) < LIMITS.copySyncBytes) return;
+        unsyncedBytes = 0;
+        await file.syncData();
+      },
       finish: async () => {
         this.#newestPath = path;
         // The file stays open until it has been verified. Closing any descriptor of a file releases

@@ -10,7 +10,9 @@
 
 import { backup, DatabaseSync } from "node:sqlite";
 import type { DkvError, ErrorCode } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { translateError } from "./errors.ts";
+import { PAGE_BYTES } from "./schema.ts";
 import { metaOf, SqliteRows, verifyDatabase } from "./sqlite.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 
@@ -37,11 +39,6 @@ const scope = self as unknown as {
   postMessage(result: WorkerResult): void;
 };
 
-/**
- * The number of pages that SQLite's backup copies per step: more than a file can have. A backup in
- * several steps would start over whenever the node commits between two steps.
- */
-const ALL_PAGES = 2 ** 31 - 1;
 /**
  * How long a verification waits for a locked file. The node locks its file for a moment while it
  * installs a snapshot.
@@ -75,7 +72,14 @@ async function copy(
   {
     // Deno forbids `VACUUM INTO` without --allow-all, because it attaches a database.
     using db = new DatabaseSync(source);
-    await backup(db, target, { rate: ALL_PAGES });
+    // Without one read transaction around all its steps, SQLite's backup would start over whenever
+    // the node commits between two steps.
+    db.exec("BEGIN; SELECT count(*) FROM sqlite_schema");
+    using file = Deno.openSync(target, { create: true, write: true });
+    await backup(db, target, {
+      rate: LIMITS.copySyncBytes / PAGE_BYTES,
+      progress: () => file.syncDataSync(),
+    });
   }
   const rows = new SqliteRows({ path: target });
   try {
