@@ -136,10 +136,10 @@ export class Balancing {
       return;
     }
     this.#noteDown();
-    this.#splits ??= new SplitCoordinator(
-      this.#main,
-      (host) => this.#options.addresses.isUp(host),
-    );
+    this.#splits ??= new SplitCoordinator(this.#main, {
+      isUp: (host) => this.#options.addresses.isUp(host),
+      bytesOf: (group) => this.#reports.get(group)?.bytes ?? 0,
+    });
     this.#splits.tick();
     if (this.#ticks % DECIDE_TICKS !== 0) return;
     this.#decide();

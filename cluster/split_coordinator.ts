@@ -22,8 +22,11 @@ import { nodeOfMember } from "./peer/identity.ts";
 const STRAGGLER_WAIT_MS = 30_000;
 /** A split is given up when no majority of its founders has been running for this long. */
 const NO_MAJORITY_MS = 10_000;
-/** A split is given up when no majority of its founders is ready after this long. */
-const PREPARATION_MS_MAX = 30 * 60_000;
+/**
+ * A split is given up when no majority of its founders is ready after this many minutes, and as
+ * many again for each full gibibyte of the shard. Copying a gibibyte takes less than a minute.
+ */
+const PREPARATION_MINUTES = 30;
 /** A proposal may get lost, so it is repeated this often until the catalogue shows its effect. */
 const REPEAT_MS = 500;
 
@@ -33,6 +36,13 @@ export interface CoordinatingGroup {
   readonly catalogue: Pick<CatalogueReader, "splittingDatabases">;
   /** Proposes a change once. It may fail. */
   changeCatalogue(change: CatalogueChange): void;
+}
+
+/** What the coordinator knows about the nodes and their shards. */
+export interface CoordinatedCluster {
+  isUp(host: HostId): boolean;
+  /** The size of one replica of a group. */
+  bytesOf(group: GroupId): number;
 }
 
 /** The log times at which this leader has seen an undecided split in certain states. */
@@ -49,13 +59,13 @@ interface SplitTimes {
 /** Make a new coordinator whenever the node becomes the leader of `default`. */
 export class SplitCoordinator {
   readonly #main: CoordinatingGroup;
-  readonly #isUp: (host: HostId) => boolean;
+  readonly #cluster: CoordinatedCluster;
   /** By the group of the new shard. */
   #times = new Map<GroupId, SplitTimes>();
 
-  constructor(main: CoordinatingGroup, isUp: (host: HostId) => boolean) {
+  constructor(main: CoordinatingGroup, cluster: CoordinatedCluster) {
     this.#main = main;
-    this.#isUp = isUp;
+    this.#cluster = cluster;
   }
 
   /** Call on every tick. */
@@ -87,11 +97,12 @@ export class SplitCoordinator {
     times: SplitTimes,
   ): Pick<SplitStep, "step" | "error"> | null {
     const nowMs = this.#main.logTimeMs;
+    const isUp = (host: HostId) => this.#cluster.isUp(host);
     const hosts = splitting.split.founders.map(({ host }) => host);
     const isReady = (host: HostId) => splitting.ready.includes(host);
-    if (!isMajorityOfFounders(splitting, this.#isUp)) {
+    if (!isMajorityOfFounders(splitting, isUp)) {
       if (nowMs - times.majorityUpMs < NO_MAJORITY_MS) return null;
-      const down = hosts.filter((host) => !this.#isUp(host));
+      const down = hosts.filter((host) => !isUp(host));
       return abort(
         "NO_LEADER",
         `A split needs a majority of the shard's ${hosts.length} replicas, ` +
@@ -99,19 +110,21 @@ export class SplitCoordinator {
       );
     }
     times.majorityUpMs = nowMs;
-    const awaited = hosts.filter((host) => this.#isUp(host) && !isReady(host));
+    const awaited = hosts.filter((host) => isUp(host) && !isReady(host));
     if (isMajorityOfFounders(splitting, isReady)) {
       times.majorityReadyMs ??= nowMs;
       const isDue = awaited.length === 0 ||
         nowMs - times.majorityReadyMs >= STRAGGLER_WAIT_MS;
       return isDue ? { step: "decide" } : null;
     }
-    if (nowMs - times.firstSeenMs < PREPARATION_MS_MAX) return null;
+    const gibibytes = this.#cluster.bytesOf(splitting.parent) / 2 ** 30;
+    const minutes = PREPARATION_MINUTES * (1 + Math.floor(gibibytes));
+    if (nowMs - times.firstSeenMs < minutes * 60_000) return null;
     return abort(
       "DEADLINE_EXCEEDED",
-      `These nodes have not copied the shard within ${
-        PREPARATION_MS_MAX / 60_000
-      } minutes: ${nodesText(awaited)}`,
+      `These nodes have not copied the shard within ${minutes} minutes: ${
+        nodesText(awaited)
+      }`,
     );
   }
 }

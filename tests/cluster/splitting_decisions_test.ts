@@ -152,6 +152,10 @@ Deno.test("splits: a split is given up without a majority, or if its founders ne
   assertEquals(leader.events.splitError, undefined);
   leader.run(61);
   assertEquals(leader.events.splitError?.code, "DEADLINE_EXCEEDED");
+  leader.load = { bytes: 2 ** 30 };
+  leader.begin();
+  leader.run(31 * 60);
+  assertEquals(leader.events.splitError, undefined, "a large shard has longer");
 });
 
 Deno.test("splits: a shard that stays busy is advised to split, and splits by itself up to the limit", () => {
