@@ -25,6 +25,13 @@ import type { MemberProgress } from "../../replicate/status.ts";
  */
 const HOLD_TICKS_MAX = 1200;
 
+/**
+ * A replica of this size takes seconds to load after a restart, in which a busy group writes more
+ * than `catchUpEntries` entries. So while a member lags, only `catchUpBytesMax` limits the log of
+ * such a replica. Otherwise, each restart would end with a snapshot, and a second load.
+ */
+const LARGE_REPLICA_BYTES = 256 * 1024 * 1024;
+
 /** The bytes of log to keep on a nearly full disk. That is enough for running followers. */
 const TIGHT_BYTES = 1024 * 1024;
 
@@ -45,9 +52,19 @@ export function journalBytesMax(isTight: boolean): number {
 /** What a leader knows about a follower. */
 type FollowerProgress = Pick<MemberProgress, "match" | "isActive" | "state">;
 
+/** What a {@linkcode LogRetention} needs to know about a replica's disk. */
+export interface RetainedLog extends
+  Pick<
+    ReplicaStorage,
+    "beforeNewest" | "outdatedIndex" | "firstIndex" | "logBytes"
+  > {
+  readonly storeState: { readonly appliedIndex: Index };
+  readonly rows: { readonly bytes: number };
+}
+
 /** The last entry that no responding follower needs, unless that follower lags too far. */
 function beforeLagging(
-  disk: ReplicaStorage,
+  disk: RetainedLog,
   progress: ReadonlyMap<MemberId, FollowerProgress>,
 ): Index {
   const oldest = disk.beforeNewest({
@@ -90,7 +107,7 @@ export class LogRetention {
 
   /** The index up to which the log may be dropped. */
   target(
-    disk: ReplicaStorage,
+    disk: RetainedLog,
     { progress, entriesMax, keptAfter = Infinity, isTight, tick }: {
       progress: ReadonlyMap<MemberId, FollowerProgress>;
       entriesMax: number;
@@ -104,7 +121,13 @@ export class LogRetention {
     this.prolong((member) => progress.get(member)?.state === "snapshot", tick);
     const spaceBytes = isTight ? TIGHT_BYTES : Infinity;
     const bytesMax = Math.min(LIMITS.catchUpBytesMax, spaceBytes);
-    const forMembers = this.limit(disk.beforeNewest({ entriesMax, bytesMax }), {
+    const usual = disk.beforeNewest({ entriesMax, bytesMax });
+    const keepsMore = progress.values().some(({ match }) => match < usual) &&
+      disk.rows.bytes >= LARGE_REPLICA_BYTES;
+    const forLagging = keepsMore
+      ? disk.beforeNewest({ entriesMax: Infinity, bytesMax })
+      : usual;
+    const forMembers = this.limit(forLagging, {
       matchOf: (member) => progress.get(member)?.match,
       tick,
     });

@@ -1,5 +1,9 @@
 import { assertEquals } from "@std/assert";
-import { LogRetention } from "../../../cluster/group/log_retention.ts";
+import { LIMITS } from "../../../base/limits.ts";
+import {
+  LogRetention,
+  type RetainedLog,
+} from "../../../cluster/group/log_retention.ts";
 
 Deno.test("log retention: keeps the log from the oldest snapshot whose member has not caught up", () => {
   const retention = new LogRetention();
@@ -43,4 +47,31 @@ Deno.test("log retention: the time limit doesn't run while the snapshot is under
   retention.prolong((member) => member === "slow", 100_000);
   assertEquals(retention.limit(200, { matchOf: () => 40, tick: 100_001 }), 50);
   assertEquals(retention.limit(200, { matchOf: () => 40, tick: 200_000 }), 200);
+});
+
+Deno.test("log retention: a large replica keeps more entries for a member that restarts", () => {
+  const appliedIndex = 100_000;
+  const entryBytes = 1024;
+  const keptEntries = (replicaBytes: number, match: number) => {
+    const disk: RetainedLog = {
+      firstIndex: 1,
+      logBytes: appliedIndex * entryBytes,
+      storeState: { appliedIndex },
+      rows: { bytes: replicaBytes },
+      outdatedIndex: () => 0,
+      beforeNewest: ({ entriesMax, bytesMax }) =>
+        appliedIndex - Math.min(entriesMax, bytesMax / entryBytes),
+    };
+    const member = { match, isActive: false, state: "probe" } as const;
+    return appliedIndex - new LogRetention().target(disk, {
+      progress: new Map([["b", member]]),
+      entriesMax: 5000,
+      isTight: false,
+      tick: 1,
+    });
+  };
+  const all = LIMITS.catchUpBytesMax / entryBytes;
+  assertEquals(keptEntries(2 ** 30, 50_000), all);
+  assertEquals(keptEntries(2 ** 30, appliedIndex), 5000, "no member lags");
+  assertEquals(keptEntries(2 ** 20, 50_000), 5000, "a snapshot is cheap");
 });
