@@ -96,7 +96,7 @@ export interface DatabaseInfo {
   readonly cuts?: readonly number[] | undefined;
   /** The number of the shard that is being split, if there is one. */
   readonly splittingShard?: number | undefined;
-  /** Why the last split was given up, if it was. */
+  /** Why the last split was given up. It goes away after an hour, or when another split begins. */
   readonly splitError?:
     | { readonly code: string; readonly message: string }
     | undefined;

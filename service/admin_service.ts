@@ -51,6 +51,7 @@ import {
   adviceText,
   type SplitAdvice,
 } from "../cluster/placement/split_advice.ts";
+import { recentSplitError } from "../store/catalogue_splits.ts";
 import { printable } from "../store/operations/validate.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
 import type { KeyRange } from "../store/range.ts";
@@ -454,15 +455,15 @@ export class AdminService {
     const mayKnow = (name: string) =>
       name === DEFAULT || privileges?.mayUse(name);
     const restoring = this.#group.store.restoring.filter(mayKnow);
-    const loads = new Map(
-      this.#options.state().groups.map((group) => [group.id, group]),
-    );
+    const { groups, timeMs } = this.#options.state();
+    const loads = new Map(groups.map((group) => [group.id, group]));
     const visible = catalogue.databases().filter((database) =>
       !database.isRestoring && mayKnow(database.name)
     );
     const databases = visible.map((database) => ({
       ...database,
       ...this.#contentsOf(database, options.caller),
+      splitError: recentSplitError(database, timeMs),
       splittingShard: database.splitting &&
         database.groups.indexOf(database.splitting.parent),
       shards: database.groups

@@ -64,6 +64,7 @@ import {
   isInSplit,
   layoutOfDatabase,
   shardFieldsOf,
+  withoutSplitError,
 } from "./catalogue_splits.ts";
 import { isName } from "../base/limits.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
@@ -139,7 +140,7 @@ export interface CatalogueNeeds {
   readonly digest: Digest;
   readonly state:
     & Mutable<Pick<StoreState, "catalogueEpoch" | "lastGroup">>
-    & Pick<StoreState, "hosts">;
+    & Pick<StoreState, "hosts" | "timeMs">;
 }
 
 export class Catalogue {
@@ -378,7 +379,7 @@ export class Catalogue {
     const found = this.#sharded(name);
     if ("type" in found) return found;
     if (hasCut(found, cut)) return DONE;
-    const { splitError: _, ...database } = found;
+    const database = withoutSplitError(found);
     const parent = groupToCut(database, cut);
     if (parent === null) {
       return invalid(`No shard of database ${name} can be cut at ${cut}`);
@@ -411,7 +412,7 @@ export class Catalogue {
   #advanceSplit(step: SplitStep): Result {
     const before = this.#databases.get(step.database);
     if (before === undefined) return unknownDatabase(step.database);
-    const after = afterSplitStep(before, step);
+    const after = afterSplitStep(before, step, this.#store.state.timeMs);
     if ("type" in after) return after;
     if (after === before) return DONE;
     if (step.step === "commit") {

@@ -37,6 +37,9 @@ import type {
 } from "../proto/generated/entry.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 
+/** How long the reason for giving up a split is shown, unless another split begins. */
+const SPLIT_ERROR_MS = 3_600_000;
+
 /** How the keys of a sharded database are divided among its groups. */
 export function layoutOfDatabase(
   { groups, cuts = [] }: Pick<Database, "groups" | "cuts">,
@@ -91,11 +94,13 @@ export function isMajorityOfFounders(
 
 /**
  * The database after a step of its split. Returns the same object for a step that has already been
- * taken, and an error for a step that is out of order or belongs to another split.
+ * taken, and an error for a step that is out of order or belongs to another split. `timeMs` is
+ * the log time of the step.
  */
 export function afterSplitStep<Row extends Database>(
   database: Row,
   { group, step, host = "", error }: SplitStep,
+  timeMs: number,
 ): Row | ErrorResult {
   const { splitting, groups, cuts = [] } = database;
   if (splitting?.split.group !== group) return refused("is not running");
@@ -115,7 +120,7 @@ export function afterSplitStep<Row extends Database>(
       if (isDecided) return refused("can no longer be given up");
       return {
         ...withoutSplitting(database),
-        ...error && { splitError: error },
+        ...error && { splitError: error, splitErrorTimeMs: timeMs },
       };
     case "decide":
       if (isDecided) return database;
@@ -135,6 +140,20 @@ export function afterSplitStep<Row extends Database>(
       if (!isCommitted) return refused("is not committed");
       return withoutSplitting(database);
   }
+}
+
+/** Why the last split was given up; undefined if it wasn't, or long before the log time `timeMs`. */
+export function recentSplitError(
+  { splitError, splitErrorTimeMs = 0 }: Database,
+  timeMs: number,
+): Database["splitError"] {
+  return timeMs - splitErrorTimeMs < SPLIT_ERROR_MS ? splitError : undefined;
+}
+
+/** The database without the record of a split that was given up. */
+export function withoutSplitError<Row extends Database>(database: Row): Row {
+  const { splitError: _error, splitErrorTimeMs: _timeMs, ...rest } = database;
+  return rest as Row;
 }
 
 function withoutSplitting<Row extends Database>(database: Row): Row {

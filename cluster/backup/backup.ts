@@ -37,7 +37,8 @@ export interface Backup {
 
 /** A database with its settings. */
 export interface BackupDatabase
-  extends Omit<Database, "groups" | "splitting" | "splitError"> {
+  extends
+    Omit<Database, "groups" | "splitting" | "splitError" | "splitErrorTimeMs"> {
   /** One per shard, in order. */
   readonly groups: readonly BackupGroup[];
 }

@@ -51,6 +51,7 @@ import {
   shardTargets,
   type Target,
 } from "./shard_targets.ts";
+import { withoutSplitError } from "../../store/catalogue_splits.ts";
 
 /** Default: the newest state of all databases. */
 export interface OpenOptions {
@@ -182,7 +183,7 @@ async function databaseOf(
     warnings.push(`${name} ends early, at ${formatTime(throughMs)}`);
   }
   const groups = shards.map((shard) => groupOf(archive, shard));
-  const { splitting: _splitting, splitError: _error, ...settings } = database;
+  const { splitting: _splitting, ...settings } = withoutSplitError(database);
   return { ...settings, ...cuts.length > 0 && { cuts }, groups };
 }
 

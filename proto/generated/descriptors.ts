@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "42792b5ddef07ce8ce2ad4a1cb889da4ee9ed1612c9bd74810a97a7093f102a5";
+export const SOURCES_HASH: string = "2a1c471bdfa60250a4e3a08f8fd318f8da9b210f0c8efaa275b3d138ac1948a1";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -6094,6 +6094,8 @@ export interface Database {
   readonly splitError?: imported.Error | undefined;
   /** The cluster splits shards by itself until there are this many. If absent, it never does so. */
   readonly shardsMax?: number | undefined;
+  /** The log time at which `split_error` was set. */
+  readonly splitErrorTimeMs?: number | undefined;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -6108,6 +6110,7 @@ export function readDatabase(reader: pb.Reader): Database {
   let $splitting: Database["splitting"];
   let $splitError: Database["splitError"];
   let $shardsMax: Database["shardsMax"];
+  let $splitErrorTimeMs: Database["splitErrorTimeMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6171,11 +6174,15 @@ export function readDatabase(reader: pb.Reader): Database {
         $shardsMax = reader.int64("shardsMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
+      case 96: {
+        $splitErrorTimeMs = reader.int64("splitErrorTimeMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
     }
   }
   $quota ??= reader.absent(imported.readQuota);
-  return { groups: $groups, isSharded: $isSharded, quota: $quota, replicas: $replicas, restoreId: $restoreId, isRestoring: $isRestoring, leaderPlace: $leaderPlace, cuts: $cuts, splitting: $splitting, splitError: $splitError, shardsMax: $shardsMax };
+  return { groups: $groups, isSharded: $isSharded, quota: $quota, replicas: $replicas, restoreId: $restoreId, isRestoring: $isRestoring, leaderPlace: $leaderPlace, cuts: $cuts, splitting: $splitting, splitError: $splitError, shardsMax: $shardsMax, splitErrorTimeMs: $splitErrorTimeMs };
 }
 
 export function writeDatabase(writer: pb.Writer, message: Database): void {
@@ -6223,6 +6230,9 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
   }
   if (message.shardsMax !== undefined) {
     writer.int64(11, message.shardsMax);
+  }
+  if (message.splitErrorTimeMs !== undefined) {
+    writer.int64(12, message.splitErrorTimeMs);
   }
 }
 

@@ -13462,7 +13462,7 @@ export interface Database {
   readonly cuts?: readonly (number)[] | undefined;
   /** The number of the shard that is being split. Absent if no split is running. */
   readonly splittingShard?: number | undefined;
-  /** Why the last split was given up. Absent if it wasn't. */
+  /** Why the last split was given up. It goes away after an hour, or when another split begins. */
   readonly splitError?: Error | undefined;
   /**
    * The cluster splits large or busy shards by itself, up to this number of shards. Absent: never.

@@ -1,6 +1,8 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
+import type { CatalogueChange } from "../../proto/generated/entry.ts";
 import { TRUSTED } from "../../store/caller.ts";
+import { UNLIMITED } from "../../store/catalogue.ts";
 import { startSingle } from "./single.ts";
 
 const CALL = { caller: TRUSTED, timeoutMs: null };
@@ -69,6 +71,41 @@ Deno.test("admin_service: a database is placed again if a removal overtakes its 
     quota,
   }, CALL);
   assertEquals(group.store.catalogue.group("g1")?.replicas[0]?.host, "n1");
+});
+
+Deno.test("admin_service: the reason for giving up a split goes away after an hour", async () => {
+  let timeMs = 0;
+  const { admin, group } = startSingle({
+    state: () => ({ timeMs, nodes: [], groups: [] }),
+  });
+  const change = (change: CatalogueChange) =>
+    new Promise((settle) =>
+      group.propose({ type: "changeCatalogue", change }, {
+        ...CALL,
+        writeId: null,
+        settle,
+      })
+    );
+  await admin.members({ ...CALL, serializable: false });
+  await change({
+    type: "createDatabase",
+    name: "events",
+    isSharded: true,
+    replicas: 1,
+    shards: [{ hosts: ["n1"] }],
+    quota: UNLIMITED,
+  });
+  await change({ type: "beginSplit", name: "events", cut: 7 });
+  const error = { code: "DISK_FULL", message: "No space" };
+  const step = { database: "events", group: "g2", error };
+  await change({ type: "advanceSplit", step: "abort", ...step });
+  const shownAfter = async (minutes: number) => {
+    timeMs = group.logTimeMs + minutes * 60_000;
+    const { databases } = await admin.listDatabases(CALL);
+    return databases.find(({ name }) => name === "events")!.splitError;
+  };
+  assertEquals(await shownAfter(59), error);
+  assertEquals(await shownAfter(61), undefined);
 });
 
 Deno.test("admin_service: logins expire by the cluster's time, not by the clock of the node", () => {

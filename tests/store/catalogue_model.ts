@@ -60,6 +60,8 @@ export function shownCatalogue(catalogue: CatalogueReader) {
 export class CatalogueModel {
   readonly #limits: StoreLimits;
   epoch = 0;
+  /** The log time. */
+  timeMs = 0;
   /** The hosts that may get replicas; null for any. */
   hosts: readonly string[] | null = null;
   #created = 0;
@@ -256,6 +258,7 @@ export class CatalogueModel {
     this.#update(name, {
       splitting: { split, parent: shard.id, ready: [], isDecided: false },
       splitError: undefined,
+      splitErrorTimeMs: undefined,
     });
     return null;
   }
@@ -283,7 +286,11 @@ export class CatalogueModel {
     } else if (step === "decide") {
       this.#update(name, { splitting: { ...splitting, isDecided: true } });
     } else if (step === "abort") {
-      this.#update(name, { splitting: undefined, splitError: error });
+      this.#update(name, {
+        splitting: undefined,
+        splitError: error,
+        splitErrorTimeMs: error && this.timeMs,
+      });
     } else if (step === "finish") this.#update(name, { splitting: undefined });
     else if (!this.#groups.has(group)) {
       const { base, end } = this.#shardAt(name, cut)!;

@@ -369,6 +369,7 @@ function compareWithModel<Step>(
   const model = new CatalogueModel(steady.limits);
   for (const [at, step] of steps.entries()) {
     const change = toChange(step, steady.catalogue);
+    model.timeMs = steady.state.timeMs = restless.state.timeMs = at;
     const [epoch, hash] = [model.epoch, steady.digest.seal()];
     const expected = model.apply(change) ?? "ok";
     assertEquals(steady.do(change), expected);

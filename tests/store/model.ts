@@ -122,7 +122,7 @@ export class Model {
   }
 
   tick(timeMs: number): void {
-    this.timeMs = Math.max(this.timeMs, timeMs);
+    this.timeMs = this.catalogue.timeMs = Math.max(this.timeMs, timeMs);
     const due = [...this.leases].filter(([, lease]) =>
       lease.deadlineMs <= this.timeMs
     );
