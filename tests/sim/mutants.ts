@@ -757,8 +757,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 6 --only damage --clients 6 --no-noise",
     what: "a node verifies only the file of default",
     file: "cluster/replicas.ts",
-    find: "if (loaded === undefined) this.#files.verify(disk,",
-    replace: "if (isMain) this.#files.verify(disk,",
+    find: "if (loaded === undefined) this.#verify(slot);",
+    replace: "if (false) this.#verify(slot);",
   },
   {
     name: "damage-stops-node",
