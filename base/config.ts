@@ -67,6 +67,14 @@ export interface Settings {
    * budgets and its heap by this amount.
    */
   readonly memoryBytesMax: number;
+  /**
+   * A larger shard should be split: it takes long to move, to copy to a new replica and to load.
+   */
+  readonly largeShardBytes: number;
+  /** A shard is busy if its leader needs more than this share of a CPU core. */
+  readonly busyShardPercent: number;
+  /** A shard that has been busy for this long should be split. */
+  readonly busyShardMs: number;
 }
 
 /** The default and the bounds of every setting. All are integers. */
@@ -99,6 +107,9 @@ export const SETTINGS: {
   catchUpEntries: { default: 5000, min: 10, max: 1_000_000 },
   indexBytesMax: { default: 2048 * MIB, min: MIB, max: TIB },
   memoryBytesMax: { default: TIB, min: 256 * MIB, max: TIB },
+  largeShardBytes: { default: 1024 * MIB, min: MIB, max: TIB },
+  busyShardPercent: { default: 60, min: 1, max: 100 },
+  busyShardMs: { default: MINUTE_MS, min: 100, max: DAY_MS },
 };
 
 /**

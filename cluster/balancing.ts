@@ -26,6 +26,7 @@ import {
   isMoving,
 } from "../store/catalogue.ts";
 import type { Contents } from "../store/index/key_census.ts";
+import { loadsOf, trafficOf } from "./placement/load.ts";
 import { hostsAt } from "./placement/placement.ts";
 import {
   type GroupLoad,
@@ -42,7 +43,11 @@ import type {
   ClusterState,
   NodeLocation,
 } from "./placement/planned_cluster.ts";
-import { type SplitAdvice, SplitAdvisor } from "./placement/split_advice.ts";
+import {
+  type SplitAdvice,
+  SplitAdvisor,
+  type SplitSettings,
+} from "./placement/split_advice.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 import { SplitCoordinator } from "./split_coordinator.ts";
 
@@ -53,13 +58,6 @@ const DECIDE_TICKS = REPORT_TICKS;
  * another leader by now, or none.
  */
 const REPORT_TICKS_MAX = 3 * REPORT_TICKS;
-/**
- * The CPU time that one write costs the node of the leader, and the node of each follower. It was
- * measured with small values.
- */
-const WRITE_COST = { leaderUs: 30, followerUs: 15 } as const;
-/** The CPU time that one read costs the node of the leader. */
-const READ_US = 15;
 /** The load of a group is averaged over about this many reports. */
 const REPORTS_AVERAGED = 5;
 
@@ -97,8 +95,7 @@ export interface BalancingOptions {
   readonly addresses: NodePlaces;
   /** The `host:port` of this node. */
   readonly ownAddress: string;
-  /** How long the shards keep old versions, and so the keys that a split has deleted. */
-  readonly historyMs: number;
+  readonly settings: SplitSettings;
   /** Overrides the balancer's times, for tests. */
   readonly balancer?: Partial<BalancerOptions> | undefined;
 }
@@ -165,16 +162,22 @@ export class Balancing {
     if (isDiskFull) this.#fullDisks.add(from);
     else this.#fullDisks.delete(from);
     for (const load of groups) {
-      const { group, writes, reads } = load;
+      const { group } = load;
       if (main.catalogue.group(group) === null) continue;
       // A new leader has only a part of the first period.
       const before = this.#reports.get(group) ?? load;
+      // A report names no hot shard key once the load has fallen, while the average may still be
+      // high. Without the earlier key, a useless split would seem due.
+      const { hotShardKey, hotPercent } = load.hotPercent ? load : before;
       this.#reports.set(group, {
         ...load,
+        hotShardKey,
+        hotPercent,
         host: from,
         tick: main.ticks,
-        writes: before.writes + (writes - before.writes) / REPORTS_AVERAGED,
-        reads: before.reads + (reads - before.reads) / REPORTS_AVERAGED,
+        ...trafficOf((kind) =>
+          before[kind] + (load[kind] - before[kind]) / REPORTS_AVERAGED
+        ),
       });
     }
   }
@@ -281,7 +284,7 @@ export class Balancing {
   ): void {
     const { catalogue } = this.#main;
     const groupsById = new Map(groups.map((group) => [group.id, group]));
-    this.#advisor ??= new SplitAdvisor(this.#options.historyMs);
+    this.#advisor ??= new SplitAdvisor(this.#options.settings);
     const split = this.#advisor.decide(catalogue.databases(), {
       timeMs,
       usageOf: (id) => {
@@ -313,7 +316,6 @@ export class Balancing {
     const report = this.#reports.get(id);
     const isCurrent = report !== undefined &&
       this.#main.ticks - report.tick <= REPORT_TICKS_MAX;
-    const { writes, reads } = isCurrent ? report : { writes: 0, reads: 0 };
     const hosts = replicas.map(({ host }) => host);
     // Not every replica in the catalogue votes: a new replica first copies the data, and its node
     // may die before that. So the voters come from the last report of a leader, however old it is.
@@ -330,8 +332,7 @@ export class Balancing {
       replicasWanted: catalogue.database(database)!.replicas,
       leaderPlace: catalogue.database(database)!.leaderPlace,
       leader: isCurrent ? report.host : null,
-      leaderLoad: (writes * WRITE_COST.leaderUs + reads * READ_US) / 1e6,
-      followerLoad: writes * WRITE_COST.followerUs / 1e6,
+      ...loadsOf(isCurrent ? report : trafficOf(() => 0)),
       bytes: report?.bytes ?? 0,
     };
   }

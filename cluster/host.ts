@@ -178,7 +178,7 @@ export class NodeHost<N extends Network = Network> {
       main,
       addresses: this.addresses,
       ownAddress: nodeOf(options.config, identity.nodeId).address,
-      historyMs: options.config.settings.historyMs,
+      settings: options.config.settings,
       balancer: options.balancer,
     });
     this.#removal = this.#makeRemovalCheck();
@@ -596,7 +596,7 @@ export class NodeHost<N extends Network = Network> {
       isUp: (host) => this.addresses.isUp(host),
       isDiskFull: () => this.writeRefusal !== null,
       work: () => this.replicas.work,
-      tickMs: this.#options.config.settings.tickMs,
+      settings: this.#options.config.settings,
       send: (report) =>
         this.peers.send(nodeOfMember(report.to), DEFAULT, report),
       onReport: (report) => this.balancing.receive(report),

@@ -11,6 +11,7 @@
  * @module
  */
 
+import type { Settings } from "../base/config.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 import type {
   Configuration,
@@ -22,10 +23,8 @@ import type { GroupId, HostId } from "../store/catalogue.ts";
 import type { Contents } from "../store/index/key_census.ts";
 import type { LargestShardKey } from "../store/shard_key_sizes.ts";
 import type { Redundancy } from "./placement/redundancy.ts";
-import {
-  type HotShardKey,
-  LARGE_SHARD_BYTES,
-} from "./placement/split_advice.ts";
+import { loadsOf, type Traffic, trafficOf } from "./placement/load.ts";
+import type { HotShardKey } from "./placement/split_advice.ts";
 
 /** How often a node sends its report. */
 export const REPORT_TICKS = 40;
@@ -33,24 +32,20 @@ export const REPORT_TICKS = 40;
 const NEWS_TICKS = 5;
 
 /**
- * The report about a shard names its busiest shard key from this many requests per second on.
- * Looking for that key in every shard would cost too much.
+ * The report about a shard names its busiest shard key once the shard has this share of the load at
+ * which it counts as busy. Looking for that key in every shard would cost too much.
  */
-const HOT_KEY_REQUESTS_MIN = 1000;
+const HOT_KEY_LOAD_PART = 3 / 4;
 
 /** The report of one node. */
 export type LoadReport = Message & { type: "load" };
-/** What a node reports about a group that it leads. Reads and writes are per second. */
+/** What a node reports about a group that it leads. Its traffic is per second. */
 export type GroupLoad = LoadReport["groups"][number];
 
 /** The work that a replica has done since it was opened. */
-export interface ReplicaWork {
+export interface ReplicaWork extends Traffic {
   readonly group: GroupId;
   readonly isLeader: boolean;
-  /** The number of commands that the replica has applied. */
-  readonly writes: number;
-  /** The number of clients' reads that the replica has served. */
-  readonly reads: number;
   /** Asks SQLite for the size of the replica's data. */
   bytes(): number;
   /** Searches the samples of recent requests. Undefined if unsharded, or with too few samples. */
@@ -79,7 +74,10 @@ export interface LoadReportsOptions {
    * replica that replaces another replica of its group has a new key.
    */
   readonly work: () => ReadonlyMap<object, ReplicaWork>;
-  readonly tickMs: number;
+  readonly settings: Pick<
+    Settings,
+    "tickMs" | "largeShardBytes" | "busyShardPercent"
+  >;
   /** Sends a report to another node. It may get lost. */
   readonly send: (report: LoadReport) => void;
   /** Called with the reports of all nodes, including this node's own reports. */
@@ -150,23 +148,27 @@ export class LoadReports {
 
   /** The load of each group that this node leads, since the last regular report. */
   #measure(): GroupLoad[] {
-    const seconds = REPORT_TICKS * this.#options.tickMs / 1000;
+    const { tickMs, largeShardBytes, busyShardPercent } =
+      this.#options.settings;
+    const seconds = REPORT_TICKS * tickMs / 1000;
     const loads: GroupLoad[] = [];
     for (const [replica, work] of this.#options.work()) {
       const before = this.#reported.get(replica) ?? work;
       this.#reported.set(replica, work);
       if (!work.isLeader) continue;
       const { voters, votersOutgoing } = work.configuration;
-      const writes = Math.round((work.writes - before.writes) / seconds);
-      const reads = Math.round((work.reads - before.reads) / seconds);
+      const traffic = trafficOf((kind) =>
+        Math.round((work[kind] - before[kind]) / seconds)
+      );
+      const isNearlyBusy = 100 * loadsOf(traffic).leaderLoad >=
+        HOT_KEY_LOAD_PART * busyShardPercent;
       const bytes = work.bytes();
       loads.push({
         group: work.group,
-        writes,
-        reads,
+        ...traffic,
         bytes,
-        ...writes + reads >= HOT_KEY_REQUESTS_MIN && work.hotShardKey?.(),
-        ...bytes > LARGE_SHARD_BYTES && work.largestShardKey?.(),
+        ...isNearlyBusy && work.hotShardKey?.(),
+        ...bytes > largeShardBytes && work.largestShardKey?.(),
         ...work.contents,
         voters: [...voters, ...votersOutgoing],
       });

@@ -293,6 +293,8 @@ export class Replicas {
         isLeader: replica.isLeader,
         writes: group.commandsApplied,
         reads: this.#observer?.readsOf(group) ?? 0,
+        writtenBytes: disk.appendedBytes,
+        readBytes: disk.rows.readBytes,
         bytes: () => disk.rows.usedBytes,
         hotShardKey: () => this.#observer?.hotShardKeyOf?.(replica),
         largestShardKey: () => group.store.largestShardKey(),

@@ -498,9 +498,10 @@ export class AdminService {
     // permission to read all keys.
     const mayRead = this.mayCount(caller, database);
     if (!mayRead && advice.reason === "large") return {};
+    const { settings } = this.#options;
     const key = mayRead ? advice.hotShardKey : null;
     return {
-      splitAdvice: adviceText(advice, { database, shard }),
+      splitAdvice: adviceText(advice, { database, shard, settings }),
       hotShardKey: key === null ? undefined : printable(key),
     };
   }

@@ -142,7 +142,9 @@ export function afterSplitStep<Row extends Database>(
   }
 }
 
-/** Why the last split was given up; undefined if it wasn't, or long before the log time `timeMs`. */
+/**
+ * Why the last split was given up; undefined if it wasn't, or long before the log time `timeMs`.
+ */
 export function recentSplitError(
   { splitError, splitErrorTimeMs = 0 }: Database,
   timeMs: number,

@@ -115,6 +115,8 @@ export class ReplicaStorage implements LogStorage {
    * that after a crash, the file has either all changes of the entry or none.
    */
   isInEntry = false;
+  /** The size of all entries that were appended since the disk was opened. */
+  appendedBytes = 0;
   readonly #options: ReplicaStorageOptions;
   readonly #commitBytes: number;
   readonly #journal: Journal;
@@ -209,7 +211,9 @@ export class ReplicaStorage implements LogStorage {
         () => `Log entry ${entry.index} does not follow ${this.lastIndex}`,
       );
       this.#log.append(entry);
-      this.#uncommittedBytes += entryBytes(entry);
+      const bytes = entryBytes(entry);
+      this.#uncommittedBytes += bytes;
+      this.appendedBytes += bytes;
     }
   }
 

@@ -122,6 +122,8 @@ const FULL_COMMIT_BYTES = 1024 * 1024;
 /** An open SQLite file. */
 export class SqliteRows implements Rows {
   readonly messages: SqliteMessageRows;
+  /** The size of all values of keys that were read since the file was opened. */
+  readBytes = 0;
   readonly #options: SqliteRowsOptions;
   readonly #path: string;
   #db!: DatabaseSync;
@@ -189,11 +191,15 @@ export class SqliteRows implements Rows {
   }
 
   readVersion(position: number): VersionRow {
-    return this.#run(() => this.#versions.read(position));
+    const row = this.#run(() => this.#versions.read(position));
+    this.readBytes += row.value.length;
+    return row;
   }
 
   readValues(positions: readonly number[]): Uint8Array[] {
-    return this.#run(() => this.#versions.values(positions));
+    const values = this.#run(() => this.#versions.values(positions));
+    for (const value of values) this.readBytes += value.length;
+    return values;
   }
 
   removeVersions(positions: readonly number[]): number {

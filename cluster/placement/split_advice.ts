@@ -6,7 +6,10 @@
  * @module
  */
 
+import type { Settings } from "../../base/config.ts";
 import type { Key } from "../../base/latin1.ts";
+import { MIB } from "../../base/limits.ts";
+import { formatCount } from "../../base/text.ts";
 import {
   INITIAL_WIDTH,
   rangeOfShard,
@@ -16,11 +19,6 @@ import type { SplitShard } from "../../proto/generated/kvstore.ts";
 import type { Database, GroupId } from "../../store/catalogue.ts";
 import { layoutOfDatabase } from "../../store/catalogue_splits.ts";
 
-/** A larger shard takes long to move, to copy to a new replica and to load. */
-export const LARGE_SHARD_BYTES = 2 ** 30;
-/** A shard is busy if its leader needs more than this share of a CPU core for `BUSY_MS`. */
-const BUSY_LOAD = 0.6;
-const BUSY_MS = 60_000;
 /** A split wouldn't help if one shard key has more than this share of the requests or the data. */
 const DOMINANT_PERCENT = 80;
 /**
@@ -30,6 +28,12 @@ const DOMINANT_PERCENT = 80;
 const HISTORIES_UNTIL_SHRUNK = 2;
 /** After a split has been refused, a database waits this long before the next attempt. */
 const RETRY_MS = 10 * 60_000;
+
+/** The settings that say when a shard should be split. */
+export type SplitSettings = Pick<
+  Settings,
+  "largeShardBytes" | "busyShardPercent" | "busyShardMs" | "historyMs"
+>;
 
 /** The shard key with the most requests, and its share of the shard's requests. */
 export interface HotShardKey {
@@ -73,13 +77,13 @@ interface ShardRecord {
 
 /** Make a new advisor whenever the node becomes the leader of `default`. */
 export class SplitAdvisor {
-  readonly #historyMs: number;
+  readonly #settings: SplitSettings;
   #records = new Map<GroupId, ShardRecord>();
   /** The last automatic split that this advisor has asked for in each database. */
   #attempts = new Map<string, { cut: number; timeMs: number }>();
 
-  constructor(historyMs: number) {
-    this.#historyMs = historyMs;
+  constructor(settings: SplitSettings) {
+    this.#settings = settings;
   }
 
   /** The advice about a shard, as of the last call of {@linkcode decide}. */
@@ -127,8 +131,8 @@ export class SplitAdvisor {
           name: database.name,
           cut: Math.floor((range.start + range.end) / 2),
           excess: Math.max(
-            usage.load / BUSY_LOAD,
-            usage.bytes / LARGE_SHARD_BYTES,
+            100 * usage.load / this.#settings.busyShardPercent,
+            usage.bytes / this.#settings.largeShardBytes,
           ),
         });
       }
@@ -156,16 +160,18 @@ export class SplitAdvisor {
       timeMs: number;
     },
   ): ShardRecord {
+    const { largeShardBytes, busyShardPercent, busyShardMs, historyMs } =
+      this.#settings;
     const kept = before?.end === end ? before : undefined;
     // An advisor doesn't know when the splits before its start happened, and takes them for new.
     const wasSplit = end - start < INITIAL_WIDTH;
     const shrunkMs = kept?.shrunkMs ??
-      timeMs + (wasSplit ? HISTORIES_UNTIL_SHRUNK * this.#historyMs : 0);
-    const busySinceMs = usage.load > BUSY_LOAD
+      timeMs + (wasSplit ? HISTORIES_UNTIL_SHRUNK * historyMs : 0);
+    const busySinceMs = 100 * usage.load > busyShardPercent
       ? kept?.busySinceMs ?? timeMs
       : null;
-    const isBusy = busySinceMs !== null && timeMs - busySinceMs >= BUSY_MS;
-    const isLarge = usage.bytes > LARGE_SHARD_BYTES && timeMs >= shrunkMs;
+    const isBusy = busySinceMs !== null && timeMs - busySinceMs >= busyShardMs;
+    const isLarge = usage.bytes > largeShardBytes && timeMs >= shrunkMs;
     const advice = adviceFor(usage, { isBusy, isLarge });
     return { end, shrunkMs, busySinceMs, advice };
   }
@@ -197,12 +203,18 @@ function adviceFor(
  */
 export function adviceText(
   { reason, hotShardKey }: SplitAdvice,
-  { database, shard }: { database: string; shard: number },
+  { database, shard, settings }: {
+    database: string;
+    shard: number;
+    settings: SplitSettings;
+  },
 ): string | undefined {
   if (reason === null) return undefined;
   const problem = reason === "busy"
-    ? `needs more than ${100 * BUSY_LOAD} % of a CPU core`
-    : `is larger than ${LARGE_SHARD_BYTES / 2 ** 30} GiB`;
+    ? `needs more than ${settings.busyShardPercent} % of a CPU core`
+    : `is larger than ${
+      formatCount(Math.floor(settings.largeShardBytes / MIB))
+    } MiB`;
   const cause = reason === "busy"
     ? "most requests are for"
     : "most of its data has";

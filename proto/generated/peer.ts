@@ -2558,13 +2558,20 @@ export interface GroupLoad {
   readonly voters: readonly (string)[];
   /** Reads per second of clients of this node. */
   readonly reads: number;
+  /** The size of the new log entries, per second. */
+  readonly writtenBytes: number;
+  /** The size of the values that the leader reads, per second. */
+  readonly readBytes: number;
   /** The number of keys, without the bookkeeping of queues and locks. */
   readonly keys: number;
   /** The number of messages in all queues. */
   readonly messages: number;
   /** Absent if the group has no secondary indexes. */
   readonly indexes?: GroupIndexes | undefined;
-  /** The shard key with the most calls in the node's samples. Absent with too few samples. */
+  /**
+   * The shard key with the most calls in the node's samples. Absent unless the shard is nearly busy
+   * enough for a split, and with too few samples.
+   */
   readonly hotShardKey?: string | undefined;
   /** The share of `hot_shard_key` in the samples. */
   readonly hotPercent?: number | undefined;
@@ -2582,6 +2589,8 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
   let $bytes: GroupLoad["bytes"] = 0;
   const $voters: GroupLoad["voters"][number][] = [];
   let $reads: GroupLoad["reads"] = 0;
+  let $writtenBytes: GroupLoad["writtenBytes"] = 0;
+  let $readBytes: GroupLoad["readBytes"] = 0;
   let $keys: GroupLoad["keys"] = 0;
   let $messages: GroupLoad["messages"] = 0;
   let $indexes: GroupLoad["indexes"];
@@ -2610,6 +2619,14 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
       }
       case 40: {
         $reads = reader.uint64("reads");
+        break;
+      }
+      case 48: {
+        $writtenBytes = reader.uint64("writtenBytes");
+        break;
+      }
+      case 56: {
+        $readBytes = reader.uint64("readBytes");
         break;
       }
       case 88: {
@@ -2642,10 +2659,10 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         $largestPercent = reader.uint64("largestPercent");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 12, 13, 20, 21, 22, 23]);
     }
   }
-  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, keys: $keys, messages: $messages, indexes: $indexes, hotShardKey: $hotShardKey, hotPercent: $hotPercent, largestShardKey: $largestShardKey, largestPercent: $largestPercent };
+  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, writtenBytes: $writtenBytes, readBytes: $readBytes, keys: $keys, messages: $messages, indexes: $indexes, hotShardKey: $hotShardKey, hotPercent: $hotPercent, largestShardKey: $largestShardKey, largestPercent: $largestPercent };
 }
 
 export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
@@ -2663,6 +2680,12 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
   }
   if (message.reads !== 0) {
     writer.uint64(5, message.reads);
+  }
+  if (message.writtenBytes !== 0) {
+    writer.uint64(6, message.writtenBytes);
+  }
+  if (message.readBytes !== 0) {
+    writer.uint64(7, message.readBytes);
   }
   if (message.keys !== 0) {
     writer.uint64(11, message.keys);

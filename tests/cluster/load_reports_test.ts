@@ -8,6 +8,8 @@ Deno.test("load reports: the load of a replaced replica counts from zero", () =>
     group: "g1",
     isLeader: true,
     reads: 0,
+    writtenBytes: 0,
+    readBytes: 0,
     bytes: () => 0,
     contents: { keys: 0, messages: 0 },
     configuration,
@@ -29,7 +31,7 @@ Deno.test("load reports: the load of a replaced replica counts from zero", () =>
     isUp: () => true,
     isDiskFull: () => false,
     work: () => new Map([[replica, { ...idle, writes: replica.writes }]]),
-    tickMs: 25,
+    settings: { tickMs: 25, largeShardBytes: 2 ** 30, busyShardPercent: 60 },
     send: ({ groups }) => reported.push(...groups.map(({ writes }) => writes)),
     onReport: () => {},
   });

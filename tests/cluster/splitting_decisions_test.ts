@@ -1,8 +1,10 @@
 /** What the leader of `default` decides about splits, from the catalogue and the nodes' reports. */
 
 import { assertEquals } from "@std/assert";
+import { SETTINGS } from "../../base/config.ts";
 import { Balancing } from "../../cluster/balancing.ts";
 import { type GroupLoad, REPORT_TICKS } from "../../cluster/load_reports.ts";
+import { trafficOf } from "../../cluster/placement/load.ts";
 import type {
   CatalogueChange,
   SplitStep,
@@ -40,7 +42,12 @@ class Leader {
       zoneOf: () => null,
     },
     ownAddress: "n1:50051",
-    historyMs: HISTORY_MS,
+    settings: {
+      historyMs: HISTORY_MS,
+      largeShardBytes: SETTINGS.largeShardBytes.default,
+      busyShardPercent: SETTINGS.busyShardPercent.default,
+      busyShardMs: SETTINGS.busyShardMs.default,
+    },
   });
 
   constructor() {
@@ -99,7 +106,7 @@ class Leader {
   #report(): void {
     for (const { id: group, replicas } of this.catalogue.groups()) {
       const voters = replicas.map(({ id }) => id);
-      const idle = { writes: 0, reads: 0, bytes: 0, keys: 0, messages: 0 };
+      const idle = { ...trafficOf(() => 0), bytes: 0, keys: 0, messages: 0 };
       this.balancing.receive({
         type: "load",
         from: replicas[0]!.host,
@@ -176,6 +183,21 @@ Deno.test("splits: a shard that stays busy is advised to split, and splits by it
   assertEquals([reason(), leader.events.splitting], ["busy", undefined]);
 });
 
+Deno.test("splits: few requests with large values make a shard busy", () => {
+  for (
+    const [load, reason] of [
+      [{ writes: 100, writtenBytes: 100 * 1000 }, null],
+      [{ writes: 100, writtenBytes: 100 * 1_000_000 }, "busy"],
+      [{ reads: 100, readBytes: 100 * 1_000_000 }, "busy"],
+    ] as const
+  ) {
+    const leader = new Leader();
+    leader.load = load;
+    leader.run(64);
+    assertEquals(leader.balancing.splitAdviceOn("g1")?.reason, reason);
+  }
+});
+
 Deno.test("splits: a large shard isn't split again until its history has been compacted", () => {
   const leader = new Leader();
   leader.allow(4);
@@ -209,6 +231,10 @@ Deno.test("splits: a shard whose load comes from one shard key isn't split, and 
     reason: "busy",
     hotShardKey: "ann",
   });
+  assertEquals(leader.events.splitting, undefined);
+  // The report of a short lull names no key, although the average load is still high.
+  leader.load = { writes: 10_000 };
+  leader.run(2);
   assertEquals(leader.events.splitting, undefined);
   leader.load = { ...BUSY, hotShardKey: "ann", hotPercent: 50 };
   leader.run(4);

@@ -8,11 +8,19 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
+import { setTimeout as delay } from "node:timers/promises";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
+import { MIB } from "../../base/limits.ts";
+import { closedLoop } from "../../cli/load.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { layoutOf, ownerOf } from "../../proto/formats/shard_layout.ts";
 import { CommandLine } from "../cli/command_line.ts";
-import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  eventuallyMatches,
+  ONE_NODE,
+} from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 
 const PATIENT_CALLS = { timeoutMs: 30_000 };
@@ -182,5 +190,70 @@ clusterTest(
     const stopped = await splitting.end("SIGINT");
     assertEquals(stopped.code, 130);
     assertStringIncludes(stopped.err, "completes a split that has begun");
+  },
+);
+
+clusterTest(
+  "splits: dkv status advises a split or names the hot shard key, and the cluster splits by itself",
+  {
+    ...ONE_NODE,
+    // Reports come every 40 ticks.
+    settings: {
+      tickMs: 10,
+      largeShardBytes: MIB,
+      busyShardPercent: 1,
+      busyShardMs: 100,
+    },
+  },
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses, PATIENT_CALLS);
+    const open = async (database: string) => {
+      await admin.databases.create(database, { shards: 1 });
+      return connect(cluster.addresses, { database, ...PATIENT_CALLS });
+    };
+    const statusShows = (line: RegExp) =>
+      eventuallyMatches(async () => (await runOn(cluster, "status")).out, line);
+    const value = new Uint8Array(100_000);
+
+    await using events = await open("events");
+    await Promise.all(KEYS.map((key) => events.put(key, value)));
+    await using photos = await open("photos");
+    await Promise.all(KEYS.map((key) => photos.put(`bob/${key}`, value)));
+    await using counters = await open("counters");
+    await counters.put("ann/likes", value);
+    // Far too few requests to make the shard busy, if their size didn't count.
+    const stop = new AbortController();
+    const reading = closedLoop(
+      () => Promise.all([counters.get("ann/likes"), delay(50)]),
+      { inFlight: 8, signal: stop.signal },
+    );
+    try {
+      await statusShows(
+        /counters: shard 0 needs more than 1 % of a CPU core, but most requests are for one shard key, which can't be split: ann$/m,
+      );
+    } finally {
+      stop.abort();
+      await reading;
+    }
+    await statusShows(
+      /events: shard 0 is larger than 1 MiB; split it with dkv database split events --shard 0$/m,
+    );
+    await statusShows(
+      /photos: shard 0 is larger than 1 MiB, but most of its data has one shard key, which can't be split: bob$/m,
+    );
+
+    for (const name of ["photos", "events"]) {
+      await runOn(cluster, "database", "split", name, "--shards-max", "2");
+    }
+    await eventually("events has split", async () => {
+      const { shards, splittingShard } = await eventsOf(admin);
+      return shards.length === 2 && splittingShard === undefined;
+    });
+    assertEquals(await events.count({ prefix: "" }), KEYS.length);
+    const { databases } = await admin.databases.list();
+    assertEquals(
+      databases.find(({ name }) => name === "photos")!.shards.length,
+      1,
+    );
   },
 );
