@@ -59,6 +59,7 @@ const WORKS = [
   { name: "move-follower", run: (scene: Scene) => move(scene, "follower") },
   { name: "move-leader", run: (scene: Scene) => move(scene, "leader") },
   { name: "split", run: split },
+  { name: "trim", run: trim },
 ];
 
 export const replica: Benchmark = {
@@ -264,18 +265,30 @@ async function move(scene: Scene, role: "leader" | "follower") {
   await scene.kv.databases.drain(node, false);
 }
 
-/**
- * Ends when each half has deleted the keys of the other half. The spare node is drained meanwhile.
- * Otherwise, the balancer would move a replica there, and the figures would include that move.
- */
-async function split(scene: Scene) {
-  const { kv: { databases }, keys } = scene;
-  const { spare } = await settled(scene);
-  await databases.drain(spare);
-  await databases.split(DATABASE, { shards: 2 });
-  await eventually("each key is in one shard only", async () => {
+/** Ends when both shards serve. */
+function split(scene: Scene) {
+  const { databases } = scene.kv;
+  return withoutMoves(scene, () => databases.split(DATABASE, { shards: 2 }));
+}
+
+/** Ends when each half of the split has deleted the keys of the other half. */
+function trim(scene: Scene) {
+  const isTrimmed = async () => {
     const states = await leaderStates(scene);
-    return report.sum(states.map((state) => state.keys)) === keys;
-  }, WORK_MS_MAX);
-  await databases.drain(spare, false);
+    return report.sum(states.map((state) => state.keys)) === scene.keys;
+  };
+  return withoutMoves(
+    scene,
+    () => eventually("each key is in one shard only", isTrimmed, WORK_MS_MAX),
+  );
+}
+
+/**
+ * Drains the spare node during some work. Otherwise, the balancer would move a replica there, and
+ * the figures would include that move.
+ */
+async function withoutMoves(scene: Scene, work: () => Promise<unknown>) {
+  const { spare } = await settled(scene);
+  await scene.kv.databases.drain(spare);
+  await work().finally(() => scene.kv.databases.drain(spare, false));
 }
