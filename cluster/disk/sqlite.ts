@@ -138,7 +138,6 @@ export class SqliteRows implements Rows {
   readonly #sessions = new Map<string, () => Uint8Array>();
   /** Values to write before the next commit. */
   readonly #unsaved = new Map<SavedName, unknown>();
-  /** True if something was written since the last commit. */
   #dirty = false;
   readonly #redo = new RedoLog();
   #damage: DkvError | null = null;

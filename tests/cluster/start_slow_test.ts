@@ -1,4 +1,4 @@
-/** A node that starts with so many keys in `default` that loading them takes long. */
+/** A node that starts with a database `default` that takes long to load. */
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";

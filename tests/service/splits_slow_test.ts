@@ -229,7 +229,7 @@ clusterTest(
     );
     try {
       await statusShows(
-        /counters: shard 0 needs more than 1 % of a CPU core, but most requests are for one shard key, which can't be split: ann$/m,
+        /counters: shard 0 needs more than 1 % of a CPU core, but most requests are for one shard key, which can't be split: "ann"$/m,
       );
     } finally {
       stop.abort();
@@ -239,7 +239,7 @@ clusterTest(
       /events: shard 0 is larger than 1 MiB; split it with dkv database split events --shard 0$/m,
     );
     await statusShows(
-      /photos: shard 0 is larger than 1 MiB, but most of its data has one shard key, which can't be split: bob$/m,
+      /photos: shard 0 is larger than 1 MiB, but most of its data has one shard key, which can't be split: "bob"$/m,
     );
 
     for (const name of ["photos", "events"]) {
