@@ -361,7 +361,10 @@ export const LIMITS = {
   inflightBytesMax: 8 * MIB,
   /** Committed entries that a replica reads from its log at a time, to apply them. */
   applyBytesMax: 4 * MIB,
-  /** The log on disk. A follower that needs older entries receives a snapshot. */
+  /**
+   * The log on disk. A follower that needs older entries receives a snapshot. During a snapshot or
+   * a split, the log of a larger replica may grow to the size of that replica.
+   */
   logBytesMax: 256 * MIB,
   /**
    * The size of the applied entries that stay in the log, so that a follower that was down needs no

@@ -20,8 +20,8 @@ import type { Index, MemberId } from "../../replicate/message.ts";
 import type { MemberProgress } from "../../replicate/status.ts";
 
 /**
- * The leader keeps entries for a member for at most this many ticks after its snapshot has arrived.
- * Otherwise, a member that never catches up would make the log fill the disk.
+ * Once its snapshot has arrived, the leader stops keeping entries for a member that has made no
+ * progress for this many ticks. The entries would only take space.
  */
 const HOLD_TICKS_MAX = 1200;
 
@@ -78,7 +78,11 @@ function beforeLagging(
 
 /** Decides how much of the log a replica drops. Only a leader keeps entries for other members. */
 export class LogRetention {
-  readonly #held = new Map<MemberId, { index: Index; untilTick: number }>();
+  /** For each member: the index of its snapshot, and the last entry that it is known to have. */
+  readonly #held = new Map<
+    MemberId,
+    { index: Index; match: Index; untilTick: number }
+  >();
 
   /**
    * Keeps the entries after `index` for a member that is sent a snapshot at that index or later.
@@ -87,7 +91,11 @@ export class LogRetention {
     member: MemberId,
     { index, tick }: { index: Index; tick: number },
   ): void {
-    this.#held.set(member, { index, untilTick: tick + HOLD_TICKS_MAX });
+    this.#held.set(member, {
+      index,
+      match: index,
+      untilTick: tick + HOLD_TICKS_MAX,
+    });
   }
 
   /**
@@ -133,10 +141,17 @@ export class LogRetention {
     });
     const target = Math.min(forMembers, keptAfter);
     const { firstIndex, storeState: { appliedIndex } } = disk;
+    // The larger a replica is, the more is written while it is copied and loaded. With a fixed
+    // limit, the copy of a large and busy replica would never catch up, and would be made again and
+    // again.
+    const isCopied = this.#held.size > 0 || keptAfter < Infinity;
+    const logBytesMax = isCopied && !isTight
+      ? Math.max(LIMITS.logBytesMax, disk.rows.bytes)
+      : LIMITS.logBytesMax;
     // The groups of a node share one journal, which frees its space from the oldest end. So the old
     // entries of an idle group must go, or they would keep the newer entries of all groups on disk.
-    const outdated = disk.outdatedIndex(journalBytesMax(isTight));
-    if (disk.logBytes <= LIMITS.logBytesMax) {
+    const outdated = disk.outdatedIndex(isTight ? TIGHT_BYTES : logBytesMax);
+    if (disk.logBytes <= logBytesMax) {
       const unneeded = Math.max(target, Math.min(outdated, appliedIndex));
       return isTight
         ? Math.min(unneeded, beforeLagging(disk, progress))
@@ -144,7 +159,12 @@ export class LogRetention {
     }
     // The log is too large. Drop at least its oldest quarter, even if a member still needs it.
     const quarter = Math.floor((appliedIndex - firstIndex) / 4);
-    return Math.max(target, firstIndex + quarter);
+    const wanted = Math.max(target, firstIndex + quarter);
+    if (isTight) return wanted;
+    // Deleting gigabytes of the journal at once would block the node.
+    const restBytes = disk.logBytes - LIMITS.logBytesMax / 4;
+    const rest = { entriesMax: Infinity, bytesMax: restBytes };
+    return Math.min(wanted, disk.beforeNewest(rest));
   }
 
   /**
@@ -161,11 +181,15 @@ export class LogRetention {
     },
   ): Index {
     let limit = target;
-    for (const [member, { index, untilTick }] of this.#held) {
+    for (const [member, held] of this.#held) {
       const match = matchOf(member);
-      if (match === undefined || match >= target || tick > untilTick) {
+      if (match !== undefined && match > held.match) {
+        held.match = match;
+        held.untilTick = tick + HOLD_TICKS_MAX;
+      }
+      if (match === undefined || match >= target || tick > held.untilTick) {
         this.#held.delete(member);
-      } else limit = Math.min(limit, index);
+      } else limit = Math.min(limit, held.index);
     }
     return limit;
   }

@@ -49,29 +49,67 @@ Deno.test("log retention: the time limit doesn't run while the snapshot is under
   assertEquals(retention.limit(200, { matchOf: () => 40, tick: 200_000 }), 200);
 });
 
-Deno.test("log retention: a large replica keeps more entries for a member that restarts", () => {
-  const appliedIndex = 100_000;
-  const entryBytes = 1024;
-  const keptEntries = (replicaBytes: number, match: number) => {
-    const disk: RetainedLog = {
-      firstIndex: 1,
-      logBytes: appliedIndex * entryBytes,
-      storeState: { appliedIndex },
-      rows: { bytes: replicaBytes },
-      outdatedIndex: () => 0,
-      beforeNewest: ({ entriesMax, bytesMax }) =>
-        appliedIndex - Math.min(entriesMax, bytesMax / entryBytes),
-    };
-    const member = { match, isActive: false, state: "probe" } as const;
-    return appliedIndex - new LogRetention().target(disk, {
-      progress: new Map([["b", member]]),
-      entriesMax: 5000,
-      isTight: false,
-      tick: 1,
-    });
+Deno.test("log retention: the time limit doesn't run while the member catches up", () => {
+  const retention = new LogRetention();
+  const limit = (match: number, tick: number) =>
+    retention.limit(900, { matchOf: () => match, tick });
+  retention.hold("b", { index: 100, tick: 0 });
+  assertEquals([limit(200, 1000), limit(300, 2000)], [100, 100]);
+  assertEquals(limit(300, 4000), 900);
+});
+
+const ENTRY_BYTES = 1024;
+
+/** How many of its applied entries a leader keeps, whose only follower has the first `match`. */
+function keptEntries(
+  retention: LogRetention,
+  { entries, replicaBytes, match, keptAfter = Infinity }: {
+    entries: number;
+    replicaBytes: number;
+    match: number;
+    keptAfter?: number;
+  },
+): number {
+  const before = (bytes: number) => Math.max(0, entries - bytes / ENTRY_BYTES);
+  const disk: RetainedLog = {
+    firstIndex: 1,
+    logBytes: entries * ENTRY_BYTES,
+    storeState: { appliedIndex: entries },
+    rows: { bytes: replicaBytes },
+    outdatedIndex: before,
+    beforeNewest: ({ entriesMax, bytesMax }) =>
+      Math.max(entries - entriesMax, before(bytesMax)),
   };
-  const all = LIMITS.catchUpBytesMax / entryBytes;
-  assertEquals(keptEntries(2 ** 30, 50_000), all);
-  assertEquals(keptEntries(2 ** 30, appliedIndex), 5000, "no member lags");
-  assertEquals(keptEntries(2 ** 20, 50_000), 5000, "a snapshot is cheap");
+  const member = { match, isActive: false, state: "probe" } as const;
+  return entries - retention.target(disk, {
+    progress: new Map([["b", member]]),
+    entriesMax: 5000,
+    keptAfter,
+    isTight: false,
+    tick: 1,
+  });
+}
+
+Deno.test("log retention: a large replica keeps more entries for a member that restarts", () => {
+  const entries = 100_000;
+  const kept = (replicaBytes: number, match: number) =>
+    keptEntries(new LogRetention(), { entries, replicaBytes, match });
+  assertEquals(kept(2 ** 30, 50_000), LIMITS.catchUpBytesMax / ENTRY_BYTES);
+  assertEquals(kept(2 ** 30, entries), 5000, "no member lags");
+  assertEquals(kept(2 ** 20, 50_000), 5000, "a snapshot is cheap");
+});
+
+Deno.test("log retention: during a snapshot or a split, the log may get as large as the replica", () => {
+  const entries = 2 * LIMITS.logBytesMax / ENTRY_BYTES;
+  for (const times of [1, 3]) {
+    const log = { entries, replicaBytes: times * LIMITS.logBytesMax };
+    const sending = new LogRetention();
+    sending.hold("b", { index: 0, tick: 1 });
+    const kept = [
+      keptEntries(sending, { ...log, match: 0 }),
+      keptEntries(new LogRetention(), { ...log, match: entries, keptAfter: 0 }),
+    ];
+    const fits = times === 3;
+    assertEquals(kept.map((count) => count === entries), [fits, fits]);
+  }
 });
