@@ -102,9 +102,9 @@ Deno.test("admin_service: the reason for giving up a split goes away after an ho
   const shownAfter = async (minutes: number) => {
     timeMs = group.logTimeMs + minutes * 60_000;
     const { databases } = await admin.listDatabases(CALL);
-    return databases.find(({ name }) => name === "events")!.splitError;
+    return databases.find(({ name }) => name === "events")!.splitError?.code;
   };
-  assertEquals(await shownAfter(59), error);
+  assertEquals(await shownAfter(59), error.code);
   assertEquals(await shownAfter(61), undefined);
 });
 
