@@ -45,12 +45,14 @@ import { FakeMessageRows } from "./fake_message_rows.ts";
 import { FakeRows } from "./fake_rows.ts";
 import { messagesIn } from "./queues/queue_model.ts";
 import {
+  atomic,
   bytes,
   del,
   delRange,
   encodeVersions,
   enqueue,
   get,
+  grant,
   indexQuery,
   list,
   outcome,
@@ -671,6 +673,22 @@ Deno.test("footprints: every request writes within its footprint, also without r
   fc.assert(property, runs(200));
   const missed = Object.values(KIND).filter((kind) => !kinds.has(kind));
   assertEquals(missed, [], "The requests must write every kind of key");
+});
+
+Deno.test("footprints: a modify that keeps a large value counts that value", () => {
+  const changes = [
+    { function: "touch", operand: bytes(""), lease: 1n },
+    { function: "keep", operand: bytes(""), lease: 1n },
+    { function: "append", operand: bytes("7") },
+  ] as const;
+  for (const change of changes) {
+    const weighed = new WeighedStore();
+    const large = putRequest("a", "7".repeat(LARGE_BYTES));
+    weighed.apply([grant(1n, 1000), large], false);
+    const request = transact(atomic("a", "", change));
+    weighed.check(request, footprintOf(request)!, false);
+    assertEquals(weighed.store.get("a", 0)?.version, 2);
+  }
 });
 
 Deno.test("footprints: records, builds and drops write within their footprints, and a delete of all within the reserve", () => {
