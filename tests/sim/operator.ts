@@ -67,11 +67,27 @@ export class Operator {
       };
       this.change({ type: "createDatabase", ...database, quota: UNLIMITED });
     }
+    this.#deleteLostDatabases();
     for (const machine of this.#cluster.machines) {
       if (this.#random.chance(200)) this.#repair(machine);
       this.#upgrade(machine);
     }
     this.#cluster.clock.after(LOOK_MS, () => this.start());
+  }
+
+  /**
+   * A disk may be lost while a request to create a database on it is on its way. If the new group
+   * has no majority without that disk, dkv refuses to replace the disk: it can't know that the
+   * group has never had data. The operator then deletes the database, as the refusal advises.
+   */
+  #deleteLostDatabases(): void {
+    const { catalogue, liveGroups } = this.#cluster;
+    if (this.#mistaken.size > 0) return; // Those disks will come back.
+    for (const group of liveGroups) {
+      const name = catalogue?.group(group.id)?.database;
+      if (name === undefined || group.oracle.index > 0) continue;
+      if (!group.hasMajority) this.change({ type: "deleteDatabase", name });
+    }
   }
 
   /** Random members of `default` that have their data. */
