@@ -23,6 +23,7 @@ import { hasCode } from "../base/errors.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import type { WatchEvent } from "../store.ts";
 import type { Compare } from "../proto/generated/kvstore.ts";
+import type { TransactRequest } from "../store/command.ts";
 import { rangeWith } from "../store/queues/keys.ts";
 import {
   type Key,
@@ -59,6 +60,11 @@ export interface Place extends Ticket {
 
 export type Position = Omit<Place, "prefix">;
 
+interface EnterOptions {
+  readonly value: Uint8Array;
+  readonly ifFree?: boolean;
+}
+
 export function createdAt(key: Key, revision: number): Compare {
   return { key, relation: "equal", createRevision: revision };
 }
@@ -70,20 +76,29 @@ export function createdAt(key: Key, revision: number): Compare {
  */
 export async function enter(
   { service, write }: LockClient,
-  { prefix, key, lease }: Ticket,
-  { value, ifFree = false }: { value: Uint8Array; ifFree?: boolean },
+  ticket: Ticket,
+  options: EnterOptions,
 ): Promise<{ revision: number; entry: StoredEntry | null; isNew: boolean }> {
+  const request = enterRequest(ticket, options);
+  const { revision, results, succeeded } = await service.write(request, write);
+  const found = results.at(-1);
+  const entry = found?.type === "get" ? found.entry : null;
+  return { revision, entry, isNew: succeeded };
+}
+
+/** The transaction of {@linkcode enter}. Its last result has the entry of the ticket's key. */
+export function enterRequest(
+  { prefix, key, lease }: Ticket,
+  { value, ifFree = false }: EnterOptions,
+): TransactRequest {
   const { start, end } = rangeWith(prefix);
   const get = { type: "get", key, revision: 0, serializable: false } as const;
-  const { revision, results, succeeded } = await service.write({
+  return {
     type: "transact",
     compares: [ifFree ? { ...createdAt(start, 0), end } : createdAt(key, 0)],
     then: [{ type: "put", key, value, lease, returnPrevious: false }, get],
     else: [get],
-  }, write);
-  const found = results.at(-1);
-  const entry = found?.type === "get" ? found.entry : null;
-  return { revision, entry, isNew: succeeded };
+  };
 }
 
 /** Resolves when the key is first in the queue, has left the queue, or the signal is aborted. */

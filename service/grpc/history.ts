@@ -18,7 +18,11 @@ import { afterChange } from "../../base/outcome.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
 import { checkRevision, printable } from "../../store/operations/validate.ts";
-import { encodeCommand, type TransactRequest } from "../../store/command.ts";
+import {
+  encodeCommand,
+  type Request,
+  type TransactRequest,
+} from "../../store/command.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { checkRequest, onlyReads } from "../../store/operations/table.ts";
 import { steadyMs } from "../../store/eras.ts";
@@ -309,8 +313,7 @@ function mayUndo(
   // The undoing write must fit into a request. A page of small differences always does. A larger
   // difference has a page of its own, so its size alone decides.
   if (differenceBytes(difference) <= PAGE_BYTES) return true;
-  const transaction = undoing([difference], undo);
-  const request = { type: "revert", transaction } as const;
+  const request = revertRequest([difference]);
   const command = { origin: 0, id: 0, writeId: null, caller, request };
   const bytes = encodeCommand(command).length + COMMAND_IDS_BYTES;
   return bytes <= service.settings.requestBytesMax;
@@ -377,6 +380,11 @@ function* countConflicts(
     if (now !== null && entryBytes(now) > PAGE_BYTES / PAGE_KEYS) yield;
   }
   return conflicts;
+}
+
+/** The command that undoes some differences. */
+export function revertRequest(some: readonly Difference[]): Request {
+  return { type: "revert", transaction: undoing(some, undo) };
 }
 
 /**
