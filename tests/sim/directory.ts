@@ -140,7 +140,10 @@ export class SimFiles implements ReplicaFiles {
 
   copy(disk: SimDisk, done: (copy: ReplicaCopy | DkvError) => void): void {
     const image = disk.rows.image();
-    const copyMs = this.process.machine.random.pick([1, 20, 500]);
+    // After a restart, a copy may take longer than an election, so that the split overtakes it.
+    const { cluster, random } = this.process.machine;
+    const isCold = disk.file !== undefined && !cluster.isHealed;
+    const copyMs = random.pick([1, 20, isCold ? 3000 : 500]);
     this.process.after(copyMs, () => {
       if (disk.full) return done(new DkvError("DISK_FULL", "No space left"));
       const damage = damageIn(image);

@@ -20,7 +20,7 @@ import type { Route } from "./network.ts";
 import type { Fault } from "./plan.ts";
 import { Random } from "./random.ts";
 
-/** What a fault may hit: a random running machine with its process, and a random group. */
+/** What a fault may hit: a running machine with its process, and a group. */
 interface Target {
   readonly cluster: Cluster;
   readonly machine: Machine;
@@ -34,8 +34,11 @@ export function startFaults(cluster: Cluster): void {
   for (const [fault, meanMs] of cluster.plan.faults) {
     const random = new Random(cluster.plan.seed, fault);
     const wait = () =>
-      cluster.clock.after(random.between(meanMs >> 1, meanMs * 3 >> 1), strike);
-    const strike = () => {
+      cluster.clock.after(
+        random.between(meanMs >> 1, meanMs * 3 >> 1),
+        strikeAny,
+      );
+    const strikeAny = () => {
       if (cluster.isHealed) return;
       wait();
       const machine = random.pick(
@@ -44,15 +47,20 @@ export function startFaults(cluster: Cluster): void {
       if (!machine?.process) return;
       const group = random.pick(cluster.liveGroups);
       const { process } = machine;
-      const target = { cluster, machine, process, group, random };
-      const detail = STRIKES[fault](target);
-      if (detail === null) return;
-      cluster.count(fault);
-      const text = `${machine.name} ${group.id} ${detail ?? ""}`;
-      cluster.note("fault", fault, text);
+      strike(fault, { cluster, machine, process, group, random });
     };
     wait();
   }
+}
+
+/** Causes one fault now. Returns false if the fault doesn't apply to the target. */
+export function strike(fault: Fault, target: Target): boolean {
+  const { cluster, machine, group } = target;
+  const detail = STRIKES[fault](target);
+  if (detail === null) return false;
+  cluster.count(fault);
+  cluster.note("fault", fault, `${machine.name} ${group.id} ${detail ?? ""}`);
+  return true;
 }
 
 /** Each returns null if the fault doesn't apply now; otherwise any details for the trace. */

@@ -53,6 +53,8 @@ export interface SimGroupOptions {
     readonly oracle: Oracle;
     /** The shard whose split has made this shard. */
     readonly parent: SimGroup | undefined;
+    /** Called after each part of a Ready cycle of a replica. */
+    readonly afterCycle: (replica: SimReplica) => void;
   };
 }
 
@@ -86,7 +88,7 @@ export class SimGroup {
   /** Members that have sent messages, and so perhaps votes. */
   readonly #active = new Set<MemberId>();
   readonly #random: Random;
-  readonly #parent: SimGroup | undefined;
+  readonly #shard: SimGroupOptions["shard"];
   #parts = 0;
   /** A single voter has no other clock than its own. */
   #wasAlone = false;
@@ -106,8 +108,8 @@ export class SimGroup {
     this.id = id;
     this.cluster = cluster;
     this.clock = cluster.clock;
-    this.#parent = shard?.parent;
-    if (this.#parent) this.moments.inherit(this.#parent.moments);
+    this.#shard = shard;
+    if (shard?.parent) this.moments.inherit(shard.parent.moments);
     this.configuration = simpleConfiguration(members);
     this.everMembers = new Set(members);
     this.replicas = cluster.machines.map((one) => new SimReplica(one, this));
@@ -274,7 +276,7 @@ export class SimGroup {
 
   /** True if a member of a new shard may have begun as the copy of a diverged replica. */
   #copiesWrongData(member: MemberId): boolean {
-    const parent = this.#parent;
+    const parent = this.#shard?.parent;
     return parent !== undefined &&
       parent.hosts.entries().some(([original, host]) =>
         host === this.hosts.get(member) && parent.states.hasDiverged(original)
@@ -294,7 +296,7 @@ export class SimGroup {
     this.cluster.note(from.name, this.id, message);
     this.#active.add(message.from);
     this.#durability.sent(this.on(from), message);
-    this.elections.sent(message);
+    this.elections.sent(this.on(from));
     this.#relyOnJournal(from);
   }
 
@@ -329,6 +331,7 @@ export class SimGroup {
     if (typeof ownership.shard?.trimCursor === "string") {
       this.#mayCrash(replica, "splits", SPLIT_CRASHES_PER_MILLE);
     }
+    this.#shard?.afterCycle(replica);
     if (++this.#parts % CONTENTS_EVERY === 0) {
       this.states.compareContents(replica);
     }

@@ -97,7 +97,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "empty-child-campaigns",
-    test: "tests/cluster/splits_test.ts",
+    seed: 5,
+    options: "--splits --only partition --clients 1 --watches 0",
     what: "an empty replica of a new shard campaigns",
     file: "cluster/replicas.ts",
     find: "ids.filter((id) => id !== member)",
@@ -105,7 +106,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "empty-child-too-early",
-    test: "tests/cluster/splits_test.ts",
+    seed: 76,
+    options: "--splits --only crashAll --clients 1 --watches 0",
     what: "a node starts a new shard empty, although it could copy the data",
     file: "cluster/child_files.ts",
     find: "if (parent === undefined) return false;",
@@ -285,6 +287,13 @@ export const MUTANTS: readonly Mutant[] = [
     file: "replicate/read_index.ts",
     find: "this.#round += 1;",
     replace: "this.#round = 1;",
+  },
+  {
+    name: "own-vote-before-durable",
+    what: "a candidate counts its own vote before that vote is on its disk",
+    file: "replicate.ts",
+    find: "if (preVote) this.#countVote(this.id, true);",
+    replace: "this.#countVote(this.id, true);",
   },
   {
     name: "pre-vote-raises-term",
@@ -1078,6 +1087,104 @@ export const MUTANTS: readonly Mutant[] = [
     file: "store/watch.ts",
     find: "watcher.nextRevision <= lastRevision",
     replace: "watcher.nextRevision < lastRevision",
+  },
+  {
+    name: "child-made-again",
+    seed: 64,
+    options: "--splits --only crash --clients 3 --watches 2",
+    what:
+      "after a restart during a split, a node overwrites the new shard with a fresh copy",
+    file: "cluster/replicas.ts",
+    find: "this.#moves = new Moves(this.defaultGroup);",
+    replace:
+      "this.#moves = new Moves(this.defaultGroup);\nfor (const { splitting: { split } } of this.#catalogue.splittingDatabases()) {\n  this.list.remove(split.group);\n  this.#files.remove(split.group);\n}",
+  },
+  {
+    name: "stale-name-writes",
+    seed: 64,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what: "a shard applies the writes of a client that has missed its split",
+    file: "store/ownership.ts",
+    find:
+      "if (this.isStale(caller)) return WAS_SPLIT;\n    this.#commonPosition",
+    replace: "this.#commonPosition",
+  },
+  {
+    name: "trim-takes-own-locks",
+    seed: 63,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what: "after a split, a shard deletes the candidates for its own locks",
+    file: "store/trimming.ts",
+    find: "else if (!isOwned(key)) {",
+    replace: "else if (!isOwned(key) || isBookkeeping(key)) {",
+  },
+  {
+    name: "trim-keeps-locks",
+    seed: 64,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what: "after a split, a shard keeps the locks that it has given away",
+    file: "store/trimming.ts",
+    find: "isBookkeeping(start) ? null : FIRST_LOCK",
+    replace: "null",
+  },
+  {
+    name: "trim-takes-own-queues",
+    seed: 62,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what:
+      "after a split, a shard deletes its own messages, listeners and schedules",
+    file: "store/trimming.ts",
+    find: "if (isOwned(name)) continue;",
+    replace: "",
+  },
+  {
+    name: "quota-shrinks-early",
+    seed: 62,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what:
+      "a shard loses half of its quota while it still holds the other shard's keys",
+    file: "service/quota.ts",
+    find: "part(quota.keys, shard?.trimCursor !== null)",
+    replace: "part(quota.keys)",
+  },
+  {
+    name: "quota-stays-whole",
+    seed: 62,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what: "after a split, each of the two shards keeps the whole quota",
+    file: "service/quota.ts",
+    find: "part(quota.keys, shard?.trimCursor !== null)",
+    replace: "part(quota.keys, true)",
+  },
+  {
+    name: "revert-sees-foreign-keys",
+    seed: 64,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what:
+      "the keys that a shard has given away seem deleted, and a revert brings them back",
+    file: "store/reads/history.ts",
+    find: "revisions: [from, toRevision],\n        filter,",
+    replace: "revisions: [from, toRevision],\n        filter: null,",
+  },
+  {
+    name: "restore-keeps-foreign-keys",
+    seed: 62,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what: "a restored shard keeps the keys of the other shard",
+    file: "store/trimming.ts",
+    find:
+      'state.shard = { ...shard, trimCursor: "", heldWidth: INITIAL_WIDTH };',
+    replace: "",
+  },
+  {
+    name: "child-without-past",
+    seed: 62,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what:
+      "a backup can't restore a new shard, whose first changes continue its parent",
+    file: "cluster/backup/archive.ts",
+    find: "if (parent === undefined) return own;",
+    replace: "if (own) return own;",
   },
   {
     name: "expiry-leaves-entries",

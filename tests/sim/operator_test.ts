@@ -10,6 +10,7 @@ Deno.test("operator: a database that was created on a lost disk blocks the new d
   const cluster = new Cluster({
     ...planOf(2, changes),
     ...{ nodes: 3, initialMembers: 3, hostNames: 3, denoKvClients: 0 },
+    clockRates: [1000, 1000, 1000],
   });
   const { clock, machines, main, operator } = cluster;
   const until = (isDone: () => unknown) => {

@@ -32,6 +32,7 @@ export async function runSeed(
     using _limits = smallerLimits(plan.limits);
     cluster.run();
     await cluster.backups.restore();
+    await cluster.splitDatabase?.checkBackups();
   } catch (thrown) {
     error = thrown as Error;
   }

@@ -89,20 +89,28 @@ Deno.test("sim: indexes with crashes during their builds", async () => {
   }
 });
 
-Deno.test("sim: shards split during crashes and partitions", async () => {
-  const only = ["crash", "partition", "transfer"] as const;
-  const changes = { ...SHORT, clients: 2, hasSplits: true, only };
-  let missing = [
-    "crashes in splits",
-    "splits: writes refused",
-    "splits: watches divided",
-  ];
-  for (let seed = 1; missing.length > 0; seed++) {
-    assert(seed < 20, `No run had ${missing}`);
-    const counts = await mustPass(seed, changes);
-    missing = missing.filter((what) => !counts.has(what));
-  }
-});
+needs(
+  ["read", "write"],
+  "sim: shards split during crashes and partitions",
+  async () => {
+    const only = ["crash", "partition", "transfer"] as const;
+    const changes = { ...SHORT, clients: 2, hasSplits: true, only };
+    let missing = [
+      "crashes in splits",
+      "splits: writes refused",
+      "splits: watches divided",
+      "splits: writes under locks",
+      "splits: reverts",
+      "splits: moments restored",
+    ];
+    // The plan of the first seed suits this test, which only saves time.
+    for (let seed = 60; missing.length > 0; seed++) {
+      assert(seed < 100, `No run had ${missing}`);
+      const counts = await mustPass(seed, changes);
+      missing = missing.filter((what) => !counts.has(what));
+    }
+  },
+);
 
 Deno.test("sim: crashes between the steps of an entry", async () => {
   const changes = { ...SHORT, clients: 4, groups: 1, only: ["crash"] } as const;

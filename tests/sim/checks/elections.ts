@@ -6,7 +6,7 @@
  * @module
  */
 
-import type { MemberId, Message, Term } from "../../../replicate/message.ts";
+import type { Index, MemberId, Term } from "../../../replicate/message.ts";
 import { contains } from "../disk.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
@@ -38,13 +38,16 @@ export function checkCause(line: string): void {
 export class Elections {
   readonly #leaders = new Map<Term, MemberId>();
   readonly #oracle: Oracle;
-  /** The highest term in which a member has campaigned. */
+  /** The highest term in which a member has campaigned, and has its own vote on its disk. */
   #campaigned: Term;
+  /** For a shard that a split has made, the index of the split entry; otherwise 0. */
+  readonly #splitIndex: Index;
 
   constructor(oracle: Oracle) {
     this.#oracle = oracle;
     // A shard that a split has made begins in the term of that split.
     this.#campaigned = oracle.entry(oracle.index)?.term ?? 0;
+    this.#splitIndex = oracle.index;
   }
 
   /** The number of leaders so far. */
@@ -66,11 +69,25 @@ export class Elections {
   /** Checks a replica after a cycle, before the oracle contains what it committed. */
   afterCycle(replica: SimReplica): void {
     this.#checkTerm(replica);
-    const { role, term } = replica.group!.core;
+    const { role, term, lastIndex } = replica.group!.core;
+    // Otherwise, a majority of empty replicas could elect a leader without the shard's data.
+    must(
+      role === "follower" || lastIndex >= this.#splitIndex,
+      "a replica of a new shard campaigns only with the shard's data",
+      () => `${replica.member} is ${role}, and its log ends at ${lastIndex}`,
+    );
     if (role !== "leader") return;
     const isKnown = this.#leaders.has(term);
     this.leads(replica.member, term);
     if (isKnown) return;
+    const { hardState } = replica.disk.durable;
+    must(
+      hardState.term === term && hardState.vote === replica.member,
+      "a candidate counts its own vote only once it is durable",
+      () =>
+        `${replica.member} leads in term ${term}, but its disk has ` +
+        JSON.stringify(hardState),
+    );
     const last = this.#oracle.entry(this.#oracle.index);
     // Because of log matching, checking the last entry is enough. A leader elected by late votes
     // may lack entries of later terms; it will step down soon.
@@ -84,31 +101,29 @@ export class Elections {
     );
   }
 
-  /** Checks a message that a replica sends. */
-  sent(message: Message): void {
-    if (message.type === "vote" && !message.preVote) this.#rose(message.term);
-    // A single voter sends no vote requests, and may die before its first cycle as leader ends.
-    const leads = message.type === "heartbeat" || message.type === "append";
-    if (leads) this.#rose(message.term);
+  /** Call when a replica sends a message: it may die before its cycle ends. */
+  sent(replica: SimReplica): void {
+    this.#noteCampaign(replica);
   }
 
   #checkTerm(replica: SimReplica): void {
+    const { member, disk: { hardState } } = replica;
     const { role, term } = replica.group!.core;
-    // A candidate that died before it sent a request has at least voted for itself.
-    if (role === "candidate" || role === "leader") this.#rose(term);
-    // So has a candidate that has begun its next pre-vote within the same cycle.
-    for (const { hardState } of [replica.disk.durable, replica.disk]) {
-      if (hardState.vote === replica.member) this.#rose(hardState.term);
-    }
+    this.#noteCampaign(replica);
+    // A candidate enters its term before its vote is durable, and with a slow disk, it may even
+    // begin its next pre-vote. Such a vote explains the term of the candidate, and of nobody else.
+    const isOwnTerm = role === "candidate" ||
+      hardState.term === term && hardState.vote === member;
     must(
-      term <= this.#campaigned,
+      term <= this.#campaigned || isOwnTerm,
       "only candidates raise terms",
       () =>
-        `${replica.member} is in term ${term}, but no node campaigned after term ${this.#campaigned}`,
+        `${member} is in term ${term}, but no node campaigned after term ${this.#campaigned}`,
     );
   }
 
-  #rose(term: Term): void {
-    this.#campaigned = Math.max(this.#campaigned, term);
+  #noteCampaign({ member, disk }: SimReplica): void {
+    const { term, vote } = disk.durable.hardState;
+    if (vote === member) this.#campaigned = Math.max(this.#campaigned, term);
   }
 }

@@ -7,6 +7,7 @@
  */
 
 import { DkvError } from "../../../base/errors.ts";
+import type { Reader, ReadGate } from "../../../cluster/group/read_gate.ts";
 import {
   currentName,
   formatShardName,
@@ -15,32 +16,52 @@ import {
   type ShardName,
 } from "../../../proto/formats/shard_layout.ts";
 import type { WriteId } from "../../../proto/generated/kvstore.ts";
+import { revertRequest } from "../../../service/grpc/history.ts";
 import { ANONYMOUS, type Caller } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
-import { type Key, rangeOf } from "../../../store/range.ts";
+import { type Key, rangeOf, type StoredEntry } from "../../../store/range.ts";
 import { recordsAccess } from "../../../store/reads/index_query.ts";
 import type { Result } from "../../../store/result.ts";
 import { attemptAt, type Failure } from "../attempt.ts";
 import type { Cluster } from "../cluster.ts";
-import type { SimGroup } from "../group.ts";
 import { SPLIT_DATABASE } from "../plan.ts";
 import { Random } from "../random.ts";
 import { must } from "../violation.ts";
 import type { DatabaseModel, Write } from "./database_model.ts";
-import { counterOf, DATA, indexOf, recordsOf, SHARD_KEYS } from "./keys.ts";
+import {
+  counterOf,
+  DATA,
+  indexOf,
+  RECORDS,
+  recordsOf,
+  SHARD_KEYS,
+} from "./keys.ts";
+import { Locker } from "./locker.ts";
+import type { Quotas } from "./quotas.ts";
 import { checkRead, type Read, readAt, type ReadReply } from "./reads.ts";
 import { Requests } from "./requests.ts";
-import { callerOf, type Directory, rangeOfName } from "./routing.ts";
+import { checkDiff, diffAt, type DiffReply } from "./reverts.ts";
+import {
+  callerOf,
+  type Directory,
+  rangeOfName,
+  type Shard,
+} from "./routing.ts";
 
 /** A client gives up a write after this many attempts at one shard. */
 const ATTEMPTS_MAX = 6;
 /** How often a refused client looks for the layout that explains the refusal. */
 const POLL_MS = 20;
+/** The longest delay of a write that arrives after its client has given up. */
+const ABANDONED_MS_MAX = 1000;
+/** How many revisions back a read of the past, or a revert, may go. */
+const PAST_REVISIONS_MAX = 40;
 
 export interface SplitClientOptions {
   readonly cluster: Cluster;
   readonly directory: Directory;
   readonly model: DatabaseModel;
+  readonly quotas: Quotas;
   /** Differs between the clients of a database, and is at least 1. */
   readonly number: number;
 }
@@ -50,11 +71,13 @@ interface Pending {
   readonly request: Request;
   readonly sequence: number;
   readonly write: Write;
+  /** Gets the result, unless the client gives up before. */
+  readonly onResult?: (result: Result) => void;
 }
 
 /** Where a write goes, and in whose name. */
 interface Route {
-  readonly group: SimGroup;
+  readonly shard: Shard;
   readonly caller: Caller;
   /** The id of the client's session there. */
   readonly client: string;
@@ -68,21 +91,27 @@ export class SplitClient {
   readonly #cluster: Cluster;
   readonly #directory: Directory;
   readonly #model: DatabaseModel;
+  readonly #quotas: Quotas;
   readonly #name: string;
   readonly #random: Random;
   readonly #requests: Requests;
+  readonly #locker: Locker;
   #layout: ShardLayout;
   /** It stays the same for some calls, so that leases are used and messages are finished. */
   #shardKey: Key;
   #isStopped = false;
 
-  constructor({ cluster, directory, model, number }: SplitClientOptions) {
+  constructor(
+    { cluster, directory, model, quotas, number }: SplitClientOptions,
+  ) {
     this.#cluster = cluster;
     this.#directory = directory;
     this.#model = model;
+    this.#quotas = quotas;
     this.#name = `s${number}`;
     this.#random = new Random(cluster.plan.seed, this.#name);
     this.#requests = new Requests(this.#random, number);
+    this.#locker = new Locker(this.#random);
     this.#layout = directory.layout;
     this.#shardKey = this.#random.pick(SHARD_KEYS);
   }
@@ -113,9 +142,16 @@ export class SplitClient {
     }
     if (random.chance(150)) this.#shardKey = random.pick(SHARD_KEYS);
     const shardKey = this.#shardKey;
-    if (random.chance(350)) return this.#read(shardKey);
-    const { sequence, write } = this.#model.begin(shardKey);
-    const { group } = this.#directory.shards[this.#nameOf(shardKey).number]!;
+    // A client that has begun to take a lock must make its next calls before the lease expires.
+    if (random.chance(this.#locker.hasLease ? 600 : 100)) {
+      return this.#useLock();
+    }
+    if (random.chance(50)) return this.#revert(shardKey);
+    if (random.chance(350)) {
+      return this.#read(shardKey, this.#drawRead(shardKey));
+    }
+    const { sequence, write } = this.#model.begin(this.#name, shardKey);
+    const { group } = this.#shardOf(shardKey);
     const replica = random.pick(group.clientTargets());
     // Reading a damaged file would throw here, where no node can handle it.
     const store = group.isIntact(replica.member)
@@ -123,8 +159,48 @@ export class SplitClient {
       : undefined;
     const request = this.#requests.next(shardKey, sequence, store);
     const pending = { request, sequence, write };
-    if (random.chance(100)) this.#misdirect(pending);
+    // Misdirected writes have sessions of their own. The plan may allow only one session for each
+    // client, so these sessions would lock other clients out for good if they never became idle.
+    if (random.chance(100) && !this.#cluster.isHealed) this.#misdirect(pending);
+    else if (random.chance(100)) this.#abandon(pending);
     else this.#write(pending);
+  }
+
+  #useLock(): void {
+    const locker = this.#locker;
+    const { shardKey, awaited: range } = locker;
+    if (range !== null) {
+      const read = { range, revision: 0, serializable: false };
+      return this.#read(shardKey, read, (queue) => locker.saw(queue));
+    }
+    const { sequence, write } = this.#model.begin(this.#name, shardKey);
+    const request = locker.next(sequence);
+    const onResult = (result: Result) => locker.learn(result);
+    this.#write({ request, sequence, write, onResult });
+  }
+
+  /** Takes the records of a whole shard back to an earlier revision. */
+  #revert(shardKey: Key): void {
+    const name = this.#nameOf(shardKey);
+    const { history } = this.#shardOf(shardKey).oracle;
+    const fromRevision = this.#pastRevision(shardKey);
+    const read = { range: RECORDS, revision: 0, serializable: false };
+    this.#readAtGate(name, read, {
+      readAt: (gate, reader) => diffAt(gate, fromRevision, reader),
+      onReply: (reply) => {
+        const meant = rangeOfName(this.#directory.layout, name);
+        checkDiff(reply, { history, meant });
+        if (reply.differences.length === 0) return this.think();
+        const request = revertRequest(reply.differences);
+        const pending = { ...this.#model.begin(this.#name, shardKey), request };
+        // After a split, the differences must be found again in each of the two shards.
+        this.#send(pending, this.#routeOf(shardKey), () => this.think());
+      },
+    });
+  }
+
+  #shardOf(shardKey: Key): Shard {
+    return this.#directory.shards[this.#nameOf(shardKey).number]!;
   }
 
   #nameOf(shardKey: Key): ShardName {
@@ -133,35 +209,56 @@ export class SplitClient {
 
   // ---------------------------------------------------------------- writes
 
-  #write(pending: Pending): void {
-    const name = this.#nameOf(pending.write.anchor);
-    const { group } = this.#directory.shards[name.number]!;
+  #routeOf(shardKey: Key): Route {
+    const name = this.#nameOf(shardKey);
     const client = formatShardName(this.#name, name);
+    return { shard: this.#shardOf(shardKey), caller: callerOf(name), client };
+  }
+
+  #write(pending: Pending): void {
+    const { anchor } = pending.write;
+    const route = this.#routeOf(anchor);
     const reroute = () => {
       this.#layout = this.#directory.layout;
-      const next = this.#nameOf(pending.write.anchor);
-      if (formatShardName(this.#name, next) !== client) this.#write(pending);
+      if (this.#routeOf(anchor).client !== route.client) this.#write(pending);
       else if (!this.#isStopped) this.#cluster.clock.after(POLL_MS, reroute);
     };
-    this.#send(pending, { group, caller: callerOf(name), client }, reroute);
+    this.#send(pending, route, reroute);
   }
 
   /** Sends a write to any shard, like a foreign client that states no number of shards. */
   #misdirect(pending: Pending): void {
-    const { group } = this.#random.pick(this.#directory.shards);
-    const client = `${this.#name} at ${group.id}`;
-    const route = { group, caller: ANONYMOUS, client };
+    const shard = this.#random.pick(this.#directory.shards);
+    const client = `${this.#name} at ${shard.group.id}`;
+    const route = { shard, caller: ANONYMOUS, client };
+    pending.write.isMisdirected = true;
     this.#send(pending, route, () => this.#write(pending));
+  }
+
+  /** Gives up a write that is delayed on its way, and goes on with the next call. */
+  #abandon(pending: Pending): void {
+    const route = this.#routeOf(pending.write.anchor);
+    const writeId = this.#newWriteId(pending, route);
+    this.#cluster.clock.after(
+      this.#random.below(ABANDONED_MS_MAX),
+      () => this.#propose({ ...pending, ...route, writeId }, () => {}),
+    );
+    this.think();
+  }
+
+  #newWriteId({ sequence }: Pending, { client, shard }: Route): WriteId {
+    const since = shard.oracle.index;
+    const writeId = { client, sequence, doneBelow: sequence, since };
+    this.#model.sent(writeId);
+    return writeId;
   }
 
   /** Sends a write to one shard until its outcome is known, or the attempts are used up. */
   #send(pending: Pending, route: Route, onRefused: () => void): void {
     const { clock, lateCopies, plan } = this.#cluster;
     const { sequence, write } = pending;
-    const { client, group } = route;
-    const since = group.oracle.index;
-    const writeId = { client, sequence, doneBelow: sequence, since };
-    this.#model.sent(writeId);
+    const { client, shard: { group } } = route;
+    const writeId = this.#newWriteId(pending, route);
     const sendCopy = () =>
       this.#propose({ ...pending, ...route, writeId }, () => {});
     lateCopies.hold(() => group.isDeleted || sendCopy());
@@ -173,10 +270,12 @@ export class SplitClient {
           ? reply.error?.code
           : reply.result.type === "error" && reply.result.code;
         if (code === "WRONG_SHARD") return onRefused();
+        if (code === "QUOTA_EXCEEDED") return this.think();
         const mayRetry = reply.type === "error" || code === "OVERLOADED";
         if (mayRetry && ++attempts < ATTEMPTS_MAX) {
           return clock.after(this.#random.between(5, 200), attempt);
         }
+        if (reply.type === "result") pending.onResult?.(reply.result);
         if (code === false) {
           must(
             write.effect?.client === client,
@@ -192,15 +291,21 @@ export class SplitClient {
   }
 
   #propose(
-    { request, group, caller, writeId }: Pending & Route & { writeId: WriteId },
+    { request, shard, caller, writeId }: Pending & Route & { writeId: WriteId },
     done: (reply: WriteReply | Failure) => void,
   ): void {
-    const replica = this.#random.pick(group.clientTargets());
+    const replica = this.#random.pick(shard.group.clientTargets());
     const { timeoutMs } = this.#cluster.plan.client;
     attemptAt<WriteReply>(replica, {
       random: this.#random,
       done,
-      handle: ({ respond, fail }) =>
+      handle: ({ respond, fail }) => {
+        if (
+          request.type === "put" &&
+          !this.#quotas.admits(request, { replica, shard })
+        ) {
+          throw new DkvError("QUOTA_EXCEEDED", "the shard has no room");
+        }
         replica.group!.propose(request, {
           caller,
           writeId,
@@ -209,20 +314,46 @@ export class SplitClient {
             result instanceof Error
               ? fail(result)
               : respond({ type: "result", result }),
-        }),
+        });
+      },
     });
   }
 
   // ---------------------------------------------------------------- reads
 
-  #read(shardKey: Key): void {
+  #read(
+    shardKey: Key,
+    read: Read,
+    onEntries?: (entries: readonly StoredEntry[]) => void,
+  ): void {
     const name = this.#nameOf(shardKey);
-    const { group, oracle } = this.#directory.shards[name.number]!;
-    const read = this.#drawRead(shardKey, oracle.revision);
+    const { history } = this.#shardOf(shardKey).oracle;
     const known = {
       revisions: new Map(this.#model.revisions),
       indexed: new Set(this.#model.indexed),
     };
+    this.#readAtGate(name, read, {
+      readAt: (gate, reader) => readAt(gate, read, reader),
+      onReply: (reply) => {
+        const meant = rangeOfName(this.#directory.layout, name);
+        checkRead({ read, reply, known }, { history, meant });
+        this.#cluster.count("splits: reads");
+        if (typeof reply.entries !== "string") onEntries?.(reply.entries);
+        this.think();
+      },
+    });
+  }
+
+  /** Reads at some replica of a shard. After an error, the client goes on with its next call. */
+  #readAtGate<Reply extends ReadReply | DiffReply>(
+    name: ShardName,
+    read: Read,
+    { readAt, onReply }: {
+      readAt: (gate: ReadGate, reader: Reader) => Reply;
+      onReply: (reply: Reply) => void;
+    },
+  ): void {
+    const { group, oracle } = this.#directory.shards[name.number]!;
     const replica = this.#random.pick(group.clientTargets());
     const { timeoutMs } = this.#cluster.plan.client;
     const { revision, serializable, range } = read;
@@ -232,7 +363,7 @@ export class SplitClient {
       revision,
       serializable,
     };
-    attemptAt<ReadReply>(replica, {
+    attemptAt<Reply>(replica, {
       random: this.#random,
       handle: ({ respond, fail }) => {
         const { gate, catalogue } = replica;
@@ -245,18 +376,15 @@ export class SplitClient {
         gate.wait({ type: "read", range }, reader, (error) => {
           try {
             if (error !== null) throw error;
-            respond(readAt(gate, read, reader));
+            respond(readAt(gate, reader));
           } catch (error) {
             fail(error);
           }
         });
       },
       done: (reply) => {
-        if (reply.type === "read") {
-          const meant = rangeOfName(this.#directory.layout, name);
-          checkRead({ read, reply, known }, { history: oracle.history, meant });
-          this.#cluster.count("splits: reads");
-        } else if (reply.error?.code === "WRONG_SHARD") {
+        if (reply.type !== "error") return onReply(reply);
+        if (reply.error?.code === "WRONG_SHARD") {
           const lastRevision = oracle.lastRevisionFor(name.known);
           must(
             (revision || Infinity) > lastRevision,
@@ -270,7 +398,7 @@ export class SplitClient {
     });
   }
 
-  #drawRead(shardKey: Key, newest: number): Read {
+  #drawRead(shardKey: Key): Read {
     const random = this.#random;
     const current = { revision: 0, serializable: random.chance(300) };
     if (random.chance(200)) {
@@ -284,7 +412,15 @@ export class SplitClient {
       rangeOf(recordsOf(shardKey) + random.below(3)),
     ]);
     if (random.chance(600)) return { ...current, range };
-    const revision = Math.max(1, newest - random.below(40));
-    return { range, revision, serializable: false };
+    return {
+      range,
+      revision: this.#pastRevision(shardKey),
+      serializable: false,
+    };
+  }
+
+  #pastRevision(shardKey: Key): number {
+    const { revision } = this.#shardOf(shardKey).oracle;
+    return Math.max(1, revision - this.#random.below(PAST_REVISIONS_MAX));
   }
 }

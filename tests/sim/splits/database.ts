@@ -21,10 +21,15 @@ import { listAll } from "../checks/states.ts";
 import type { Cluster } from "../cluster.ts";
 import { SimGroup } from "../group.ts";
 import { Random } from "../random.ts";
+import type { SimReplica } from "../replica.ts";
 import { must } from "../violation.ts";
+import { AimedFaults } from "./aimed_faults.ts";
+import { SplitBackups } from "./backups.ts";
 import { SplitClient } from "./client.ts";
 import { DatabaseModel } from "./database_model.ts";
-import { DATA, indexOf, owns, SHARD_KEYS } from "./keys.ts";
+import { DATA, indexOf, LOCKS, owns, SHARD_KEYS } from "./keys.ts";
+import { drawQuota, Quotas } from "./quotas.ts";
+import { checkRestores } from "./restores.ts";
 import type { Directory, Shard } from "./routing.ts";
 import { ShardOracle } from "./shard_oracle.ts";
 import { ShardWatch } from "./watch.ts";
@@ -43,6 +48,9 @@ export class SplitDatabase implements Directory {
   readonly clients: readonly SplitClient[];
   readonly #cluster: Cluster;
   readonly #model: DatabaseModel;
+  readonly #quotas: Quotas;
+  readonly #backups: SplitBackups;
+  readonly #aimedFaults: AimedFaults;
   readonly #random: Random;
   readonly #watches = new Set<ShardWatch>();
 
@@ -57,10 +65,19 @@ export class SplitDatabase implements Directory {
       () => this.shards[0]!.group.leaseTimes,
       (what) => cluster.count(`splits: ${what}`),
     );
+    const quotas = this.#quotas = new Quotas(cluster, model);
+    this.#backups = new SplitBackups(cluster, this, model);
+    this.#aimedFaults = new AimedFaults(cluster, this.id);
     this.clients = Array.from(
       { length: cluster.plan.clients },
       (_, at) =>
-        new SplitClient({ cluster, directory: this, model, number: at + 1 }),
+        new SplitClient({
+          cluster,
+          directory: this,
+          model,
+          quotas,
+          number: at + 1,
+        }),
     );
     for (const client of this.clients) client.think();
     this.#splitLater();
@@ -84,13 +101,21 @@ export class SplitDatabase implements Directory {
           : { initial: { range, shardsMin: placement.shardsMin! } },
       );
       const members = placement.founders.map((founder) => founder.id);
-      const shard = { oracle, parent: parent?.group };
+      const afterCycle = (replica: SimReplica) =>
+        this.#afterCycle(replica, this.shards[number]!);
+      const shard = { oracle, parent: parent?.group, afterCycle };
       const group = new SimGroup({ id, members, shard }, cluster);
       this.shards.push({ group, oracle });
       cluster.groups.set(id, group);
       if (parent) cluster.count("splits");
       else this.#watch(currentName({ ...layout, cuts: [] }, number));
     }
+  }
+
+  #afterCycle(replica: SimReplica, shard: Shard): void {
+    if (this.isDeleted) return;
+    this.#quotas.afterCycle(replica, shard);
+    this.#aimedFaults.afterCycle(replica);
   }
 
   #watch(name: ShardWatch["name"]): void {
@@ -122,8 +147,12 @@ export class SplitDatabase implements Directory {
       if (cluster.isHealed || this.isDeleted) return;
       if (this.shards.length >= SHARDS_MAX) return;
       // A cut right at a key, or right after it, tests the ends of the ranges.
-      const position = positionOf(random.pick(SHARD_KEYS), this.layout.base);
+      const shardKey = random.pick(SHARD_KEYS);
+      const position = positionOf(shardKey, this.layout.base);
       const cut = position + random.pick([0, 1, 1000]);
+      const { oracle } = this.shards[ownerOf(shardKey, this.layout)]!;
+      const quota = drawQuota(random, oracle);
+      cluster.operator.change({ type: "setQuota", name: this.name, quota });
       const change = { type: "beginSplit", name: this.name, cut } as const;
       cluster.note("operator", "split", cluster.operator.change(change));
       this.#splitLater();
@@ -155,7 +184,10 @@ export class SplitDatabase implements Directory {
       );
       const { store } = oracle;
       const foreign = [
-        ...listAll(store, { range: DATA, revision: 0 }).map(({ key }) => key),
+        ...[DATA, LOCKS].flatMap((range) =>
+          listAll(store, { range, revision: 0 })
+        )
+          .map(({ key }) => key),
         ...store.queues.names(),
         ...SHARD_KEYS.map((shardKey) => indexOf(shardKey).prefix)
           .filter((prefix) => this.#isIndexed(oracle, prefix)),
@@ -165,26 +197,33 @@ export class SplitDatabase implements Directory {
         "a shard deletes what it has given away",
         () => `${group.id} still has ${foreign}`,
       );
+      this.#model.queues.checkSchedules(range);
     }
-    const { indexed, scheduled, unfinished } = this.#model;
-    const ownerAt = (key: string) =>
-      this.shards[ownerOf(key, this.layout)]!.oracle;
-    const lost = [
-      ...indexed.values().filter((prefix) =>
-        !this.#isIndexed(ownerAt(prefix), prefix)
-      ),
-      ...scheduled.values().filter((queue) =>
-        ownerAt(queue).store.queues.schedules(queue).length === 0
-      ),
-      ...unfinished.entries().filter(([id, queue]) =>
-        ownerAt(queue).store.queues.message(queue, id) === null
-      ),
-    ];
-    must(
-      lost.length === 0,
-      "splits lose no index, schedule or message",
-      () => lost.join(" "),
+    const lost = [...this.#model.indexed].filter((prefix) =>
+      !this.#isIndexed(
+        this.shards[ownerOf(prefix, this.layout)]!.oracle,
+        prefix,
+      )
     );
+    must(lost.length === 0, "splits lose no index", () => lost.join(" "));
+  }
+
+  /** Call after the run. Restores the backups at moments before, at and after each split. */
+  async checkBackups(): Promise<void> {
+    const cluster = this.#cluster;
+    const { changes } = this.#model;
+    // After a jump of the clocks, a time may mean several moments: see `checks/moments.ts`.
+    const momentsMs = cluster.counts.has("clockJump")
+      ? []
+      : this.shards.flatMap(({ oracle }) => oracle.splits)
+        .flatMap(({ wallTimeMs }) =>
+          [-1, 0, this.#random.below(1000)].map((ms) => wallTimeMs + ms)
+        );
+    for (const series of this.#backups.series) {
+      const moments = await checkRestores(series, { changes, momentsMs });
+      cluster.count("splits: backups restored");
+      if (moments > 0) cluster.count("splits: moments restored", moments);
+    }
   }
 
   #isIndexed({ store }: ShardOracle, prefix: string): boolean {

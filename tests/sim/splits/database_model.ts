@@ -7,17 +7,24 @@
  */
 
 import { deadlineOf, isDeadline } from "../../../proto/formats/deadline.ts";
+import { isLockKey } from "../../../proto/formats/lock_key.ts";
 import type { ShardRange } from "../../../proto/formats/shard_layout.ts";
 import type { Command } from "../../../proto/generated/entry.ts";
-import type { Operation, WriteId } from "../../../proto/generated/kvstore.ts";
+import type {
+  Compare,
+  Operation,
+  WriteId,
+} from "../../../proto/generated/kvstore.ts";
 import type { Store } from "../../../store.ts";
-import type { Request } from "../../../store/command.ts";
-import { isOneKey, type Key } from "../../../store/range.ts";
+import type { Request, TransactRequest } from "../../../store/command.ts";
+import { isOneKey, type Key, type KeyRange } from "../../../store/range.ts";
 import type { OperationResult, Result } from "../../../store/result.ts";
 import type { LeaseTimes } from "../checks/leases.ts";
 import { textOf } from "../checks/states.ts";
 import { must } from "../violation.ts";
-import { DATA, isExpiring, isIn, owns } from "./keys.ts";
+import { DATA, isExpiring, isGuarded, isIn, owns } from "./keys.ts";
+import { LockModel } from "./lock_model.ts";
+import { QueueModel } from "./queue_model.ts";
 import type { Change, ShardHistory } from "./shard_history.ts";
 
 /** The shard that has committed an entry, with its range before that entry. */
@@ -32,8 +39,22 @@ export interface ModelledShard {
 export interface Write {
   /** A key with the shard key of the write. */
   readonly anchor: Key;
+  /** The name of the client that makes the write. */
+  readonly author: string;
+  /** True if the client has sent the write to a random shard, as a foreign client may. */
+  isMisdirected: boolean;
   /** The session in which the write took effect, and its result; null until then. */
   effect: { readonly client: string; readonly result: Result } | null;
+}
+
+/** A change of a key that doesn't expire, or of a message. */
+export interface StampedChange {
+  /** The key, or the queue and the id of the message. */
+  readonly name: string;
+  /** The value of the key; empty for a message. Null if the key or the message is gone. */
+  readonly text: string | null;
+  /** The Unix time of the log entry. */
+  readonly wallTimeMs: number;
 }
 
 export class DatabaseModel {
@@ -41,11 +62,17 @@ export class DatabaseModel {
   readonly revisions = new Map<Key, number>();
   /** The prefixes that have an index. */
   readonly indexed = new Set<Key>();
-  /** The queues that have a schedule. */
-  readonly scheduled = new Set<Key>();
-  /** The queue of each message that was enqueued and isn't finished, by id. */
-  readonly unfinished = new Map<string, Key>();
-  readonly #values = new Map<Key, { text: string; version: number }>();
+  readonly queues: QueueModel;
+  /** In the order of their commits. A restore must bring back the state after any of them. */
+  readonly changes: StampedChange[] = [];
+  readonly #locks = new LockModel();
+  /** The keys that don't expire. */
+  readonly #values = new Map<
+    Key,
+    { text: string; version: number; revision: number }
+  >();
+  /** For each client and shard key, the sequence number of the last write that took effect. */
+  readonly #lastWrites = new Map<string, number>();
   /** The key that each lease was granted for, until the lease ends. */
   readonly #leases = new Map<bigint, Key>();
   /** By the sequence number, which is unique among all clients of the database. */
@@ -56,11 +83,12 @@ export class DatabaseModel {
   constructor(leaseTimes: () => LeaseTimes, count: (what: string) => void) {
     this.#leaseTimes = leaseTimes;
     this.#count = count;
+    this.queues = new QueueModel(count);
   }
 
   /** A client begins a write. Returns its sequence number, and the record of its effect. */
-  begin(anchor: Key): { sequence: number; write: Write } {
-    const write = { anchor, effect: null };
+  begin(author: string, anchor: Key): { sequence: number; write: Write } {
+    const write = { anchor, author, isMisdirected: false, effect: null };
     const sequence = this.#writes.size + 1;
     this.#writes.set(sequence, write);
     return { sequence, write };
@@ -69,6 +97,20 @@ export class DatabaseModel {
   /** A client sends a write in a session for the first time. */
   sent({ client, sequence }: WriteId): void {
     this.#leaseTimes().called(client, sequence);
+  }
+
+  /**
+   * Ends the leases that a log entry has let expire, which happens before its commands. The shard
+   * has applied the whole entry, and `revoked` are the leases that its commands have ended.
+   */
+  beginEntry(shard: ModelledShard, revoked: readonly bigint[]): void {
+    for (const [lease, key] of this.#leases) {
+      if (!owns(shard.range, key) || shard.store.leaseInfo(lease)) continue;
+      if (revoked.includes(lease)) continue;
+      this.#endLease(lease);
+      this.#leaseTimes().expired({ lease, revisionBefore: 0 });
+      this.#count("leases expired");
+    }
   }
 
   /** Checks the result that a shard has for a committed command, and applies the command. */
@@ -97,16 +139,37 @@ export class DatabaseModel {
     }
     write.effect = { client: writeId.client, result };
     const isForAnyShard = request.type === "compact" ||
+      request.type === "revert" ||
       request.type === "delete" && !isOneKey(request.range!);
     must(
       isForAnyShard || owns(shard.range, write.anchor),
       "each position has one owner",
       () => `${where} is applied by a shard that doesn't own ${write.anchor}`,
     );
+    this.#checkOrder(write, writeId.sequence);
     const { index } = shard;
     const flags = { isChange: true, isRevision: false };
     this.#leaseTimes().applied({ index, command, result, ...flags });
     this.#run(shard, request, result);
+  }
+
+  /**
+   * A write that its client has given up must take effect before the client's later writes with the
+   * same shard key, or never, although a split gives the later writes another session.
+   */
+  #checkOrder(
+    { author, anchor, isMisdirected }: Write,
+    sequence: number,
+  ): void {
+    if (isMisdirected) return;
+    const name = `${author} ${anchor}`;
+    const last = this.#lastWrites.get(name) ?? 0;
+    must(
+      sequence > last,
+      "writes take effect in the order of their calls",
+      () => `the write ${sequence} of ${name} is applied after ${last}`,
+    );
+    this.#lastWrites.set(name, sequence);
   }
 
   #run(
@@ -114,64 +177,121 @@ export class DatabaseModel {
     request: Request | Operation,
     result: Result | OperationResult,
   ): void {
+    const revision = "revision" in result ? result.revision : 0;
     switch (request.type) {
+      case "revert":
+        this.#count("reverts");
+        return this.#transact(shard, request.transaction, result);
       case "transact":
-        if (result.type !== "transact") return;
-        for (const [at, operation] of request.then.entries()) {
-          this.#run(shard, operation, result.results[at]!);
+        return this.#transact(shard, request, result);
+      case "put": {
+        const { key, lease } = request;
+        const text = textOf(request.value);
+        if (isExpiring(key)) return;
+        if (isLockKey(key)) {
+          return this.#locks.enter(key, { lease, token: revision });
         }
-        return;
-      case "put":
-        if (isExpiring(request.key)) return;
-        return this.#set(request.key, textOf(request.value));
+        if (isGuarded(key)) {
+          this.#count("writes under locks");
+          this.#locks.written(key, Number(text));
+        }
+        return this.#set(shard, { key, text, revision });
+      }
       case "modify": {
-        const count = Number(this.#values.get(request.key)?.text ?? 0) + 1;
-        return this.#set(request.key, String(count));
+        const { key } = request;
+        const count = Number(this.#values.get(key)?.text ?? 0) + 1;
+        return this.#set(shard, { key, text: String(count), revision });
       }
-      case "delete": {
-        const keys = [...this.#values.keys()].filter((key) =>
-          isIn(request.range!, key) && owns(shard.range, key)
-        );
-        for (const key of keys) this.#values.delete(key);
-        return must(
-          result.type === "delete" && result.deleted === keys.length,
-          "a shard deletes only its own keys",
-          () => `${JSON.stringify(result)} at ${shard.index}, not [${keys}]`,
-        );
-      }
+      case "delete":
+        return this.#delete(shard, request.range!, result);
       case "grant":
         return void this.#leases.set(request.lease, request.key!);
       case "revoke":
-        return void this.#leases.delete(request.lease);
+        return this.#endLease(request.lease);
       case "createIndexes":
         return void this.indexed.add(request.indexes[0]!.prefix);
       case "schedule":
-        return void this.scheduled.add(request.message.queue);
+        return this.queues.schedule(request.message.queue);
+      case "listen":
+        return this.queues.listen(request.request, shard.store.state.timeMs);
       case "enqueue":
-        return void this.unfinished.set(request.id, request.queue);
+        this.#stamp(shard, request.queue + request.id, "");
+        return this.queues.enqueue(request.queue, request.id);
       case "finish":
-        this.#count("messages finished");
-        return must(
-          this.unfinished.delete(request.id),
-          "each message is finished once",
-          () => `${request.id} is finished again at index ${shard.index}`,
-        );
+        this.#stamp(shard, request.queue + request.id, null);
+        return this.queues.finish(request.id);
     }
   }
 
-  #set(key: Key, text: string): void {
+  #transact(
+    shard: ModelledShard,
+    { compares, then }: Pick<TransactRequest, "compares" | "then">,
+    result: Result | OperationResult,
+  ): void {
+    if (result.type !== "transact") return;
+    const holds = (compare: Compare) =>
+      isLockKey(compare.key)
+        ? this.#locks.holds(compare)
+        : compare.modRevision ===
+          (this.#values.get(compare.key)?.revision ?? 0);
+    must(
+      result.succeeded === compares.every(holds),
+      "conditions mean the same after a split",
+      () => `${JSON.stringify(compares)} gives ${result.succeeded}`,
+    );
+    if (!result.succeeded) return; // No client writes in the other branch.
+    for (const [at, operation] of then.entries()) {
+      this.#run(shard, operation, result.results[at]!);
+    }
+  }
+
+  #set(
+    shard: ModelledShard,
+    { key, text, revision }: { key: Key; text: string; revision: number },
+  ): void {
+    must(
+      owns(shard.range, key),
+      "each position has one owner",
+      () => `${key} is written at index ${shard.index} of another shard`,
+    );
     const version = (this.#values.get(key)?.version ?? 0) + 1;
-    this.#values.set(key, { text, version });
+    this.#values.set(key, { text, version, revision });
+    this.#stamp(shard, key, text);
+  }
+
+  #delete(
+    shard: ModelledShard,
+    range: KeyRange,
+    result: Result | OperationResult,
+  ): void {
+    if (isLockKey(range.start)) return this.#locks.release(range.start);
+    const keys = [...this.#values.keys()].filter((key) =>
+      isIn(range, key) && owns(shard.range, key)
+    );
+    for (const key of keys) {
+      this.#values.delete(key);
+      this.#stamp(shard, key, null);
+    }
+    must(
+      result.type === "delete" && result.deleted === keys.length,
+      "a shard deletes only its own keys",
+      () => `${JSON.stringify(result)} at ${shard.index}, not [${keys}]`,
+    );
+  }
+
+  #endLease(lease: bigint): void {
+    this.#leases.delete(lease);
+    this.#locks.endLease(lease);
+  }
+
+  #stamp({ store }: ModelledShard, name: string, text: string | null): void {
+    this.changes.push({ name, text, wallTimeMs: store.wallTimeMs });
   }
 
   /** Checks a shard after an entry. `changes` are the entry's changes of the shard's own keys. */
   endEntry(shard: ModelledShard, changes: readonly Change[]): void {
-    for (const [lease, key] of this.#leases) {
-      if (!owns(shard.range, key) || shard.store.leaseInfo(lease)) continue;
-      this.#leases.delete(lease);
-      this.#leaseTimes().expired({ lease, revisionBefore: 0 });
-      this.#count("leases expired");
-    }
+    this.#locks.compare(shard);
+    this.queues.compare(shard);
     for (const change of changes) {
       const { key, revision } = change;
       // Fencing tokens and conditions on revisions rely on this.

@@ -5,28 +5,39 @@
  * @module
  */
 
+import { bookkeepingKey } from "../../../proto/formats/bookkeeping.ts";
+import { queuePath } from "../../../proto/formats/queue_path.ts";
 import {
   positionOfLatin1,
   type ShardRange,
 } from "../../../proto/formats/shard_layout.ts";
 import type { Index } from "../../../proto/generated/kvstore.ts";
+import { rangeWith } from "../../../store/queues/keys.ts";
 import type { Key, KeyRange } from "../../../store/range.ts";
 
 /** So few that every shard key is used before and after most splits. */
 export const SHARD_KEYS: readonly Key[] = ["s0", "s1", "s2", "s3", "s4", "s5"];
 
-/** All records, keys that expire, and counters. */
+/** All records, keys that expire, keys that locks guard, and counters. */
 export const DATA: KeyRange = { start: "k", end: "o" };
+/** The records of all shard keys. */
+export const RECORDS: KeyRange = { start: "k", end: "l" };
+/** The keys of the candidates for all locks. */
+export const LOCKS: KeyRange = rangeWith(bookkeepingKey("lock", ""));
 
 /** Records are JSON objects with the field `a`, and never expire. */
 export const recordsOf = (shardKey: Key): Key => `k{${shardKey}}/`;
 /** These keys have a lease or a TTL. */
 export const expiringOf = (shardKey: Key): Key => `l{${shardKey}}/`;
+/** The name of a lock, and also the key into which its holders write their fencing tokens. */
+export const guardedOf = (shardKey: Key): Key => `m{${shardKey}}`;
 export const counterOf = (shardKey: Key): Key => `n{${shardKey}}`;
 /** The queue whose messages the clients enqueue and finish. */
-export const queueOf = (shardKey: Key): Key => `q{${shardKey}}/`;
+export const queueOf = (shardKey: Key): Key =>
+  `q{${shardKey}}/${queuePath("jobs")}`;
 /** The queue that has a schedule, and no listener. */
-export const scheduledOf = (shardKey: Key): Key => `t{${shardKey}}/`;
+export const scheduledOf = (shardKey: Key): Key =>
+  `t{${shardKey}}/${queuePath("ticks")}`;
 
 export function indexOf(shardKey: Key): Index {
   const prefix = recordsOf(shardKey);
@@ -35,6 +46,10 @@ export function indexOf(shardKey: Key): Index {
 
 export function isExpiring(key: Key): boolean {
   return key.startsWith("l");
+}
+
+export function isGuarded(key: Key): boolean {
+  return key.startsWith("m");
 }
 
 export function isIn({ start, end }: KeyRange, key: Key): boolean {

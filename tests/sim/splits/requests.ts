@@ -76,7 +76,7 @@ export class Requests {
 
   #schedule(shardKey: Key): Request {
     const message = enqueue(scheduledOf(shardKey));
-    const timing = { everyMs: 3000, cron: "", timeZone: "", pileUp: false };
+    const timing = { everyMs: 3000, cron: "", timeZone: "", pileUp: true };
     return transact({ type: "schedule", name: "s", message, ...timing });
   }
 

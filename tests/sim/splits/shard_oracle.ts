@@ -9,25 +9,30 @@
 import { LIMITS } from "../../../base/limits.ts";
 import { toAppliedEntry } from "../../../cluster/disk/applied_entry.ts";
 import type { ShardRange } from "../../../proto/formats/shard_layout.ts";
+import type { Split } from "../../../proto/generated/entry.ts";
 import type { Entry, Index } from "../../../replicate/message.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
+import type { GroupId } from "../../../store/catalogue.ts";
 import { childState, type InitialShard } from "../../../store/ownership.ts";
 import { FakeRows } from "../../store/fake_rows.ts";
 import { isSameEntry, listAll, show } from "../checks/states.ts";
 import { Oracle } from "../oracle.ts";
 import { must } from "../violation.ts";
 import type { DatabaseModel } from "./database_model.ts";
-import { DATA, isIn, owns } from "./keys.ts";
+import { DATA, isIn, LOCKS, owns } from "./keys.ts";
 import { ShardHistory } from "./shard_history.ts";
 
 /** A split of a shard, as its log shows it. */
 interface LoggedSplit {
   /** The number of the new shard. */
   readonly child: number;
+  readonly group: GroupId;
   /** What the new shard owns. */
   readonly range: ShardRange;
   readonly index: Index;
   readonly revision: number;
+  /** The Unix time of the split entry. */
+  readonly wallTimeMs: number;
 }
 
 /** Where a shard comes from: it is created with its database, or by the split of its parent. */
@@ -40,6 +45,8 @@ export class ShardOracle extends Oracle {
   range: ShardRange;
   /** The shard's own splits, oldest first. */
   readonly splits: LoggedSplit[] = [];
+  /** The ranges of the shard and of its ancestors, each with the index from which it applied. */
+  readonly ranges: { readonly index: Index; readonly range: ShardRange }[];
   readonly history: ShardHistory;
   readonly store: Store;
   readonly #model: DatabaseModel;
@@ -55,6 +62,7 @@ export class ShardOracle extends Oracle {
       this.#initial = origin.initial;
       this.#births = [];
       this.range = origin.initial.range;
+      this.ranges = [{ index: 0, range: this.range }];
       this.history = new ShardHistory();
     } else {
       const { parent, child } = origin;
@@ -67,6 +75,10 @@ export class ShardOracle extends Oracle {
       this.#initial = parent.#initial;
       this.#births = [...parent.#births, split.index];
       this.range = split.range;
+      this.ranges = [
+        ...parent.ranges.filter(({ index }) => index < split.index),
+        split,
+      ];
       this.history = new ShardHistory(
         parent.history.events.filter(({ revision }) =>
           revision <= split.revision
@@ -96,9 +108,16 @@ export class ShardOracle extends Oracle {
     const { results, events } = store.apply(applied);
     const commands = applied.batch?.commands ?? [];
     const changes = events
-      .filter(({ key }) => isIn(DATA, key) && owns(this.range, key))
+      .filter(({ key }) => isIn(DATA, key) || isIn(LOCKS, key))
+      .filter(({ key }) => owns(this.range, key))
       .map((event) => history.add(event));
     history.compactRevision = store.compactRevision;
+    const revoked = commands.flatMap(({ request }, at) =>
+      request.type === "revoke" && results[at]!.result.type === "revoked"
+        ? request.lease
+        : []
+    );
+    this.#model.beginEntry(this, revoked);
     for (const [at, command] of commands.entries()) {
       this.#model.apply(this, command, results[at]!.result);
     }
@@ -119,7 +138,7 @@ export class ShardOracle extends Oracle {
   }
 
   override checkContents(store: Store, member: string): void {
-    const isOwn = (key: string) => owns(this.range, key);
+    const isOwn = (key: string) => isIn(DATA, key) && owns(this.range, key);
     const entries = listAll(store, { range: DATA, revision: 0 })
       .filter(({ key }) => isOwn(key));
     const expected = this.history.entriesAt(store.revision, isOwn);
@@ -131,16 +150,19 @@ export class ShardOracle extends Oracle {
     );
   }
 
-  #split({ cut, child }: { cut: number; child: number }): void {
+  #split({ cut, child, group }: Split): void {
     const { range, index, revision } = this;
     if (cut <= range.start || cut >= range.end) return;
     this.splits.push({
       child,
+      group,
       range: { ...range, start: cut },
       index,
       revision,
+      wallTimeMs: this.store.wallTimeMs,
     });
     this.range = { ...range, end: cut };
+    this.ranges.push({ index, range: this.range });
   }
 
   /** Makes the reference store from the entries that the shard has inherited. */
