@@ -73,8 +73,9 @@ export interface Copy {
   /** Applies changes to the copy. A call always has all changes of each of its revisions. */
   apply(feed: Feed, changes: readonly Change[]): void;
   /**
-   * The shard of a feed has split, and other feeds take over. They will call `load`. Until then,
-   * the copy may keep its keys. `heirOf` returns the new feed for a key that includes the prefix.
+   * The shard of a feed has split, and other feeds take over. A copy with this method keeps its
+   * keys, and the new feeds continue with the next change, without `load` if possible. `heirOf`
+   * returns the new feed for a key that includes the prefix.
    */
   handOver?(feed: Feed, heirOf: (key: Key) => Feed): void;
   /** The watch has failed, so changes will be missing. */
@@ -223,7 +224,9 @@ export class Feeds {
     const limits = { timeoutMs: Infinity, signal };
     const halves = await this.shards.successors(old.shard, this.range, limits);
     signal.throwIfAborted();
-    const heirs = halves.map((shard) => new Feed(shard, this));
+    // Loading a large mirror again would leave it stale for a long time.
+    const from = this.copy.handOver === undefined ? null : old.position;
+    const heirs = halves.map((shard) => new Feed(shard, this, from));
     for (const heir of heirs) heir.freshUntilMs = old.freshUntilMs;
     this.all = this.all.filter((feed) => feed !== old).concat(heirs);
     this.copy.handOver?.(old, (key) => this.#with(this.shards.hashOf(key))[0]!);
@@ -256,10 +259,25 @@ export class Feed {
   /** The callers of `catchUp`. Each waits for a confirmation that was requested after its call. */
   #waiters = new Set<() => void>();
   #endPause = () => {};
+  /** The `from` of the constructor, until the first watch has used it. */
+  #from: string | null;
+  /** True if the copy has the state from which the current watch began. */
+  #isLoaded = false;
 
-  constructor(shard: Shard, feeds: Feeds) {
+  /** With `from`, a {@linkcode position}, the feed continues there, and doesn't load the copy. */
+  constructor(shard: Shard, feeds: Feeds, from: string | null = null) {
     this.shard = shard;
     this.#feeds = feeds;
+    this.#from = from;
+  }
+
+  /** The token of the watch after the changes that the copy has; null if the copy isn't loaded. */
+  get position(): string | null {
+    const watch = this.#watch;
+    if (watch === null || !this.#isLoaded || watch.isWithinRevision) {
+      return null;
+    }
+    return watch.token;
   }
 
   /** Resolves when the copy has all writes from before this call, or is stale until it has them. */
@@ -335,11 +353,16 @@ export class Feed {
     let forward = () => {};
     const { keysOnly } = copy;
     const options = { target, prefix, keysOnly, onReady: () => forward() };
-    const watch = this.#watch = new ShardWatch(endpoints, options);
+    const from = this.#from;
+    this.#from = null;
+    this.#isLoaded = from !== null;
+    const watch = new ShardWatch(endpoints, { ...options, from: from ?? 0 });
+    this.#watch = watch;
     watch.signal.onabort = () => this.#endPause();
     const first = await new Deadline({}, endpoints.connections.timeoutMs)
       .wait(watch.started.promise, "The watch did not open");
-    await copy.load(this, first - 1);
+    if (!this.#isLoaded) await copy.load(this, first - 1);
+    this.#isLoaded = true;
     forward = this.#forwarder(watch);
     forward();
     while (true) await this.#confirm(watch);

@@ -150,15 +150,18 @@ clientSteps("split", {
     using mirror = await events.mirror("", { staleMsMax: timeoutMs });
     using part = await events.mirror(`${LEAVES}/`);
     using cache = events.cache("", { staleMsMax: timeoutMs });
+    await events.put(`${LEAVES}/still`, "");
+    const still = mirror.get(`${LEAVES}/still`);
     const split = admin.databases.split("copies", { shards: 3 });
     await Promise.all(KEYS.map((key) =>
       repeatAcross(split, async () => {
         const count = String(await events.increment(key));
         assertEquals(mirror.get(key)?.text(), count);
         assertEquals((await cache.get(key))?.text(), count);
-        assertEquals(mirror.list().length, KEYS.length);
+        assertEquals(mirror.list().length, KEYS.length + 1);
       })
     ));
+    assert(mirror.get(`${LEAVES}/still`) === still, "the mirror was reloaded");
     await other.delete({ prefix: "" });
     await eventually("the deletes in all copies", async () => {
       const cached = await Promise.all(KEYS.map((key) => cache.get(key)));
