@@ -316,7 +316,7 @@ export class Shards {
     for (let ms = POLL_MS.first; !sharding.isReported || !isEnough(); ms *= 2) {
       // The search logs the client in again if necessary, and fails if the database is gone.
       await deadline.wait(this.endpoints.find(), failure);
-      if (isExplained()) return;
+      if (sharding.isReported && isEnough()) return;
       this.endpoints.refreshAll();
       const pauseMs = Math.min(ms, POLL_MS.max);
       await deadline.wait(sharding.changeWithin(pauseMs), failure);
