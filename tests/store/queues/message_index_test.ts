@@ -228,9 +228,9 @@ Deno.test("message_index: the digest shows a different holder, state or body", (
 Deno.test("reusable_key_map: behaves like a Map", () => {
   const keys = fc.array(fc.nat(30).map(String), { minLength: 200 });
   fc.assert(
-    fc.property(keys, (keys) => {
+    fc.property(keys, fc.nat(40), (keys, firstEntriesMax) => {
       const [map, model] = [
-        new ReusableKeyMap<number>(),
+        new ReusableKeyMap<number>(firstEntriesMax),
         new Map<string, number>(),
       ];
       for (const [at, key] of keys.entries()) {
@@ -243,6 +243,6 @@ Deno.test("reusable_key_map: behaves like a Map", () => {
         assertEquals(map.size, model.size);
       }
     }),
-    { numRuns: 10 },
+    { numRuns: 50 },
   );
 });
