@@ -97,7 +97,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "empty-child-campaigns",
-    seed: 5,
+    seed: 9,
     options: "--splits --only partition --clients 1 --watches 0",
     what: "an empty replica of a new shard campaigns",
     file: "cluster/replicas.ts",
@@ -290,6 +290,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "own-vote-before-durable",
+    seed: 3,
     what: "a candidate counts its own vote before that vote is on its disk",
     file: "replicate.ts",
     find: "if (preVote) this.#countVote(this.id, true);",
@@ -1065,7 +1066,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "foreign-past-shown",
-    seed: 5,
+    seed: 9,
     options: "--splits --only crash --clients 3 --watches 2",
     what: "a read of an old revision shows the keys of the other shard",
     file: "store/ownership.ts",

@@ -46,7 +46,9 @@ export class AimedFaults {
     const { catalogue, isHealed, plan: { faults } } = this.#cluster;
     if (isHealed || faults.size === 0) return;
     const { id, isFilled } = group!;
-    const { parent, founders } = catalogue!.group(id)!;
+    const placement = catalogue!.group(id);
+    if (placement === null) return; // The database was deleted in this cycle.
+    const { parent, founders } = placement;
     const isFounder = founders.some((founder) => founder.id === member);
     if (parent !== undefined && isFounder && !isFilled) {
       this.#take("empty start", { machine, child: id, target: id });
