@@ -320,6 +320,9 @@ function rowStatements({ write, rows }: Preparer) {
     eventScan: rows<BlockMetaColumns>(
       "SELECT position, crc, value_crc, meta FROM event WHERE position >= ? ORDER BY position LIMIT ?",
     ),
+    eventRange: rows<BlockColumns>(
+      `SELECT position, crc, value_crc, meta, value ${EVENT_RANGE}`,
+    ),
     eventRangeSize: rows<[count: number, bytes: number, last: number]>(
       "SELECT count(*), total(bytes), max(position) FROM " +
         `(SELECT position, length(meta) + length(value) AS bytes ${EVENT_RANGE})`,

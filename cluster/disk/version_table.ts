@@ -24,6 +24,7 @@ import { assert } from "../../base/errors.ts";
 import { BLOCK_VERSIONS_MAX } from "../../store/block_meta.ts";
 import type { PlacedBlock, VersionRow, VersionView } from "../../store/rows.ts";
 import { corruptError } from "./errors.ts";
+import { PagePacker } from "./page_packer.ts";
 import type { Statements } from "./schema.ts";
 import type { CachedValues, ValueCache } from "./value_cache.ts";
 
@@ -81,6 +82,7 @@ export class VersionTable {
   #block: Block | null = null;
   readonly #cache: ValueCache | undefined;
   readonly #cached: CachedValues = new Map();
+  readonly #packer: PagePacker;
 
   constructor(
     sql: Statements,
@@ -89,6 +91,7 @@ export class VersionTable {
     this.#sql = sql;
     this.#path = path;
     this.#cache = valueCache;
+    this.#packer = new PagePacker(sql);
   }
 
   /**
@@ -231,8 +234,9 @@ export class VersionTable {
       );
       const gone = new Set<number>();
       while (positions[at]! <= block.last) gone.add(positions[at++]!);
-      this.#shrink(block, gone);
+      const freedBytes = this.#shrink(block, gone);
       bytes += block.values.length;
+      this.#packer.noteRemoval(block, freedBytes);
     }
     return at;
   }
@@ -304,11 +308,19 @@ export class VersionTable {
     return { packed, last: Math.min(last, (next ?? Infinity) - 1) };
   }
 
-  #shrink(block: Block, gone: ReadonlySet<number>): void {
+  /** Removes versions from a block. Returns about how many bytes that has freed. */
+  #shrink(block: Block, gone: ReadonlySet<number>): number {
     this.#block = null;
+    const bytes = block.meta.length + block.values.length;
     const left = block.versions(gone);
-    if (left.length === 0) this.#sql.eventRemove.run(block.position);
-    else this.#sql.eventPut.run(...blockOf(block.position, left));
+    if (left.length === 0) {
+      this.#sql.eventRemove.run(block.position);
+      return bytes;
+    }
+    const columns = blockOf(block.position, left);
+    this.#sql.eventPut.run(...columns);
+    const [, , , meta, values] = columns;
+    return bytes - meta.length - values.length;
   }
 
   /** The block whose range of positions includes `position`; null if there is none. */

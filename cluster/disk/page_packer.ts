@@ -1,0 +1,56 @@
+/**
+ * Frees the pages of table `event` that a removal of versions leaves half empty. SQLite merges a
+ * page with its neighbours only when two thirds of it are empty. After a split, each shard removes
+ * about every second version, so its file, and its use of the quota, would hardly shrink.
+ *
+ * @module
+ */
+
+import { KIB } from "../../base/limits.ts";
+import { PAGE_BYTES, type Statements } from "./schema.ts";
+
+/** The packer looks at a stretch of the table whenever a removal has freed this much of it. */
+const FREED_BYTES = 32 * KIB;
+/** A stretch is rewritten only if at most this much is left of it. Otherwise, it is full enough. */
+const LEFT_BYTES_MAX = 4 * FREED_BYTES;
+const BLOCKS_MAX = 1024;
+
+export class PagePacker {
+  readonly #sql: Pick<
+    Statements,
+    "eventRange" | "eventRangeSize" | "eventRemove" | "eventInsert"
+  >;
+  /** The position of the first block in the current stretch. */
+  #first = Infinity;
+  /** How much has been removed from the current stretch. */
+  #freedBytes = 0;
+
+  constructor(sql: Statements) {
+    this.#sql = sql;
+  }
+
+  /** Call after each block that a removal shrinks or deletes, in the order of their positions. */
+  noteRemoval({ position }: { position: number }, freedBytes: number): void {
+    if (position < this.#first) {
+      this.#first = position;
+      this.#freedBytes = 0;
+    }
+    this.#freedBytes += freedBytes;
+    if (this.#freedBytes < FREED_BYTES) return;
+    this.#pack(this.#first, position);
+    this.#first = Infinity;
+  }
+
+  /** Deletes the blocks of a stretch, which frees their pages, and inserts the blocks again. */
+  #pack(first: number, last: number): void {
+    const { eventRange, eventRangeSize, eventRemove, eventInsert } = this.#sql;
+    const [count, bytes] = eventRangeSize.get(first, last, BLOCKS_MAX)!;
+    // A block that is larger than a page has pages of its own, which are full.
+    const isLoose = count > 1 && bytes <= LEFT_BYTES_MAX &&
+      bytes < count * PAGE_BYTES;
+    if (!isLoose) return;
+    const blocks = eventRange.all(first, last, BLOCKS_MAX);
+    for (const [position] of blocks) eventRemove.run(position);
+    for (const columns of blocks) eventInsert.run(...columns);
+  }
+}

@@ -1,0 +1,31 @@
+import { assertEquals, assertLess } from "@std/assert";
+import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
+import { versionAt } from "./sqlite_rows.ts";
+
+Deno.test("page packer: removing every second version frees half of the pages", () => {
+  // Many small versions share a block, and a larger version has a block of its own.
+  for (const [count, valueBytes] of [[3000, 200], [600, 1500]] as const) {
+    const rows = new SqliteRows({ path: ":memory:" });
+    const emptyBytes = rows.usedBytes;
+    const versions = Array.from(
+      { length: count },
+      (_, at) => versionAt(at + 1, new Uint8Array(valueBytes).fill(at)),
+    );
+    for (const version of versions) rows.appendVersion(version);
+    rows.commit();
+    const fullBytes = rows.usedBytes - emptyBytes;
+    const even = versions.map(({ position }) => position)
+      .filter((position) => position % 2 === 0);
+    while (even.length > 0) {
+      even.splice(0, rows.removeVersions(even.slice(0, 125)));
+    }
+    rows.commit();
+    assertLess(rows.usedBytes - emptyBytes, 0.65 * fullBytes);
+    for (const { position, value } of versions) {
+      if (position % 2 === 0) continue;
+      assertEquals(new Uint8Array(rows.readVersion(position).value), value);
+    }
+    rows.verify();
+    rows.close();
+  }
+});
