@@ -46,10 +46,10 @@ export interface SplitsOptions extends Omit<ChildFilesOptions, "onProgress"> {
     followCatalogue(): void;
     /** Gives a replica a message from another node, if that node may send the message. */
     receive(id: GroupId, host: HostId, message: Message): void;
+    readonly all: readonly Pick<HostedReplica, "indexBytes">[];
   };
   readonly files: ChildFilesOptions["files"] & { readonly spareBytes: number };
   readonly memory: {
-    readonly indexBytes: number;
     readonly indexBytesMax: number;
     readonly refusal: string | null;
   };
@@ -198,7 +198,7 @@ export class Splits {
 
   /** Why this node can't make a copy of a replica; null if it can. */
   #refusal({ group, disk, indexBytes }: HostedReplica): DkvError | null {
-    const { files: { spareBytes }, memory } = this.#options;
+    const { files: { spareBytes }, memory, replicas } = this.#options;
     if (group.stateCheck.isDiverged) {
       const text = "Its replica has other data than the others";
       return new DkvError("DATA_CORRUPT", text);
@@ -212,7 +212,11 @@ export class Splits {
         `It needs ${neededBytes} free bytes on its disk, and has ${freeBytes}`,
       );
     }
-    const usedBytes = memory.indexBytes + this.children.indexBytes;
+    // The node's last measurement won't do: it may lack the child of the previous split.
+    const usedBytes = replicas.all.reduce(
+      (sum, replica) => sum + replica.indexBytes,
+      this.children.indexBytes,
+    );
     const roomBytes = Math.max(0, memory.indexBytesMax - usedBytes);
     const text = roomBytes < indexBytes
       ? `It needs ${indexBytes} bytes of memory for a copy of the keys, and has ${roomBytes}`
