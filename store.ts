@@ -202,6 +202,7 @@ export class Store {
     };
     const keys = new Keys(parts);
     const queues = new Queues({ ...parts, keys });
+    const deletionBytes = () => this.deletionBytes;
     this.#parts = {
       ...parts,
       keys,
@@ -210,7 +211,7 @@ export class Store {
       queues,
       restore: new Restore(parts),
       splitting: new Splitting(parts),
-      trimming: new Trimming({ ...parts, keys, queues }),
+      trimming: new Trimming({ ...parts, keys, queues, deletionBytes }),
     };
     assert(
       this.isRestoring || this.#leases.missing === 0,

@@ -37,6 +37,9 @@ import type { Store } from "../store.ts";
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
 
+/** The disk space that each byte of a delete may take, because pages aren't quite full. */
+const TRIMMED_FACTOR = 1.25;
+
 const ALARM =
   "An administrator has raised the alarm NOSPACE. End it with: etcdctl alarm disarm";
 
@@ -74,6 +77,11 @@ export class QuotaCheck {
   #shard: ShardState | null = null;
   /** True while the disk may have rows of keys that a split has given to another shard. */
   #hasForeignRows = false;
+  /**
+   * The size of the data when this node noticed the shard's last split. The rows of other shards
+   * can't take more.
+   */
+  #splitBytes = 0;
   #foreignRowsCheckedMs = -Infinity;
   #bytes = 0;
   /** The keys and the bytes that the writes in flight may add, which the store doesn't have yet. */
@@ -160,7 +168,12 @@ export class QuotaCheck {
     const { epoch } = catalogue();
     const { shard } = this.#options.store().ownership;
     if (shard !== this.#shard) {
+      const isSameSplit = this.#hasForeignRows &&
+        shard?.shardsMin === this.#shard?.shardsMin;
       this.#hasForeignRows = shard !== null && this.#findsForeignRows(shard);
+      if (this.#hasForeignRows && !isSameSplit) {
+        this.#splitBytes = this.#options.bytes();
+      }
     } else if (this.#haveForeignRowsEnded()) this.#hasForeignRows = false;
     else if (epoch === this.#epoch) return;
     this.#epoch = epoch;
@@ -182,8 +195,17 @@ export class QuotaCheck {
         ? null
         : new TokenBucket({ nowMs: this.#nowMs }, { perSecond });
     }
+    let bytes = part(quota.bytes);
+    if (bytes > 0 && this.#hasForeignRows) {
+      // The other shard's rows stay until the history is compacted. That can take hours, so give
+      // only the room that those rows and their deletes may take. Otherwise, each shard of a small
+      // database could use the whole quota meanwhile.
+      const heldBytes = part(quota.bytes, true);
+      bytes = Math.min(bytes + this.#splitBytes, heldBytes) +
+        Math.ceil(TRIMMED_FACTOR * (shard!.trimmedBytes ?? 0));
+    }
     this.#limits = {
-      bytes: part(quota.bytes, this.#hasForeignRows),
+      bytes,
       keys: part(quota.keys, shard?.trimCursor !== null),
       requestsPerSecond: perSecond,
     };

@@ -71,6 +71,7 @@ export class Splitting {
       trimmedRevision,
       trimRevisions: hasForeignRows ? old.trimRevisions ?? 0 : 0,
       heldWidth: hasForeignRows ? old.heldWidth : widthOf(range),
+      trimmedBytes: hasForeignRows ? old.trimmedBytes ?? 0 : 0,
     };
     digest.number(DIGEST_KIND);
     digest.number(child);

@@ -1,18 +1,33 @@
 /** What a real split does to the writes that span it, to quotas, and to the data of both shards. */
 
-import { assertEquals, assertMatch } from "@std/assert";
-import { connect } from "../../client/client.ts";
+import {
+  assertEquals,
+  assertGreater,
+  assertLess,
+  assertMatch,
+  assertRejects,
+} from "@std/assert";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { KIB, MIB } from "../../base/limits.ts";
+import { type Client, connect } from "../../client/client.ts";
 import { layoutOf, ownerOf } from "../../proto/formats/shard_layout.ts";
 import { rejectsWith } from "../client/helpers.ts";
-import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  type TestCluster,
+} from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 
 const PATIENT = { timeoutMs: 30_000 };
+/** A single node then elects itself sooner. */
+const QUICK = { tickMs: 10 };
 const USERS = Array.from({ length: 20 }, (_, at) => `user${at}/`);
 
 clusterTest(
   "trimming: each shard keeps only its own data and quota, and a revert reaches back before the split",
-  ONE_NODE,
+  { ...ONE_NODE, settings: QUICK },
   async (cluster) => {
     await using admin = await connect(cluster.addresses, PATIENT);
     const database = "events";
@@ -61,5 +76,116 @@ clusterTest(
     await admin.databases.setQuota(database, { keys });
     await kv.put(`${inParent[0]}b`, "");
     await rejectsWith("QUOTA_EXCEEDED", kv.put(`${inParent[0]}c`, ""));
+  },
+);
+
+/** Waits until the shards of a database together have no more than `keys` keys. */
+function trimmed(
+  cluster: TestCluster,
+  { database, shards, keys }: {
+    database: string;
+    shards: number;
+    keys: number;
+  },
+) {
+  return eventually("the end of trimming", async () => {
+    let sum = 0;
+    for (let shard = 0; shard < shards; shard++) {
+      const options = { database: `${database}#${shard}` };
+      sum += (await cluster.status("node1", options)).keys;
+    }
+    return sum === keys;
+  });
+}
+
+/** Puts new keys of 200 bytes, with any shard keys. Returns how many the quota has accepted. */
+async function putSome(kv: Client, count: number, value = ""): Promise<number> {
+  let accepted = 0;
+  await Promise.all(Array.from({ length: count }, async () => {
+    try {
+      await kv.put(crypto.getRandomValues(new Uint8Array(100)).toHex(), value);
+      accepted++;
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+    }
+  }));
+  return accepted;
+}
+
+clusterTest(
+  "trimming: the rows of the other shard don't use up a quota, and give no room beyond it",
+  { ...ONE_NODE, settings: QUICK },
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses, PATIENT);
+    const { databases } = admin;
+    const create = async (database: string) => {
+      await databases.create(database, { shards: 1 });
+      return await connect(cluster.addresses, { database, ...PATIENT });
+    };
+
+    // The keys take about three quarters of both quotas.
+    await using full = await create("full");
+    const keys = await putSome(full, 2400);
+    await databases.setQuota("full", { bytes: 860 * KIB, keys: 3200 });
+    await databases.split("full", { shards: 2 });
+    assertEquals(await putSome(full, 20), 20);
+    await trimmed(cluster, { database: "full", shards: 2, keys: keys + 20 });
+    await databases.setQuota("full", { bytes: 860 * KIB });
+    assertEquals(
+      await putSome(full, 20),
+      20,
+      "with the deletes in the history",
+    );
+    await runOn(cluster, "compact", "--database", "full");
+    await eventually("each shard has only its half of the quota", async () => {
+      const big = new Uint8Array(1000 * KIB); // It never fits, and the error names the limit.
+      const puts = USERS.map((key) =>
+        assertRejects(() => full.put(key, big), DkvError)
+      );
+      return (await Promise.all(puts)).every(({ message }) =>
+        message.includes(`at most ${430 * KIB} `)
+      );
+    });
+    assertEquals(await putSome(full, 20), 20, "after the compaction");
+
+    await using empty = await create("empty");
+    await databases.setQuota("empty", { bytes: MIB });
+    await databases.split("empty", { shards: 2 });
+    const value = "x".repeat(16 * KIB);
+    const usedBytes = value.length * await putSome(empty, 200, value);
+    assertGreater(usedBytes, MIB / 2);
+    assertLess(usedBytes, MIB + 128 * KIB);
+  },
+);
+
+clusterTest(
+  "trimming: a split without memory is refused, leaves no file, and works after a compaction",
+  { ...ONE_NODE, settings: { ...QUICK, indexBytesMax: 4 * MIB } },
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses, PATIENT);
+    const database = "events";
+    await admin.databases.create(database, { shards: 1 });
+    await using kv = await connect(cluster.addresses, { database, ...PATIENT });
+    // The keys fit into the memory twice, but not three times.
+    const keys = Array.from(
+      { length: 400 },
+      (_, at) => `${at}/`.padEnd(4000, "x"),
+    );
+    await Promise.all(keys.map((key) => kv.put(key, "")));
+    const split = () => admin.databases.split(database, { shards: 3 });
+    const { code, message } = await assertRejects(split, DkvError);
+    assertEquals(code, "OVERLOADED");
+    assertMatch(
+      message,
+      /stays at 2 shards. Node node1 .* needs \d+ bytes of memory/,
+    );
+    const files = [...Deno.readDirSync(cluster.dataDir("node1"))]
+      .map(({ name }) => name).filter((name) => name.endsWith(".db"));
+    assertEquals(files.sort(), ["default.db", "g1.db", "g2.db"]);
+
+    await trimmed(cluster, { database, shards: 2, keys: keys.length });
+    await runOn(cluster, "compact", "--database", database);
+    await eventually("the split", () => split().then(() => true));
+    assertEquals(await kv.count(), keys.length);
   },
 );

@@ -177,6 +177,7 @@ Deno.test("quota: after a split, a shard keeps its part while it holds the other
   fixture.shard = { ...FIRST_OF_THREE, range, trimCursor: "" };
   fixture.limit({ keys: 60, bytes: 6000 });
   fixture.keys = 15;
+  fixture.bytes = 1500;
   assertEquals([fixture.write(PUT), fixture.check.bytesMax], ["ok", 2000]);
 
   fixture.shard = { ...fixture.shard, trimCursor: null, trimmedRevision: 50 };
