@@ -69,10 +69,37 @@ clusterTest(
 
     // A majority is enough.
     const [stopped] = await cluster.followers();
+    await admin.databases.create("lonely", { shards: 3, replicas: 1 });
     await cluster.stop(stopped!);
     await admin.databases.split("events", { shard: 0 });
     assertEquals((await eventsOf(admin)).shards.length, 4);
     assertEquals(await later.count({ prefix: "" }), KEYS.length);
+
+    // Without a majority of the shard, nothing begins. The client library would repeat this call.
+    const lonely = async () => (await admin.databases.list()).databases.at(-1)!;
+    const shard = await eventually("a shard without its majority", async () => {
+      const at = (await lonely()).shards.findIndex((shard) =>
+        shard.lacksMajority
+      );
+      return at >= 0 && at;
+    });
+    const split = { name: "lonely", cut: (shard + 0.5) * 2 ** 32 };
+    const leader = await cluster.leader();
+    await assertRejects(
+      () =>
+        cluster.call(
+          leader,
+          "Databases.ChangeDatabases",
+          { split },
+          PATIENT_CALLS,
+        ),
+      Error,
+      `A split needs a majority of the shard's replicas, but they are missing on ${stopped}`,
+    );
+    assertEquals((await lonely()).splittingShard, undefined);
+    await cluster.restart(stopped!);
+    await admin.databases.split("lonely", { shard });
+    assertEquals((await lonely()).cuts, [split.cut]);
   },
 );
 

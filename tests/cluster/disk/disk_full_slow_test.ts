@@ -3,6 +3,7 @@
 import {
   assert,
   assertEquals,
+  assertMatch,
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
@@ -13,7 +14,7 @@ import { runOn } from "../../harness/dkv.ts";
 import { bytes } from "../../harness/load.ts";
 import { Refusal, Rpc } from "../../harness/rpc.ts";
 import { type SmallDisks, smallDisksTest } from "../../harness/small_disks.ts";
-import { connect, Users } from "../../../mod.ts";
+import { type Client, connect, Users } from "../../../mod.ts";
 
 const MIB = 1024 * 1024;
 /** Enough for the reserve of the write-ahead log and a little more. */
@@ -236,6 +237,61 @@ async function fullWithUsers(
   );
 }
 
+/** The disk of node3 lacks the space for a copy of a shard of the database `old`. */
+async function refusesToSplit(admin: Client, cluster: TestCluster) {
+  const split = () => admin.databases.split("old", { shard: 3 });
+  // While node3 leads `default` with a full disk, the split can't even begin.
+  const { code, message } = await eventually(
+    "the split is given up",
+    async () => {
+      const error = await assertRejects(split, DkvError);
+      return error.message.includes("stays at") && error;
+    },
+  );
+  assertEquals(code, "DISK_FULL", message);
+  assertMatch(message, /stays at 4 shards. Node node3 .* needs \d+ free bytes/);
+  // The other nodes have begun to copy the shard. The groups up to g16 are the 4 + 12 shards.
+  const isCopy = ({ name }: Deno.DirEntry) => /^(outgoing-|g17\.)/.test(name);
+  await eventually(
+    "no copy is left",
+    () =>
+      !cluster.ids.some((id) =>
+        [...Deno.readDirSync(cluster.dataDir(id))].some(isCopy)
+      ),
+  );
+}
+
+/** After a split on one node, both shards delete the other shard's keys without any free space. */
+async function trimsOnFullDisk(cluster: TestCluster, disks: SmallDisks) {
+  const options = { tls: cluster.tls, timeoutMs: 30_000 };
+  await using admin = await connect(cluster.addresses, options);
+  // The node places no database until it has reported that its disk has space.
+  await eventually("the database is created", async () => {
+    await admin.databases.create("split", { shards: 1 });
+    return true;
+  });
+  await using kv = await connect(cluster.addresses, {
+    ...options,
+    database: "split",
+  });
+  // A step of trimming deletes only 64 such keys, so the steps outlast the call of `split`.
+  const keys = Array.from(
+    { length: 1500 },
+    (_, at) => `${at}/`.padEnd(4000, "x"),
+  );
+  await Promise.all(keys.map((key) => kv.put(key, "")));
+  await admin.databases.split("split", { shards: 2 });
+  disks.addBallast("node1", 0);
+  const keysOf = async (database: string) =>
+    (await cluster.status("node1", { database })).keys;
+  await eventually(
+    "the end of trimming",
+    async () =>
+      await keysOf("split#0") + await keysOf("split#1") === keys.length,
+  );
+  assertEquals(await kv.count(), keys.length);
+}
+
 smallDisksTest(
   "full disk: writes are refused, everything else works, and the node recovers",
   { diskBytes: DISK_BYTES },
@@ -257,9 +313,12 @@ smallDisksTest(
 );
 
 smallDisksTest(
-  "full disk: with TLS, users can log in and delete keys, and roles can be revoked",
+  "full disk: with TLS, users can log in and delete keys, roles can be revoked, and shards trim",
   { nodes: 1, secure: true, diskBytes: DISK_BYTES },
-  fullWithUsers,
+  async (cluster, disks) => {
+    await fullWithUsers(cluster, disks);
+    await trimsOnFullDisk(cluster, disks);
+  },
 );
 
 smallDisksTest(
@@ -284,6 +343,7 @@ smallDisksTest(
       assertEquals(await kv.count(), 0);
     };
     await useNode3("new");
+    await refusesToSplit(admin, cluster);
     // Stopping frees the reserves. Other programs take all except the reserve of `default`.
     assertEquals((await cluster.stop("node3")).code, 0);
     disks.dropBallast("node3");
