@@ -6,7 +6,8 @@
  * moment finds either that file, or a parent from which the node can make the file again.
  *
  * A founder whose parent can't supply the file, for example because a snapshot has taken the parent
- * past the split entry, starts an empty child instead. The child's leader sends it a snapshot.
+ * past the split entry, starts an empty child instead. The child's leader sends it a snapshot. So
+ * does a founder that has no space for the file when a majority has the child already.
  *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
@@ -75,6 +76,8 @@ export class ChildFiles {
   readonly #stopped = new Map<HostedReplica, Handover>();
   /** The loaded keys of the files that were made, until their replicas are opened. */
   readonly #loaders = new Map<GroupId, KeyLoader>();
+  /** The children whose files this node has given up making, so that their parents can go on. */
+  readonly #forgone = new Set<GroupId>();
 
   constructor(options: ChildFilesOptions) {
     this.#options = options;
@@ -193,11 +196,12 @@ export class ChildFiles {
     this.#stopped.clear();
   }
 
-  /** True if this node has the child of a split, or isn't meant to make it. */
+  /** True if this node has the child of a split, or isn't going to make it. */
   #mayPass({ group, founders }: Handover): boolean {
     const { main, replicas: { list } } = this.#options;
     // A catalogue from before the split can't tell whether this node is a founder.
     if (main.catalogue.epoch < epochOf(founders[0]!)) return false;
+    if (this.#forgone.has(group)) return true;
     return list.created.has(group) || !this.#ownFounder(group, founders);
   }
 
@@ -215,6 +219,14 @@ export class ChildFiles {
     const { main, replicas, files } = this.#options;
     const founder = this.#ownFounder(child, founders);
     if (founder === undefined) return;
+    // A parent that waited for space would hold up all reads of its shard through this node. Once
+    // the split is finished, a majority has the child, and this node can get a snapshot later.
+    const { catalogue } = main;
+    const isFinished = catalogue.group(child) !== null &&
+      catalogue.splittingOf(child) === null;
+    if (isFinished && founders.length > 1 && this.isStuck(parent)) {
+      return void this.#forgone.add(child);
+    }
     this.prepare(parent, child);
     const standby = this.standbyOf(child);
     if (standby?.isAtSplit) {

@@ -346,12 +346,14 @@ smallDisksTest(
     await refusesToSplit(admin, cluster);
     // Stopping frees the reserves. Other programs take all except the reserve of `default`.
     assertEquals((await cluster.stop("node3")).code, 0);
+    // node3 will reach this split without space for the new shard, and must still serve reads.
+    await admin.databases.split("old", { shard: 3 });
     disks.dropBallast("node3");
     disks.addBallast("node3", 33 * MIB);
     await cluster.restart("node3");
     await useNode3("old");
     disks.dropBallast("node3");
-    for (const shard of ["old#3", "new#11"]) {
+    for (const shard of ["old#3", "old#4", "new#11"]) {
       await cluster.agreed(
         shard,
         cluster.ids,
