@@ -6,6 +6,7 @@
  */
 
 import { DkvError } from "../../../base/errors.ts";
+import type { Group } from "../../../cluster/group/group.ts";
 import {
   type ShardName,
   successorsOf,
@@ -131,7 +132,7 @@ export class ShardWatch {
     const isFull = () => !cluster.isHealed && random.chance(this.#fullPerMille);
     const cancel = (error: DkvError, compactRevision = 0) =>
       send(() => this.#ended(error, compactRevision));
-    replica.whenAvailable(({ watchers }) => {
+    const add = ({ watchers }: Group) => {
       if (this.#connection !== connection) return;
       try {
         connection.watch = watchers.add({
@@ -155,7 +156,17 @@ export class ShardWatch {
         if (!(error instanceof DkvError)) throw error;
         cancel(error, replica.group!.store.compactRevision);
       }
-    });
+    };
+    // Like `service/grpc/watch.ts`, begin with a linearizable read. A replica that hasn't applied
+    // the split in the watch's name would otherwise deliver the keys of both shards.
+    const reader = { caller: callerOf(this.name), timeoutMs: null };
+    replica.whenAvailable(() =>
+      replica.gate.wait(
+        { type: "read", range: DATA },
+        reader,
+        (error) => error ? cancel(error) : replica.whenAvailable(add),
+      )
+    );
   }
 
   #delivered(events: readonly WatchEvent[], throughRevision: number): void {
