@@ -106,8 +106,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "empty-child-too-early",
-    seed: 53,
-    options: "--splits --only crashAll --clients 1 --watches 0",
+    test: "tests/cluster/splits_test.ts",
     what: "a node starts a new shard empty, although it could copy the data",
     file: "cluster/child_files.ts",
     find: "if (parent === undefined) return false;",
