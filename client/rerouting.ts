@@ -86,10 +86,15 @@ export class Rerouting<Shard extends Routed> {
       this.#failHeld((pending) => lateReason(pending, nowMs))
     );
     // If no node tells the new layout, the held operations go to the old name once more. They then
-    // get the error that is in the way, such as DATABASE_NOT_FOUND, or are held again.
-    await this.#routes.learnSplit(refusing).catch(() => {});
+    // get the error that is in the way, such as DATABASE_NOT_FOUND, or are held again. But no node
+    // would report an error that isn't a DkvError, such as a bug, so the operations fail with it.
+    const unexpected = await this.#routes.learnSplit(refusing).then(
+      () => undefined,
+      (error) => error instanceof DkvError ? undefined : error,
+    );
     while (!this.#drain()) await delay(DRAIN_CHECK_MS);
     stopWatching();
+    if (unexpected !== undefined) this.#failHeld(() => unexpected);
     this.#isRunning = false;
     this.#routes.advance();
     for (const [shard, held] of this.#suspended) {
