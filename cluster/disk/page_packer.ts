@@ -13,6 +13,7 @@ import { PAGE_BYTES, type Statements } from "./schema.ts";
 const FREED_BYTES = 32 * KIB;
 /** A stretch is rewritten only if at most this much is left of it. Otherwise, it is full enough. */
 const LEFT_BYTES_MAX = 4 * FREED_BYTES;
+/** The packer measures and rewrites at most this many blocks of a stretch, to keep a step short. */
 const BLOCKS_MAX = 1024;
 
 export class PagePacker {
