@@ -201,7 +201,7 @@ export const LIMITS = {
   /**
    * The sessions, in which the store remembers the results of each client's writes, so that a retry
    * isn't applied twice. At the limit, a new client replaces the session that has been idle for
-   * longest.
+   * longest. While none is idle, a shard keeps as many again for each split that has halved it.
    */
   sessionsMax: 10_000,
   /**

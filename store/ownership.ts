@@ -76,6 +76,13 @@ export function widthOf({ start, end }: ShardRange): number {
   return end - start;
 }
 
+/** How many splits in half make a range this narrow, rounded up. */
+export function splitDepthOf(range: ShardRange): number {
+  let depth = 0;
+  while (widthOf(range) * 2 ** depth < INITIAL_WIDTH) depth++;
+  return depth;
+}
+
 /** What {@linkcode Ownership} needs from the store. */
 export interface OwnershipNeeds {
   readonly state: Pick<StoreState, "shard">;

@@ -39,6 +39,7 @@ import { Digest } from "./digest.ts";
 import { DkvError, isErrorCode } from "../base/errors.ts";
 import { MIB } from "../base/limits.ts";
 import type { Mvcc } from "./mvcc.ts";
+import { splitDepthOf } from "./ownership.ts";
 import { entryWith, type StoredEntry } from "./range.ts";
 import {
   copyResult,
@@ -50,7 +51,7 @@ import {
 import { SlidingMap } from "../base/sliding_map.ts";
 import { encode, type Mutable, Reader } from "../base/protobuf.ts";
 import type { LogPosition } from "./command.ts";
-import type { Rows, SessionRow, StoreState } from "./rows.ts";
+import type { Rows, SessionRow, ShardState, StoreState } from "./rows.ts";
 import type { StoreLimits } from "./limits.ts";
 
 /**
@@ -136,7 +137,9 @@ export interface SessionsNeeds {
     | "sessionIdleMsMin"
   >;
   readonly digest: Digest;
-  readonly state: Mutable<Pick<StoreState, "forgottenIndex">>;
+  readonly state:
+    & Mutable<Pick<StoreState, "forgottenIndex">>
+    & Pick<StoreState, "shard">;
   readonly mvcc: Pick<Mvcc, "revision" | "compactRevision" | "get">;
 }
 
@@ -309,14 +312,17 @@ export class Sessions {
 
   /**
    * Makes room for a new session: if there are too many, removes the longest-idle session. Returns
-   * an error if even that session was used so recently that its client may still retry a write.
+   * an error if even that session was used so recently that its client may still retry a write,
+   * and the store has no room for further sessions.
    */
   #makeRoom(at: LogPosition): Result | null {
     const { sessionsMax, sessionIdleMsMin } = this.#store.limits;
     if (this.#sessions.size < sessionsMax || this.#removeIdle(at)) return null;
+    const max = activeSessionsMax(sessionsMax, this.#store.state.shard);
+    if (this.#sessions.size < max) return null;
     return errorResult(
       "OVERLOADED",
-      `Too many clients have written within ${sessionIdleMsMin} ms: at most ${sessionsMax}`,
+      `Too many clients have written within ${sessionIdleMsMin} ms: at most ${max}`,
     );
   }
 
@@ -521,6 +527,18 @@ export class Sessions {
     this.#store.digest.number(session.clientHash);
     this.#store.digest.number(givenUp);
   }
+}
+
+/**
+ * How many sessions a store keeps if none of them is idle. After each split of a shard, its clients
+ * begin new sessions in both halves, and their old sessions stay until they are idle. So each split
+ * adds room for `sessionsMax` sessions, or the new sessions would be refused until then.
+ */
+export function activeSessionsMax(
+  sessionsMax: number,
+  shard: Pick<ShardState, "range"> | undefined,
+): number {
+  return sessionsMax * (1 + (shard ? splitDepthOf(shard.range) : 0));
 }
 
 /** Sorts the longest-idle session first, and sessions that one command has ended by their ids. */

@@ -45,7 +45,12 @@ const SPLIT = splitAt(CUT, 1);
 const STALE: Caller = { type: "anonymous", knownShards: 1 };
 const CURRENT: Caller = { type: "anonymous", knownShards: 2 };
 
-const LIMITS = { ...TEST_LIMITS, responseBytesMax: 10_000 };
+const LIMITS = {
+  ...TEST_LIMITS,
+  responseBytesMax: 10_000,
+  sessionsMax: 4,
+  sessionIdleMsMin: 60_000,
+};
 const WATCH_LIMITS = {
   watchSliceBytes: 1 << 20,
   electionTicksMin: 1,
@@ -259,6 +264,26 @@ Deno.test("split: takes effect once, at the end of its log entry", () => {
 
   shard.apply(TRUSTED, SPLIT, splitAt(CUT / 2, 1), splitAt(CUT + 1, 2));
   assertEquals(shard.store.ownership.shard, after);
+});
+
+Deno.test("split: in both halves, all clients have room for a new session beside the old one", () => {
+  for (const user of [KEPT, MOVED]) {
+    const shard = new Shard();
+    const begin = (caller: Caller, name: string) =>
+      Array.from({ length: LIMITS.sessionsMax + 1 }, (_, at) => {
+        const writeId = { client: `${name}${at}`, sequence: 1, doneBelow: 0 };
+        return outcome(shard.apply(caller, [writeId, put(user)])[0]!);
+      });
+    const upToLimit = ["ok", "ok", "ok", "ok", "OVERLOADED"];
+    assertEquals(begin(STALE, "old"), upToLimit);
+    shard.apply(TRUSTED, SPLIT);
+    if (user === MOVED) shard.becomeChild();
+    assertEquals(begin(CURRENT, "new"), upToLimit);
+    // Once the sessions are idle, new sessions take their places.
+    shard.timeMs += LIMITS.sessionIdleMsMin;
+    begin(CURRENT, "later");
+    assertEquals(shard.store.metrics.sessions, 2 * LIMITS.sessionsMax);
+  }
 });
 
 Deno.test("split: a retry gets its first result, and any other stale write is refused", () => {

@@ -6,6 +6,7 @@
  */
 
 import { LIMITS } from "../../../base/limits.ts";
+import { activeSessionsMax } from "../../../store/sessions.ts";
 import type { SimReplica } from "../replica.ts";
 import { must } from "../violation.ts";
 
@@ -17,6 +18,7 @@ export function checkBounds(replica: SimReplica, clients: number): void {
   const { cluster: { clock, plan }, process } = replica.machine;
   const { pending, quiescence, store, watchers } = replica.group!;
   const { sessions, leases } = store.metrics;
+  const sessionsMax = activeSessionsMax(LIMITS.sessionsMax, store.state.shard);
   const calls = pending.proposals + pending.reads;
   const bytes = pending.proposalBytes;
   // After a pause, a process gets all requests at once and needs some time to finish them.
@@ -30,7 +32,7 @@ export function checkBounds(replica: SimReplica, clients: number): void {
     ["calls", wasPaused ? 0 : calls, CALLS_PER_CLIENT * Math.max(1, clients)],
     // Without ticks, the calls would never time out.
     ["calls while quiescent", quiescence.isQuiescent ? calls : 0, 0],
-    ["sessions", sessions, LIMITS.sessionsMax],
+    ["sessions", sessions, sessionsMax],
     ["leases", leases, LIMITS.leasesMax],
     ["watches", watchers.metrics.watchers, LIMITS.watchersMax],
   ];
