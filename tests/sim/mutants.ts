@@ -1048,7 +1048,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "foreign-queue-used",
-    seed: 7,
+    seed: 19,
     options: "--splits --only crash --clients 3 --watches 2",
     what: "a shard changes a queue that it has given away",
     file: "store/ownership.ts",
