@@ -200,6 +200,8 @@ class Salvage {
       this.#initialShard(ancestor.group),
       (state) => hasSplitOff(state, heir),
     );
+    // A copy that stopped in the middle of a restore has an unknown part of the keys.
+    if (store.isRestoring) return false;
     const origin = `${ancestor.name} in ${copy.node.path}`;
     if (!isComplete) {
       const reason = `${NO_COPY}, and ${origin} has only a part of its keys`;
