@@ -15,6 +15,7 @@
  */
 
 import { parseHostPort } from "../base/host_port.ts";
+import type { Logger } from "../base/log.ts";
 import { isInvited, nodeOfMember } from "./peer/identity.ts";
 import type { CatalogueChange } from "../proto/generated/entry.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
@@ -96,6 +97,7 @@ export interface BalancingOptions {
   /** The `host:port` of this node. */
   readonly ownAddress: string;
   readonly settings: SplitSettings;
+  readonly logger: Pick<Logger, "info" | "warn">;
   /** Overrides the balancer's times, for tests. */
   readonly balancer?: Partial<BalancerOptions> | undefined;
 }
@@ -110,6 +112,11 @@ export class Balancing {
   #splits: SplitCoordinator | null = null;
   /** Null while this node doesn't lead `default`. */
   #advisor: SplitAdvisor | null = null;
+  /**
+   * The log time up to which refused splits are in this node's log, or happened under an earlier
+   * leader. Null while this node doesn't lead `default`.
+   */
+  #refusalsLoggedMs: number | null = null;
   /** The last report about each group, by the id of the group. */
   readonly #reports = new Map<string, Report>();
   readonly #fullDisks = new Set<HostId>();
@@ -128,6 +135,7 @@ export class Balancing {
       this.#balancer = null;
       this.#splits = null;
       this.#advisor = null;
+      this.#refusalsLoggedMs = null;
       this.#downSinceMs.clear();
       this.#reports.clear();
       return;
@@ -138,7 +146,9 @@ export class Balancing {
       bytesOf: (group) => this.#reports.get(group)?.bytes ?? 0,
     });
     this.#splits.tick();
+    this.#refusalsLoggedMs ??= this.#main.logTimeMs;
     if (this.#ticks % DECIDE_TICKS !== 0) return;
+    this.#logRefusedSplits(this.#refusalsLoggedMs);
     this.#decide();
     this.#placeOwnLeader();
   }
@@ -294,7 +304,31 @@ export class Balancing {
         return { ...this.#reports.get(id), load, bytes, canSplit };
       },
     });
-    if (split) this.#main.changeCatalogue({ type: "beginSplit", ...split });
+    if (split === null) return;
+    const { name, cut, shard, reason } = split;
+    this.#options.logger.info(
+      `beginning an automatic split, because the shard is too ${reason}`,
+      { database: name, shard },
+    );
+    this.#main.changeCatalogue({ type: "beginSplit", name, cut });
+  }
+
+  /**
+   * Logs the splits that were refused after this log time. Nobody waits for the result of an
+   * automatic split, and `dkv status` shows the reason only for an hour.
+   */
+  #logRefusedSplits(sinceMs: number): void {
+    let newestMs = sinceMs;
+    for (const database of this.#main.catalogue.databases()) {
+      const { name, splitError, splitErrorTimeMs = 0 } = database;
+      if (splitError === undefined || splitErrorTimeMs <= sinceMs) continue;
+      newestMs = Math.max(newestMs, splitErrorTimeMs);
+      this.#options.logger.warn(`a split was refused: ${splitError.message}`, {
+        database: name,
+        code: splitError.code,
+      });
+    }
+    this.#refusalsLoggedMs = newestMs;
   }
 
   /**

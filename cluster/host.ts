@@ -179,6 +179,7 @@ export class NodeHost<N extends Network = Network> {
       addresses: this.addresses,
       ownAddress: nodeOf(options.config, identity.nodeId).address,
       settings: options.config.settings,
+      logger,
       balancer: options.balancer,
     });
     this.#removal = this.#makeRemovalCheck();

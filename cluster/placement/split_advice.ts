@@ -65,6 +65,12 @@ export interface SplitAdvice {
   readonly hotShardKey: Key | null;
 }
 
+/** A split that the cluster should begin by itself. */
+export interface AutomaticSplit extends SplitShard {
+  readonly shard: number;
+  readonly reason: "busy" | "large";
+}
+
 /** What the advisor remembers about a shard. */
 interface ShardRecord {
   /** The end of the shard's range. When it changes, the shard has been split. */
@@ -102,13 +108,13 @@ export class SplitAdvisor {
       timeMs: number;
       usageOf: (group: GroupId) => ShardUsage;
     },
-  ): SplitShard | null {
+  ): AutomaticSplit | null {
     const earlier = this.#records;
     this.#records = new Map();
     this.#attempts = new Map(
       [...this.#attempts].filter(([, last]) => timeMs - last.timeMs < RETRY_MS),
     );
-    const candidates: (SplitShard & { excess: number })[] = [];
+    const candidates: (AutomaticSplit & { excess: number })[] = [];
     for (const database of databases) {
       if (!database.isSharded || database.isRestoring) continue;
       const layout = layoutOfDatabase(database);
@@ -130,6 +136,8 @@ export class SplitAdvisor {
         candidates.push({
           name: database.name,
           cut: Math.floor((range.start + range.end) / 2),
+          shard,
+          reason,
           excess: Math.max(
             100 * usage.load / this.#settings.busyShardPercent,
             usage.bytes / this.#settings.largeShardBytes,
@@ -140,9 +148,8 @@ export class SplitAdvisor {
     if (databases.some(({ splitting }) => splitting !== undefined)) return null;
     const [worst] = candidates.sort((a, b) => b.excess - a.excess);
     if (worst === undefined) return null;
-    const { name, cut } = worst;
-    this.#attempts.set(name, { cut, timeMs });
-    return { name, cut };
+    this.#attempts.set(worst.name, { cut: worst.cut, timeMs });
+    return worst;
   }
 
   /** True if the operator allows another shard, and no recent attempt has failed. */

@@ -1,7 +1,8 @@
 /** What the leader of `default` decides about splits, from the catalogue and the nodes' reports. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertMatch } from "@std/assert";
 import { SETTINGS } from "../../base/config.ts";
+import { Logger } from "../../base/log.ts";
 import { Balancing } from "../../cluster/balancing.ts";
 import { type GroupLoad, REPORT_TICKS } from "../../cluster/load_reports.ts";
 import { trafficOf } from "../../cluster/placement/load.ts";
@@ -20,7 +21,8 @@ const LARGE = { bytes: 2 ** 31 };
 
 /** The leader of `default`, whose proposals take effect at once, with the database `events`. */
 class Leader {
-  readonly catalogue = new Catalogue(emptyBase(TEST_LIMITS));
+  readonly #store = emptyBase(TEST_LIMITS);
+  readonly catalogue = new Catalogue(this.#store);
   readonly member = "n1";
   readonly isLeader = true;
   readonly appliedConfiguration = {
@@ -34,6 +36,7 @@ class Leader {
   down: string[] = [];
   /** What the leader of each shard reports. */
   load: Partial<GroupLoad> = {};
+  readonly log: string[] = [];
   readonly balancing = new Balancing({
     main: this,
     addresses: {
@@ -42,6 +45,7 @@ class Leader {
       zoneOf: () => null,
     },
     ownAddress: "n1:50051",
+    logger: new Logger({ node: "n1", sink: (line) => this.log.push(line) }),
     settings: {
       historyMs: HISTORY_MS,
       largeShardBytes: SETTINGS.largeShardBytes.default,
@@ -70,6 +74,7 @@ class Leader {
   }
 
   changeCatalogue(change: CatalogueChange): void {
+    this.#store.state.timeMs = this.logTimeMs;
     this.catalogue.apply(change);
   }
 
@@ -220,6 +225,21 @@ Deno.test("splits: a refused automatic split is tried again only after ten minut
   assertEquals(leader.events.splitting, undefined);
   leader.run(20);
   assertEquals(leader.events.splitting?.split.child, 1);
+});
+
+Deno.test("splits: the log says once why an automatic split begins, and why it is refused", () => {
+  const leader = new Leader();
+  leader.allow(4);
+  leader.load = LARGE;
+  leader.run(4);
+  leader.down = ["n2", "n3"];
+  leader.run(30);
+  assertEquals(leader.log.length, 2, leader.log.join("\n"));
+  assertMatch(leader.log[0]!, /automatic .* too large database=events shard=0/);
+  assertMatch(
+    leader.log[1]!,
+    /refused: .* n2, n3 database=events code=NO_LEAD/,
+  );
 });
 
 Deno.test("splits: a shard whose load comes from one shard key isn't split, and the key is named", () => {
