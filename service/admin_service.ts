@@ -22,6 +22,7 @@ import {
 } from "../store/catalogue.ts";
 import { groupToCut, hasCut } from "../store/catalogue_splits.ts";
 import { addContents, type Contents } from "../store/index/key_census.ts";
+import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
 import type {
   ChangeDatabasesRequest,
   CreateDatabase,
@@ -475,7 +476,10 @@ export class AdminService {
             load: loads.get(group.id),
             health: this.#options.healthOf(group),
           }),
-          ...!this.mayCount(options.caller, database.name) && { bytes: 0 },
+          ...database.quota.keys > 0 &&
+            { quotaKeys: quotaKeysOf(this.#options.contentsOf(group.id)) },
+          ...!this.mayCount(options.caller, database.name) &&
+            { bytes: 0, quotaKeys: undefined },
         })),
     }));
     // Removed nodes stay draining in the catalogue, so that they can't join again by themselves.
@@ -737,6 +741,11 @@ function checkLayout(shards: number, replicas: number): void {
     const text = `A database has 1 to ${replicasMax} replicas, not ${replicas}`;
     throw new DkvError("DATABASE_INVALID", text);
   }
+}
+
+/** What the contents of a shard count as in a quota of keys. */
+function quotaKeysOf({ keys, messages, indexes }: Contents): number {
+  return keys + KEYS_PER_MESSAGE * messages + (indexes?.entries ?? 0);
 }
 
 function shardInfo(

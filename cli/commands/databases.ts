@@ -19,7 +19,6 @@ import {
   rangeOfShard,
   shareOf,
 } from "../../proto/formats/shard_layout.ts";
-import { KEYS_PER_MESSAGE } from "../../store/queues/keys.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
 import { UsageError } from "../exit.ts";
@@ -250,30 +249,23 @@ function splitNotesOf(database: DatabaseInfo): string[] {
  * of keys.
  */
 function quotaWarningsOf(
-  { name, shards, cuts = [], quota, keys, messages, indexes }: DatabaseInfo,
+  { name, shards, cuts = [], quota }: DatabaseInfo,
 ): string[] {
   const layout = layoutOf(shards.length, cuts);
-  // What the database would use if all shards were as full as each shard, for its range.
-  const projectedBytes = shards.map(({ bytes }, at) =>
-    bytes / shareOf(rangeOfShard(layout, at))
-  );
   const where = shards.length > 1 ? " in its largest shard" : "";
   const uses = [
-    {
-      used: Math.round(Math.max(0, ...projectedBytes)),
-      limit: quota.bytes,
-      unit: `bytes${where}`,
-    },
-    {
-      used: keys + KEYS_PER_MESSAGE * messages + (indexes?.entries ?? 0),
-      limit: quota.keys,
-      unit: "keys",
-    },
-  ];
-  return uses.flatMap(({ used, limit, unit }) => {
+    { unit: "bytes", limit: quota.bytes, field: "bytes" },
+    { unit: "keys", limit: quota.keys, field: "quotaKeys" },
+  ] as const;
+  return uses.flatMap(({ unit, limit, field }) => {
+    // What the database would use if all shards were as full as each shard, for its range.
+    const projected = shards.map((shard, at) =>
+      (shard[field] ?? 0) / shareOf(rangeOfShard(layout, at))
+    );
+    const used = Math.round(Math.max(0, ...projected));
     const percent = limit === 0 ? 0 : Math.floor(100 * used / limit);
     if (percent < QUOTA_WARNING_PERCENT) return [];
-    return [`${name}: uses ${percent} % of its quota of ${unit}`];
+    return [`${name}: uses ${percent} % of its quota of ${unit}${where}`];
   });
 }
 

@@ -13639,6 +13639,12 @@ export interface Shard {
    * shard, quoted for display. Absent if there is none, and unless the user may read all keys.
    */
   readonly hotShardKey?: string | undefined;
+  /**
+   * About how much of its part of the quota of keys the shard uses: its keys, the entries of its
+   * indexes, and two for each message. Absent without a quota of keys, and unless the user may read
+   * all keys.
+   */
+  readonly quotaKeys?: number | undefined;
 }
 
 export function readShard(reader: pb.Reader): Shard {
@@ -13653,6 +13659,7 @@ export function readShard(reader: pb.Reader): Shard {
   let $lacksMajority: Shard["lacksMajority"] = false;
   let $splitAdvice: Shard["splitAdvice"];
   let $hotShardKey: Shard["hotShardKey"];
+  let $quotaKeys: Shard["quotaKeys"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -13702,10 +13709,14 @@ export function readShard(reader: pb.Reader): Shard {
         $hotShardKey = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 12, 13, 20, 21]);
+      case 176: {
+        $quotaKeys = reader.int64("quotaKeys");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 12, 13, 20, 21, 22]);
     }
   }
-  return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, unavailable: $unavailable, lacksMajority: $lacksMajority, splitAdvice: $splitAdvice, hotShardKey: $hotShardKey };
+  return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, unavailable: $unavailable, lacksMajority: $lacksMajority, splitAdvice: $splitAdvice, hotShardKey: $hotShardKey, quotaKeys: $quotaKeys };
 }
 
 export function writeShard(writer: pb.Writer, message: Shard): void {
@@ -13741,6 +13752,9 @@ export function writeShard(writer: pb.Writer, message: Shard): void {
   }
   if (message.hotShardKey !== undefined) {
     writer.string(21, message.hotShardKey);
+  }
+  if (message.quotaKeys !== undefined) {
+    writer.int64(22, message.quotaKeys);
   }
 }
 

@@ -36,6 +36,11 @@ clusterTest(
     );
     await Promise.allSettled([..."cdefg"].map((key) => small.put(key, "1")));
     assertEquals(await small.count(), 2, "writes in flight count, too");
+    await eventually("the list shows the use of the quota", async () => {
+      const listed = (await databases.list()).databases
+        .find(({ name }) => name === "small");
+      return listed?.shards[0]?.quotaKeys === 2;
+    });
 
     const value = new Uint8Array(100_000);
     await databases.setQuota("small", { bytes: 1_000_000 });

@@ -138,10 +138,10 @@ Deno.test("status: a node isn't drained while its last replica is being copied",
 
 Deno.test("status: names the quotas that are nearly used up", () => {
   const warnings = (
-    { sizes = [0], keys = 0, messages = 0 },
+    { sizes = [0], keys = [0] },
     quota = { bytes: 1000, keys: 100, requestsPerSecond: 0 },
   ) => {
-    const shards = sizes.map((bytes) => ({
+    const shards = sizes.map((bytes, at) => ({
       group: "g1",
       leader: "node1",
       nodes: ["node1"],
@@ -151,6 +151,7 @@ Deno.test("status: names the quotas that are nearly used up", () => {
       lacksMajority: false,
       loadPercent: 0,
       bytes,
+      quotaKeys: keys[at],
     }));
     const isSharded = shards.length > 1;
     const databases = [{
@@ -158,21 +159,24 @@ Deno.test("status: names the quotas that are nearly used up", () => {
       isSharded,
       quota,
       shards,
-      keys,
-      messages,
+      keys: 0,
+      messages: 0,
     }];
     return overviewOf({ databases, drainingNodes: [] }).slice(2);
   };
-  assertEquals(warnings({ sizes: [899], keys: 89 }), []);
-  assertEquals(warnings({ sizes: [1500], keys: 10, messages: 45 }), [
+  assertEquals(warnings({ sizes: [899], keys: [89] }), []);
+  assertEquals(warnings({ sizes: [1500], keys: [100] }), [
     "shop: uses 150 % of its quota of bytes",
     "shop: uses 100 % of its quota of keys",
   ]);
   assertEquals(warnings({ sizes: [10, 450] }), [
     "shop: uses 90 % of its quota of bytes in its largest shard",
   ]);
+  assertEquals(warnings({ sizes: [0, 0], keys: [2, 50] }), [
+    "shop: uses 100 % of its quota of keys in its largest shard",
+  ]);
   const unlimited = { bytes: 0, keys: 0, requestsPerSecond: 0 };
-  assertEquals(warnings({ sizes: [1500], keys: 500 }, unlimited), []);
+  assertEquals(warnings({ sizes: [1500], keys: [500] }, unlimited), []);
 });
 
 clusterTest(
