@@ -303,7 +303,11 @@ for (const isInSnapshot of [false, true]) {
     assertEquals(resumed, { ...end, changes: changes.slice(-1) });
     assertEquals([trusted.error, shard.watchers.size], [null, 1]);
     assertWrongShard(() => shard.watch(STALE));
-    assertWrongShard(() => shard.watch(STALE, { fromRevision: revision + 1 }));
+    // A watch from after the split opens, so that its client learns the id of the history. It ends
+    // without any change.
+    const late = shard.watch(STALE, { fromRevision: revision + 1 });
+    shard.deliverHistory();
+    assertEquals(late, { ...end, changes: [] });
     const range = rangeBelow(`${FOREIGN}/`);
     assertWrongShard(() => shard.watch(CURRENT, { range }));
   });
