@@ -355,7 +355,8 @@ export class Watch<Item = Change>
     if (!hasSameBase && !this.#isInOneShard && position !== "") {
       throw foreignToken();
     }
-    // The new shards can't tell which changes of a revision the token's count stands for.
+    // The token says how many changes of one revision were delivered before the split. Each new
+    // shard has only some of those changes, so it can't tell how many to skip.
     if (part.hasSkippedPart && !this.#isInOneShard) {
       const text =
         "The token is from inside a revision that has been compacted";

@@ -130,7 +130,7 @@ Deno.test("splits: a founder that opens the new shard late still votes in the fi
   until(() => main.isLeader);
   const child = world.begin();
   until(() => hasSplit(leader, child));
-  // The second node hears late that the catalogue lists the shard, and its vote is needed.
+  // The second node learns late that the catalogue lists the shard, and its vote is needed.
   network.clog(third.name, second.name, 100);
   until(() => replicaOn(leader, child)?.core.role === "candidate");
   network.clog(third.name, leader.name, 300);

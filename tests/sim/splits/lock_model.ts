@@ -1,6 +1,6 @@
 /**
- * The locks of the database that splits, as if it were one store: who waits for each lock, who
- * holds it, and with which fencing token.
+ * A model of the locks in the simulator's split database. The model knows no shards. It tracks the
+ * holder, the waiters and the fencing token of each lock.
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * The history of the database that splits: what has changed in a shard since a revision, which may
- * be from before the shard's split. A client then reverts those changes.
+ * Finds the changes that a shard of the simulator's split database has made since a revision, so
+ * that a client can revert them. The revision may be from before the shard's split.
  *
  * @module
  */
