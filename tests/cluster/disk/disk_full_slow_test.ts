@@ -102,19 +102,22 @@ async function allFull(small: SmallCluster): Promise<void> {
     const { alarms } = await gateway.call("Maintenance.Alarm");
     return (alarms as unknown[]).length === count;
   };
-  await eventually("an alarm for each node", async () => {
-    // Writes stop when two disks are full, so they may never fill the third. A commit can also free
-    // space.
+  await eventually("an alarm for each node, also in its /health", async () => {
+    // Writes stop when two disks are full, so they may never fill the third. A full node can also
+    // recover at any moment, because it still frees the space of compacted rows and of its journal.
     for (const id of cluster.ids) {
       if ((await cluster.status(id)).writeRefusal !== "") continue;
       disks.addBallast(id, 0);
     }
-    return await hasAlarms(3);
+    const pages = await Promise.all(
+      cluster.ids.map((id) => cluster.page(id, "/health")),
+    );
+    return pages.every(({ text }) => text.includes("NOSPACE")) &&
+      await hasAlarms(3);
   });
   // Reads, deletes and elections still work on every node, so load balancers must keep the nodes.
   for (const id of cluster.ids) {
     assertEquals((await cluster.page(id, "/readyz")).status, 200);
-    assertStringIncludes((await cluster.page(id, "/health")).text, "NOSPACE");
     assert(await isThere(small.rpc(id), "kept"));
     const request = { key: bytes(`fill/${cluster.ids.indexOf(id)}`) };
     await small.rpc(id).call("KeyValue.Delete", request);
