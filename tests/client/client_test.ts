@@ -38,6 +38,19 @@ async function hoursLeft(kv: Client, key: string): Promise<number> {
 }
 
 /**
+ * Makes the clock of the clients run at a tenth of its speed. A node gets the timeout of a call,
+ * and sends its error only just before that time is over. The error of a busy node would come too
+ * late, and the call would fail with the client's own error. With this clock, the client waits ten
+ * times as long as the node.
+ */
+function slowClock(): Disposable {
+  const realNowMs = performance.now.bind(performance);
+  const startMs = realNowMs();
+  performance.now = () => startMs + (realNowMs() - startMs) / 10;
+  return { [Symbol.dispose]: () => Reflect.deleteProperty(performance, "now") };
+}
+
+/**
  * Issues calls on a few keys without awaiting any, and checks each result against the order of the
  * calls.
  */
@@ -356,22 +369,29 @@ clientSteps("client", {
     cluster,
   ) => {
     await kv.put("a", "1");
+    await cluster.agreed();
     const survivor = (await cluster.followers())[0] ?? "";
-    await using one = await open(cluster, [cluster.address(survivor)]);
+    await using single = await open(cluster, [cluster.address(survivor)]);
     for (const id of cluster.ids) {
       if (id !== survivor) await cluster.kill(id);
     }
-    const start = performance.now();
-    // The survivor may have forwarded it to the old leader.
-    const first = await assertRejects(
-      () => kv.put("a", "2", { timeoutMs: 1500 }),
-      DkvError,
-    );
-    assert(["OUTCOME_UNKNOWN", "NO_LEADER"].includes(first.code), first.code);
-    await rejectsWith("NO_LEADER", kv.get("a", { timeoutMs: 1500 }));
-    assertLess(performance.now() - start, 4000);
-    // By now the survivor knows that there is no leader, so it did not forward the write.
-    await rejectsWith("NO_LEADER", one.put("a", "3", { timeoutMs: 3000 }));
+    {
+      using _slow = slowClock();
+      const start = performance.now();
+      // The survivor may have forwarded it to the old leader.
+      const first = await assertRejects(
+        () => kv.put("a", "2", { timeoutMs: 200 }),
+        DkvError,
+      );
+      assert(["OUTCOME_UNKNOWN", "NO_LEADER"].includes(first.code), first.code);
+      await rejectsWith("NO_LEADER", kv.get("a", { timeoutMs: 250 }));
+      assertLess(performance.now() - start, 750);
+      await eventually(
+        "the survivor knows that there is no leader, and forwards no write",
+        async () => (await cluster.status(survivor)).leader === "",
+      );
+      await rejectsWith("NO_LEADER", single.put("a", "3", { timeoutMs: 400 }));
+    }
     const stale = await kv.get("a", { serializable: true });
     assertEquals(stale?.text(), "1");
 
