@@ -625,6 +625,7 @@ export class Group {
     } = this.#parts;
     clock.tickHandled();
     pacing.tick();
+    if (this.#parts.isEarlyCampaignDue()) this.#step({ type: "campaign" });
     const hasLeader = this.#core.leader !== null;
     // While the next entries must wait, no lease can be renewed, just as without a leader.
     const isBlocked = applier.isPaused || applier.isStoppedAtSplit;

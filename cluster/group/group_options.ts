@@ -117,6 +117,8 @@ export interface GroupOptions {
   member: MemberId;
   disk: ReplicaStorage;
   settings: Settings;
+  /** True if this replica should be the first leader of its group; see `early_campaign.ts`. */
+  isFirstFounder?: boolean;
   /** The seed for the random election timeouts. */
   seed: number;
   /**

@@ -1,0 +1,37 @@
+/**
+ * Lets a replica campaign without waiting for the election timeout, if no leader can exist that it
+ * should wait for: it is the only voter, or its group is new and it is the first founder.
+ * Otherwise, every new database and every start of a single node would be without a leader for up
+ * to two election timeouts, and a long timeout would use up the deadline of the first call.
+ *
+ * Only the timing changes. The campaign is an ordinary pre-vote, which deposes no leader. If the
+ * first founder is down, the other founders campaign after their timeouts.
+ *
+ * @module
+ */
+
+import { isJoint } from "../../replicate/members.ts";
+import type { MemberId } from "../../replicate/message.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
+
+export interface EarlyCampaignOptions {
+  readonly member: MemberId;
+  readonly core: Pick<ReplicaStatus, "role" | "term" | "configuration">;
+  /** True for one of the members with which the group began, so that no votes are split. */
+  readonly isFirstFounder?: boolean | undefined;
+}
+
+/**
+ * True if a replica should campaign in this tick. The first founder asks in every tick, because the
+ * other founders open their replicas at other times, and drop the requests that arrive earlier.
+ */
+export function isEarlyCampaignDue(
+  { member, core, isFirstFounder }: EarlyCampaignOptions,
+): boolean {
+  // The term is 0 until a replica has voted, or heard of an election.
+  if (isFirstFounder && core.term === 0) return true;
+  if (core.role !== "follower") return false;
+  const { configuration } = core;
+  return !isJoint(configuration) && configuration.voters.length === 1 &&
+    configuration.voters[0] === member;
+}
