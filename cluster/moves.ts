@@ -54,7 +54,11 @@ export interface MovedGroup extends Readable {
   /** The newest configuration that is committed and applied. */
   readonly configuration: Configuration;
   readonly quiescence: { readonly isQuiescent: boolean; disturb(): void };
-  readonly leadership: { prefer(target: MemberId): void };
+  readonly leadership: {
+    prefer(target: MemberId): void;
+    /** False if a member is behind in applying the log. */
+    keepsUp(member: MemberId): boolean;
+  };
   /** Proposes a membership change, which may get lost. */
   configure(change: ConfigurationChange): void;
 }
@@ -95,9 +99,10 @@ export class Moves {
     const change = placementChange(
       group.core,
       placement.replicas.map(({ id }) => id),
+      (member) => group.leadership.keepsUp(member),
     );
     if (change !== null) return this.#configure(group, change);
-    group.leadership.prefer(placement.replicas[0]!.id);
+    this.#prefer(group, placement.replicas[0]!.id);
     if (!isMoving(placement)) return;
     // A quiescent group would take no more steps, so it stays awake until the move is complete.
     group.quiescence.disturb();
@@ -118,6 +123,17 @@ export class Moves {
         epoch,
       }, () => this.#waiting.delete(group));
     });
+  }
+
+  /** Hands a group to the replica that should lead it, once that replica is able to. */
+  #prefer(
+    { core, leadership, quiescence }: MovedGroup,
+    target: MemberId,
+  ): void {
+    leadership.prefer(target);
+    if (leadership.keepsUp(target)) return;
+    // A quiescent group wouldn't hand over when the replica has applied the log.
+    if (core.progress().get(target)?.isActive) quiescence.disturb();
   }
 
   /**

@@ -16,6 +16,7 @@
  * | `membership_changes.ts` | brings changes of the members to the leader                       |
  * | `listener_allowance.ts` | on the leader, limits new listeners while the reserve is low      |
  * | `leadership.ts`         | hands leadership to another replica                               |
+ * | `apply_progress.ts`     | on the leader, knows who is behind in applying the log            |
  * | `leader_changes.ts`     | logs each change of the leader, with its cause                    |
  * | `housekeeping.ts`       | drops old log entries and compacted rows                          |
  * | `snapshot_requests.ts`  | on the leader, starts snapshots for members that are far behind   |

@@ -7,6 +7,10 @@
  * follower, and a leader hands over to the replica that the balancer prefers only if that replica
  * is fit. A leader with a full disk also hands over to an unfit follower that can store writes.
  *
+ * A follower that is behind in applying the log (`apply_progress.ts`) is the last choice: it gets
+ * the leadership only from a leader that stops, has a full disk or has wrong data. If such a
+ * replica wins an election, it is unfit.
+ *
  * @see docs/decisions.md#followers-say-whether-they-can-lead
  * @module
  */
@@ -16,6 +20,7 @@ import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
 import { hasQuorum, isVoter } from "../../replicate/members.ts";
 import type { MemberId, Message, Term } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
+import { ApplyProgress, type ApplyProgressOptions } from "./apply_progress.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { StateCheck } from "./state_check.ts";
@@ -46,8 +51,9 @@ const PREFERRED = "the balancer places the leader here";
 export interface LeadershipOptions {
   readonly core: Pick<
     ReplicaStatus,
-    "id" | "configuration" | "lastIndex" | "progress"
+    "id" | "role" | "configuration" | "applied" | "lastIndex" | "progress"
   >;
+  readonly settings: ApplyProgressOptions["settings"];
   readonly clock: Pick<GroupClock, "givenTicks">;
   readonly stateCheck: Pick<StateCheck, "isDiverged" | "isOutvoted">;
   readonly outputs: Pick<
@@ -63,6 +69,8 @@ export interface LeadershipOptions {
 /** Tracks which replicas are fit to lead, and starts transfers of leadership. */
 export class Leadership {
   readonly #options: LeadershipOptions;
+  /** Is replaced whenever the role or the term changes. */
+  #applyProgress: ApplyProgress;
   /** The voters that have told this leader that they could lead. */
   readonly #fit = new Set<MemberId>();
   /** The unfit voters that could still store writes as the leader, which a full disk can't. */
@@ -89,6 +97,7 @@ export class Leadership {
 
   constructor(options: LeadershipOptions) {
     this.#options = options;
+    this.#applyProgress = new ApplyProgress(options);
   }
 
   get #ticks(): number {
@@ -100,7 +109,15 @@ export class Leadership {
     const { outputs, stateCheck } = this.#options;
     if (outputs.writeRefusal() !== null) return "its disk is full";
     if (stateCheck.isDiverged) return "its data differs from the majority's";
+    if (this.#applyProgress.isOvertaken) {
+      return "it is behind in applying the log";
+    }
     return outputs.unfitReason();
+  }
+
+  /** On the leader: false if a member is behind in applying the log, or hasn't responded yet. */
+  keepsUp(member: MemberId): boolean {
+    return this.#applyProgress.keepsUp(member);
   }
 
   /**
@@ -138,9 +155,9 @@ export class Leadership {
   }
 
   /**
-   * Call for every message of the Raft core before it is sent. If this replica is unfit to lead,
-   * its reply to a heartbeat gets flags that tell the leader so. The message that hands over the
-   * leadership gets the reason, which the new leader logs.
+   * Call for every message of the Raft core before it is sent. A reply to a heartbeat gets the
+   * applied index, and if this replica is unfit to lead, flags that tell the leader so. The message
+   * that hands over the leadership gets the reason, which the new leader logs.
    */
   report(message: Message): Message {
     if (message.type === "timeoutNow") {
@@ -149,10 +166,9 @@ export class Leadership {
       const isRemoved = !isVoter(configuration, id);
       return { ...message, reason: isRemoved ? REMOVED : this.#reason };
     }
-    if (message.type !== "heartbeatReply" || this.#unfitReason() === null) {
-      return message;
-    }
-    const { outputs, stateCheck } = this.#options;
+    if (message.type !== "heartbeatReply") return message;
+    const { core: { applied }, outputs, stateCheck } = this.#options;
+    if (this.#unfitReason() === null) return { ...message, applied };
     const isFull = outputs.writeRefusal() !== null;
     const canStandIn = !isFull && !stateCheck.isDiverged &&
       outputs.unfitReason() !== STOPPING;
@@ -162,6 +178,7 @@ export class Leadership {
       ...canStandIn && { canStandIn },
       ...outputs.isReserveLow() && { reserveLow: true },
       unfit: true,
+      applied,
     };
   }
 
@@ -172,6 +189,7 @@ export class Leadership {
     if (message.type !== "heartbeatReply") return;
     const { from, unfit, diskFull, reserveLow, canStandIn } = message;
     const { configuration } = this.#options.core;
+    this.#applyProgress.reported(from, message.applied ?? 0);
     if (diskFull && isVoter(configuration, from)) this.#full.add(from);
     else this.#full.delete(from);
     if (reserveLow && this.#full.has(from)) this.#lowOnReserve.add(from);
@@ -187,6 +205,7 @@ export class Leadership {
 
   /** Call when the role or the term changes. The followers report their fitness to each leader. */
   roleChanged(): void {
+    this.#applyProgress = new ApplyProgress(this.#options);
     this.#forgetCandidates();
     this.#isStandIn = this.#unfitReason() !== null;
     this.#full.clear();
@@ -201,6 +220,7 @@ export class Leadership {
 
   /** Call on each tick of the leader. While writes wait for a transfer, starts it without delay. */
   tick(): void {
+    this.#applyProgress.tick();
     const isFull = this.#options.outputs.writeRefusal() !== null;
     // Disks of equal size fill up together, so wait for new reports of the followers. A transfer to
     // a follower that has just become full, too, would gain nothing.
@@ -221,8 +241,12 @@ export class Leadership {
     if (this.#ticks - this.#last.tick < PAUSE_TICKS_MIN) return;
     const isFull = this.#options.outputs.writeRefusal() !== null;
     const standIns = isFull && !this.#isStandIn ? this.#standIns : [];
-    const candidates = [...this.#fit, ...standIns];
-    const target = candidates.find((id) => this.#mayTransferTo(id));
+    const candidates = [...this.#fit, ...standIns]
+      .filter((id) => this.#mayTransferTo(id));
+    // Waiting for a successor that is behind in applying the log is better than being refused.
+    const refusesClients = isFull || this.#options.stateCheck.isDiverged;
+    const target = candidates.find((id) => this.keepsUp(id)) ??
+      (refusesClients ? candidates[0] : undefined);
     if (target !== undefined) this.#transfer(target, reason);
   }
 
@@ -234,7 +258,7 @@ export class Leadership {
     // Wait a while after an election. The preferred replica may just have lost its leadership, for
     // a reason that still holds.
     if (this.#ticks - this.#sinceTick < PAUSE_TICKS_MIN) return;
-    if (!this.#fit.has(target)) return;
+    if (!this.#fit.has(target) || !this.keepsUp(target)) return;
     if (this.#mayTransferTo(target)) this.#transfer(target, PREFERRED);
   }
 
@@ -253,12 +277,14 @@ export class Leadership {
   }
 
   /**
-   * Call regularly on the leader while its node stops. Hands over to a fit voter if possible, and
-   * among equals to the voter with the longest log. Returns false if no voter can take over.
+   * Call regularly on the leader while its node stops. Hands over to a fit voter if possible.
+   * Among equals, it prefers a voter that keeps up with applying the log, and then the voter with
+   * the longest log. Returns false if no voter can take over.
    */
   resign(isConnected: (member: MemberId) => boolean): boolean {
     const { core, stateCheck } = this.#options;
-    const fitness = (id: MemberId) => Number(this.#fit.has(id));
+    const fitness = (id: MemberId) =>
+      2 * Number(this.#fit.has(id)) + Number(this.keepsUp(id));
     const [best] = [...core.progress()]
       .filter(([id, { isActive }]) =>
         isActive && core.configuration.voters.includes(id) &&
@@ -275,7 +301,7 @@ export class Leadership {
     return true;
   }
 
-  /** True if the target responds and has caught up, and hasn't been tried too recently. */
+  /** True if the target responds and has stored the log, and hasn't been tried too recently. */
   #mayTransferTo(target: MemberId): boolean {
     const { core } = this.#options;
     const last = this.#last;

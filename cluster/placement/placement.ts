@@ -160,15 +160,17 @@ export function placeNewGroups(
 /**
  * The next change that moves a group to the members that the catalogue wants; null if the group has
  * these members, or if its leader must wait. The old replica stays until the new replica can
- * replace it, so the group never has fewer copies than before.
+ * replace it, so the group never has fewer copies than before. `keepsUp` returns false for a member
+ * that is behind in applying the log.
  *
  * ```text
- *   {a b c}  ── d instead of c ──▶  {a b c}, learner d  ── d has the log ──▶  {a b d}
+ *   {a b c}  ── d instead of c ──▶  {a b c}, learner d  ── d has caught up ──▶  {a b d}
  * ```
  */
 export function placementChange(
   leader: Pick<ReplicaStatus, "configuration" | "lastIndex" | "progress">,
   wanted: readonly MemberId[],
+  keepsUp: (member: MemberId) => boolean,
 ): ConfigurationChange | null {
   const { configuration, lastIndex } = leader;
   if (isJoint(configuration)) return null;
@@ -186,7 +188,16 @@ export function placementChange(
   }
   const remove = members.filter((id) => !wanted.includes(id));
   if (promote.length + remove.length === 0) return null;
-  return { promote, remove };
+  // A replica that has stored the log can vote, but can't serve clients until it has applied the
+  // log. So a voter that can serve stays until its replacement can, and never leaves as the last
+  // such voter. A dead voter is replaced without that wait, since the group needs the vote.
+  const canServe = (id: MemberId) =>
+    followers.get(id)?.isActive === true && keepsUp(id);
+  const losesServer = remove.some((id) =>
+    configuration.voters.includes(id) && canServe(id)
+  );
+  const isReplaced = promote.every(canServe) && wanted.some(canServe);
+  return losesServer && !isReplaced ? null : { promote, remove };
 }
 
 /** The hosts at a place, which is the id of a node, or a zone. */

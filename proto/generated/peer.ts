@@ -1235,6 +1235,7 @@ function readMessage_heartbeatReply(reader: pb.Reader) {
   let $unfit: HeartbeatReply["unfit"];
   let $reserveLow: HeartbeatReply["reserveLow"];
   let $canStandIn: HeartbeatReply["canStandIn"];
+  let $applied: HeartbeatReply["applied"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1257,10 +1258,14 @@ function readMessage_heartbeatReply(reader: pb.Reader) {
         $canStandIn = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8]);
+      case 72: {
+        $applied = reader.uint64("applied");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8, 9]);
     }
   }
-  return { type: "heartbeatReply" as const, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn };
+  return { type: "heartbeatReply" as const, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn, applied: $applied };
 }
 
 function readMessage_vote(reader: pb.Reader) {
@@ -1778,6 +1783,11 @@ export interface HeartbeatReply {
    * it is still a better leader than a replica with a full disk.
    */
   readonly canStandIn?: boolean | undefined;
+  /**
+   * The index of the last entry that the follower has applied. A follower that has stored the log,
+   * but is far from having applied it, would be a leader whose clients wait.
+   */
+  readonly applied?: number | undefined;
 }
 
 export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
@@ -1786,6 +1796,7 @@ export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
   let $unfit: HeartbeatReply["unfit"];
   let $reserveLow: HeartbeatReply["reserveLow"];
   let $canStandIn: HeartbeatReply["canStandIn"];
+  let $applied: HeartbeatReply["applied"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1808,10 +1819,14 @@ export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
         $canStandIn = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8]);
+      case 72: {
+        $applied = reader.uint64("applied");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8, 9]);
     }
   }
-  return { readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn };
+  return { readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn, applied: $applied };
 }
 
 export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply): void {
@@ -1829,6 +1844,9 @@ export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply):
   }
   if (message.canStandIn !== undefined) {
     writer.boolean(8, message.canStandIn);
+  }
+  if (message.applied !== undefined) {
+    writer.uint64(9, message.applied);
   }
 }
 

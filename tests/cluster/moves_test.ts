@@ -2,6 +2,7 @@
 
 import { assertEquals, fail } from "@std/assert";
 import { Moves } from "../../cluster/moves.ts";
+import { placementChange } from "../../cluster/placement/placement.ts";
 import type { ReadCallback } from "../../cluster/group/pending_reads.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { GroupPlacement } from "../../store/catalogue.ts";
@@ -43,7 +44,7 @@ function leadingNode() {
     },
     configuration,
     quiescence: { isQuiescent: false, disturb() {} },
-    leadership: { prefer() {} },
+    leadership: { prefer() {}, keepsUp: () => true },
     configure: (change: unknown) => changes.push(change),
     read: () => fail("only a group that has arrived is read"),
   };
@@ -71,4 +72,28 @@ Deno.test("moves: a leader changes no members until its catalogue is current", (
     tick();
     assertEquals(changes.splice(0)[0], { promote: [], remove: ["node3/2"] });
   }
+});
+
+Deno.test("moves: a replica that can serve stays until its replacement has applied the log", () => {
+  const progress = { match: 9, next: 10, state: "replicate" } as const;
+  /** The change for the voters a, b and c, and the learner d. All have stored the log. */
+  const change = (wanted: string, { behind = "", dead = "" }) => {
+    const learners = wanted.includes("d") ? ["d"] : [];
+    const members = [..."abc", ...learners]
+      .map((id) => [id, { ...progress, isActive: id !== dead }] as const);
+    const leader = {
+      configuration: { ...simpleConfiguration([..."abc"]), learners },
+      lastIndex: 9,
+      progress: () => new Map(members),
+    };
+    return placementChange(leader, [...wanted], (id) => !behind.includes(id));
+  };
+  const swap = { promote: ["d"], remove: ["c"] };
+  assertEquals(change("abd", { behind: "d" }), null);
+  assertEquals(change("abd", { behind: "b" }), swap);
+  assertEquals(change("abd", { behind: "cd" }), swap);
+  assertEquals(change("abd", { behind: "d", dead: "c" }), swap);
+  assertEquals(change("abcd", { behind: "d" }), { ...swap, remove: [] });
+  assertEquals(change("ab", { behind: "ab" }), null);
+  assertEquals(change("ab", { behind: "a" }), { ...swap, promote: [] });
 });

@@ -61,6 +61,8 @@ class World {
   readonly sent: Message[] = [];
   /** The jobs that wait for a time slice; null while there is always time. */
   jobs: (() => boolean)[] | null = null;
+  /** The waiting jobs of the members that store entries, but have no time to apply them. */
+  readonly #stalledJobs = new Map<MemberId, (() => boolean)[]>();
   lost: (message: Message) => boolean = () => false;
   readonly #woken = new Set<MemberId>();
   readonly #tickMs: number;
@@ -102,9 +104,10 @@ class World {
           send: (message) => this.#send(message),
           wake: () => this.#woken.add(member),
           runJob: (step) => {
-            if (this.jobs === null) { while (step()); }
-            else this.jobs.push(step);
-            return this.jobs === null;
+            const jobs = this.#stalledJobs.get(member) ?? this.jobs;
+            if (jobs === null) { while (step()); }
+            else jobs.push(step);
+            return jobs === null;
           },
           ...mayQuiesce && {
             isReachable: (other: MemberId) => !this.dead.has(other),
@@ -210,6 +213,18 @@ class World {
   finish(call: Call): string | null {
     this.tickUntil(() => call.outcome !== null);
     return call.outcome;
+  }
+
+  /** From now on, a replica stores new entries, but doesn't apply them. */
+  stall({ member }: Group): void {
+    this.#stalledJobs.set(member, []);
+  }
+
+  /** Ends {@linkcode stall}. */
+  resume({ member }: Group): void {
+    for (const step of this.#stalledJobs.get(member)!) while (step());
+    this.#stalledJobs.delete(member);
+    this.run();
   }
 
   /** From now on, the appends to a replica are lost. */
@@ -695,6 +710,82 @@ Deno.test("group: the preferred replica leads only if it is fit, and ever later 
   assertEquals(transfersIn(200), 0);
   world.full.clear();
   assertEquals(transfersIn(2000), 3);
+});
+
+/** A group in which some followers have stored the whole log, but haven't applied its end. */
+function withBacklog(behind: readonly ("follower" | "other")[]) {
+  const cluster = elected();
+  const { world, leader } = cluster;
+  for (const name of behind) world.stall(cluster[name]);
+  world.write(leader, "a");
+  world.tick(50);
+  return cluster;
+}
+
+Deno.test("group: the preferred replica leads only when it has applied the log", () => {
+  const { world, leader, follower } = withBacklog(["follower"]);
+  assertEquals(follower.core.lastIndex, leader.core.lastIndex);
+  leader.leadership.prefer(follower.member);
+  world.tick(2);
+  assertEquals(world.leader.member, leader.member);
+  world.resume(follower);
+  world.tick(2);
+  leader.leadership.prefer(follower.member);
+  world.run();
+  assertEquals(world.leader.member, follower.member);
+});
+
+Deno.test("group: a follower that is behind in applying is the last choice as a successor", () => {
+  type Cause = (cluster: ReturnType<typeof elected>) => unknown;
+  const causes: Record<string, Cause> = {
+    stop: ({ leader }) => leader.leadership.resign(() => true),
+    full: ({ world, leader }) => world.full.add(leader.member),
+    slow: ({ world, leader }) => world.unfit.set(leader.member, "slow disk"),
+  };
+  for (const [name, cause] of Object.entries(causes)) {
+    const successor = (...behind: ("follower" | "other")[]) => {
+      const cluster = withBacklog(behind);
+      cause(cluster);
+      cluster.world.tick(10);
+      return (["leader", "follower", "other"] as const)
+        .find((role) => cluster[role] === cluster.world.leader);
+    };
+    assertEquals(successor("follower"), "other", name);
+    assertEquals(successor("other"), "follower", name);
+    const stays = successor("follower", "other") === "leader";
+    assertEquals(stays, name === "slow", name);
+  }
+});
+
+Deno.test("group: a replica that becomes the leader while it is behind in applying hands over", () => {
+  const { world, leader, follower, other } = withBacklog(["follower", "other"]);
+  leader.transferLeadership(follower.member);
+  world.tickUntil(() => follower.core.role === "leader");
+  world.tickUntil(() => follower.core.role !== "leader");
+  assertEquals(other.core.role, "follower");
+  assertEquals(
+    world.causes.at(-1),
+    `${leader.member} became leader: ${follower.member} handed over, because it is behind in applying the log`,
+  );
+});
+
+Deno.test("group: a leader stays if all replicas are behind in applying, or if it falls behind later", () => {
+  const { world, leader, follower, other } = elected();
+  const all = [leader, follower, other];
+  for (const group of all) world.stall(group);
+  world.write(leader, "a");
+  leader.transferLeadership(follower.member);
+  world.tickUntil(() => follower.core.role === "leader");
+  const { term } = follower.core;
+  world.tick(100);
+  for (const group of all) {
+    world.resume(group);
+    world.tick(3);
+  }
+  world.stall(follower);
+  world.write(leader, "b");
+  world.tick(100);
+  assertEquals([follower.core.role, follower.core.term], ["leader", term]);
 });
 
 Deno.test("group: the new leader logs why the leader has changed", () => {
