@@ -8,7 +8,15 @@
 
 import { assert } from "../../base/errors.ts";
 
-const CAPACITY_MIN = 64;
+/**
+ * The arrays of the heap are allocated in chunks of this many numbers, so that they never have to
+ * be copied. With millions of keys, a copy would stall the node for a tenth of a second or more.
+ */
+const CHUNK_BITS = 10;
+const CHUNK_NUMBERS = 1 << CHUNK_BITS;
+const IN_CHUNK = CHUNK_NUMBERS - 1;
+/** Stands for each chunk of ids in which no key has had a deadline. It is never written to. */
+const NO_SLOTS = new Int32Array(CHUNK_NUMBERS);
 
 export class DeadlineHeap {
   readonly #positionOf: (id: number) => number;
@@ -16,10 +24,10 @@ export class DeadlineHeap {
    * The deadline of the key in each slot of the heap; `#ids` has the id of that key. The root is in
    * slot 1, and the children of a slot are in `2 * slot` and `2 * slot + 1`.
    */
-  #deadlines: Float64Array = new Float64Array(CAPACITY_MIN);
-  #ids: Int32Array = new Int32Array(CAPACITY_MIN);
+  readonly #deadlines: Float64Array[] = [];
+  readonly #ids: Int32Array[] = [];
   /** The slot of each key, by the key's id; 0 for a key without a deadline. */
-  #slots: Int32Array = new Int32Array(0);
+  readonly #slots: Int32Array[] = [];
   #size = 0;
 
   /**
@@ -37,39 +45,33 @@ export class DeadlineHeap {
 
   /** The id of the key that expires next. The heap must not be empty. */
   get firstId(): number {
-    return this.#ids[1]!;
+    return this.#idAt(1);
   }
 
   /** The earliest deadline of all keys; Infinity if the heap is empty. */
   get firstDeadlineMs(): number {
-    return this.#size === 0 ? Infinity : this.#deadlines[1]!;
+    return this.#size === 0 ? Infinity : this.#deadlineMsAt(1);
   }
 
   /** The deadline of a key; Infinity if the key has none. */
   deadlineMsOf(id: number): number {
-    const slot = this.#slots[id] ?? 0;
-    return slot === 0 ? Infinity : this.#deadlines[slot]!;
+    const slot = this.#slotOf(id);
+    return slot === 0 ? Infinity : this.#deadlineMsAt(slot);
   }
 
   /** Adds or moves a key, or removes it if the deadline is Infinity. */
   set(id: number, deadlineMs: number): void {
-    let slot = id < this.#slots.length ? this.#slots[id]! : 0;
+    let slot = this.#slotOf(id);
     if (deadlineMs === Infinity) {
       if (slot === 0) return;
-      this.#slots[id] = 0;
+      this.#slots[id >>> CHUNK_BITS]![id & IN_CHUNK] = 0;
       const last = this.#size--;
       if (slot === last) return;
-      return this.#settle(slot, this.#ids[last]!, this.#deadlines[last]!);
+      return this.#settle(slot, this.#idAt(last), this.#deadlineMsAt(last));
     }
     if (slot === 0) {
       slot = ++this.#size;
-      if (slot === this.#ids.length) {
-        this.#ids = grown(this.#ids, new Int32Array(2 * slot));
-        this.#deadlines = grown(this.#deadlines, new Float64Array(2 * slot));
-      }
-      if (id >= this.#slots.length) {
-        this.#slots = grown(this.#slots, new Int32Array(2 * id + 1));
-      }
+      this.#allocate(slot, id);
     }
     this.#settle(slot, id, deadlineMs);
   }
@@ -82,8 +84,8 @@ export class DeadlineHeap {
     const ids: number[] = [];
     const visit = (slot: number): void => {
       if (ids.length === countMax || slot > this.#size) return;
-      if (this.#deadlines[slot]! > timeMs) return;
-      ids.push(this.#ids[slot]!);
+      if (this.#deadlineMsAt(slot) > timeMs) return;
+      ids.push(this.#idAt(slot));
       visit(2 * slot);
       visit(2 * slot + 1);
     };
@@ -94,10 +96,10 @@ export class DeadlineHeap {
   /** Throws if an invariant is violated. For tests: it checks every key. */
   assertInvariants(): void {
     for (let slot = 1; slot <= this.#size; slot++) {
-      const id = this.#ids[slot]!;
-      assert(this.#slots[id] === slot, `Key ${id} is not in slot ${slot}`);
+      const id = this.#idAt(slot);
+      assert(this.#slotOf(id) === slot, `Key ${id} is not in slot ${slot}`);
       assert(
-        slot === 1 || this.#isBefore(slot >> 1, id, this.#deadlines[slot]!),
+        slot === 1 || this.#isBefore(slot >> 1, id, this.#deadlineMsAt(slot)),
         `The deadline in slot ${slot} is before its parent's deadline`,
       );
     }
@@ -109,17 +111,15 @@ export class DeadlineHeap {
    * children.
    */
   #settle(slot: number, id: number, deadlineMs: number): void {
-    const deadlines = this.#deadlines;
-    const ids = this.#ids;
     for (; slot > 1 && !this.#isBefore(slot >> 1, id, deadlineMs); slot >>= 1) {
-      this.#write(slot, ids[slot >> 1]!, deadlines[slot >> 1]!);
+      this.#write(slot, this.#idAt(slot >> 1), this.#deadlineMsAt(slot >> 1));
     }
     for (let child = 2 * slot; child <= this.#size; child = 2 * slot) {
       const isRightFirst = child < this.#size &&
-        this.#isBefore(child + 1, ids[child]!, deadlines[child]!);
+        this.#isBefore(child + 1, this.#idAt(child), this.#deadlineMsAt(child));
       if (isRightFirst) child++;
       if (!this.#isBefore(child, id, deadlineMs)) break;
-      this.#write(slot, ids[child]!, deadlines[child]!);
+      this.#write(slot, this.#idAt(child), this.#deadlineMsAt(child));
       slot = child;
     }
     this.#write(slot, id, deadlineMs);
@@ -127,22 +127,39 @@ export class DeadlineHeap {
 
   /** True if the key in `slot` expires before the key with this id and this deadline. */
   #isBefore(slot: number, id: number, deadlineMs: number): boolean {
-    const ownMs = this.#deadlines[slot]!;
+    const ownMs = this.#deadlineMsAt(slot);
     if (ownMs !== deadlineMs) return ownMs < deadlineMs;
-    return this.#positionOf(this.#ids[slot]!) < this.#positionOf(id);
+    return this.#positionOf(this.#idAt(slot)) < this.#positionOf(id);
+  }
+
+  #idAt(slot: number): number {
+    return this.#ids[slot >>> CHUNK_BITS]![slot & IN_CHUNK]!;
+  }
+
+  #deadlineMsAt(slot: number): number {
+    return this.#deadlines[slot >>> CHUNK_BITS]![slot & IN_CHUNK]!;
+  }
+
+  #slotOf(id: number): number {
+    const chunk = id >>> CHUNK_BITS;
+    return chunk < this.#slots.length ? this.#slots[chunk]![id & IN_CHUNK]! : 0;
   }
 
   #write(slot: number, id: number, deadlineMs: number): void {
-    this.#ids[slot] = id;
-    this.#deadlines[slot] = deadlineMs;
-    this.#slots[id] = slot;
+    this.#ids[slot >>> CHUNK_BITS]![slot & IN_CHUNK] = id;
+    this.#deadlines[slot >>> CHUNK_BITS]![slot & IN_CHUNK] = deadlineMs;
+    this.#slots[id >>> CHUNK_BITS]![id & IN_CHUNK] = slot;
   }
-}
 
-function grown<Numbers extends Int32Array | Float64Array>(
-  old: Numbers,
-  larger: Numbers,
-): Numbers {
-  larger.set(old);
-  return larger;
+  /** Adds the chunks that a new last slot and its key need, unless they exist. */
+  #allocate(slot: number, id: number): void {
+    if (slot >>> CHUNK_BITS === this.#ids.length) {
+      this.#ids.push(new Int32Array(CHUNK_NUMBERS));
+      this.#deadlines.push(new Float64Array(CHUNK_NUMBERS));
+    }
+    const slots = this.#slots;
+    const chunk = id >>> CHUNK_BITS;
+    while (slots.length <= chunk) slots.push(NO_SLOTS);
+    if (slots[chunk] === NO_SLOTS) slots[chunk] = new Int32Array(CHUNK_NUMBERS);
+  }
 }

@@ -28,3 +28,21 @@ Deno.test("deadline_heap: agrees with a sorted list", () => {
     ),
   );
 });
+
+Deno.test("deadline_heap: sorts thousands of keys whose ids have large gaps", () => {
+  const heap = new DeadlineHeap((id) => id);
+  const other = new DeadlineHeap((id) => id);
+  other.set(100_000, 1);
+  const keys = Array.from(
+    { length: 5000 },
+    (_, at) => [at < 3000 ? 90_000 - at : at, at * 7919 % 5000] as const,
+  );
+  for (const [id, deadlineMs] of keys) heap.set(id, deadlineMs);
+  heap.assertInvariants();
+  assertEquals(other.deadlineMsOf(90_000), Infinity);
+  for (const first of keys.toSorted(([, aMs], [, bMs]) => aMs - bMs)) {
+    assertEquals([heap.firstId, heap.firstDeadlineMs], [...first]);
+    heap.set(heap.firstId, Infinity);
+  }
+  assertEquals(heap.size, 0);
+});
