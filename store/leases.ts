@@ -23,6 +23,7 @@ import type { GrantRequest } from "../proto/generated/kvstore.ts";
 import type { LogPosition } from "./command.ts";
 import type { LeaseRow, Rows } from "./rows.ts";
 import type { Digest } from "./digest.ts";
+import { LeaseMap } from "./lease_map.ts";
 import type { StoreLimits } from "./limits.ts";
 
 /**
@@ -33,6 +34,14 @@ const BTree = sortedBtree.default;
 const compareKeys = (a: Key, b: Key) => a < b ? -1 : a > b ? 1 : 0;
 const newKeySet = () => new BTree<Key, undefined>(undefined, compareKeys);
 type KeySet = ReturnType<typeof newKeySet>;
+
+/** Returns a set as it is, and otherwise a new set with the only key, if there is a key. */
+function toKeySet(keys: KeySet | Key | undefined): KeySet {
+  if (typeof keys === "object") return keys;
+  const set = newKeySet();
+  if (keys !== undefined) set.set(keys, undefined);
+  return set;
+}
 
 interface Lease extends LeaseRow {
   readonly keys: KeySet;
@@ -66,7 +75,7 @@ export function unknownLease(lease: bigint): ErrorResult {
 
 /** The leases in memory. It writes no rows, so it can be loaded before there is a store. */
 export class LeaseIndex {
-  readonly byId = new Map<bigint, Lease>();
+  readonly byId = new LeaseMap<Lease>();
   /** The same leases, sorted by deadline. */
   readonly byDeadline = new BTree<Lease, undefined>(
     undefined,
@@ -76,12 +85,14 @@ export class LeaseIndex {
    * The "orphans": keys whose lease doesn't exist yet, by the id of that lease. A restore loads all
    * keys before their leases. A lease's only key is stored without a set, to save memory.
    */
-  readonly orphans = new Map<bigint, Set<Key> | Key>();
+  readonly orphans = new LeaseMap<KeySet | Key>();
 
   addOrphan(key: Key, lease: bigint): void {
     const others = this.orphans.get(lease);
-    if (typeof others === "object") others.add(key);
-    else this.orphans.set(lease, others ? new Set([others, key]) : key);
+    if (others === undefined) return this.orphans.set(lease, key);
+    const keys = toKeySet(others);
+    keys.set(key, undefined);
+    this.orphans.set(lease, keys);
   }
 
   removeOrphan(key: Key, lease: bigint): void {
@@ -90,8 +101,12 @@ export class LeaseIndex {
     else this.orphans.delete(lease);
   }
 
-  insert({ lease, ttlMs, deadlineMs, position }: LeaseRow): void {
-    const added = { lease, ttlMs, deadlineMs, position, keys: newKeySet() };
+  /** Adds a lease. The set `keys` becomes the lease's own set of attached keys. */
+  insert(
+    { lease, ttlMs, deadlineMs, position }: LeaseRow,
+    keys = newKeySet(),
+  ): void {
+    const added = { lease, ttlMs, deadlineMs, position, keys };
     this.byId.set(lease, added);
     this.byDeadline.set(added, undefined);
   }
@@ -218,8 +233,7 @@ export class Leases {
   /** Adds a lease of a backup, and attaches its keys. Returns an error if the lease is invalid. */
   restore(restored: RestoredLease, timeMs: number): ErrorResult | null {
     const { lease, ttlMs, remainingMs } = restored;
-    const orphans = this.#index.orphans.get(lease) ?? [];
-    const keys = typeof orphans === "string" ? [orphans] : [...orphans];
+    const keys = toKeySet(this.#index.orphans.get(lease));
     const error = checkTtl(ttlMs, timeMs);
     if (error !== null) return error;
     if (!isLease(lease) || this.#index.byId.has(lease)) {
@@ -227,11 +241,9 @@ export class Leases {
     }
     const deadlineMs = timeMs + Math.max(0, Math.min(remainingMs, ttlMs));
     // In a backup of an old release, a lease may have keys of several shard keys. It stays unbound.
-    const positions = new Set(keys.map((key) => this.#positionOf(key)));
-    const [position] = positions.size === 1 ? positions : [];
-    this.#add({ lease, ttlMs, deadlineMs, position });
+    const position = this.#commonPosition(keys);
+    this.#add({ lease, ttlMs, deadlineMs, position }, keys);
     this.#index.orphans.delete(lease);
-    for (const key of keys) this.#index.attach(key, lease);
     return null;
   }
 
@@ -304,8 +316,19 @@ export class Leases {
     return shardBase && positionOfLatin1(key, shardBase);
   }
 
-  #add(row: LeaseRow): void {
-    this.#index.insert(row);
+  /** The position of the shard key that all keys have; undefined if there is no such shard key. */
+  #commonPosition(keys: KeySet): number | undefined {
+    const first = keys.minKey();
+    const position = first === undefined ? undefined : this.#positionOf(first);
+    if (position === undefined) return undefined;
+    for (const key of keys.keys()) {
+      if (this.#positionOf(key) !== position) return undefined;
+    }
+    return position;
+  }
+
+  #add(row: LeaseRow, keys?: KeySet): void {
+    this.#index.insert(row, keys);
     this.#store.rows.putLease(row);
     this.#store.digest.number(DIGEST_KIND.grant);
     this.#store.digest.bigint(row.lease);

@@ -18,6 +18,7 @@ import {
   timerMsOf,
 } from "./head.ts";
 import { QueueIndex } from "./queue_index.ts";
+import { ReusableKeyMap } from "./reusable_key_map.ts";
 
 /** About how much memory the index of a queue takes, besides its messages and its name. */
 const QUEUE_OVERHEAD_BYTES = 2700;
@@ -40,7 +41,7 @@ interface Wake {
 
 export class MessageHeads {
   readonly totals: MessageTotals = { unfinished: 0, completed: 0, bytes: 0 };
-  readonly #queues = new Map<Key, QueueIndex>();
+  #queues = new ReusableKeyMap<QueueIndex>();
   readonly #names = newSortedSet<Key>(compareTexts);
   /** The delayed and the completed messages, by the Unix time of their next change. */
   readonly #timers = newSortedSet<Head>(ORDER.timer);
@@ -57,7 +58,7 @@ export class MessageHeads {
 
   /** The names of the queues from `start` on, ascending. Queues may come and go meanwhile. */
   *names(start: Key): Generator<Key> {
-    let name = this.#queues.has(start)
+    let name = this.#queues.get(start) !== undefined
       ? start
       : this.#names.nextHigherKey(start);
     for (; name !== undefined; name = this.#names.nextHigherKey(name)) {
@@ -137,7 +138,7 @@ export class MessageHeads {
   /** Removes all messages and queues. */
   clear(): void {
     Object.assign(this.totals, { unfinished: 0, completed: 0, bytes: 0 });
-    this.#queues.clear();
+    this.#queues = new ReusableKeyMap();
     this.#names.clear();
     this.#timers.clear();
     this.#timeouts.clear();
