@@ -533,8 +533,8 @@ export class Node {
   }
 
   /**
-   * Opens the data directory, loads the keys of `default` in steps, and creates the host, unless
-   * the node is stopped meanwhile. The replicas don't run until the host is started.
+   * Reads the journal and the keys of `default` in steps, and creates the host, unless the node is
+   * stopped meanwhile. The replicas don't run until the host is started.
    */
   *#open(identity: MemberIdentity): Steps<void> {
     const { config, directory, logger } = this.#options;
@@ -546,7 +546,7 @@ export class Node {
       timeZones: () => this.#timeZones.current,
     });
     const isWanted = () => this.#state === "starting";
-    const defaultKeys = yield* environment.files.loadDefault(isWanted);
+    const defaultKeys = yield* environment.files.load(isWanted);
     if (defaultKeys === null) return;
     this.#host = new NodeHost({
       config,

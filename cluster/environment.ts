@@ -44,7 +44,8 @@ export interface Environment<N extends Network = Network>
 }
 
 /**
- * Opens a data directory, and returns the environment of a node in a real process.
+ * Opens a data directory, and returns the environment of a node in a real process. Complete
+ * `files.load` before a node uses the environment.
  *
  * @throws {DkvError} as the constructor of {@linkcode DataDirectory} does
  */

@@ -11,6 +11,7 @@ import { readJson } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { checkDirectoryFormat } from "../../base/version.ts";
 import { NodeDamageError } from "../disk/errors.ts";
+import { allSteps } from "../../base/scheduler.ts";
 import { Journal } from "../disk/journal.ts";
 import { SegmentFiles } from "../disk/journal_segments.ts";
 import { ReplicaStorage } from "../disk/replica_storage.ts";
@@ -95,7 +96,7 @@ export class StoppedNode implements Disposable {
     this.#journal = segments.list().length === 0
       ? null
       : this.#unlessDamaged(() =>
-        new Journal({ path: main, segments, keepsRecords: true })
+        allSteps(Journal.load({ path: main, segments, keepsRecords: true }))
       );
   }
 
@@ -122,7 +123,7 @@ export class StoppedNode implements Disposable {
     const withoutLog = () => {
       // The files of this empty journal are removed together with the copy.
       const segments = new SegmentFiles(options.path);
-      const journal = new Journal({ path: options.path, segments });
+      const journal = allSteps(Journal.load({ path: options.path, segments }));
       cleanup.defer(() => journal.close());
       return new ReplicaStorage({ ...options, journal, isCopy: true });
     };

@@ -15,7 +15,7 @@
 
 import { rmSync } from "node:fs";
 import { z } from "zod";
-import { type DkvError, hasCode } from "../../base/errors.ts";
+import { assert, type DkvError, hasCode } from "../../base/errors.ts";
 import {
   checked,
   readJson,
@@ -123,7 +123,6 @@ export interface DataDirectoryOptions {
 
 export class DataDirectory implements ReplicaFiles {
   readonly path: string;
-  readonly journal: Journal;
   readonly reserve: DiskReserve;
   readonly workers = new SnapshotWorkers();
   readonly #options: DataDirectoryOptions;
@@ -136,8 +135,12 @@ export class DataDirectory implements ReplicaFiles {
    * promise, so that workers read one file at a time.
    */
   #verified: Promise<void> = Promise.resolve();
+  /** Null until {@linkcode load} has read the journal. */
+  #journal: Journal | null = null;
 
   /**
+   * The directory can be used once {@linkcode load} has ended.
+   *
    * @throws {DkvError} FORMAT_UNSUPPORTED before anything changes; CONFIG_INVALID if another
    *   process uses the directory; DATA_CORRUPT, DISK_FULL, DISK_FAILED
    */
@@ -153,8 +156,6 @@ export class DataDirectory implements ReplicaFiles {
       `${path}/groups.reserve`,
       LIMITS.commitReserveBytes,
     );
-    this.journal = this.#openJournal();
-    removeOldSnapshots(path);
     this.#checkpoints = new CheckpointThread({
       onProblem: (error, file) => this.#onFailure.get(file)?.(error),
       onLost: (reason) =>
@@ -165,29 +166,30 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   /**
-   * Loads the keys of `default` in steps, before its replica is opened. If that fails, or if
-   * `isWanted` turns false, the method closes the directory. In the second case, it returns null.
+   * Reads the journal and the keys of `default` in steps, before any replica is opened. If that
+   * fails, or if `isWanted` turns false, the method closes the directory. In the second case, it
+   * returns null.
    *
    * @throws {DkvError} as the constructor
    */
-  *loadDefault(isWanted: () => boolean): Steps<KeyLoader | null> {
+  *load(isWanted: () => boolean): Steps<KeyLoader | null> {
     const loader = new KeyLoader();
-    let rows: SqliteRows | undefined;
     let isComplete = false;
     try {
-      rows = this.#lockDefault();
-      while (loader.step(rows)) {
+      for (const _step of this.#loadLocked(loader)) {
         yield;
         if (!isWanted()) return null;
       }
       isComplete = true;
       return loader;
-    } catch (error) {
-      throw NodeDamageError.from(error);
     } finally {
-      rows?.abandon();
       if (!isComplete) this.close();
     }
+  }
+
+  get journal(): Journal {
+    assert(this.#journal !== null, "The data directory isn't loaded");
+    return this.#journal;
   }
 
   get spareBytes(): number {
@@ -291,29 +293,40 @@ export class DataDirectory implements ReplicaFiles {
   close(): void {
     this.workers.close();
     this.#checkpoints.end();
-    this.journal.abandon();
+    this.#journal?.abandon();
   }
 
   /**
-   * Opens the journal, but first opens the SQLite file of `default` as a lock: that fails if
-   * another process runs a node in this directory. Without the lock, this process would read a
-   * journal that is being written, take it for damaged, and might write to it.
+   * The steps of {@linkcode load}. They first open the SQLite file of `default` as a lock: that
+   * fails if another process runs a node in this directory. Without the lock, this process would
+   * read a journal that is being written, take it for damaged, and might write to it.
    */
-  #openJournal(): Journal {
-    const path = this.#pathOf(DEFAULT);
-    const lock = this.#lockDefault();
+  *#loadLocked(loader: KeyLoader): Steps<void> {
+    const rows = this.#lockDefault();
     try {
-      const segments = new SegmentFiles(path, {
-        commitsMs: () => 1000 * this.#options.times.commit.sum,
-      });
-      const reserveBytes = LIMITS.journalReserveBytes;
-      const syncTimes = this.#options.times.sync;
-      return translateErrors(
-        path,
-        () => new Journal({ path, segments, reserveBytes, syncTimes }),
-      );
+      this.#journal = yield* this.#loadJournal();
+      removeOldSnapshots(this.path);
+      try {
+        while (loader.step(rows)) yield;
+      } catch (error) {
+        throw NodeDamageError.from(error);
+      }
     } finally {
-      lock.abandon();
+      rows.abandon();
+    }
+  }
+
+  *#loadJournal(): Steps<Journal> {
+    const path = this.#pathOf(DEFAULT);
+    const segments = new SegmentFiles(path, {
+      commitsMs: () => 1000 * this.#options.times.commit.sum,
+    });
+    const reserveBytes = LIMITS.journalReserveBytes;
+    const syncTimes = this.#options.times.sync;
+    try {
+      return yield* Journal.load({ path, segments, reserveBytes, syncTimes });
+    } catch (error) {
+      throw translateError(path, error);
     }
   }
 

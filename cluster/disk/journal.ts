@@ -40,6 +40,7 @@ import type {
 } from "../../proto/generated/journal.ts";
 import { type DkvError, hasCode } from "../../base/errors.ts";
 import { runningMs } from "../../base/freezes.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import type { Histogram } from "../../base/metrics.ts";
 import {
@@ -160,15 +161,32 @@ export class Journal {
   #isFull = false;
   #isClosed = false;
 
-  /** @throws {DkvError} DATA_CORRUPT if frames are damaged or missing; FORMAT_UNSUPPORTED */
-  constructor(options: JournalOptions) {
+  /**
+   * Opens a journal, and reads it in steps of about one segment: while a large replica is
+   * copied, the journal may grow to gigabytes. If the steps fail or aren't completed, the files are
+   * closed again.
+   *
+   * @throws {DkvError} DATA_CORRUPT if frames are damaged or missing; FORMAT_UNSUPPORTED
+   */
+  static *load(options: JournalOptions): Steps<Journal> {
+    const journal = new Journal(options);
+    let isComplete = false;
+    try {
+      yield* journal.#load();
+      // A killed process may have left its last frame in the cache of the operating system.
+      journal.#syncWritten();
+      while (journal.reserve());
+      isComplete = true;
+      return journal;
+    } finally {
+      if (!isComplete) journal.abandon();
+    }
+  }
+
+  private constructor(options: JournalOptions) {
     this.#options = options;
     this.#segmentBytes = options.segmentBytes ?? SEGMENT_BYTES;
     this.#reserveBytes = options.reserveBytes ?? 0;
-    this.#load();
-    // A killed process may have left its last frame in the cache of the operating system.
-    this.#syncWritten();
-    while (this.reserve());
   }
 
   // ---------------------------------------------------------------- groups
@@ -575,13 +593,17 @@ export class Journal {
   // ---------------------------------------------------------------- start
 
   /** Reads all segments and verifies every frame. */
-  #load(): void {
+  *#load(): Steps<void> {
     const numbers = this.#options.segments.list();
     for (const number of numbers.length > 0 ? numbers : [1]) {
       const segment = this.#options.segments.open(number);
       const bytes = segment.read(0, segment.bytes);
-      if (this.#isSpare(bytes)) this.#spares.push({ number, segment });
-      else this.#loadSegment({ number, segment }, bytes);
+      if (this.#isSpare(bytes)) {
+        this.#spares.push({ number, segment });
+        continue;
+      }
+      this.#loadSegment({ number, segment }, bytes);
+      if (this.#live.length > 1) yield;
     }
   }
 

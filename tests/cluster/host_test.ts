@@ -3,7 +3,7 @@
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
 import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
 import { SYSTEM_CLOCK } from "../../base/clock.ts";
-import { Scheduler } from "../../base/scheduler.ts";
+import { allSteps, Scheduler } from "../../base/scheduler.ts";
 import { parseConfig } from "../../base/config.ts";
 import { Logger } from "../../base/log.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
@@ -39,6 +39,13 @@ async function openHost(directory: string) {
   const logger = new Logger({ node: "node1", sink: () => {} });
   const metrics = new NodeMetrics(config.settings);
   const { processEnvironment } = await import("../../cluster/environment.ts");
+  const environment = processEnvironment(directory, {
+    timeZones: () => BUILT_IN_ZONES,
+    scheduler: new Scheduler(SYSTEM_CLOCK),
+    logger,
+    times: metrics.diskTimes,
+  });
+  allSteps(environment.files.load(() => true));
   const failed = Promise.withResolvers<unknown>();
   const member = new NodeHost(
     {
@@ -55,12 +62,7 @@ async function openHost(directory: string) {
       onReady: () => {},
       onFailure: failed.resolve,
     },
-    processEnvironment(directory, {
-      timeZones: () => BUILT_IN_ZONES,
-      scheduler: new Scheduler(SYSTEM_CLOCK),
-      logger,
-      times: metrics.diskTimes,
-    }),
+    environment,
   );
   return { member, failed };
 }

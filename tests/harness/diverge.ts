@@ -4,6 +4,7 @@
  * @module
  */
 
+import { allSteps } from "../../base/scheduler.ts";
 import { Journal } from "../../cluster/disk/journal.ts";
 import { SegmentFiles } from "../../cluster/disk/journal_segments.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
@@ -38,7 +39,9 @@ export async function diverge(
 function addEntries(cluster: TestCluster, group: string): boolean {
   const logs = cluster.ids.map((id) => {
     const path = `${cluster.dataDir(id)}/default.db`;
-    const journal = new Journal({ path, segments: new SegmentFiles(path) });
+    const journal = allSteps(
+      Journal.load({ path, segments: new SegmentFiles(path) }),
+    );
     const disk = new ReplicaStorage({
       path: `${cluster.dataDir(id)}/${group}.db`,
       group,

@@ -10,6 +10,7 @@ import type {
   OpenOptions,
   ReplicaFiles,
 } from "../../cluster/disk/data_directory.ts";
+import { allSteps } from "../../base/scheduler.ts";
 import { Journal } from "../../cluster/disk/journal.ts";
 import type { Segment } from "../../cluster/disk/journal_segments.ts";
 import type { ReplicaCopy } from "../../cluster/disk/replica_copy.ts";
@@ -61,7 +62,7 @@ export class SimFiles implements ReplicaFiles {
     this.process = process;
     this.directory = directory;
     const { segments } = directory;
-    this.journal = new Journal({
+    this.journal = allSteps(Journal.load({
       path,
       segmentBytes,
       segments: {
@@ -70,7 +71,7 @@ export class SimFiles implements ReplicaFiles {
         renumber: (from, to) => segments.renumber(from, to),
         remove: (number) => segments.remove(number),
       },
-    });
+    }));
   }
 
   /**

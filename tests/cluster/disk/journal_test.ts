@@ -12,6 +12,7 @@ import fc from "fast-check";
 import "../../harness/seed.ts";
 import { AssertionError, DkvError } from "../../../base/errors.ts";
 import type { GroupLog, JournalMark } from "../../../cluster/disk/group_log.ts";
+import { allSteps } from "../../../base/scheduler.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
 import { decodeFrame } from "../../../cluster/disk/journal_frame.ts";
 import type { Entry } from "../../../replicate/message.ts";
@@ -36,7 +37,9 @@ interface Options {
 
 function openJournal(segments: Segments, options: Options = {}): Journal {
   const path = "group.db";
-  return new Journal({ path, segments, segmentBytes: 4 * KIB, ...options });
+  return allSteps(
+    Journal.load({ path, segments, segmentBytes: 4 * KIB, ...options }),
+  );
 }
 
 function open(segments: Segments, options: Options = {}): OneGroup {
@@ -751,4 +754,16 @@ Deno.test("journal: a group that has lost commits is refused, even if its record
       assertThrows(reopen, DkvError, "has lost its last commits");
     }
   }
+});
+
+Deno.test("journal: a start reads the segments in steps", () => {
+  const segments = new SegmentsInMemory();
+  fill(open(segments), { count: 100 });
+  const steps = Journal.load({ path: "group.db", segments });
+  let count = 0;
+  let step = steps.next();
+  for (; !step.done; step = steps.next()) count++;
+  assert(count > 10, `${count} steps`);
+  assertEquals(count, segments.list().length - 1);
+  assertEquals(step.value.open("default", NEW).lastIndex, 100);
 });

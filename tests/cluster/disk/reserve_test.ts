@@ -1,6 +1,7 @@
 /** Commits on a real, full file system. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import { allSteps } from "../../../base/scheduler.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
 import { journalInMemory, SegmentsInMemory } from "./segments_in_memory.ts";
 import { MIB } from "../../../base/limits.ts";
@@ -115,7 +116,9 @@ smallDiskTest(
   ({ path, reserve, disks }) => {
     const segments = new SegmentsInMemory();
     const open = () => {
-      const journal = new Journal({ path, segments, segmentBytes: 64 });
+      const journal = allSteps(
+        Journal.load({ path, segments, segmentBytes: 64 }),
+      );
       return new ReplicaStorage({
         path,
         bootstrap,

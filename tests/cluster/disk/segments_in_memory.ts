@@ -4,6 +4,7 @@
  * @module
  */
 
+import { allSteps } from "../../../base/scheduler.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
 import { assert } from "../../../base/errors.ts";
 import type {
@@ -117,5 +118,7 @@ class SegmentInMemory implements Segment {
 }
 
 export function journalInMemory(): Journal {
-  return new Journal({ path: ":memory:", segments: new SegmentsInMemory() });
+  return allSteps(
+    Journal.load({ path: ":memory:", segments: new SegmentsInMemory() }),
+  );
 }

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { allSteps } from "../../../base/scheduler.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
 import { SegmentFiles } from "../../../cluster/disk/journal_segments.ts";
 import { SegmentsInMemory } from "./segments_in_memory.ts";
@@ -22,7 +23,10 @@ export class TestStorage extends ReplicaStorage {
   ) {
     const { path } = options;
     const segments = path === ":memory:" ? memory : new SegmentFiles(path);
-    const all = { ...options, journal: new Journal({ path, segments }) };
+    const all = {
+      ...options,
+      journal: allSteps(Journal.load({ path, segments })),
+    };
     super(all);
     this.#options = all;
     this.#memory = memory;
