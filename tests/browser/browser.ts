@@ -227,11 +227,15 @@ export class Tab implements AsyncDisposable {
     }
   }
 
-  /** The bytes that the page has received, with headers. */
-  transferredBytes(): Promise<number> {
-    return this.page.evaluate(
-      "performance.getEntries().reduce((sum, { transferSize = 0 }) => sum + transferSize, 0)",
+  /**
+   * The bytes that the page has received, with headers. Only the first response counts for each
+   * URL, because the number of polls depends on how long the test has taken.
+   */
+  async transferredBytes(): Promise<number> {
+    const responses = await this.page.evaluate<[string, number][]>(
+      "performance.getEntries().map(({ name, transferSize = 0 }) => [name, transferSize]).reverse()",
     );
+    return new Map(responses).values().reduce((sum, bytes) => sum + bytes, 0);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
