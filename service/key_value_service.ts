@@ -548,7 +548,7 @@ export class KeyValueService {
    */
   hasOutlivedHistory(range: KeyRange, fromRevision: number): boolean {
     const { eventHistory, state } = this.#group.store;
-    return !eventHistory.hasChangesFrom(range, fromRevision) &&
+    return eventHistory.searchCompacted({ range, fromRevision }) !== true &&
       fromRevision >= state.watchableRevision;
   }
 }

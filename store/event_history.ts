@@ -28,8 +28,8 @@ const HISTORY_SCAN_ROWS = 256;
 /** Scanning one row on the disk takes about as long as visiting this many keys in the index. */
 const KEYS_PER_ROW = 64;
 /**
- * How many keys `hasChangesFrom` examines at most. If more keys of the range may have changed, it
- * gives up and answers false, so that the search can't stall the node.
+ * How many keys one search for compacted changes examines at most, so that the search can't stall
+ * the node.
  */
 const QUIET_KEYS_SEARCHED_MAX = 10_000;
 
@@ -53,6 +53,11 @@ export interface HistoryOptions {
   readonly range: KeyRange;
   /** Only the changes of the keys that pass count as matching, also for `skip`. */
   readonly filter?: KeyFilter | null;
+  /**
+   * The last part of `range`, if calls of `searchCompacted` at the current compact revision have
+   * found no change in the keys before that part. Default: all of `range`.
+   */
+  readonly unsearched?: KeyRange | undefined;
   readonly withPrevious: boolean;
   readonly noPuts: boolean;
   readonly noDeletes: boolean;
@@ -111,28 +116,32 @@ export class EventHistory {
   }
 
   /**
-   * True if a watch of this range can start at `fromRevision` without missing a change.
+   * Returns true if a watch of this range can start at `fromRevision` without missing a change, and
+   * false if it can't. If the range has too many keys for one call, it returns the keys that it
+   * hasn't examined, for `unsearched` of the next call.
    *
-   * That is always so from the compact revision on. After automatic compactions, it also holds for
-   * an older revision if the range didn't change between that revision and the compact revision. A
-   * put at `fromRevision` itself is allowed, because the compaction has then kept it. That
-   * matters because etcd's client for Go resumes a watch that has had no events from there.
+   * A watch can always start from the compact revision on. After automatic compactions, it can
+   * start at an older revision if the range didn't change between that revision and the compact
+   * revision. A put at `fromRevision` itself is allowed, because the compaction has then kept it.
+   * That matters because etcd's client for Go resumes a watch that has had no events from there.
    * Only the changes of keys that pass `filter` count.
    */
-  hasChangesFrom(
-    range: KeyRange,
-    fromRevision: number,
-    filter: KeyFilter | null = null,
-  ): boolean {
+  searchCompacted(
+    { range, fromRevision, filter = null, unsearched = range }: Pick<
+      HistoryOptions,
+      "range" | "fromRevision" | "filter" | "unsearched"
+    >,
+  ): boolean | KeyRange {
     if (fromRevision >= this.#state.compactRevision) return true;
     if (fromRevision < this.#state.watchableRevision) return false;
-    const { revision, rest } = this.#keyHistory.lastChange(range, {
+    const { revision, rest } = this.#keyHistory.lastChange(unsearched, {
       after: fromRevision,
       through: this.#state.compactRevision,
       keysMax: QUIET_KEYS_SEARCHED_MAX,
       filter,
     });
-    if (revision > fromRevision || rest !== null) return false;
+    if (revision > fromRevision) return false;
+    if (rest !== null) return rest;
     // The summary of removed deletes is approximate, and may blame a key for the delete of its
     // neighbor. For a single key, the index is exact: if the key existed at the compact revision
     // and hadn't changed since `fromRevision`, it wasn't deleted in between.
@@ -162,7 +171,7 @@ export class EventHistory {
     if (fromRevision > this.#mvcc.revision) {
       return { events: [], rows: 0, ...atEnd };
     }
-    if (!this.hasChangesFrom(options.range, fromRevision, filter)) {
+    if (this.searchCompacted(options) !== true) {
       throw compactedError(fromRevision, this.#state.compactRevision);
     }
     const events: WatchEvent[] = [];

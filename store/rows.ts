@@ -211,7 +211,7 @@ export interface StoreState extends TimeOfDay {
   readonly position: number;
   /**
    * The revision of the last compaction. Older revisions can't be read anymore. A watch can start
-   * before it only if `EventHistory.hasChangesFrom` allows that.
+   * before it only if `EventHistory.searchCompacted` allows that.
    */
   readonly compactRevision: number;
   /** The revision of the last compaction that wasn't automatic. No watch can start before it. */

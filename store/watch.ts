@@ -125,7 +125,7 @@ export interface WatchedStore {
   readonly compactRevision: number;
   readonly isRestoring: boolean;
   readonly state: Pick<StoreState, "removedDeletes" | "position">;
-  readonly eventHistory: Pick<EventHistory, "hasChangesFrom" | "page">;
+  readonly eventHistory: Pick<EventHistory, "searchCompacted" | "page">;
   readonly ownership: Pick<Ownership, "shard" | "filterFor" | "watchScope">;
   previousOf(event: WatchEvent): StoredEntry | null;
   refusalOf(
@@ -206,6 +206,21 @@ interface Watcher {
   skip: number;
   /** True if a part of `nextRevision` has been delivered. */
   isInRevision: boolean;
+  /** Null unless the watcher needs a compacted revision. */
+  search: CompactedSearch | null;
+}
+
+/**
+ * How far a watcher has got with checking that no compaction has removed a change of its keys. That
+ * takes many steps in a large range. It does so especially after a split, because the deletes of
+ * the other shard's keys lie everywhere between the keys that haven't changed.
+ */
+interface CompactedSearch {
+  /** The compact revision during the search. */
+  readonly compactRevision: number;
+  /** The keys for the next step; once the search is complete, the keys of its last step. */
+  readonly unsearched: KeyRange;
+  readonly isComplete: boolean;
 }
 
 /**
@@ -314,6 +329,7 @@ export class Watchers {
       state: "ended",
       skip: fromRevision === 0 ? 0 : options.skip ?? 0,
       isInRevision: false,
+      search: null,
     };
     this.#budget.charge(weightOf(options));
     this.#enlist(watcher);
@@ -499,6 +515,12 @@ export class Watchers {
     for (const watcher of this.#late) {
       if (turns-- === 0) break;
       if (this.#endAtSplit(watcher) || this.#endIfCompacted(watcher)) continue;
+      if (watcher.search?.isComplete === false) {
+        // A step of the search has used up the time of this call. The other watchers come next.
+        this.#delist(watcher);
+        this.#enlist(watcher);
+        return true;
+      }
       if (!watcher.options.hasRoom()) continue;
       if (pages === PAGES_PER_CALL_MAX || rows >= ROWS_PER_CALL_MAX) {
         return true;
@@ -534,18 +556,44 @@ export class Watchers {
    * revision, because the new shards can't tell which of its changes were delivered.
    */
   #endIfCompacted(watcher: Watcher): boolean {
-    const { compactRevision, eventHistory } = this.#store;
-    const { nextRevision, options: { range }, scope } = watcher;
-    if (nextRevision >= compactRevision) return false;
+    const { compactRevision } = this.#store;
+    const { nextRevision, scope } = watcher;
+    if (nextRevision >= compactRevision) {
+      watcher.search = null;
+      return false;
+    }
     if (scope.lastRevision === Infinity) {
-      if (eventHistory.hasChangesFrom(range, nextRevision, scope.filter)) {
-        return false;
-      }
+      if (this.#continueSearch(watcher)) return false;
     } else if (watcher.skip === 0 && !watcher.isInRevision) {
       this.#cancel(watcher, wasSplit(scope.lastRevision));
       return true;
     }
     this.#cancelCompacted(watcher, compactRevision);
+    return true;
+  }
+
+  /**
+   * Makes the next step of a watcher's search for compacted changes. Returns false if the watcher
+   * may have missed a change.
+   */
+  #continueSearch(watcher: Watcher): boolean {
+    const { compactRevision, eventHistory } = this.#store;
+    const { search, options: { range } } = watcher;
+    const isValid = search?.compactRevision === compactRevision;
+    // After another compaction, the search would have to begin again. In a busy store, it might
+    // then never end.
+    if (!isValid && search?.isComplete === false) return false;
+    const unsearched = isValid ? search.unsearched : range;
+    const outcome = eventHistory.searchCompacted({
+      range,
+      unsearched,
+      fromRevision: watcher.nextRevision,
+      filter: watcher.scope.filter,
+    });
+    if (outcome === false) return false;
+    watcher.search = outcome === true
+      ? { compactRevision, unsearched, isComplete: true }
+      : { compactRevision, unsearched: outcome, isComplete: false };
     return true;
   }
 
@@ -555,6 +603,7 @@ export class Watchers {
     const page = this.#store.eventHistory.page({
       range: options.range,
       filter: watcher.scope.filter,
+      unsearched: watcher.search?.unsearched,
       lastRevision: watcher.scope.lastRevision,
       withPrevious: options.withPrevious,
       noPuts: options.noPuts,

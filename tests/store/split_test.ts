@@ -129,8 +129,11 @@ class Shard {
     this.apply(TRUSTED, { type: "compact", ...request });
   }
 
-  /** What a watch of all keys gets from the history: keys, reports of progress, and its error. */
-  watch(caller: Caller, fromRevision: number): string[] {
+  /**
+   * What a watch of all keys gets from the history: keys, reports of progress, and its error.
+   * `between` runs between the steps of the watch.
+   */
+  watch(caller: Caller, fromRevision: number, between = () => {}): string[] {
     const watchers = new Watchers(this.store, WATCH_LIMITS, new Budget(1));
     const received: string[] = [];
     watchers.add({
@@ -144,7 +147,7 @@ class Shard {
       progressed: (revision) => received.push(`through ${revision}`),
       cancel: ({ code }) => received.push(code),
     });
-    while (watchers.deliverHistory());
+    while (watchers.deliverHistory()) between();
     return received;
   }
 
@@ -431,6 +434,34 @@ Deno.test("trimming: a watch of keys that nobody has changed can start before it
   shard.compactByAge();
   while (shard.store.removeCompacted(1000));
   assertEquals(shard.watch(CURRENT, from), ["REVISION_COMPACTED"]);
+});
+
+Deno.test("trimming: a watch from before its compacted deletes also goes on among many keys", () => {
+  const shard = new Shard();
+  const keys = Array.from({ length: 24_000 }, (_, at) => `${at}/`).sort();
+  const kept = keys.filter(staysInParent);
+  shard.apply(STALE, ...keys.map((key) => put(key)));
+  const beforeChange = shard.store.revision;
+  shard.apply(STALE, put(kept.at(-1)!));
+  const from = shard.store.revision;
+  shard.apply(TRUSTED, SPLIT);
+  while (shard.trimStep());
+  shard.apply(CURRENT, put(bookkeepingKey("lock", KEPT)));
+  shard.compactByAge();
+  shard.apply(CURRENT, put(kept[0]!));
+  for (const isRemoved of [false, true]) {
+    while (isRemoved && shard.store.removeCompacted(1000));
+    assertEquals(shard.watch(CURRENT, from), [kept.at(-1), kept[0]]);
+    assertEquals(shard.watch(CURRENT, beforeChange), ["REVISION_COMPACTED"]);
+  }
+
+  // A compaction during the search can remove a change of a key that the search has passed.
+  const compact = () => {
+    if (shard.store.compactRevision === shard.store.revision) return;
+    shard.apply(CURRENT, put(kept[0]!));
+    shard.compactByAge();
+  };
+  assertEquals(shard.watch(CURRENT, from, compact), ["REVISION_COMPACTED"]);
 });
 
 Deno.test("split: a stale reader sees the range before the first split that it has missed", () => {
