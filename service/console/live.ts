@@ -13,7 +13,14 @@ import {
   KEY_VALUE_METHODS,
   type Range,
 } from "../../proto/generated/console_data.ts";
-import { type Bytes, callShards, inTurn, shardsOf, stream } from "./api.ts";
+import {
+  type Bytes,
+  callShards,
+  inTurn,
+  shardsOf,
+  stream,
+  successorsWith,
+} from "./api.ts";
 import { keyField, keyText, keyView, preview } from "./display.ts";
 import { timeText } from "./units.ts";
 import { href } from "./location.ts";
@@ -50,10 +57,12 @@ type Props = PageProps & { readonly prefix: Bytes };
 export function Live(props: PageProps): ComponentChildren {
   const { prefix = "" } = props.parameters;
   const own = { ...props, prefix };
+  // A database that is deleted and created again has other groups, and needs a new feed.
+  const key = `${props.database.shards[0]?.group}/${prefix}`;
   return [
     div({ class: "card" }, keyField("Prefix", "prefix", { hint: "all keys" })),
     h(Locks, own),
-    h(Changes, { ...own, key: prefix }),
+    h(Changes, { ...own, key }),
   ];
 }
 
@@ -64,8 +73,57 @@ interface Feed {
   /** A row of the table for each change, the newest first. */
   changes: readonly ComponentChildren[][];
   hasSkipped: boolean;
+  /**
+   * The names of the watched shards. A shard that has split stays until it has delivered all its
+   * changes from before the split.
+   */
+  readonly shards: Set<string>;
   /** By shard: where its next watch begins. Without a cursor, the watch begins at the present. */
   readonly cursors: Map<string, { fromRevision: number; skipEvents: number }>;
+}
+
+interface Poll {
+  readonly range: Range;
+  /** The name of the shard, or of a database without shards. */
+  readonly database: string;
+  readonly signal: AbortSignal;
+}
+
+/**
+ * Polls all shards. It waits for all before it throws, so that one error doesn't end the others.
+ */
+async function pollShards(
+  feed: Feed,
+  shards: Iterable<string>,
+  options: Omit<Poll, "database">,
+): Promise<void> {
+  const polls = Array.from(
+    shards,
+    (database) => pollShard(feed, { ...options, database }),
+  );
+  await Promise.allSettled(polls);
+  await Promise.all(polls);
+}
+
+/** Polls one shard. If the shard has split, its successors go on where its watch has ended. */
+async function pollShard(feed: Feed, poll: Poll): Promise<void> {
+  const { database: shard, range } = poll;
+  try {
+    await inTurn(() => catchUp(feed, poll));
+  } catch (error) {
+    const successors = await successorsWith(error, { shard, range });
+    // A later poll may have replaced the shard already.
+    poll.signal.throwIfAborted();
+    const names = successors.map(({ database }) => database);
+    const cursor = feed.cursors.get(shard);
+    feed.shards.delete(shard);
+    feed.cursors.delete(shard);
+    for (const name of names) {
+      feed.shards.add(name);
+      if (cursor !== undefined) feed.cursors.set(name, { ...cursor });
+    }
+    await pollShards(feed, names, poll);
+  }
 }
 
 /**
@@ -75,11 +133,7 @@ interface Feed {
  */
 async function catchUp(
   feed: Feed,
-  { range, ...options }: {
-    range: Range;
-    database: string;
-    signal: AbortSignal;
-  },
+  { range, ...options }: Poll,
 ): Promise<void> {
   const { database } = options;
   const cursor = feed.cursors.get(database) ??
@@ -136,32 +190,20 @@ function rowOf({ kind, entry }: KeyEvent): ComponentChildren[] {
 }
 
 function Changes({ database, prefix }: Props): VNode {
-  const [feed] = useState<Feed>({
+  const range = folderRange(prefix);
+  const [feed] = useState<Feed>(() => ({
     changes: [],
     hasSkipped: false,
+    shards: new Set(shardsOf(database, range)),
     cursors: new Map(),
-  });
+  }));
   const [isPaused, setPaused] = useState(false);
-  const range = folderRange(prefix);
-  const shards = shardsOf(database, range);
   const load = async (signal: AbortSignal) => {
     if (isPaused) return "Paused.";
-    for (const shard of feed.cursors.keys()) {
-      if (shards.includes(shard)) continue;
-      // The shard has split, and the watches of its successors begin at the present.
-      feed.cursors.delete(shard);
-      feed.hasSkipped = true;
-    }
-    const rounds = shards.map((database) =>
-      inTurn(() => catchUp(feed, { range, database, signal }))
-    );
-    // Wait for all shards before throwing the first error, so that a failing shard doesn't end the
-    // poll of the others.
-    await Promise.allSettled(rounds);
-    await Promise.all(rounds);
+    await pollShards(feed, feed.shards, { range, signal });
     return "Waiting for changes.";
   };
-  const everyMs = Math.max(PAUSE_MS_MIN, SHARD_PAUSE_MS * shards.length);
+  const everyMs = Math.max(PAUSE_MS_MIN, SHARD_PAUSE_MS * feed.shards.size);
   const { data = "Connecting…", error } = useLoad(load, [isPaused], {
     everyMs,
   });

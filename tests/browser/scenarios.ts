@@ -486,10 +486,15 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     assertMatch(await dkv("dkv queue list"), /^sms .* paused +events +b\/$/m);
     await tab.follow("Live");
     await tab.see("Waiting for changes.");
+    // The page gets the changes from before and after splits that it has missed.
+    await tab.press("Pause");
+    await tab.see("Paused.");
     const long = "y".repeat(200);
-    await Promise.all(
-      Array.from("abcdefgh", (name) => events.put(`${name}/${long}`, long)),
-    );
+    const putLong = (name: string) => events.put(`${name}/${long}`, long);
+    await Promise.all(Array.from("abcd", putLong));
+    await events.databases.split("events", { shards: 6 });
+    await Promise.all(Array.from("efgh", putLong));
+    await tab.press("Resume");
     for (const name of "abcdefgh") await tab.see(`${name}/${long}`);
     await events.put("a/large", "z".repeat(100_000));
     await tab.see("Some changes may be missing.");
