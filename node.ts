@@ -116,7 +116,7 @@ export interface NodeOptions {
    */
   without?: readonly string[];
   logger: Logger;
-  /** Stops the node, also while {@linkcode Node.start} is still loading its keys. */
+  /** Stops the node, also if it is aborted before or during {@linkcode Node.start}. */
   signal?: AbortSignal;
 }
 
@@ -175,7 +175,9 @@ export class Node {
     quietGrpc();
     const waiting = Promise.withResolvers<void>();
     const node = new Node(options, waiting.resolve);
-    options.signal?.addEventListener("abort", () => void node.stop());
+    const stop = () => void node.stop();
+    if (options.signal?.aborted) stop();
+    else options.signal?.addEventListener("abort", stop);
     await node.#awaitBriefLoad();
     try {
       const entering = Promise.all([

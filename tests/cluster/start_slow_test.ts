@@ -1,6 +1,6 @@
 /** A node that starts with a database `default` that takes long to load. */
 
-import { assertEquals, assertStringIncludes } from "@std/assert";
+import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
 import { Logger } from "../../base/log.ts";
 import { connect } from "../../client/client.ts";
@@ -37,6 +37,14 @@ needs(
       return { status: response.status, text: await response.text() };
     };
     const patient = { timeoutMs: 30_000 };
+    const startAborted = async () => {
+      const node = await start(AbortSignal.abort());
+      await using stack = new AsyncDisposableStack();
+      stack.defer(() => node.stop());
+      await assertRejects(() => probe("/livez"), TypeError);
+      assertEquals(await node.ended, undefined);
+    };
+    await startAborted();
     {
       const node = await start();
       await using stack = new AsyncDisposableStack();
@@ -59,6 +67,8 @@ needs(
       }
       assertEquals(await (await starting).ended, undefined);
     }
+
+    await startAborted();
 
     // The stopped node has released its port and its files.
     const node = await start();
