@@ -440,7 +440,10 @@ function refusalOfShardName(
   if (base !== undefined && base !== ownBase) {
     if (ownBase === shards) {
       const text =
-        `Database ${name} was created again, with ${shards} shards instead of ${base}: connect again`;
+        `Database ${name} has ${
+          counted(shards, "shard")
+        }, not ${base}: correct the number, or ` +
+        "connect again if the database was replaced";
       return new DkvError("DATABASE_INVALID", text);
     }
     const text =

@@ -1,6 +1,11 @@
 /** Programs that start before the cluster, or outlive its certificates. */
 
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { KeyvDkv } from "../../client/adapters/keyv5.ts";
 import { type Client, connect } from "../../client/client.ts";
@@ -56,6 +61,9 @@ clusterTest(
     await cluster.restart("node1");
     await Promise.all(writes);
     await rejectsWith("DATABASE_INVALID", unaware.put("a", "2"));
+    await using wrong = await connect(addresses, { ...events, shards: 5 });
+    const { message } = await rejectsWith("DATABASE_INVALID", wrong.get("a"));
+    assertStringIncludes(message, "events has 2 shards, not 5");
     await eventually("the adapter works", () => cache.set("a", "1"));
     await using _adapters: Client = await Reflect.get(error, "connectAgain")();
     assertEquals(await sharded.count(), 2);
