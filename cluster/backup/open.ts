@@ -112,14 +112,12 @@ export async function backupOf(
   const warnings = [...archive.warnings];
   let isCatalogueExact = true;
   const main = await targetOf(MAIN).catch((error) => {
-    const chain = mainChainBefore(archive, atMs ?? 0);
+    const other = substituteForMain(archive, atMs ?? 0);
     const isOther = (only ?? DEFAULT) !== DEFAULT;
-    if (!hasCode(error, "BACKUP_INCOMPLETE") || !isOther || !chain) throw error;
-    warnings.push(
-      `Settings and users are as of ${formatTime(chain.throughMs)}`,
-    );
+    if (!hasCode(error, "BACKUP_INCOMPLETE") || !isOther || !other) throw error;
+    warnings.push(`Settings and users are as of ${formatTime(other.timeMs)}`);
     isCatalogueExact = false;
-    return { chain, stop: chain.end };
+    return other;
   });
   const { rows, isAuthEnabled } = await main.chain.settings(main.stop);
   const placements = placementsIn(rows);
@@ -188,13 +186,23 @@ async function databaseOf(
 }
 
 /**
- * The last chain of `default` that begins by a Unix time. The catalogue and the users come from
- * `default`. If that group has a gap at the requested time, another database can still be restored,
- * with the catalogue and the users at the end of this chain.
+ * The state of `default` to use if the backup lacks that group at a Unix time: the last state
+ * before that time, or else the first state. The catalogue and the users come from `default`, so
+ * with this state, another database can still be restored. Null if the backup has no state of
+ * `default`.
  */
-function mainChainBefore(archive: Archive, atMs: number): Chain | undefined {
-  return chainsOf(archive.sections.get(DEFAULT) ?? [])
-    .findLast(({ fromMs }) => fromMs <= atMs);
+function substituteForMain(
+  archive: Archive,
+  atMs: number,
+): Target & { timeMs: number } | null {
+  const chains = chainsOf(archive.sections.get(DEFAULT) ?? []);
+  const before = chains.findLast(({ fromMs }) => fromMs <= atMs);
+  if (before !== undefined) {
+    return { chain: before, stop: before.end, timeMs: before.throughMs };
+  }
+  const [first] = chains;
+  if (first === undefined) return null;
+  return { chain: first, stop: first.start, timeMs: first.fromMs };
 }
 
 /**

@@ -3,7 +3,7 @@
  * before the split, so the layout must come from the sections.
  */
 
-import { assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { encode } from "../../../base/protobuf.ts";
 import { Archive } from "../../../cluster/backup/archive.ts";
 import type { Backup } from "../../../cluster/backup/backup.ts";
@@ -210,6 +210,29 @@ directoryTest(
       () => openBackup(half, { atMs }),
       Error,
       "does not have events#1",
+    );
+  },
+);
+
+directoryTest(
+  "backup/split: one database can be restored to a time before the saved state of default",
+  async (directory) => {
+    using database = new SplitDatabase();
+    const { atMs, values } = database.moments[0]!;
+    for (let entry = 0; entry < 3; entry++) database.main.apply([]);
+    append(directory, "base", await database.base([database.parent]));
+    const backup = await openBackup(directory, { atMs, database: "events" });
+    assertEquals(await ownedValues(eventsIn(backup)), values);
+    assertMatch(backup.warnings.join(), /^Settings and users are as of /);
+    await assertRejects(
+      () => openBackup(directory, { atMs: atMs - 1, database: "events" }),
+      Error,
+      "does not have events#0 at",
+    );
+    await assertRejects(
+      () => openBackup(directory, { atMs }),
+      Error,
+      "does not have default at",
     );
   },
 );
