@@ -1,12 +1,26 @@
 import { assertEquals, assertMatch } from "@std/assert";
 import { crc32 } from "node:zlib";
+import { encode } from "../../../base/protobuf.ts";
 import { offlineBackup } from "../../../cluster/backup/offline.ts";
 import { openBackup } from "../../../cluster/backup/open.ts";
 import { saveBackup } from "../../../cluster/backup/save.ts";
 import { connect } from "../../../client/client.ts";
-import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
+import {
+  type RestoreStep,
+  writeRestoreStep,
+} from "../../../proto/generated/entry.ts";
+import { KEY_VALUE_METHODS } from "../../../proto/generated/kvstore_client.ts";
+import { UNLIMITED } from "../../../store/catalogue.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  type TestCluster,
+} from "../../harness/cluster.ts";
 import { createKinds } from "../../harness/kinds.ts";
 import { ownedValues, savedKeys } from "./contents.ts";
+
+const PATIENT = { timeoutMs: 30_000 };
 
 clusterTest(
   "backup/offline: reads the files and the journal of a killed node",
@@ -74,6 +88,38 @@ clusterTest(
   },
 );
 
+/** Restores an empty database `events` with one shard. Runs `meanwhile` while that shard loads. */
+async function restoreEvents(
+  { addresses }: TestCluster,
+  { meanwhile }: { meanwhile: () => Promise<void> },
+): Promise<void> {
+  const send = async (database: string, step: RestoreStep) => {
+    await using kv = await connect(addresses, { ...PATIENT, database });
+    const request = { step: encode(writeRestoreStep, step) };
+    await kv.request(KEY_VALUE_METHODS.Restore, request, { write: true });
+  };
+  const events = {
+    name: "events",
+    isSharded: true,
+    replicas: 1,
+    shards: [{ hosts: [] }],
+    quota: UNLIMITED,
+  };
+  const id = "restore";
+  const commit = {
+    type: "commit",
+    id,
+    users: [],
+    secret: "",
+    quota: null,
+  } as const;
+  await send("default", { type: "begin", id, databases: [events] });
+  await send("events#0", { type: "begin", id, revision: 1000, databases: [] });
+  await meanwhile();
+  await send("events#0", { ...commit, blocks: 0, databases: [] });
+  await send("default", { ...commit, databases: ["events"] });
+}
+
 clusterTest(
   "backup/offline: a new shard without a file gets its keys from an older shard that has them",
   { ...ONE_NODE, settings: { tickMs: 10 } },
@@ -82,16 +128,23 @@ clusterTest(
     const allWith = (value: string) =>
       Object.fromEntries(keys.map((key) => [key, value]));
     const writeAll = async (value: string) => {
-      await using kv = await connect(cluster.addresses, { database: "events" });
+      await using kv = await connect(cluster.addresses, {
+        ...PATIENT,
+        database: "events",
+      });
       await Promise.all(keys.map((key) => kv.put(key, value)));
     };
-    await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
-    await admin.databases.create("events", { shards: 1 });
+    await using admin = await connect(cluster.addresses, PATIENT);
+    const data = cluster.dataDir("node1");
+    const [restoring, old] = [cluster.path("restoring"), cluster.path("old")];
+    const copyTo = async (directory: string) => {
+      await cluster.stop("node1");
+      await cluster.copyData("node1", directory);
+      await cluster.restart("node1");
+    };
+    await restoreEvents(cluster, { meanwhile: () => copyTo(restoring) });
     await writeAll("old");
-    const [old, data] = [cluster.path("old"), cluster.dataDir("node1")];
-    await cluster.stop("node1");
-    await cluster.copyData("node1", old);
-    await cluster.restart("node1");
+    await copyTo(old);
     await writeAll("new");
     // The group g1 splits off g2, and g2 splits off g3.
     for (const shard of [0, 1]) {
@@ -116,8 +169,11 @@ clusterTest(
     };
 
     // The only copy of g1 has deleted the keys of both new shards.
-    const lost = (await save(data)).missing.map(({ name }) => name);
-    assertEquals(lost, ["events#1", "events#2"]);
+    const lostWith = async (...directories: string[]) =>
+      (await save(...directories)).missing.map(({ name }) => name);
+    assertEquals(await lostWith(data), ["events#1", "events#2"]);
+    // A copy from the middle of the restore has deleted nothing, but never had all keys.
+    assertEquals(await lostWith(data, restoring), ["events#1", "events#2"]);
 
     // The newest copy of g1 has deleted them, but a copy from before both splits hasn't.
     const mixed = await save(data, old);
