@@ -79,7 +79,7 @@ clusterTest(
     const lonely = async () => (await admin.databases.list()).databases.at(-1)!;
     const shard = await eventually("a shard without its majority", async () => {
       const at = (await lonely()).shards.findIndex((shard) =>
-        shard.lacksMajority
+        shard.lacksMajority && shard.unavailable.includes(stopped!)
       );
       return at >= 0 && at;
     });
