@@ -193,9 +193,11 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
 
     await tab.follow("staff/110");
     await tab.press("Edit");
-    await tab.page.getByRole("textbox", { name: "Value" }).fill(
-      '{"team":"ops","badge":9}',
-    );
+    // `fill` would let Chromium replace the text. If the editor has just marked the first bracket,
+    // Chromium copies that color into an inline style, and logs that the page's policy forbids it.
+    await tab.page.getByRole("textbox", { name: "Value" }).press("Control+a");
+    await tab.page.keyboard.press("Delete");
+    await tab.page.keyboard.insertText('{"team":"ops","badge":9}');
     await tab.press("Save");
     const other = tab.page.getByRole("link", { name: "Show the other key" });
     assertEquals(await other.getAttribute("href"), "#/keys?key=staff/109");
