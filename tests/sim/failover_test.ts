@@ -167,7 +167,7 @@ for (const nodes of [1, 3, 5]) {
   Deno.test(`failover: new groups of ${nodes} nodes elect their first leaders before any timeout`, () => {
     using started = newCluster(9, nodes, LONG_TIMEOUT);
     started.runFor(3000);
-    const terms = started.leaders().map((leader) => leader?.group!.core.term);
+    const terms = started.leaders().map((leader) => leader?.group?.core.term);
     assertEquals(terms, [1, 1, 1, 1]);
   });
 }
@@ -177,6 +177,6 @@ Deno.test("failover: a single node leads its groups again after a restart, befor
   started.runFor(3000);
   started.cluster.machines[0]!.crash("killed", 100);
   started.runFor(3000);
-  const terms = started.leaders().map((leader) => leader?.group!.core.term);
+  const terms = started.leaders().map((leader) => leader?.group?.core.term);
   assertEquals(terms, [2, 2, 2, 2]);
 });
