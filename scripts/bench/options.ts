@@ -28,6 +28,7 @@ const RANGES = {
   keys: [1024, 20_000_000],
   sizes: [1024, 10_000_000],
   megabytes: [1, 1000],
+  ballast: [0, 100_000],
   puts: [1, 2048],
 } as const;
 

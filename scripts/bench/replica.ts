@@ -25,6 +25,9 @@ const ALONE_MS = 5000;
 /** This many keys have the same shard key, so that one transaction can put them all. */
 const BATCH_KEYS = 100;
 const BATCHES_IN_FLIGHT = 64;
+/** The ballast consists of values of this size. */
+const BALLAST_VALUE_BYTES = MIB / 4;
+const BALLAST_IN_FLIGHT = 16;
 /** The filling prints a line after each this many keys. */
 const PROGRESS_KEYS = 1_000_000;
 /**
@@ -41,6 +44,8 @@ interface Scene {
   readonly cluster: TestCluster;
   readonly kv: Client;
   readonly keys: number;
+  /** The number of further keys, with large values, that make the files large at little cost. */
+  readonly ballastKeys: number;
   /** The puts in flight while the work goes on. */
   readonly inFlight: number;
 }
@@ -65,11 +70,14 @@ const WORKS = [
 export const replica: Benchmark = {
   usage: `one large shard on four nodes (about a minute for each million keys)
   --keys N         number of keys (20000000)
+  --ballast N      MiB of large values besides the keys, for large files (0)
   --puts N         puts in flight during each work (64)
   --rounds N       how often to fill the shard and do the works (1)
   --works A,B      what to measure (all): ${WORKS.map(({ name }) => name)}`,
   async run(options, cleanup) {
     const keys = options.number("keys", 20_000_000);
+    const ballastMib = options.number("ballast", 0);
+    const ballastKeys = ballastMib * MIB / BALLAST_VALUE_BYTES;
     const inFlight = options.number("puts", 64);
     const rounds = options.number("rounds", 1);
     const works = options.select("works", WORKS);
@@ -82,7 +90,8 @@ export const replica: Benchmark = {
       await cleanup.within(async (inner) => {
         const kv = await inner.own(() => connectTo(cluster, DATABASE));
         await fill(kv, keys);
-        const scene = { cluster, kv, keys, inFlight };
+        await addBallast(kv, ballastKeys);
+        const scene = { cluster, kv, keys, ballastKeys, inFlight };
         for (const { name, run } of works) {
           const figures = await measure(scene, () => run(scene)).catch(
             (error) => {
@@ -100,8 +109,9 @@ export const replica: Benchmark = {
       });
       await admin.databases.delete(DATABASE);
     }
+    const ballast = ballastMib > 0 ? `, ${ballastMib} MiB of ballast` : "";
     const title =
-      `${keys} keys with 100-byte values, ${inFlight} puts in flight`;
+      `${keys} keys with 100-byte values${ballast}, ${inFlight} puts in flight`;
     const rows = [...results].map(([name, all]) => rowOf(name, all));
     await report.print({ [title]: rows });
     if (failed.length > 0) throw new Error(`These have failed: ${failed}`);
@@ -142,6 +152,13 @@ async function fill(kv: Client, keys: number): Promise<void> {
   await closedLoop(putBatch, { count, inFlight: BATCHES_IN_FLIGHT });
 }
 
+async function addBallast(kv: Client, count: number): Promise<void> {
+  if (count === 0) return;
+  const value = new Uint8Array(BALLAST_VALUE_BYTES).fill(1);
+  const put = (n: number) => kv.put(`ballast${n}/`, value);
+  await closedLoop(put, { count, inFlight: BALLAST_IN_FLIGHT });
+}
+
 /** Does some work while a program puts keys. */
 async function measure(
   scene: Scene,
@@ -150,9 +167,15 @@ async function measure(
   const { cluster, kv, keys, inFlight } = scene;
   const stop = new AbortController();
   let failed = 0;
+  // After an interruption, the client is closed, and each put fails at once. Without the pause, the
+  // loop would never let the program go on to stop its nodes.
+  const onFailure = () => {
+    failed++;
+    return delay(1);
+  };
   // Consecutive puts have different shard keys.
   const put = (n: number) =>
-    kv.put(keyOf(n * (BATCH_KEYS + 1) % keys), VALUE).catch(() => failed++);
+    kv.put(keyOf(n * (BATCH_KEYS + 1) % keys), VALUE).catch(onFailure);
   await settled(scene);
   const [termsBefore, earlierLines] = [await terms(scene), logOf(cluster)];
   const putting = closedLoop(put, { inFlight, signal: stop.signal });
@@ -275,7 +298,8 @@ function split(scene: Scene) {
 function trim(scene: Scene) {
   const isTrimmed = async () => {
     const states = await leaderStates(scene);
-    return report.sum(states.map((state) => state.keys)) === scene.keys;
+    const keys = report.sum(states.map((state) => state.keys));
+    return keys === scene.keys + scene.ballastKeys;
   };
   return withoutMoves(
     scene,
