@@ -11,6 +11,8 @@ import {
   type CheckpointRequest,
   FAILED,
   IDLE,
+  QUEUED,
+  WORKING,
 } from "./checkpointer.ts";
 import type { DkvError } from "../../base/errors.ts";
 import { translateErrors } from "./errors.ts";
@@ -28,6 +30,7 @@ const scope = self as unknown as {
 const PASSES_MAX = 8;
 
 scope.onmessage = ({ data: { path, state } }) => {
+  if (Atomics.compareExchange(state, 0, QUEUED, WORKING) !== QUEUED) return;
   let outcome = FAILED;
   try {
     translateErrors(path, () => copyLog(path));

@@ -23,10 +23,13 @@ export const IDLE = 0;
 export const WORKING = 1;
 /** The log could not be copied: the disk is full, or there is a {@linkcode CheckpointProblem}. */
 export const FAILED = 2;
+/** The request is sent, but the worker hasn't begun with it. The node may still take it back. */
+export const QUEUED = 3;
 
 /**
  * Asks the worker for a checkpoint of the SQLite file at `path`. `state` is one number in shared
- * memory, which the worker changes from WORKING to IDLE or FAILED when it is done.
+ * memory, which the worker changes from QUEUED to WORKING when it begins, and to IDLE or FAILED
+ * when it is done. If the number isn't QUEUED, the worker skips the request.
  */
 export interface CheckpointRequest {
   readonly path: string;
@@ -72,17 +75,20 @@ class FileCheckpointer implements Checkpointer {
   get state(): Checkpointer["state"] {
     if (this.#isClosed || this.#thread.isLost) return "absent";
     const state = Atomics.load(this.#shared, 0);
-    return state === WORKING ? "working" : state === FAILED ? "failed" : "idle";
+    return state === IDLE ? "idle" : state === FAILED ? "failed" : "working";
   }
 
   begin(path: string): void {
     assert(this.state === "idle", `The checkpointer is ${this.state}`);
-    Atomics.store(this.#shared, 0, WORKING);
+    Atomics.store(this.#shared, 0, QUEUED);
     this.#thread.begin({ path, state: this.#shared });
   }
 
   settle(): void {
     if (this.state === "absent") return;
+    // Take back a request that the worker hasn't begun. The worker may be busy for seconds with the
+    // large log of another file, and the whole node would wait for that.
+    Atomics.compareExchange(this.#shared, 0, QUEUED, IDLE);
     const outcome = Atomics.wait(this.#shared, 0, WORKING, SETTLE_TIMEOUT_MS);
     if (outcome === "timed-out") {
       return this.#thread.lose("a checkpoint did not finish within 10 seconds");

@@ -24,14 +24,14 @@ import { PAGE_BYTES, type Statements } from "./schema.ts";
 /** Makes checkpoints while commits continue. */
 export interface Checkpointer {
   /**
-   * `idle`: ready to begin. `working`: a checkpoint is running. `failed`: the last checkpoint has
-   * failed, so the next commit makes one itself. `absent`: the checkpointer is gone for good, so
-   * commits make all checkpoints.
+   * `idle`: ready to begin. `working`: a checkpoint is waiting or running. `failed`: the last
+   * checkpoint has failed, so the next commit makes one itself. `absent`: the checkpointer is gone
+   * for good, so commits make all checkpoints.
    */
   readonly state: "idle" | "working" | "failed" | "absent";
   /** Starts copying the committed pages. Call it only when idle. */
   begin(path: string): void;
-  /** Blocks while a checkpoint is running; clears a failure. */
+  /** Cancels a waiting checkpoint, blocks while a checkpoint is running, and clears a failure. */
   settle(): void;
   /** Waits like `settle`, and then sets the state to `absent`. */
   close(): void;
@@ -147,7 +147,10 @@ export class WriteAheadLog {
   checkpointIfDue(largeBytes: number): void {
     const restBytes = this.#measure();
     if (this.#bytes < this.#begunBytes) this.#begunBytes = 0; // SQLite restarted the log.
-    if (restBytes <= this.#limitBytes) this.#extraBytes = 0;
+    // A checkpointer that has copied a backlog must still sync the file. That takes as long as the
+    // backlog was large, so no commit may wait for the checkpointer until it has finished.
+    const isWorking = this.#checkpointer?.state === "working";
+    if (restBytes <= this.#limitBytes && !isWorking) this.#extraBytes = 0;
     // Pages are at least half full, so a commit takes at most twice its size in the log.
     this.#extraBytes = Math.max(this.#extraBytes, 2 * largeBytes);
     // No checkpoint gets past a worker that is copying or verifying the file. The larger the file

@@ -1,6 +1,11 @@
+import { existsSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { CheckpointThread } from "../../../cluster/disk/checkpointer.ts";
+import {
+  CheckpointThread,
+  IDLE,
+  WORKING,
+} from "../../../cluster/disk/checkpointer.ts";
 import type { DkvError } from "../../../base/errors.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { DiskReserve } from "../../../cluster/disk/reserve.ts";
@@ -26,7 +31,7 @@ function observed(workerScript?: string) {
     ...workerScript === undefined ? {} : { startWorker },
   });
   threads.push(thread);
-  return { checkpointer: thread.forFile(), problems, lost };
+  return { thread, checkpointer: thread.forFile(), problems, lost };
 }
 
 function commit(rows: SqliteRows): void {
@@ -124,24 +129,52 @@ directoryTest(
 );
 
 directoryTest(
-  "CheckpointThread: settling and closing wait for the worker",
-  (directory) => {
+  "CheckpointThread: settling and closing wait for a checkpoint that the worker has begun",
+  async (directory) => {
     const path = `${directory}/group.db`;
     const slow = `onmessage = ({ data: { path, state } }) => {
+      Atomics.store(state, 0, ${WORKING});
+      Deno.writeTextFileSync(path, "begun");
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
       Deno.writeTextFileSync(path, "copied");
-      Atomics.store(state, 0, 0);
+      Atomics.store(state, 0, ${IDLE});
       Atomics.notify(state, 0);
     };`;
     const { checkpointer, lost } = observed(slow);
-    checkpointer.begin(path);
-    checkpointer.settle();
-    assertEquals(Deno.readTextFileSync(path), "copied");
-    Deno.removeSync(path);
-    checkpointer.begin(path);
-    checkpointer.close();
-    assertEquals(Deno.readTextFileSync(path), "copied");
+    for (const end of ["settle", "close"] as const) {
+      checkpointer.begin(path);
+      await eventually("the worker has begun", () => existsSync(path));
+      checkpointer[end]();
+      assertEquals(Deno.readTextFileSync(path), "copied");
+      Deno.removeSync(path);
+    }
     assertEquals(lost, []);
+  },
+);
+
+directoryTest(
+  "CheckpointThread: settling takes back a request that the worker hasn't begun",
+  (directory) => {
+    // This worker never gets to the request, like a worker that is busy with another file.
+    const { checkpointer, lost } = observed("onmessage = () => {};");
+    checkpointer.begin(`${directory}/group.db`);
+    assertEquals(checkpointer.state, "working");
+    checkpointer.settle();
+    assertEquals([checkpointer.state, lost], ["idle", []]);
+  },
+);
+
+directoryTest(
+  "CheckpointThread: the worker skips a request that was taken back",
+  async (directory) => {
+    const { thread, checkpointer } = observed();
+    const state = new Int32Array(new SharedArrayBuffer(4)).fill(IDLE);
+    thread.begin({ path: `${directory}/deleted.db`, state });
+    checkpointer.begin(`${directory}/group.db`);
+    await idle(checkpointer);
+    // The worker creates each file that it opens.
+    const names = [...Deno.readDirSync(directory)].map(({ name }) => name);
+    assertEquals(names, ["group.db"]);
   },
 );
 

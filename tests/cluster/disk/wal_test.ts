@@ -164,6 +164,23 @@ directoryTest(
 );
 
 directoryTest(
+  "WriteAheadLog: no commit waits while the checkpointer syncs the backlog that it has copied",
+  (directory) => {
+    const checkpointer = new FakeCheckpointer("idle");
+    using file = new TestFile(`${directory}/file.db`, checkpointer);
+    using reader = new DatabaseSync(file.path);
+    reader.exec("BEGIN; SELECT count(*) FROM sqlite_schema");
+    while (file.walBytes < 2 * LIMIT_BYTES) commitRow(file.rows, 60_000);
+    reader.exec("COMMIT");
+    checkpointer.state = "working";
+    reader.exec("PRAGMA wal_checkpoint(PASSIVE)");
+    const { settled } = checkpointer;
+    commitRow(file.rows, 60_000);
+    assertEquals(checkpointer.settled, settled);
+  },
+);
+
+directoryTest(
   "WriteAheadLog: a commit makes the checkpoint that the checkpointer could not make",
   (directory) => {
     const checkpointer = new FakeCheckpointer("failed");
