@@ -426,6 +426,11 @@ export const LIMITS = {
    * of gigabytes would occupy the disk for seconds, and the writes of clients would wait for it.
    */
   copySyncBytes: 2 * MIB,
+  /**
+   * How much of a deleted file a node gives back to the file system at a time. Freeing gigabytes at
+   * once would occupy the disk for seconds, and the writes of clients would wait for it.
+   */
+  freeStepBytes: 8 * MIB,
 } as const;
 
 // ------------------------------------------------------------------ names

@@ -26,8 +26,9 @@ import type {
   Term,
 } from "../replicate/message.ts";
 import { KeyLoader } from "../store/index/key_loader.ts";
+import type { ObsoleteFiles } from "./disk/obsolete_files.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
-import { removeSnapshot, type SnapshotWorkers } from "./disk/snapshots.ts";
+import type { SnapshotWorkers } from "./disk/snapshots.ts";
 import { metaOf, SqliteRows } from "./disk/sqlite.ts";
 import type { Group } from "./group/group.ts";
 import type { SnapshotTransfers } from "./hosted_replica.ts";
@@ -66,8 +67,12 @@ export interface SnapshotReplica {
 export interface SnapshotsOptions {
   /** The members with which the group began. They count until the file has a configuration. */
   readonly bootstrap: Configuration;
-  /** The path of the data directory, and the threads that copy and verify its files. */
-  readonly files: { readonly path: string; readonly workers: SnapshotWorkers };
+  /** The path of the data directory, and the objects that copy, verify and delete its files. */
+  readonly files: {
+    readonly path: string;
+    readonly workers: SnapshotWorkers;
+    readonly obsolete: Pick<ObsoleteFiles, "removeDatabase">;
+  };
   readonly scheduler: Scheduler;
   readonly sendSnapshot: Peers["sendSnapshot"];
   /**
@@ -149,7 +154,7 @@ export class Snapshots implements SnapshotTransfers {
         });
       return meta.index;
     } finally {
-      await removeSnapshot(path);
+      this.#remove(path);
     }
   }
 
@@ -187,7 +192,7 @@ export class Snapshots implements SnapshotTransfers {
         file.close();
         if (synced.status === "rejected") throw synced.reason;
         if (loaded.status === "rejected") {
-          await removeSnapshot(path);
+          this.#remove(path);
           const { reason } = loaded;
           if (OWN_FAILURES.includes(reason.code)) throw reason;
           const text = `The snapshot is unusable: ${reason.message}`;
@@ -195,9 +200,9 @@ export class Snapshots implements SnapshotTransfers {
         }
         this.#keep({ path, meta, loader: loaded.value });
       },
-      abort: async () => {
+      abort: () => {
         file[Symbol.dispose](); // It may be closed already.
-        await removeSnapshot(path);
+        this.#remove(path);
       },
     };
   }
@@ -277,8 +282,12 @@ export class Snapshots implements SnapshotTransfers {
   }
 
   #discard(): void {
-    if (this.#arrived !== null) void removeSnapshot(this.#arrived.path);
+    if (this.#arrived !== null) this.#remove(this.#arrived.path);
     this.#arrived = null;
+  }
+
+  #remove(path: string): void {
+    this.#options.files.obsolete.removeDatabase(path);
   }
 }
 

@@ -13,7 +13,6 @@
  * @module
  */
 
-import { rmSync } from "node:fs";
 import { z } from "zod";
 import { assert, type DkvError, hasCode } from "../../base/errors.ts";
 import {
@@ -35,7 +34,7 @@ import { NodeDamageError, translateError, translateErrors } from "./errors.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 import { Journal } from "./journal.ts";
 import { SegmentFiles } from "./journal_segments.ts";
-import { freeInBackground } from "./obsolete_files.ts";
+import { ObsoleteFiles } from "./obsolete_files.ts";
 import { CopiedFile, type ReplicaCopy } from "./replica_copy.ts";
 import {
   ReplicaStorage,
@@ -124,7 +123,8 @@ export interface DataDirectoryOptions {
 export class DataDirectory implements ReplicaFiles {
   readonly path: string;
   readonly reserve: DiskReserve;
-  readonly workers = new SnapshotWorkers();
+  readonly obsolete = new ObsoleteFiles();
+  readonly workers = new SnapshotWorkers(this.obsolete);
   readonly #options: DataDirectoryOptions;
   readonly #checkpoints: CheckpointThread;
   readonly #valueCache = new ValueCache(LIMITS.valueCacheBytes);
@@ -226,6 +226,7 @@ export class DataDirectory implements ReplicaFiles {
         journal: this.journal,
         reserve: this.reserve,
         valueCache: this.#valueCache,
+        obsolete: this.obsolete,
         checkpointer: this.#checkpoints.forFile(),
         commitTimes: this.#options.times.commit,
       });
@@ -267,17 +268,18 @@ export class DataDirectory implements ReplicaFiles {
     { path, configuration }: ReplicaStorage,
     done: (copy: ReplicaCopy | DkvError) => void,
   ): void {
-    const { workers } = this;
+    const { workers, obsolete } = this;
     const pathOf = (id: GroupId) => this.#pathOf(id);
+    const directory = { workers, obsolete, pathOf };
     workers.copy(path, configuration.configuration)
-      .then((copied) => CopiedFile.open(copied.path, { workers, pathOf }))
+      .then((copied) => CopiedFile.open(copied.path, directory))
       .then(done, (error) => done(translateError(path, error) as DkvError));
   }
 
   setAside(id: GroupId): void {
     const path = this.#pathOf(id);
     if (!this.exists(id)) return;
-    removeSqliteFile(`${path}.damaged`);
+    this.obsolete.removeDatabase(`${path}.damaged`);
     for (const suffix of ["", "-wal"]) {
       if (fileBytes(path + suffix) === 0) continue;
       Deno.renameSync(path + suffix, `${path}.damaged${suffix}`);
@@ -286,7 +288,7 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   remove(id: GroupId): void {
-    removeSqliteFile(this.#pathOf(id));
+    this.obsolete.removeDatabase(this.#pathOf(id));
     this.#onFailure.delete(this.#pathOf(id));
   }
 
@@ -305,7 +307,7 @@ export class DataDirectory implements ReplicaFiles {
     const rows = this.#lockDefault();
     try {
       this.#journal = yield* this.#loadJournal();
-      removeOldSnapshots(this.path);
+      removeOldSnapshots(this.path, this.obsolete);
       try {
         while (loader.step(rows)) yield;
       } catch (error) {
@@ -363,12 +365,5 @@ export class DataDirectory implements ReplicaFiles {
 
   #pathOf(id: GroupId): string {
     return `${this.path}/${id}.db`;
-  }
-}
-
-function removeSqliteFile(path: string): void {
-  for (const suffix of ["", "-wal", "-shm"]) {
-    const file = path + suffix;
-    freeInBackground(file, () => rmSync(file, { force: true }));
   }
 }

@@ -1,43 +1,156 @@
 /**
- * Deletes large files without blocking the node. A file system frees the blocks of a file when the
- * file loses its last name, which can take seconds for gigabytes.
+ * Gives the space of deleted files back to the file system in small steps.
  *
+ * A file system frees all blocks of a file at once when the file has lost its last name and is no
+ * longer open. For gigabytes, that occupies the disk for seconds, and every sync of the node waits
+ * meanwhile. So the node keeps a large file open while it deletes the name, and then shortens the
+ * nameless file from its end:
+ *
+ * ```text
+ *   open ─▶ delete ─▶ wait for readers ─▶ sync the directory ─▶ cut, sync, pause, … ─▶ close
+ * ```
+ *
+ * A crash leaves nothing to clean up, because the operating system frees a file without a name.
+ *
+ * @see docs/decisions.md#large-files-are-written-and-freed-in-steps
  * @module
  */
 
-import { linkSync } from "node:fs";
-import { rm } from "node:fs/promises";
+import { rmSync } from "node:fs";
 import { dirname } from "node:path";
-import { MIB } from "../../base/limits.ts";
-import { randomHex } from "../../base/random.ts";
-import { fileBytes } from "./free_space.ts";
-
-/** A file up to this size is freed within milliseconds, so its space is available at once. */
-export const FREED_AT_ONCE_BYTES = 64 * MIB;
+import { setTimeout as delay } from "node:timers/promises";
+import { syncDirectory } from "../../base/files.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
+import { availableBytes, fileBytes } from "./free_space.ts";
 
 /**
- * Calls `unlink`, which deletes the file at `path`, or renames another file over it. A large file
- * gets a second name first, `obsolete-….db`, which another thread deletes afterwards. If the node
- * crashes before that, its next start deletes the second name.
+ * The steps follow each other without pauses if the disk has less free space than this, in addition
+ * to the size of the files that are still to be freed. Writes must not be refused for lack of space
+ * that a deleted file holds.
  */
-export function freeInBackground(path: string, unlink: () => void): void {
-  const secondPath = fileBytes(path) > FREED_AT_ONCE_BYTES
-    ? tryLink(path)
-    : null;
-  try {
-    unlink();
-  } finally {
-    // If the deletion fails, the next start of the node tries again.
-    if (secondPath !== null) rm(secondPath, { force: true }).catch(() => {});
+const AMPLE_BYTES = 1024 * MIB;
+
+/** How to make {@linkcode ObsoleteFiles}. Only tests need these options. */
+export interface ObsoleteFilesOptions {
+  /** The free space on the disk of a directory. Default: what the file system reports. */
+  readonly availableBytes?: (directory: string) => number;
+  /** Waits between two steps. Default: a timer. */
+  readonly pause?: (ms: number) => Promise<void>;
+}
+
+/** Deletes the files of one node, and frees the large files one after the other. */
+export class ObsoleteFiles {
+  readonly #availableBytes: (directory: string) => number;
+  readonly #pause: (ms: number) => Promise<void>;
+  /** The work of other threads that is in progress, each with the SQLite file that it reads. */
+  readonly #readers = new Map<Promise<unknown>, string>();
+  /** Resolves when the files that have their turn so far are freed. */
+  #queue: Promise<void> = Promise.resolve();
+  /** The space that the deleted files still hold. */
+  #heldBytes = 0;
+
+  constructor(options: ObsoleteFilesOptions = {}) {
+    this.#availableBytes = options.availableBytes ?? availableBytes;
+    this.#pause = options.pause ??
+      ((ms) => delay(ms, undefined, { ref: false }));
+  }
+
+  /**
+   * Tells this object that another thread reads the SQLite file at `path` until `reading` resolves.
+   * If the file is deleted meanwhile, it keeps its contents for that long, and so does its
+   * write-ahead log. The thread would otherwise report a shortened file as damaged.
+   */
+  keepFor(path: string, reading: Promise<unknown>): void {
+    this.#readers.set(reading, path);
+    reading.then(() => this.#readers.delete(reading));
+  }
+
+  /** Deletes a SQLite file that is closed, with the files that SQLite keeps next to it. */
+  removeDatabase(path: string): void {
+    for (const suffix of ["", "-wal", "-shm", "-journal"]) {
+      this.remove(path + suffix);
+    }
+  }
+
+  /** Durably puts the file at `source` in the place of the closed SQLite file at `path`. */
+  replaceDatabase(path: string, source: string): void {
+    this.remove(`${path}-wal`);
+    this.remove(`${path}-shm`);
+    this.remove(path, () => Deno.renameSync(source, path));
+    syncDirectory(dirname(path));
+  }
+
+  /**
+   * Deletes the file at `path`, if there is one. The name is gone when the method returns, and so
+   * is the space of a small file. The space of a large file follows in the background.
+   *
+   * @param unlink Takes the name from the file in another way, such as by renaming another file
+   *   over it. If the file still has a name afterwards, it stays as it is.
+   */
+  remove(path: string, unlink = () => rmSync(path, { force: true })): void {
+    const isLarge = fileBytes(path) > LIMITS.freeStepBytes;
+    const file = isLarge ? tryOpen(path) : null;
+    try {
+      unlink();
+    } finally {
+      if (file !== null) void this.#free(file, path);
+    }
+  }
+
+  /** Frees an open file that was at `path`, unless the file still has a name, and closes it. */
+  async #free(file: Deno.FsFile, path: string): Promise<void> {
+    try {
+      const { nlink, size } = file.statSync();
+      // For example, an operator may have made a hard link to keep the file.
+      if (nlink !== 0) return;
+      this.#heldBytes += size;
+      const readers = [...this.#readers]
+        .filter(([, database]) => path.startsWith(database));
+      await Promise.all(readers.map(([reading]) => reading));
+      const freeing = this.#queue.then(() =>
+        this.#shorten(file, { bytes: size, directory: dirname(path) })
+      );
+      this.#queue = freeing.catch(() => {});
+      await freeing;
+    } catch {
+      // Closing the file frees the rest at once. The node's next write finds a failed disk.
+    } finally {
+      file.close();
+    }
+  }
+
+  /** Cuts a file without a name down to nothing. */
+  async #shorten(
+    file: Deno.FsFile,
+    { bytes, directory }: { bytes: number; directory: string },
+  ): Promise<void> {
+    try {
+      // After a power failure, the name could otherwise be back, with a part of the file.
+      using folder = await Deno.open(directory);
+      await folder.sync();
+      while (bytes > 0) {
+        const beganMs = performance.now();
+        const stepBytes = Math.min(bytes, LIMITS.freeStepBytes);
+        await file.truncate(bytes - stepBytes);
+        // Without the sync, a file system may collect many steps, and free their blocks together.
+        await file.sync();
+        bytes -= stepBytes;
+        this.#heldBytes -= stepBytes;
+        const isAmple =
+          this.#availableBytes(directory) >= this.#heldBytes + AMPLE_BYTES;
+        // A pause as long as the step leaves half of the disk's time to others, on any disk.
+        if (isAmple) await this.#pause(performance.now() - beganMs);
+      }
+    } finally {
+      this.#heldBytes -= bytes;
+    }
   }
 }
 
-/** Gives a file a second name. Null if the disk is full, or its file system has no hard links. */
-function tryLink(path: string): string | null {
-  const secondPath = `${dirname(path)}/obsolete-${randomHex(8)}.db`;
+/** Null if the file can't be opened for writing. Deleting the file then frees it at once. */
+function tryOpen(path: string): Deno.FsFile | null {
   try {
-    linkSync(path, secondPath);
-    return secondPath;
+    return Deno.openSync(path, { write: true });
   } catch {
     return null;
   }

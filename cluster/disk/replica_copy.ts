@@ -11,7 +11,8 @@ import { syncDirectory, syncFile } from "../../base/files.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import { translateErrors } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
-import { removeSnapshot, type SnapshotWorkers } from "./snapshots.ts";
+import type { ObsoleteFiles } from "./obsolete_files.ts";
+import type { SnapshotWorkers } from "./snapshots.ts";
 import { SqliteRows } from "./sqlite.ts";
 
 /** A copy in a real or simulated data directory. It is deleted when the node restarts. */
@@ -28,41 +29,43 @@ export interface ReplicaCopy {
   discard(): void;
 }
 
+/** What a {@linkcode CopiedFile} needs from its data directory. */
+interface CopyDirectory {
+  readonly workers: Pick<SnapshotWorkers, "verify">;
+  readonly obsolete: Pick<ObsoleteFiles, "removeDatabase">;
+  /** Returns the path of a replica's file. */
+  readonly pathOf: (id: GroupId) => string;
+}
+
 /** A copy in a real data directory. */
 export class CopiedFile implements ReplicaCopy {
   readonly rows: SqliteRows;
   readonly #path: string;
-  readonly #pathOf: (id: GroupId) => string;
+  readonly #directory: CopyDirectory;
 
-  /**
-   * Verifies and opens the copy at `path`, and deletes the copy if that fails. `pathOf` returns the
-   * path of a replica's file.
-   */
+  /** Verifies and opens the copy at `path`, and deletes the copy if that fails. */
   static async open(
     path: string,
-    { workers, pathOf }: {
-      workers: Pick<SnapshotWorkers, "verify">;
-      pathOf: (id: GroupId) => string;
-    },
+    directory: CopyDirectory,
   ): Promise<CopiedFile> {
     try {
-      await workers.verify(path);
-      return new CopiedFile(path, pathOf);
+      await directory.workers.verify(path);
+      return new CopiedFile(path, directory);
     } catch (error) {
-      await removeSnapshot(path);
+      directory.obsolete.removeDatabase(path);
       throw error;
     }
   }
 
-  private constructor(path: string, pathOf: (id: GroupId) => string) {
+  private constructor(path: string, directory: CopyDirectory) {
     // Each commit makes a checkpoint, so that little is left for `adopt`, for which clients wait.
     this.rows = new SqliteRows({ path, walBytes: 0 });
     this.#path = path;
-    this.#pathOf = pathOf;
+    this.#directory = directory;
   }
 
   adopt(id: GroupId): void {
-    const target = this.#pathOf(id);
+    const target = this.#directory.pathOf(id);
     // Closing copies the write-ahead log into the file. SQLite reports no failure of that, but then
     // keeps the log. Turning the log off, and on again in the replica, would take eight more syncs.
     this.rows.close();
@@ -78,6 +81,6 @@ export class CopiedFile implements ReplicaCopy {
 
   discard(): void {
     this.rows.abandon();
-    void removeSnapshot(this.#path);
+    this.#directory.obsolete.removeDatabase(this.#path);
   }
 }

@@ -37,6 +37,11 @@ const AMPLE_BYTES = 1024 * 1024 * 1024;
  * The reserve grows by at most this much at a time, so that writing zeros doesn't block the node.
  */
 const GROWTH_BYTES_MAX = 8 * 1024 * 1024;
+/**
+ * A reserve that is larger than needed shrinks by at most this much at a time, because the node is
+ * blocked while the file system frees the space.
+ */
+const SHRINK_BYTES_MAX = 32 * 1024 * 1024;
 
 export class DiskReserve {
   readonly #path: string;
@@ -69,7 +74,7 @@ export class DiskReserve {
 
   /**
    * Moves the size of the reserve towards what deletes of `deletionBytes` need. Call it regularly,
-   * because it grows in steps. With `mayShrink` false, the reserve keeps the space that it has.
+   * because it changes in steps. With `mayShrink` false, the reserve keeps the space that it has.
    */
   provideFor(
     deletionBytes: number,
@@ -79,8 +84,9 @@ export class DiskReserve {
     const neededBytes = steps * ZEROS.length;
     const isAmple = neededBytes === 0 ||
       this.hasRoomFor(2 * neededBytes + AMPLE_BYTES);
+    const wantedBytes = this.#baseBytes + (isAmple ? 0 : neededBytes);
     const fullBytes = Math.min(
-      this.#baseBytes + (isAmple ? 0 : neededBytes),
+      Math.max(wantedBytes, this.#bytes - SHRINK_BYTES_MAX),
       this.#fullBytes + GROWTH_BYTES_MAX,
     );
     if (fullBytes === this.#fullBytes) return;

@@ -4,17 +4,16 @@
  * @module
  */
 
-import { rm } from "node:fs/promises";
 import { DkvError } from "../../base/errors.ts";
 import { dirname } from "node:path";
 import { LIMITS, MIB } from "../../base/limits.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
-import { freeInBackground } from "./obsolete_files.ts";
+import type { ObsoleteFiles } from "./obsolete_files.ts";
 import { randomHex } from "../../base/random.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import type { WorkerRequest, WorkerResult } from "./snapshot_worker.ts";
 
-const FILE_REGEXP = /^(outgoing|incoming|obsolete)-[0-9a-f]+\.db/;
+const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
 /**
  * A worker is considered hung after this time for each gibibyte of its file. It copies or verifies
  * a gibibyte in seconds.
@@ -30,27 +29,33 @@ const STOPPING = {
   message: "The node is stopping",
 } as const;
 
-/** Deletes the snapshots and obsolete files of an earlier process, which must have exited. */
-export function removeOldSnapshots(directory: string): void {
+/** Deletes the snapshots of an earlier process, which must have exited. */
+export function removeOldSnapshots(
+  directory: string,
+  obsolete: Pick<ObsoleteFiles, "remove">,
+): void {
   for (const { name } of [...Deno.readDirSync(directory)]) {
-    if (!FILE_REGEXP.test(name)) continue;
-    const path = `${directory}/${name}`;
-    freeInBackground(path, () => Deno.removeSync(path));
+    if (FILE_REGEXP.test(name)) obsolete.remove(`${directory}/${name}`);
   }
 }
 
 /** The threads that copy and verify the files of a node: one for each request in progress. */
 export class SnapshotWorkers {
+  readonly #obsolete: ObsoleteFiles;
   /** Idle workers, each with the timer that ends it. */
   readonly #idle = new Map<Worker, ReturnType<typeof setTimeout>>();
   /** For each request in progress, the callback that ends it. */
   readonly #pending = new Set<(result: WorkerResult) => void>();
   #isClosed = false;
 
+  constructor(obsolete: ObsoleteFiles) {
+    this.#obsolete = obsolete;
+  }
+
   /**
    * Copies the committed state of the SQLite file `source` into a new file, to be sent as a
    * snapshot. The node that receives the copy verifies its rows. Remove the copy afterwards, with
-   * {@linkcode removeSnapshot}.
+   * {@linkcode ObsoleteFiles.removeDatabase}.
    *
    * @throws {DkvError} DATA_CORRUPT if its saved values are damaged; DISK_FULL, DISK_FAILED,
    *   INTERNAL, SHUTTING_DOWN
@@ -70,7 +75,7 @@ export class SnapshotWorkers {
       const meta = await this.#run({ source, target: path, bootstrap });
       return { path, bytes: fileBytes(path), meta: meta! };
     } catch (error) {
-      await removeSnapshot(path);
+      this.#obsolete.removeDatabase(path);
       throw error;
     }
   }
@@ -99,9 +104,9 @@ export class SnapshotWorkers {
       const message = `The snapshot worker failed: ${reason}`;
       resolve({ code: "INTERNAL", message });
     };
-    const bytes = fileBytes(
-      typeof request === "string" ? request : request.source,
-    );
+    const source = typeof request === "string" ? request : request.source;
+    this.#obsolete.keepFor(source, promise);
+    const bytes = fileBytes(source);
     const minutes = WORKER_MINUTES_PER_GIB *
       (1 + Math.floor(bytes / (1024 * MIB)));
     const timer = setTimeout(
@@ -132,12 +137,5 @@ export class SnapshotWorkers {
     clearTimeout(this.#idle.get(worker));
     this.#idle.delete(worker);
     return worker;
-  }
-}
-
-/** Removes the file of a snapshot, with the files that SQLite keeps next to it. */
-export async function removeSnapshot(path: string): Promise<void> {
-  for (const suffix of ["", "-wal", "-shm", "-journal"]) {
-    await rm(path + suffix, { force: true });
   }
 }

@@ -7,8 +7,6 @@
  * @module
  */
 
-import { rmSync } from "node:fs";
-import { dirname } from "node:path";
 import type { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
 import {
@@ -37,7 +35,7 @@ import {
   VersionTable,
 } from "./version_table.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
-import { syncDirectory, syncFile } from "../../base/files.ts";
+import { syncFile } from "../../base/files.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import type {
   CatalogueRow,
@@ -57,7 +55,7 @@ import type { OnDurable } from "./journal.ts";
 import { MessageLog, type MessageLogBlock } from "./message_log.ts";
 import { SqliteMessageRows } from "./message_rows.ts";
 import { MessageTable } from "./message_table.ts";
-import { freeInBackground } from "./obsolete_files.ts";
+import { ObsoleteFiles } from "./obsolete_files.ts";
 import { RedoLog, type WriteStatement } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
 import {
@@ -97,6 +95,8 @@ export interface SqliteRowsOptions extends SqliteFile {
    * commits make the checkpoints.
    */
   readonly checkpointer?: Checkpointer | undefined;
+  /** Frees the file after its replacement, and its write-ahead log after closing. */
+  readonly obsolete?: ObsoleteFiles | undefined;
 }
 
 /**
@@ -454,17 +454,15 @@ export class SqliteRows implements Rows {
     this.#run(() => {
       this.#options.checkpointer?.close();
       this.#sql.rollback.run();
-      this.#wal.close();
-      this.#db.close();
+      this.#wal.close(this.#db);
     });
   }
 
   /** Closes the file after an error, ignoring further errors. */
   abandon(): void {
     try {
-      this.#wal.close();
       this.#options.checkpointer?.close();
-      this.#db.close();
+      this.#wal.close(this.#db);
     } catch {
       // The first error has been reported, and the process is about to end.
     }
@@ -537,16 +535,10 @@ export class SqliteRows implements Rows {
       this.#options.checkpointer?.settle(); // It must not keep the old file open.
       if (image === undefined) syncFile(other.#path);
       this.#sql.rollback.run();
-      this.#wal.close();
-      this.#db.close();
+      this.#wal.close(this.#db);
       if (image !== undefined) return;
-      rmSync(`${this.#path}-wal`, { force: true });
-      rmSync(`${this.#path}-shm`, { force: true });
-      freeInBackground(
-        this.#path,
-        () => Deno.renameSync(other.#path, this.#path),
-      );
-      syncDirectory(dirname(this.#path));
+      const { obsolete = new ObsoleteFiles() } = this.#options;
+      obsolete.replaceDatabase(this.#path, other.#path);
     });
     this.#open(image);
   }

@@ -19,6 +19,7 @@
 import { hasCode } from "../../base/errors.ts";
 import { translateErrors } from "./errors.ts";
 import type { OnDurable } from "./journal.ts";
+import type { ObsoleteFiles } from "./obsolete_files.ts";
 import { PAGE_BYTES, type Statements } from "./schema.ts";
 
 /** Makes checkpoints while commits continue. */
@@ -45,6 +46,8 @@ export interface WriteAheadLogOptions {
   readonly walBytes?: number | undefined;
   /** Makes checkpoints in the background. Default: none, so commits make the checkpoints. */
   readonly checkpointer?: Checkpointer | undefined;
+  /** Frees the log in steps after SQLite has deleted it. Default: none, so it is freed at once. */
+  readonly obsolete?: Pick<ObsoleteFiles, "remove"> | undefined;
 }
 
 /** The statements that a {@linkcode WriteAheadLog} runs. */
@@ -88,6 +91,7 @@ export class WriteAheadLog {
   readonly #sql: WalStatements;
   readonly #limitBytes: number;
   readonly #checkpointer: Checkpointer | undefined;
+  readonly #obsolete: WriteAheadLogOptions["obsolete"];
   /** Size of the log since SQLite last restarted it. */
   #bytes = 0;
   #restBytes = 0;
@@ -108,6 +112,7 @@ export class WriteAheadLog {
     this.#sql = sql;
     this.#limitBytes = walBytes;
     this.#checkpointer = checkpointer;
+    this.#obsolete = options.obsolete;
     // If `path` is a symbolic link, the log is next to its target.
     const [, , file] = sql.location.get()!;
     const isFile = path !== ":memory:";
@@ -133,9 +138,16 @@ export class WriteAheadLog {
     else this.#file.syncData().then(() => onDurable(null), onDurable);
   }
 
-  close(): void {
+  /**
+   * Closes the log and SQLite's connection. The last connection to a file deletes the log, which
+   * may have grown large while a worker was reading the file.
+   */
+  close(connection: { close(): void }): void {
+    const obsolete = this.#file === null ? undefined : this.#obsolete;
     this.#file?.close();
     this.#file = null;
+    if (obsolete === undefined) connection.close();
+    else obsolete.remove(`${this.#path}-wal`, () => connection.close());
   }
 
   /**

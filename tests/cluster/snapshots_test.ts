@@ -1,6 +1,7 @@
 import { assertEquals, assertRejects, fail } from "@std/assert";
 import { SYSTEM_CLOCK } from "../../base/clock.ts";
 import { Scheduler } from "../../base/scheduler.ts";
+import { ObsoleteFiles } from "../../cluster/disk/obsolete_files.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { SnapshotWorkers } from "../../cluster/disk/snapshots.ts";
 import { Snapshots } from "../../cluster/snapshots.ts";
@@ -17,13 +18,14 @@ directoryTest(
     rows.toSingleFile();
     rows.abandon();
     const bootstrap = simpleConfiguration(["a"]);
-    const workers = new SnapshotWorkers();
+    const obsolete = new ObsoleteFiles();
+    const workers = new SnapshotWorkers(obsolete);
     using cleanup = new DisposableStack();
     cleanup.defer(() => workers.close());
     const unused = () => fail("the replica only receives");
     const options = {
       bootstrap,
-      files: { path, workers },
+      files: { path, workers, obsolete },
       scheduler: new Scheduler(SYSTEM_CLOCK),
       sendSnapshot: unused,
       slots: new Map(),

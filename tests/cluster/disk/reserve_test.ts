@@ -8,10 +8,11 @@ import { MIB } from "../../../base/limits.ts";
 import { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import { fileBytes } from "../../../cluster/disk/free_space.ts";
 import { DiskReserve } from "../../../cluster/disk/reserve.ts";
+import { ObsoleteFiles } from "../../../cluster/disk/obsolete_files.ts";
 import { SnapshotWorkers } from "../../../cluster/disk/snapshots.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
-import { needs, tempDir } from "../../harness/needs.ts";
+import { directoryTest, needs, tempDir } from "../../harness/needs.ts";
 import { mayMount, SmallDisks } from "../../harness/small_disks.ts";
 import {
   appendRows,
@@ -231,12 +232,24 @@ smallDiskTest(
   },
 );
 
+directoryTest("reserve: a large reserve shrinks in steps", (directory) => {
+  const path = `${directory}/groups.reserve`;
+  Deno.writeTextFileSync(path, "");
+  Deno.truncateSync(path, 100 * MIB);
+  const reserve = new DiskReserve(path, 16 * MIB);
+  const sizes = Array.from({ length: 4 }, () => {
+    reserve.provideFor(0, { mayShrink: () => true });
+    return fileBytes(path) / MIB;
+  });
+  assertEquals(sizes, [68, 36, 16, 16]);
+});
+
 smallDiskTest(
   "full disk: a snapshot that would fill the disk isn't started",
   async ({ path }) => {
     new ReplicaStorage({ path, bootstrap, journal: journalInMemory() }).close();
     await assertRejects(
-      () => new SnapshotWorkers().copy(path, bootstrap),
+      () => new SnapshotWorkers(new ObsoleteFiles()).copy(path, bootstrap),
       Error,
       "free bytes",
     );
