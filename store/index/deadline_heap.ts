@@ -9,14 +9,16 @@
 import { assert } from "../../base/errors.ts";
 
 /**
- * The arrays of the heap are allocated in chunks of this many numbers, so that they never have to
- * be copied. With millions of keys, a copy would stall the node for a tenth of a second or more.
+ * The arrays of the heap consist of chunks of at most this many numbers, and each chunk grows by
+ * itself. A copy of a whole array with millions of keys would stall the node for a tenth of a
+ * second or more. Smaller chunks would slow the heap down: their headers wouldn't fit into the
+ * cache of the CPU.
  */
-const CHUNK_BITS = 10;
+const CHUNK_BITS = 16;
 const CHUNK_NUMBERS = 1 << CHUNK_BITS;
 const IN_CHUNK = CHUNK_NUMBERS - 1;
-/** Stands for each chunk of ids in which no key has had a deadline. It is never written to. */
-const NO_SLOTS = new Int32Array(CHUNK_NUMBERS);
+/** A chunk begins small, because a node may have thousands of groups with few keys. */
+const CAPACITY_MIN = 64;
 
 export class DeadlineHeap {
   readonly #positionOf: (id: number) => number;
@@ -71,7 +73,9 @@ export class DeadlineHeap {
     }
     if (slot === 0) {
       slot = ++this.#size;
-      this.#allocate(slot, id);
+      makeRoom(this.#ids, slot, Int32Array);
+      makeRoom(this.#deadlines, slot, Float64Array);
+      makeRoom(this.#slots, id, Int32Array);
     }
     this.#settle(slot, id, deadlineMs);
   }
@@ -115,11 +119,20 @@ export class DeadlineHeap {
       this.#write(slot, this.#idAt(slot >> 1), this.#deadlineMsAt(slot >> 1));
     }
     for (let child = 2 * slot; child <= this.#size; child = 2 * slot) {
+      // Both children are in the same chunk, because the left child has an even slot.
+      const deadlines = this.#deadlines[child >>> CHUNK_BITS]!;
+      const ids = this.#ids[child >>> CHUNK_BITS]!;
+      const left = child & IN_CHUNK;
       const isRightFirst = child < this.#size &&
-        this.#isBefore(child + 1, this.#idAt(child), this.#deadlineMsAt(child));
+        (deadlines[left + 1] === deadlines[left]
+          ? this.#winsTie(ids[left + 1]!, ids[left]!)
+          : deadlines[left + 1]! < deadlines[left]!);
       if (isRightFirst) child++;
-      if (!this.#isBefore(child, id, deadlineMs)) break;
-      this.#write(slot, this.#idAt(child), this.#deadlineMsAt(child));
+      const childId = ids[child & IN_CHUNK]!;
+      const childMs = deadlines[child & IN_CHUNK]!;
+      if (childMs > deadlineMs) break;
+      if (childMs === deadlineMs && !this.#winsTie(childId, id)) break;
+      this.#write(slot, childId, childMs);
       slot = child;
     }
     this.#write(slot, id, deadlineMs);
@@ -129,7 +142,12 @@ export class DeadlineHeap {
   #isBefore(slot: number, id: number, deadlineMs: number): boolean {
     const ownMs = this.#deadlineMsAt(slot);
     if (ownMs !== deadlineMs) return ownMs < deadlineMs;
-    return this.#positionOf(this.#idAt(slot)) < this.#positionOf(id);
+    return this.#winsTie(this.#idAt(slot), id);
+  }
+
+  /** True if a key expires before another key that has the same deadline. */
+  #winsTie(id: number, otherId: number): boolean {
+    return this.#positionOf(id) < this.#positionOf(otherId);
   }
 
   #idAt(slot: number): number {
@@ -141,8 +159,9 @@ export class DeadlineHeap {
   }
 
   #slotOf(id: number): number {
-    const chunk = id >>> CHUNK_BITS;
-    return chunk < this.#slots.length ? this.#slots[chunk]![id & IN_CHUNK]! : 0;
+    if (id >>> CHUNK_BITS >= this.#slots.length) return 0;
+    const slots = this.#slots[id >>> CHUNK_BITS]!;
+    return (id & IN_CHUNK) < slots.length ? slots[id & IN_CHUNK]! : 0;
   }
 
   #write(slot: number, id: number, deadlineMs: number): void {
@@ -150,16 +169,19 @@ export class DeadlineHeap {
     this.#deadlines[slot >>> CHUNK_BITS]![slot & IN_CHUNK] = deadlineMs;
     this.#slots[id >>> CHUNK_BITS]![id & IN_CHUNK] = slot;
   }
+}
 
-  /** Adds the chunks that a new last slot and its key need, unless they exist. */
-  #allocate(slot: number, id: number): void {
-    if (slot >>> CHUNK_BITS === this.#ids.length) {
-      this.#ids.push(new Int32Array(CHUNK_NUMBERS));
-      this.#deadlines.push(new Float64Array(CHUNK_NUMBERS));
-    }
-    const slots = this.#slots;
-    const chunk = id >>> CHUNK_BITS;
-    while (slots.length <= chunk) slots.push(NO_SLOTS);
-    if (slots[chunk] === NO_SLOTS) slots[chunk] = new Int32Array(CHUNK_NUMBERS);
-  }
+/** Adds or enlarges a chunk, unless the chunks have room for the number at `index`. */
+function makeRoom<Numbers extends Int32Array | Float64Array>(
+  chunks: Numbers[],
+  index: number,
+  Chunk: new (length: number) => Numbers,
+): void {
+  const number = index >>> CHUNK_BITS;
+  const at = index & IN_CHUNK;
+  while (chunks.length <= number) chunks.push(new Chunk(0));
+  if (at < chunks[number]!.length) return;
+  const larger = new Chunk(Math.min(CAPACITY_MIN + 2 * at, CHUNK_NUMBERS));
+  larger.set(chunks[number]!);
+  chunks[number] = larger;
 }

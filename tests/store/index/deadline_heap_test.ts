@@ -29,20 +29,19 @@ Deno.test("deadline_heap: agrees with a sorted list", () => {
   );
 });
 
-Deno.test("deadline_heap: sorts thousands of keys whose ids have large gaps", () => {
+Deno.test("deadline_heap: sorts more keys than a chunk holds, whose ids have large gaps", () => {
+  const count = 70_000;
+  const idOf = (deadlineMs: number) => 500_000 - 3 * deadlineMs;
   const heap = new DeadlineHeap((id) => id);
-  const other = new DeadlineHeap((id) => id);
-  other.set(100_000, 1);
-  const keys = Array.from(
-    { length: 5000 },
-    (_, at) => [at < 3000 ? 90_000 - at : at, at * 7919 % 5000] as const,
-  );
-  for (const [id, deadlineMs] of keys) heap.set(id, deadlineMs);
+  for (let at = 0; at < count; at++) {
+    const deadlineMs = at * 7919 % count;
+    heap.set(idOf(deadlineMs), deadlineMs);
+  }
   heap.assertInvariants();
-  assertEquals(other.deadlineMsOf(90_000), Infinity);
-  for (const first of keys.toSorted(([, aMs], [, bMs]) => aMs - bMs)) {
-    assertEquals([heap.firstId, heap.firstDeadlineMs], [...first]);
+  assertEquals(heap.deadlineMsOf(5), Infinity);
+  let expired = 0;
+  for (; heap.size > 0 && heap.firstId === idOf(expired); expired++) {
     heap.set(heap.firstId, Infinity);
   }
-  assertEquals(heap.size, 0);
+  assertEquals([expired, heap.size], [count, 0]);
 });
