@@ -52,6 +52,7 @@ import { checkRuntime } from "./cluster/runtime_check.ts";
 import { TimeZoneSource } from "./cluster/time_zone_source.ts";
 import type { TimeZones } from "./base/time_zone.ts";
 import { KeyValueService } from "./service/key_value_service.ts";
+import { RequestBuckets } from "./service/request_buckets.ts";
 import { replicaStatus, statusOf } from "./cluster/status.ts";
 import {
   asMember,
@@ -709,6 +710,7 @@ function openServices(
     finalize: () => host.version.finalize(),
   });
   const readQueue = new ReadQueue(resources);
+  const requestBuckets = new RequestBuckets({ nowMs: () => performance.now() });
   const router = new DatabaseRouter({
     nodeId: id,
     requestTimeoutMs: config.settings.requestTimeoutMs,
@@ -727,6 +729,7 @@ function openServices(
       memoryRefusal: () => host.memory.refusal,
       isDiskExhausted: () => storage.exhausted,
       readQueue,
+      requestBuckets,
       sample: sampler.of(database),
       timeZones,
     });
@@ -734,7 +737,12 @@ function openServices(
   };
   host.replicas.observe({
     opened,
-    closed: ({ id }) => sampler.forget(router.remove(id)),
+    closed({ id }) {
+      const database = router.remove(id);
+      sampler.forget(database);
+      const isDeleted = catalogue().database(database) === null;
+      if (isDeleted) requestBuckets.forget(database);
+    },
     readsOf: ({ id }) => router.readsOf(id),
     hotShardKeyOf({ database, group }) {
       const range = group.store.ownership.shard?.range;

@@ -1,13 +1,14 @@
 /**
  * Keeps a database within its quota. Each node checks what its own clients send, with the data that
  * it has applied and their writes in flight. So writes through several nodes at once can exceed the
- * quota. Each shard gets the part of it that its range is of all hash positions. The memory for the
- * keys of all databases is a quota, too. The entries of secondary indexes count as keys.
+ * quota. Each shard gets the part of the keys and bytes that its range is of all hash positions,
+ * and the shards on one node share the rate of requests. The memory for the keys of all databases
+ * is a quota, too. The entries of secondary indexes count as keys.
  *
  * @module
  */
 
-import { TokenBucket } from "../base/token_bucket.ts";
+import type { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
 import { counted } from "../base/text.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
@@ -33,6 +34,7 @@ import type { ShardState, StoreState } from "../store/rows.ts";
 import { INITIAL_WIDTH } from "../proto/formats/shard_layout.ts";
 import { type Ownership, widthOf } from "../store/ownership.ts";
 import type { Store } from "../store.ts";
+import { RequestBuckets } from "./request_buckets.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
@@ -60,6 +62,8 @@ export interface QuotaCheckOptions {
   readonly bytes: () => number;
   /** Why the node has no memory for more keys or versions; null if it has. */
   readonly memoryRefusal?: () => string | null;
+  /** Shared by all groups of the node. Default: buckets that only this check uses. */
+  readonly requestBuckets?: RequestBuckets | undefined;
   /** Default: the real time. */
   readonly nowMs?: () => number;
 }
@@ -67,6 +71,7 @@ export interface QuotaCheckOptions {
 export class QuotaCheck {
   readonly #options: QuotaCheckOptions;
   readonly #nowMs: () => number;
+  readonly #requestBuckets: RequestBuckets;
   /** How many reads of clients this replica has counted since its start. */
   reads = 0;
   /** This shard's part of the database's quota, by the catalogue of `#epoch`. 0 is unlimited. */
@@ -78,8 +83,8 @@ export class QuotaCheck {
   /** True while the disk may have rows of keys that a split has given to another shard. */
   #hasForeignRows = false;
   /**
-   * The size of the data when this node noticed the shard's last split. The rows of other shards
-   * can't take more.
+   * The size of the data when this node noticed the shard's last split, without the deletes of
+   * trimming, which get their own room.
    */
   #splitBytes = 0;
   #foreignRowsCheckedMs = -Infinity;
@@ -94,6 +99,8 @@ export class QuotaCheck {
   constructor(options: QuotaCheckOptions) {
     this.#options = options;
     this.#nowMs = options.nowMs ?? (() => performance.now());
+    this.#requestBuckets = options.requestBuckets ??
+      new RequestBuckets({ nowMs: this.#nowMs });
   }
 
   /** The quota for the data of this database or shard; 0 if there is none. */
@@ -172,7 +179,8 @@ export class QuotaCheck {
         shard?.shardsMin === this.#shard?.shardsMin;
       this.#hasForeignRows = shard !== null && this.#findsForeignRows(shard);
       if (this.#hasForeignRows && !isSameSplit) {
-        this.#splitBytes = this.#options.bytes();
+        const bytes = this.#options.bytes() - trimmedBytesOf(shard!);
+        this.#splitBytes = Math.max(0, bytes);
       }
     } else if (this.#haveForeignRowsEnded()) this.#hasForeignRows = false;
     else if (epoch === this.#epoch) return;
@@ -189,25 +197,21 @@ export class QuotaCheck {
       const width = holdsForeignData ? shard.heldWidth : widthOf(shard.range);
       return Math.ceil(total * (width / INITIAL_WIDTH) / shard.range.base);
     };
-    const perSecond = part(quota.requestsPerSecond);
-    if (perSecond !== this.#limits.requestsPerSecond) {
-      this.#requests = perSecond === 0
-        ? null
-        : new TokenBucket({ nowMs: this.#nowMs }, { perSecond });
-    }
+    this.#requests = this.#requestBuckets.of(name, quota.requestsPerSecond);
     let bytes = part(quota.bytes);
     if (bytes > 0 && this.#hasForeignRows) {
-      // The other shard's rows stay until the history is compacted. That can take hours, so give
-      // only the room that those rows and their deletes may take. Otherwise, each shard of a small
-      // database could use the whole quota meanwhile.
-      const heldBytes = part(quota.bytes, true);
-      bytes = Math.min(bytes + this.#splitBytes, heldBytes) +
-        Math.ceil(TRIMMED_FACTOR * (shard!.trimmedBytes ?? 0));
+      // The other shard's rows stay until the history is compacted, which can take hours. Add room
+      // for their deletes, and for the other shard's share of the size at the split. So the two
+      // shards divide the room that was left. With more, they could exceed the quota together.
+      const foreignShare = 1 - widthOf(shard!.range) / shard!.heldWidth;
+      const foreignBytes = Math.ceil(foreignShare * this.#splitBytes);
+      bytes = Math.min(bytes + foreignBytes, part(quota.bytes, true)) +
+        trimmedBytesOf(shard!);
     }
     this.#limits = {
       bytes,
       keys: part(quota.keys, shard?.trimCursor !== null),
-      requestsPerSecond: perSecond,
+      requestsPerSecond: quota.requestsPerSecond,
     };
   }
 
@@ -285,9 +289,7 @@ export class QuotaCheck {
     if (keys + messageKeys + growth <= limit) return added;
     if (paysForItsKeys(footprint, store)) return 0;
     const note = indexKeys > 0 ? " (indexes count, too)" : "";
-    throw this.#exceeded(
-      `no room for ${counted(added, "more key")}${note}, at most ${limit}`,
-    );
+    throw this.#noRoom(`${counted(added, "more key")}${note}`, limit);
   }
 
   #measuredBytes(): number {
@@ -317,7 +319,13 @@ export class QuotaCheck {
     if (paysForItsBytes(footprint, store)) return added;
     // A write without keys, such as the grant of a lease, needs room although `added` is 0.
     const more = added === 0 ? "more bytes" : counted(added, "more byte");
-    throw this.#exceeded(`no room for ${more}, at most ${limit}`);
+    throw this.#noRoom(more, limit);
+  }
+
+  /** The error for an exceeded limit of keys or bytes, of which each shard has a part. */
+  #noRoom(more: string, limit: number): DkvError {
+    const where = this.#shard === null ? "" : " in each shard";
+    return this.#exceeded(`no room for ${more}, at most ${limit}${where}`);
   }
 
   /**
@@ -325,14 +333,15 @@ export class QuotaCheck {
    * be allowed to count the keys.
    */
   #exceeded(what: string): DkvError {
-    const { database, catalogue } = this.#options;
-    const isSharded = catalogue().database(database)?.isSharded;
+    const { database } = this.#options;
     const text = `Database ${database} has reached its quota: ${what}`;
-    return new DkvError(
-      "QUOTA_EXCEEDED",
-      isSharded ? `${text} in each shard` : text,
-    );
+    return new DkvError("QUOTA_EXCEEDED", text);
   }
+}
+
+/** The disk space that may be taken by the deletes of the keys that a shard has given away. */
+function trimmedBytesOf({ trimmedBytes = 0 }: ShardState): number {
+  return Math.ceil(TRIMMED_FACTOR * trimmedBytes);
 }
 
 /**

@@ -1,6 +1,7 @@
 import { assertEquals, assertLessOrEqual, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { QuotaCheck } from "../../service/quota.ts";
+import { RequestBuckets } from "../../service/request_buckets.ts";
 import type { Request } from "../../store/command.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
 import { commandOf } from "../../store/operations/table.ts";
@@ -47,36 +48,41 @@ class Fixture {
   measured = 0;
   /** If set, the quota looks at this store instead of `keys`. */
   store: Store | null = null;
-  readonly check: QuotaCheck = new QuotaCheck({
-    database: "orders",
-    catalogue: () => ({
-      epoch: this.epoch,
-      alarms: () => [],
-      database: () => ({
-        name: "orders",
-        groups: ["g1"],
-        isSharded: this.shard !== null,
-        quota: this.quota,
-        replicas: 3,
+  readonly check: QuotaCheck;
+
+  constructor(requestBuckets?: RequestBuckets) {
+    this.check = new QuotaCheck({
+      database: "orders",
+      catalogue: () => ({
+        epoch: this.epoch,
+        alarms: () => [],
+        database: () => ({
+          name: "orders",
+          groups: ["g1"],
+          isSharded: this.shard !== null,
+          quota: this.quota,
+          replicas: 3,
+        }),
       }),
-    }),
-    store: () =>
-      this.store ?? ({
-        quotaKeys: this.keys,
-        ownership: { shard: this.shard },
-        state: this.state,
-        has: (key) => key === "old",
-        valueBytesOf: () => 0,
-        queues: emptyStore().store.queues,
-        ranges: { find: () => undefined },
-        indexGrowth: () => () => ({ added: 0, addedBytes: 0, net: 0 }),
-      }),
-    bytes: () => {
-      this.measured++;
-      return this.bytes;
-    },
-    nowMs: () => this.nowMs,
-  });
+      store: () =>
+        this.store ?? ({
+          quotaKeys: this.keys,
+          ownership: { shard: this.shard },
+          state: this.state,
+          has: (key) => key === "old",
+          valueBytesOf: () => 0,
+          queues: emptyStore().store.queues,
+          ranges: { find: () => undefined },
+          indexGrowth: () => () => ({ added: 0, addedBytes: 0, net: 0 }),
+        }),
+      bytes: () => {
+        this.measured++;
+        return this.bytes;
+      },
+      nowMs: () => this.nowMs,
+      requestBuckets,
+    });
+  }
 
   limit(quota: Partial<typeof UNLIMITED>): void {
     this.quota = { ...UNLIMITED, ...quota };
@@ -157,6 +163,27 @@ Deno.test("quota: requests per second are limited, except for administrators and
   );
 });
 
+Deno.test("quota: the shards of a database on one node share its rate of requests", () => {
+  const buckets = new RequestBuckets({ nowMs: () => 0 });
+  const [busy, idle] = [new Fixture(buckets), new Fixture(buckets)];
+  const served = (fixture: Fixture, reads: number) =>
+    Array.from({ length: reads }, () => fixture.read())
+      .filter((outcome) => outcome === "ok").length;
+  const limit = (requestsPerSecond: number) => {
+    for (const shard of [busy, idle]) shard.limit({ requestsPerSecond });
+  };
+  busy.shard = idle.shard = FIRST_OF_THREE;
+  limit(100);
+  assertEquals([served(busy, 70), served(idle, 70)], [70, 30]);
+  limit(100);
+  busy.shard = { ...FIRST_OF_THREE, shardsMin: 4 };
+  assertEquals(served(busy, 1), 0, "a split doesn't refill the bucket");
+  limit(10);
+  assertEquals([served(idle, 4), served(busy, 70)], [4, 6]);
+  limit(0);
+  assertEquals(served(busy, 200), 200);
+});
+
 Deno.test("quota: each shard gets its part", () => {
   const fixture = new Fixture();
   fixture.shard = FIRST_OF_THREE;
@@ -178,7 +205,8 @@ Deno.test("quota: after a split, a shard keeps its part while it holds the other
   fixture.limit({ keys: 60, bytes: 6000 });
   fixture.keys = 15;
   fixture.bytes = 1500;
-  assertEquals([fixture.write(PUT), fixture.check.bytesMax], ["ok", 2000]);
+  // The shard had room for 500 more bytes, and each half gets 250.
+  assertEquals([fixture.write(PUT), fixture.check.bytesMax], ["ok", 1750]);
 
   fixture.shard = { ...fixture.shard, trimCursor: null, trimmedRevision: 50 };
   assertEquals(fixture.write(PUT), "QUOTA_EXCEEDED");
@@ -187,10 +215,21 @@ Deno.test("quota: after a split, a shard keeps its part while it holds the other
     fixture.nowMs += 1000;
     return fixture.check.bytesMax;
   };
-  assertEquals(bytesMaxAt(49, 0), 2000);
-  assertEquals(bytesMaxAt(50, 7), 2000, "rows are still being removed");
+  assertEquals(bytesMaxAt(49, 0), 1750);
+  assertEquals(bytesMaxAt(50, 7), 1750, "rows are still being removed");
   assertEquals(bytesMaxAt(50, 0), 1000);
   assertEquals(bytesMaxAt(60, 7), 1000, "a later compaction");
+});
+
+Deno.test("quota: a second split divides the room again, and counts the deletes of the first split once", () => {
+  const fixture = new Fixture();
+  fixture.limit({ bytes: 6000 });
+  const range = { base: 3, start: 0, end: INITIAL_WIDTH / 4 };
+  const trimming = { trimCursor: "", trimmedBytes: 400 };
+  fixture.shard = { ...FIRST_OF_THREE, range, ...trimming };
+  // The data has 1,200 of 2,000 bytes, and the deletes take a quarter more than their size.
+  fixture.bytes = 1200 + 500;
+  assertEquals(fixture.check.bytesMax - fixture.bytes, 800 / 4);
 });
 
 Deno.test("quota: a full Deno KV database can delete entries, and let them expire", () => {
