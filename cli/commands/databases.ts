@@ -230,6 +230,9 @@ function troubleOf(shards: DatabaseInfo["shards"]): string | null {
 /** Lines about a database's running split, its last refused split, and the shards to split. */
 function splitNotesOf(database: DatabaseInfo): string[] {
   const { name, shards, splittingShard, splitError, shardsMax } = database;
+  const automatic = database.quota.keys > 0 || database.quota.bytes > 0
+    ? "doesn't split by itself, because a split would divide its quota"
+    : `splits by itself up to ${counted(shardsMax ?? 0, "shard")}`;
   const advice = shards.flatMap(({ splitAdvice, hotShardKey }, at) => {
     if (splitAdvice === undefined) return [];
     const key = hotShardKey === undefined ? "" : `: ${hotShardKey}`;
@@ -238,7 +241,7 @@ function splitNotesOf(database: DatabaseInfo): string[] {
   return [
     splittingShard !== undefined && `shard ${splittingShard} is being split`,
     splitError && `the last split was refused: ${splitError.message}`,
-    shardsMax && `splits by itself up to ${counted(shardsMax, "shard")}`,
+    shardsMax && automatic,
     ...advice,
   ].flatMap((line) => line ? [`${name}: ${line}`] : []);
 }

@@ -140,6 +140,7 @@ Deno.test("status: names the quotas that are nearly used up", () => {
   const warnings = (
     { sizes = [0], keys = [0] },
     quota = { bytes: 1000, keys: 100, requestsPerSecond: 0 },
+    shardsMax = 0,
   ) => {
     const shards = sizes.map((bytes, at) => ({
       group: "g1",
@@ -158,6 +159,7 @@ Deno.test("status: names the quotas that are nearly used up", () => {
       name: "shop",
       isSharded,
       quota,
+      shardsMax,
       shards,
       keys: 0,
       messages: 0,
@@ -177,6 +179,9 @@ Deno.test("status: names the quotas that are nearly used up", () => {
   ]);
   const unlimited = { bytes: 0, keys: 0, requestsPerSecond: 0 };
   assertEquals(warnings({ sizes: [1500], keys: [500] }, unlimited), []);
+  assertEquals(warnings({}, { ...unlimited, keys: 100 }, 8), [
+    "shop: doesn't split by itself, because a split would divide its quota",
+  ]);
 });
 
 clusterTest(
