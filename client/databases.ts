@@ -224,8 +224,9 @@ export class Databases {
    *
    * @throws {DkvError} DATABASE_NOT_FOUND; DATABASE_INVALID if the database isn't sharded, already
    *   has more shards, or has no such shard; DATABASE_LIMIT; DISK_FULL, OVERLOADED or NO_LEADER if
-   *   the shard's nodes lack disk space, memory or a majority; DATABASE_REPLACED if the database is
-   *   deleted and created again meanwhile.
+   *   the shard's nodes lack disk space, memory or a majority; QUOTA_EXCEEDED if a new shard would
+   *   use more than 90 % of its part of the quota of keys or bytes; DATABASE_REPLACED if the
+   *   database is deleted and created again meanwhile.
    */
   async split(name: string, options: SplitOptions): Promise<void> {
     checkArgument("name", { kind: "text", value: name });
@@ -251,7 +252,8 @@ export class Databases {
 
   /**
    * Lets the cluster split the shards of a database that stay too large or too busy, until it has
-   * `shardsMax` shards. With 0, which is the default, the cluster only advises splits.
+   * `shardsMax` shards. With 0, which is the default, the cluster only advises splits. The same
+   * holds while the database has a quota of keys or bytes, which a split would divide.
    *
    * @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_LIMIT; DATABASE_INVALID if it isn't sharded.
    */

@@ -17,6 +17,7 @@ import type {
 } from "../proto/generated/entry.ts";
 import {
   type CatalogueReader,
+  type Database,
   DEFAULT,
   type GroupPlacement,
 } from "../store/catalogue.ts";
@@ -464,7 +465,10 @@ export class AdminService {
     const databases = visible.map((database) => ({
       ...database,
       ...this.#contentsOf(database, options.caller),
-      splitError: recentSplitError(database, timeMs),
+      splitError: this.#splitErrorOf(database, {
+        timeMs,
+        caller: options.caller,
+      }),
       splittingShard: database.splitting &&
         database.groups.indexOf(database.splitting.parent),
       shards: database.groups
@@ -489,6 +493,18 @@ export class AdminService {
       )
       .map(({ nodeId }) => nodeId);
     return { databases, drainingNodes, restoring };
+  }
+
+  /** Why the last split was refused. The details may give away the amount of data. */
+  #splitErrorOf(
+    database: Database,
+    { timeMs, caller }: { timeMs: number; caller: Caller },
+  ): Database["splitError"] {
+    const error = recentSplitError(database, timeMs);
+    if (!error || this.mayCount(caller, database.name)) return error;
+    const message =
+      `The reason is ${error.code}; the details take the permission to read all keys`;
+    return { ...error, message };
   }
 
   /** The advice about splitting a shard, as far as the caller may know its size and its keys. */

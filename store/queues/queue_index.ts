@@ -75,6 +75,13 @@ export class QueueIndex {
     return this.#byId.size === 0 && this.#successors.size === 0;
   }
 
+  /** The numbers of messages. `completed` includes the messages of which only the id is kept. */
+  get totals(): { unfinished: number; completed: number } {
+    const completed = this.#byState.completed.size + this.#bareIds.size;
+    const unfinished = this.#byId.size + this.#successors.size - completed;
+    return { unfinished, completed };
+  }
+
   /** The size of the completed messages that are kept, as `keptBytesOf` counts it. */
   get keptBytes(): number {
     return this.#keptBytes;

@@ -10,6 +10,7 @@ import {
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { KIB, MIB } from "../../base/limits.ts";
 import { type Client, connect } from "../../client/client.ts";
+import type { Quota } from "../../client/databases.ts";
 import { layoutOf, ownerOf } from "../../proto/formats/shard_layout.ts";
 import { rejectsWith } from "../client/helpers.ts";
 import {
@@ -123,14 +124,14 @@ clusterTest(
       return await connect(cluster.addresses, { database, ...PATIENT });
     };
 
-    // The keys take about three quarters of both quotas.
+    // The keys take about 70 % of both quotas.
     await using full = await create("full");
     const keys = await putSome(full, 2400);
-    await databases.setQuota("full", { bytes: 860 * KIB, keys: 3200 });
+    await databases.setQuota("full", { bytes: 960 * KIB, keys: 3200 });
     await databases.split("full", { shards: 2 });
     assertEquals(await putSome(full, 20), 20);
     await trimmed(cluster, { database: "full", shards: 2, keys: keys + 20 });
-    await databases.setQuota("full", { bytes: 860 * KIB });
+    await databases.setQuota("full", { bytes: 960 * KIB });
     assertEquals(
       await putSome(full, 20),
       20,
@@ -143,7 +144,7 @@ clusterTest(
         assertRejects(() => full.put(key, big), DkvError)
       );
       return (await Promise.all(puts)).every(({ message }) =>
-        message.includes(`at most ${430 * KIB} `)
+        message.includes(`at most ${480 * KIB} `)
       );
     });
     assertEquals(await putSome(full, 20), 20, "after the compaction");
@@ -155,6 +156,34 @@ clusterTest(
     const usedBytes = value.length * await putSome(empty, 200, value);
     assertGreater(usedBytes, MIB / 2);
     assertLess(usedBytes, MIB + 128 * KIB);
+
+    // One shard key has most of the data, which no split can divide.
+    await using uneven = await create("uneven");
+    const putMany = (count: number) =>
+      Promise.all(Array.from(
+        { length: count },
+        (_, at) => uneven.put(`ann/${count}/${at}`, value),
+      ));
+    await putMany(70);
+    const split = () => databases.split("uneven", { shards: 2 });
+    const refusal = async (quota: Quota) => {
+      await databases.setQuota("uneven", quota);
+      return (await rejectsWith("QUOTA_EXCEEDED", split())).message;
+    };
+    assertMatch(
+      await refusal({ keys: 100 }),
+      /shard 0 .* 70 keys.* 50\b.*: dkv database quota uneven --max-keys 175$/,
+    );
+    const advice = await refusal({ bytes: 2 * MIB });
+    const bytes = Number(advice.match(/--max-bytes (\d+)$/)![1]);
+    await putMany(20);
+    await databases.setQuota("uneven", { keys: 225, bytes: 1.3 * bytes | 0 });
+    await split();
+    await putMany(5);
+
+    // Both shards together have the rate of the quota, and so has each shard alone.
+    await databases.setQuota("uneven", { requestsPerSecond: 100 });
+    await Promise.all(Array.from({ length: 70 }, () => uneven.put("ann/", "")));
   },
 );
 

@@ -1157,6 +1157,15 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "part(quota.keys, true)",
   },
   {
+    name: "halves-count-foreign-keys",
+    test: "tests/store/split_test.ts",
+    what:
+      "the keys that an earlier split has given away count against the next split",
+    file: "store/halves.ts",
+    find: "if (position < start || position >= end) return neither;",
+    replace: "",
+  },
+  {
     name: "revert-sees-foreign-keys",
     seed: 64,
     options: "--splits --only transfer --clients 3 --watches 0",

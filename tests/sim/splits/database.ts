@@ -13,7 +13,12 @@ import {
   rangeOfShard,
   type ShardLayout,
 } from "../../../proto/formats/shard_layout.ts";
-import type { Database, GroupId } from "../../../store/catalogue.ts";
+import type { Quota } from "../../../proto/generated/kvstore.ts";
+import {
+  type Database,
+  type GroupId,
+  UNLIMITED,
+} from "../../../store/catalogue.ts";
 import { indexQuery } from "../../store/requests.ts";
 import { answerOf } from "../../store/secondary/index_model.ts";
 import { View } from "../../../store/reads/view.ts";
@@ -53,6 +58,8 @@ export class SplitDatabase implements Directory {
   readonly #aimedFaults: AimedFaults;
   readonly #random: Random;
   readonly #watches = new Set<ShardWatch>();
+  /** The quota that the operator sets as soon as a split is decided. */
+  #laterQuota: Quota | null = null;
 
   /** Starts the clients and the operator. Call {@linkcode follow} next. */
   constructor({ name, groups, cuts = [] }: Database, cluster: Cluster) {
@@ -115,7 +122,18 @@ export class SplitDatabase implements Directory {
   #afterCycle(replica: SimReplica, shard: Shard): void {
     if (this.isDeleted) return;
     this.#quotas.afterCycle(replica, shard);
+    this.#changeQuotaAfterDecision();
     this.#aimedFaults.afterCycle(replica);
+  }
+
+  #changeQuotaAfterDecision(): void {
+    const { catalogue, operator, clock, isHealed } = this.#cluster;
+    const quota = this.#laterQuota;
+    if (quota === null || isHealed) return;
+    if (!catalogue!.database(this.name)?.splitting?.isDecided) return;
+    this.#laterQuota = null;
+    const change = { type: "setQuota", name: this.name, quota } as const;
+    clock.after(0, () => operator.change(change));
   }
 
   #watch(name: ShardWatch["name"]): void {
@@ -152,7 +170,14 @@ export class SplitDatabase implements Directory {
       const cut = position + random.pick([0, 1, 1000]);
       const { oracle } = this.shards[ownerOf(shardKey, this.layout)]!;
       const quota = drawQuota(random, oracle);
-      cluster.operator.change({ type: "setQuota", name: this.name, quota });
+      // A tight quota refuses most splits, so it usually comes only after the decision.
+      const setQuota = (quota: Quota) =>
+        cluster.operator.change({ type: "setQuota", name: this.name, quota });
+      if (random.chance(250)) setQuota(quota);
+      else {
+        setQuota(UNLIMITED);
+        this.#laterQuota = quota;
+      }
       const change = { type: "beginSplit", name: this.name, cut } as const;
       cluster.note("operator", "split", cluster.operator.change(change));
       this.#splitLater();
