@@ -16,7 +16,10 @@ import type { ReplicaStatus } from "../../replicate/status.ts";
 
 export interface EarlyCampaignOptions {
   readonly member: MemberId;
-  readonly core: Pick<ReplicaStatus, "role" | "term" | "configuration">;
+  readonly core: Pick<
+    ReplicaStatus,
+    "role" | "term" | "leader" | "configuration"
+  >;
   /** True for one of the members with which the group began, so that no votes are split. */
   readonly isFirstFounder?: boolean | undefined;
 }
@@ -30,7 +33,9 @@ export function isEarlyCampaignDue(
 ): boolean {
   // The term is 0 until a replica has voted, or heard of an election.
   if (isFirstFounder && core.term === 0) return true;
-  if (core.role !== "follower") return false;
+  // The only voter can still have a leader, which is removing itself from the group and will then
+  // hand over. A campaign would depose that leader, and drop the writes that it has in flight.
+  if (core.role !== "follower" || core.leader !== null) return false;
   const { configuration } = core;
   return !isJoint(configuration) && configuration.voters.length === 1 &&
     configuration.voters[0] === member;

@@ -23,7 +23,7 @@ import { Membership } from "../../../service/membership.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { put, putEntry } from "../../harness/put_entry.ts";
 import { messageBytes } from "../../../cluster/peer/frame.ts";
-import { simpleConfiguration } from "../../../replicate/members.ts";
+import { isVoter, simpleConfiguration } from "../../../replicate/members.ts";
 import type { MemberId, Message } from "../../../replicate/message.ts";
 import { summaryOf } from "../../../cluster/replica_summary.ts";
 import { memberStatus } from "../../../cluster/status.ts";
@@ -786,6 +786,20 @@ Deno.test("group: a leader stays if all replicas are behind in applying, or if i
   world.write(leader, "b");
   world.tick(100);
   assertEquals([follower.core.role, follower.core.term], ["leader", term]);
+});
+
+Deno.test("group: a replica that becomes the only voter waits until the old leader hands over", () => {
+  const { world, leader, follower, other } = elected();
+  const isAlone = () => !isVoter(follower.core.configuration, leader.member);
+  // The follower has the entry that removes the leader, but the leader can't commit that entry yet.
+  world.lost = ({ type }) => type === "appendReply" && isAlone();
+  leader.configure({ remove: [leader.member, other.member] });
+  world.tickUntil(isAlone);
+  world.tick(2);
+  assertEquals(follower.core.role, "follower");
+  world.lost = () => false;
+  world.tickUntil(() => follower.core.role === "leader");
+  assertMatch(world.causes.at(-1)!, /handed over, because it was removed/);
 });
 
 Deno.test("group: the new leader logs why the leader has changed", () => {
