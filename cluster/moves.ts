@@ -132,7 +132,8 @@ export class Moves {
   ): void {
     leadership.prefer(target);
     if (leadership.keepsUp(target)) return;
-    // A quiescent group wouldn't hand over when the replica has applied the log.
+    // Keep the group awake while the target applies its backlog. A quiescent leader sends no
+    // heartbeats, so it would never learn that the target has caught up, and never hand over.
     if (core.progress().get(target)?.isActive) quiescence.disturb();
   }
 

@@ -495,7 +495,10 @@ export class AdminService {
     return { databases, drainingNodes, restoring };
   }
 
-  /** Why the last split was refused. The details may give away the amount of data. */
+  /**
+   * Why the last split was refused. The message can state how much data the database has, so a
+   * caller who may not count the keys gets only the error code.
+   */
   #splitErrorOf(
     database: Database,
     { timeMs, caller }: { timeMs: number; caller: Caller },

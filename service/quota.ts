@@ -83,8 +83,8 @@ export class QuotaCheck {
   /** True while the disk may have rows of keys that a split has given to another shard. */
   #hasForeignRows = false;
   /**
-   * The size of the data when this node noticed the shard's last split, without the deletes of
-   * trimming, which get their own room.
+   * The size of the data when this node noticed the shard's last split. It leaves out the rows that
+   * record the deletion of the other shard's keys, because the limit grows by those separately.
    */
   #splitBytes = 0;
   #foreignRowsCheckedMs = -Infinity;

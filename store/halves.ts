@@ -86,8 +86,10 @@ export function* measureHalves(
 }
 
 /**
- * The keys of an index contain no shard key, and belong to the shard of the index's prefix. This
- * map has that prefix for the key of each definition, and for the start of its entries' keys.
+ * A secondary index covers the records under a prefix, and belongs to the shard of that prefix. The
+ * keys that store the index don't begin with the prefix, so their hash would give the wrong shard.
+ * The returned map leads to the prefix from the key of the index's definition, and from the bytes
+ * with which the keys of all its entries begin.
  */
 function indexPrefixesOf({ indexDefinitions }: HalvesNeeds): Map<Key, Key> {
   const prefixes = new Map<Key, Key>();

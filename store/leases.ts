@@ -35,7 +35,7 @@ const compareKeys = (a: Key, b: Key) => a < b ? -1 : a > b ? 1 : 0;
 const newKeySet = () => new BTree<Key, undefined>(undefined, compareKeys);
 type KeySet = ReturnType<typeof newKeySet>;
 
-/** Returns a set as it is, and otherwise a new set with the only key, if there is a key. */
+/** Turns a single key, or no key, into a new set. A set is returned as it is, without a copy. */
 function toKeySet(keys: KeySet | Key | undefined): KeySet {
   if (typeof keys === "object") return keys;
   const set = newKeySet();

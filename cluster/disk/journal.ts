@@ -603,6 +603,7 @@ export class Journal {
         continue;
       }
       this.#loadSegment({ number, segment }, bytes);
+      // A journal with one segment in use is read in a single step.
       if (this.#live.length > 1) yield;
     }
   }

@@ -24,9 +24,9 @@ import { LIMITS, MIB } from "../../base/limits.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 
 /**
- * The steps follow each other without pauses if the disk has less free space than this, in addition
- * to the size of the files that are still to be freed. Writes must not be refused for lack of space
- * that a deleted file holds.
+ * Freeing pauses between its steps only while the free space on the disk is at least this much
+ * more than the size of the files that are still to be freed. On a fuller disk, the pauses could
+ * make the node refuse writes for lack of space that a deleted file holds.
  */
 const AMPLE_BYTES = 1024 * MIB;
 
@@ -44,7 +44,7 @@ export class ObsoleteFiles {
   readonly #pause: (ms: number) => Promise<void>;
   /** The work of other threads that is in progress, each with the SQLite file that it reads. */
   readonly #readers = new Map<Promise<unknown>, string>();
-  /** Resolves when the files that have their turn so far are freed. */
+  /** Resolves when the last file in the queue is freed. The next file waits for this promise. */
   #queue: Promise<void> = Promise.resolve();
   /** The space that the deleted files still hold. */
   #heldBytes = 0;

@@ -20,7 +20,10 @@ export interface EarlyCampaignOptions {
     ReplicaStatus,
     "role" | "term" | "leader" | "configuration"
   >;
-  /** True for one of the members with which the group began, so that no votes are split. */
+  /**
+   * True if this member is the first in the list of members with which the group began. Only that
+   * member campaigns early, because several candidates at once could split the votes.
+   */
   readonly isFirstFounder?: boolean | undefined;
 }
 

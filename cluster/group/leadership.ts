@@ -243,7 +243,8 @@ export class Leadership {
     const standIns = isFull && !this.#isStandIn ? this.#standIns : [];
     const candidates = [...this.#fit, ...standIns]
       .filter((id) => this.#mayTransferTo(id));
-    // Waiting for a successor that is behind in applying the log is better than being refused.
+    // A successor that is behind in applying the log makes clients wait. That is an improvement
+    // only if this leader refuses their requests.
     const refusesClients = isFull || this.#options.stateCheck.isDiverged;
     const target = candidates.find((id) => this.keepsUp(id)) ??
       (refusesClients ? candidates[0] : undefined);

@@ -189,8 +189,8 @@ export function placementChange(
   const remove = members.filter((id) => !wanted.includes(id));
   if (promote.length + remove.length === 0) return null;
   // A replica that has stored the log can vote, but can't serve clients until it has applied the
-  // log. So a voter that can serve stays until its replacement can, and never leaves as the last
-  // such voter. A dead voter is replaced without that wait, since the group needs the vote.
+  // log. So a voter that can serve is removed only when all new voters can serve, and when at least
+  // one remaining member can. A dead voter is replaced at once, since the group needs the vote.
   const canServe = (id: MemberId) =>
     followers.get(id)?.isActive === true && keepsUp(id);
   const losesServer = remove.some((id) =>
