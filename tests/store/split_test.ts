@@ -525,7 +525,9 @@ Deno.test("trimming: takes several steps for the keys, for the entries of an ind
 Deno.test("split: the measured halves are what the shards hold after trimming, also before an earlier split is trimmed", () => {
   const filled = () => {
     const shard = new Shard();
-    for (const [at, user] of USERS.entries()) {
+    // Half of the shard keys have bytes that aren't ASCII.
+    const users = USERS.map((user, at) => at % 2 ? `\x80\xe4${user}` : user);
+    for (const [at, user] of users.entries()) {
       shard.apply(STALE, createIndexes(user));
       for (let count = 0; count < 30 * at; count++) {
         const lock = bookkeepingKey("lock", `${user}${count}`);
