@@ -183,8 +183,12 @@ async function measure(
   await work().finally(() => stop.abort());
   const seconds = (performance.now() - startMs) / 1000;
   const { perSecond, p99Ms, maxMs } = await putting;
-  const handovers = [...logOf(cluster).difference(earlierLines)]
-    .filter((line) => /became leader .* handed over/.test(line)).length;
+  const leaderLines = [...logOf(cluster).difference(earlierLines)]
+    .filter((line) => line.includes("became leader")).sort();
+  // Each line has the cause of a change of the leader, which the figures don't show.
+  for (const line of leaderLines) console.log(line);
+  const handovers =
+    leaderLines.filter((line) => line.includes("handed over")).length;
   const newTerms = termsSince(termsBefore, await terms(scene));
   const usage = await usageOf(cluster.ids.map((id) => cluster.node(id).pid));
   return {
@@ -269,7 +273,10 @@ async function restart(scene: Scene, { isWiped }: { isWiped: boolean }) {
   const { follower } = await settled(scene);
   await cluster.stop(follower);
   if (isWiped) {
-    await Deno.remove(cluster.dataDir(follower), { recursive: true });
+    // The directory is deleted with the cluster. Deleting gigabytes now would stall the disk that
+    // all nodes share here, which the loss of one node's own disk doesn't do.
+    const lost = cluster.path(`lost-${crypto.randomUUID()}`);
+    await Deno.rename(cluster.dataDir(follower), lost);
   }
   await cluster.restart(follower);
   await eventually(
