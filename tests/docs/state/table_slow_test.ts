@@ -118,16 +118,28 @@ async function cellOfCopy(
   return cellOf(sample, { isCarried: await isOriginal(sample, copy), output });
 }
 
+/**
+ * Works out the cells of a column one after the other. `export` and `revert` give up counting what
+ * they leave out after a few seconds. If they all ran at once on a busy machine, some of them would
+ * print no counts.
+ */
+function inTurn(
+  samples: Sample[],
+  cell: (sample: Sample) => Promise<Cell>,
+): Promise<Cell[]> {
+  return Array.fromAsync(samples, cell);
+}
+
 async function exportAndImport(samples: Sample[]): Promise<Cell[]> {
   await using cluster = await TestCluster.start(ONE_NODE);
-  return await Promise.all(samples.map(async (sample) => {
+  return await inTurn(samples, async (sample) => {
     const { database } = sample.place;
     const file = `'${cluster.path(`${database}.jsonl`)}'`;
     await dkv({ cluster }, `database create ${database}`);
     const output = await dkv(sample.place, `export --file ${file}`) +
       await dkv({ cluster, database }, `import ${file}`);
     return await cellOfCopy(sample, { cluster, output });
-  }));
+  });
 }
 
 async function restoreAll(samples: Sample[], source: string): Promise<Cell[]> {
@@ -270,7 +282,7 @@ clusterTest("docs: the table of state is true", ONE_NODE, async (cluster) => {
     "split": await split(),
     "count, browse": await forAll(countAndBrowse),
     "status": await forAll(status),
-    "revert": await forAll(revert),
+    "revert": await inTurn(samples, revert),
     "rename": await forAll(rename),
     "--max-keys": await forAll(quota),
   };
