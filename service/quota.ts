@@ -322,9 +322,9 @@ export class QuotaCheck {
     throw this.#noRoom(more, limit);
   }
 
-  /** The error for an exceeded limit of keys or bytes, of which each shard has a part. */
+  /** The error for an exceeded limit of keys or bytes. After splits, the shards' limits differ. */
   #noRoom(more: string, limit: number): DkvError {
-    const where = this.#shard === null ? "" : " in each shard";
+    const where = this.#shard === null ? "" : " in this shard";
     return this.#exceeded(`no room for ${more}, at most ${limit}${where}`);
   }
 

@@ -194,7 +194,7 @@ Deno.test("quota: each shard gets its part", () => {
   assertThrows(
     () => fixture.check.checkWrite(commandOf(PUT).footprint(PUT)),
     DkvError,
-    "no room for 1 more key, at most 4 in each shard",
+    "no room for 1 more key, at most 4 in this shard",
   );
 });
 
