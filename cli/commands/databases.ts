@@ -268,7 +268,14 @@ function quotaWarningsOf(
     const used = Math.round(Math.max(0, ...projected));
     const percent = limit === 0 ? 0 : Math.floor(100 * used / limit);
     if (percent < QUOTA_WARNING_PERCENT) return [];
-    return [`${name}: uses ${percent} % of its quota of ${unit}${where}`];
+    const warning =
+      `${name}: uses ${percent} % of its quota of ${unit}${where}`;
+    if (unit === "keys" || cuts.length === 0) return [warning];
+    // After a split, each half is as large as the old shard, and has extra room for that. So the
+    // percentage can be far above 100 while the database still accepts writes.
+    return [
+      `${warning}; after a split, this also counts the data of other shards, until the history is compacted`,
+    ];
   });
 }
 

@@ -6,6 +6,7 @@ import { leaderlessOf, overviewOf } from "../../../cli/commands/databases.ts";
 import { statusTable } from "../../../cli/commands/status.ts";
 import { noResponseText } from "../../../cli/connection.ts";
 import { DEFAULT_ENDPOINTS } from "../../../client/transport/addresses.ts";
+import { INITIAL_WIDTH } from "../../../proto/formats/shard_layout.ts";
 import { clusterTest, eventuallyMatches } from "../../harness/cluster.ts";
 import { runOn } from "../../harness/dkv.ts";
 import { createDatabase } from "../../harness/kinds.ts";
@@ -138,7 +139,7 @@ Deno.test("status: a node isn't drained while its last replica is being copied",
 
 Deno.test("status: names the quotas that are nearly used up", () => {
   const warnings = (
-    { sizes = [0], keys = [0] },
+    { sizes = [0], keys = [0], cuts = [] as number[] },
     quota = { bytes: 1000, keys: 100, requestsPerSecond: 0 },
     shardsMax = 0,
   ) => {
@@ -161,6 +162,7 @@ Deno.test("status: names the quotas that are nearly used up", () => {
       quota,
       shardsMax,
       shards,
+      cuts,
       keys: 0,
       messages: 0,
     }];
@@ -175,6 +177,11 @@ Deno.test("status: names the quotas that are nearly used up", () => {
     "shop: uses 90 % of its quota of bytes in its largest shard",
   ]);
   assertEquals(warnings({ sizes: [0, 0], keys: [2, 50] }), [
+    "shop: uses 100 % of its quota of keys in its largest shard",
+  ]);
+  const cuts = [INITIAL_WIDTH / 2];
+  assertEquals(warnings({ sizes: [700, 700], keys: [2, 50], cuts }), [
+    "shop: uses 140 % of its quota of bytes in its largest shard; after a split, this also counts the data of other shards, until the history is compacted",
     "shop: uses 100 % of its quota of keys in its largest shard",
   ]);
   const unlimited = { bytes: 0, keys: 0, requestsPerSecond: 0 };
