@@ -176,6 +176,10 @@ clusterTest(
     );
     const advice = await refusal({ bytes: 2 * MIB });
     const bytes = Number(advice.match(/--max-bytes (\d+)$/)![1]);
+    assertMatch(
+      await refusal({ keys: 100, bytes: 2 * MIB }),
+      / --max-keys 175 --max-bytes \d+$/,
+    );
     await putMany(20);
     await databases.setQuota("uneven", { keys: 225, bytes: 1.3 * bytes | 0 });
     await split();
