@@ -26,13 +26,17 @@ import { Deadline } from "./transport/deadline.ts";
 import { Endpoints } from "./transport/endpoints.ts";
 import { toRange } from "./keys.ts";
 
-/** What the clients of a database may use together. A limit that is absent or 0 doesn't apply. */
+/**
+ * What the clients of a database may use together. A limit that is absent or 0 doesn't apply. The
+ * shards of a database divide `bytes` and `keys`: a shard that has used up its part refuses writes,
+ * even if other shards have room.
+ */
 export interface Quota {
-  /** The size of all keys and values. */
+  /** The size of one copy of the data on disk, with the old versions in its history. */
   readonly bytes?: number;
-  /** The number of keys. */
+  /** The number of keys. An entry of an index counts as one key, and a queued message as two. */
   readonly keys?: number;
-  /** The number of requests per second. */
+  /** The number of requests per second on each node, for all shards on that node together. */
   readonly requestsPerSecond?: number;
 }
 
