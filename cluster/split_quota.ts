@@ -1,7 +1,7 @@
 /**
- * Refuses a split after which a shard would be nearly out of its quota. Each shard gets the part of
- * the quota that its range is of all hash positions (`service/quota.ts`), however the data is
- * divided. So a split could otherwise make a database that has room refuse writes.
+ * Refuses a split after which a shard would be nearly out of its quota. A shard's part of the quota
+ * is proportional to the width of its hash range (`service/quota.ts`), not to its data. So a split
+ * could otherwise make a database that has room refuse writes.
  *
  * @module
  */

@@ -1,9 +1,9 @@
 /**
  * Keeps a database within its quota. Each node checks what its own clients send, with the data that
  * it has applied and their writes in flight. So writes through several nodes at once can exceed the
- * quota. Each shard gets the part of the keys and bytes that its range is of all hash positions,
- * and the shards on one node share the rate of requests. The memory for the keys of all databases
- * is a quota, too. The entries of secondary indexes count as keys.
+ * quota. A shard's part of the keys and bytes is proportional to the width of its hash range. The
+ * shards on one node share the rate of requests. The memory for the keys of all databases is a
+ * quota, too. The entries of secondary indexes count as keys.
  *
  * @module
  */

@@ -211,9 +211,9 @@ interface Watcher {
 }
 
 /**
- * How far a watcher has got with checking that no compaction has removed a change of its keys. That
- * takes many steps in a large range. It does so especially after a split, because the deletes of
- * the other shard's keys lie everywhere between the keys that haven't changed.
+ * The progress of a watcher's search for changes of its keys that a compaction has removed. The
+ * search takes many steps in a large range, above all after a split, because the deletes of the
+ * other shard's keys lie everywhere between the keys that haven't changed.
  */
 interface CompactedSearch {
   /** The compact revision during the search. */
@@ -580,8 +580,8 @@ export class Watchers {
     const { compactRevision, eventHistory } = this.#store;
     const { search, options: { range } } = watcher;
     const isValid = search?.compactRevision === compactRevision;
-    // After another compaction, the search would have to begin again. In a busy store, it might
-    // then never end.
+    // After another compaction, the search would have to begin again. A busy store compacts so
+    // often that the search might never end, so the watcher gives up.
     if (!isValid && search?.isComplete === false) return false;
     const unsearched = isValid ? search.unsearched : range;
     const outcome = eventHistory.searchCompacted({

@@ -119,13 +119,13 @@ export class ObsoleteFiles {
     }
   }
 
-  /** Cuts a file without a name down to nothing. */
+  /** Truncates a deleted file in steps, until the file is empty. */
   async #shorten(
     file: Deno.FsFile,
     { bytes, directory }: { bytes: number; directory: string },
   ): Promise<void> {
     try {
-      // After a power failure, the name could otherwise be back, with a part of the file.
+      // Make the deletion durable first, or a power failure could bring back a truncated file.
       using folder = await Deno.open(directory);
       await folder.sync();
       while (bytes > 0) {

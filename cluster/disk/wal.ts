@@ -159,8 +159,9 @@ export class WriteAheadLog {
   checkpointIfDue(largeBytes: number): void {
     const restBytes = this.#measure();
     if (this.#bytes < this.#begunBytes) this.#begunBytes = 0; // SQLite restarted the log.
-    // A checkpointer that has copied a backlog must still sync the file. That takes as long as the
-    // backlog was large, so no commit may wait for the checkpointer until it has finished.
+    // A checkpointer that has copied a backlog must still sync the file. The larger the backlog,
+    // the longer the sync takes. So the log may keep growing meanwhile, or a commit would wait for
+    // the sync.
     const isWorking = this.#checkpointer?.state === "working";
     if (restBytes <= this.#limitBytes && !isWorking) this.#extraBytes = 0;
     // Pages are at least half full, so a commit takes at most twice its size in the log.

@@ -3,8 +3,8 @@
  *
  * Raft knows only how much of the log a replica has stored. But storing is much faster than
  * applying: after a large snapshot, a replica gets the writes of several minutes in a second or
- * two, and may then need a quarter of a minute to apply them. As the leader, it would answer no
- * client in that time.
+ * two, and may then need a quarter of a minute to apply them. If that replica became the leader,
+ * its clients would wait for all that time.
  *
  * Replicas are compared with each other, and not with the end of the log. So heavy load, or an
  * entry that takes long on every replica, makes none of them count as behind.
@@ -34,7 +34,7 @@ export class ApplyProgress {
   #ticksSinceNote = 0;
   /** The end of the log when this replica became the leader; 0 if it doesn't lead. */
   readonly #inheritedIndex: Index;
-  /** For how many ticks a follower has had `#inheritedIndex` applied, while this leader hasn't. */
+  /** The ticks that this leader has stayed below `#inheritedIndex` since a follower reached it. */
   #overtakenTicks = 0;
 
   constructor(options: ApplyProgressOptions) {
@@ -47,7 +47,7 @@ export class ApplyProgress {
   /**
    * True if this leader is still applying the entries of earlier leaders, an election timeout after
    * a follower has finished them. The leader's own entries don't count: under heavy load, any
-   * leader may fall behind its followers, and the leadership would go round.
+   * leader may fall behind its followers, and each new leader would hand over again.
    */
   get isOvertaken(): boolean {
     const { core, settings } = this.#options;

@@ -1,8 +1,8 @@
 /**
- * Lets a replica campaign without waiting for the election timeout, if no leader can exist that it
- * should wait for: it is the only voter, or its group is new and it is the first founder.
- * Otherwise, every new database and every start of a single node would be without a leader for up
- * to two election timeouts, and a long timeout would use up the deadline of the first call.
+ * Lets two kinds of replica campaign without waiting for the election timeout: the only voter of a
+ * group, and the first initial member of a new group (the _first founder_). Otherwise, every new
+ * database and every start of a single node would be without a leader for up to two election
+ * timeouts, and a long timeout would use up the deadline of the first call.
  *
  * Only the timing changes. The campaign is an ordinary pre-vote, which deposes no leader. If the
  * first founder is down, the other founders campaign after their timeouts.

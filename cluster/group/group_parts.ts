@@ -17,6 +17,7 @@
  * | `listener_allowance.ts` | on the leader, limits new listeners while the reserve is low      |
  * | `leadership.ts`         | hands leadership to another replica                               |
  * | `apply_progress.ts`     | on the leader, knows who is behind in applying the log            |
+ * | `early_campaign.ts`     | lets a new group or a single voter skip the election timeout      |
  * | `leader_changes.ts`     | logs each change of the leader, with its cause                    |
  * | `housekeeping.ts`       | drops old log entries and compacted rows                          |
  * | `snapshot_requests.ts`  | on the leader, starts snapshots for members that are far behind   |

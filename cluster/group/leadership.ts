@@ -243,8 +243,8 @@ export class Leadership {
     const standIns = isFull && !this.#isStandIn ? this.#standIns : [];
     const candidates = [...this.#fit, ...standIns]
       .filter((id) => this.#mayTransferTo(id));
-    // A successor that is behind in applying the log makes clients wait. That is an improvement
-    // only if this leader refuses their requests.
+    // A successor that is behind in applying the log makes clients wait. So this leader chooses
+    // such a successor only if it would otherwise refuse the clients' requests.
     const refusesClients = isFull || this.#options.stateCheck.isDiverged;
     const target = candidates.find((id) => this.keepsUp(id)) ??
       (refusesClients ? candidates[0] : undefined);

@@ -185,7 +185,7 @@ clusterTest(
     await split();
     await putMany(5);
 
-    // Both shards together have the rate of the quota, and so has each shard alone.
+    // The two shards share the rate of the quota, and one shard alone can use the whole rate.
     await databases.setQuota("uneven", { requestsPerSecond: 100 });
     await Promise.all(Array.from({ length: 70 }, () => uneven.put("ann/", "")));
   },

@@ -52,8 +52,9 @@ function termsOf({ liveGroups }: Cluster, machine: Machine): number[] {
   return liveGroups.map((group) => group.on(machine).group!.core.term);
 }
 
-// With five nodes, two rivals can each win a pre-vote before they hear of each other. They may then
-// split the votes, and wait for a timeout. That happens with about one seed in twenty.
+// With five nodes, about one seed in twenty leads to a split vote: two followers both win a
+// pre-vote, and each follower then gets two votes. The group must wait for an election timeout
+// after a split vote, so this test uses seeds without a split vote.
 for (const [seed, nodes] of [[1, 3], [2, 3], [5, 5], [9, 5]] as const) {
   Deno.test(`failover: ${nodes} nodes replace a dead leader in one term, before any timeout (seed ${seed})`, () => {
     using idle = idleCluster(seed, nodes);
