@@ -70,6 +70,17 @@ for (const [seed, nodes] of [[1, 3], [2, 3], [5, 5], [9, 5]] as const) {
   });
 }
 
+Deno.test("failover: five nodes replace a dead leader after a split vote, too", () => {
+  // With this seed, one group has a split vote.
+  using idle = idleCluster(3, 5);
+  const { cluster, victim } = idle;
+  const { tickMs, electionTicksMin } = cluster.config.settings;
+  victim.crash("killed", 60_000);
+  // Allow the longest election timeout, which is twice the shortest, and time for the election.
+  idle.runFor(tickMs * electionTicksMin * 2.5);
+  assert(idle.leaders().every((leader) => leader && leader.machine !== victim));
+});
+
 /** As between real nodes, the connections to a frozen node stay open for 5 seconds. */
 const REAL_TIMEOUT = { noticeMs: 5000 };
 
