@@ -8,27 +8,29 @@
  *   000001.changes    incremental backups, each of which continues the previous backup
  *   000002.base       a later ordinary backup, which began at the same time as 000002.changes,
  *                     so the files before it can be deleted
- *   000002.changes    the newest such file grows, and may end inside a backup
+ *   000002.changes    the incremental backups from then on
+ *   000003.changes    each start of the command begins a new file. The newest file grows, and its
+ *                     last append may be torn (`changes_file.ts`)
  * ```
  *
  * @module
  */
 
 import type { GroupId } from "../../store/catalogue.ts";
+import { readChanges, type Tail } from "./changes_file.ts";
 import {
   childName,
   FrameReader,
   type GroupName,
   type Header,
   invalidBackup,
+  notContinued,
   type Section,
-  TruncatedError,
 } from "./frame.ts";
 import {
   type Contents,
   type OnProgress,
   scan,
-  scanNext,
   type StoredSection,
 } from "./scan.ts";
 
@@ -86,8 +88,8 @@ export class Archive {
   readonly warnings: string[] = [];
   /** The header of the last backup that was read; null if there is none. */
   header: Header | null = null;
-  /** The size of the complete backups in the last file with changes. */
-  completeBytes = 0;
+  /** The last append of the newest file, if that append is unfinished or torn. */
+  tail: Tail | null = null;
 
   private constructor(path: string) {
     this.path = path;
@@ -104,18 +106,17 @@ export class Archive {
       ? archiveFiles(path)
       : [{ path, kind: "base" }];
     for (const file of files) {
-      await using reader = FrameReader.open(file.path);
       if (file.kind === "base") {
+        await using reader = FrameReader.open(file.path);
         archive.#add(await scan(reader, onProgress), file.path);
       } else if (archive.header !== null) {
-        await archive.#readChanges(reader).catch((error) => {
-          const isGrowing = error instanceof TruncatedError &&
-            file === files.at(-1);
-          if (!isGrowing) throw error;
-          archive.warnings.push(
-            `${file.path} ends with unfinished changes, which are left out`,
-          );
+        archive.tail = await readChanges(file.path, {
+          previous: archive.header,
+          isNewest: file === files.at(-1),
+          onRound: (contents) => archive.#add(contents, file.path),
         });
+        if (archive.tail === null) continue;
+        archive.warnings.push(describeTail(file.path, archive.tail));
       }
     }
     return archive;
@@ -132,14 +133,6 @@ export class Archive {
     if (parent === undefined) return own;
     return this.historyOf(parent.group)
       .filter(({ end }) => end.appliedIndex <= parent.index).concat(own);
-  }
-
-  async #readChanges(reader: FrameReader): Promise<void> {
-    this.completeBytes = 0;
-    while (await reader.hasMore()) {
-      this.#add(await scanNext(reader), reader.path);
-      this.completeBytes = reader.offset;
-    }
   }
 
   #add({ header, sections, missing, warnings }: Contents, path: string): void {
@@ -189,11 +182,13 @@ export class Archive {
       throw invalidBackup(path, "is from another cluster than the other files");
     }
     if (header.round === previous.round + Number(header.isIncremental)) return;
-    throw invalidBackup(
-      path,
-      "does not continue the files before it: one of them is missing or truncated",
-    );
+    throw notContinued(path);
   }
+}
+
+/** Tells the operator which bytes of a file are left out. */
+export function describeTail(path: string, { start, end }: Tail): string {
+  return `${path} ends with unfinished changes, which are left out: bytes ${start} to ${end}`;
 }
 
 /**

@@ -17,9 +17,11 @@ import {
   archiveFiles,
   archivePath,
   childrenSince,
+  describeTail,
 } from "./archive.ts";
+import { ChangesWriter, sealChanges } from "./changes_file.ts";
 import { type BackupRequest, FULL_BACKUP } from "./request.ts";
-import { copyBackup, saveBackup, type Saved } from "./save.ts";
+import { saveBackup, type Saved } from "./save.ts";
 import type { Cursor } from "./section.ts";
 
 /**
@@ -59,13 +61,17 @@ export async function follow(
   options: FollowOptions,
 ): Promise<void> {
   Deno.mkdirSync(directory, { recursive: true, mode: 0o700 });
-  using lock = openForAppend(`${directory}/lock`);
+  using lock = Deno.openSync(`${directory}/lock`, {
+    create: true,
+    append: true,
+    mode: NEW_FILE.mode,
+  });
   if (!lock.tryLockSync(true)) {
     const text = `Another dkv backup --follow is writing to ${directory}`;
     throw new DkvError("CONFIG_INVALID", text);
   }
   for (const { name } of Deno.readDirSync(directory)) {
-    if (/^\d+\.base\.\w+\.partial$/.test(name)) {
+    if (/^\d+\.(base|changes)\.\w+\.partial$/.test(name)) {
       Deno.removeSync(`${directory}/${name}`);
     }
   }
@@ -77,8 +83,27 @@ export async function follow(
     markCompleted(path, header.wallTimeMs);
     options.log(`saved the base ${path}`);
   }
-  await using follower = new Follower(await Archive.read(directory), options);
+  await using follower = await resume(directory, options);
   await follower.run();
+}
+
+/** Verifies a directory that has a base, drops a torn append, and begins a new file of changes. */
+async function resume(
+  directory: string,
+  options: FollowOptions,
+): Promise<Follower> {
+  const archive = await Archive.read(directory);
+  const { header, tail } = archive;
+  const last = archiveFiles(directory).at(-1)!;
+  let { number } = last;
+  if (last.kind === "changes") {
+    if (tail !== null) options.log(describeTail(last.path, tail));
+    sealChanges(last.path, tail);
+    number++;
+  }
+  const path = archivePath(directory, { number, kind: "changes" });
+  const changes = await ChangesWriter.create(path, header!.round);
+  return new Follower(archive, changes, options);
 }
 
 async function saveFirstBase(path: string, options: FollowOptions) {
@@ -104,13 +129,10 @@ class Follower implements AsyncDisposable {
    */
   readonly #cursors = new Map<GroupId, Cursor & { name: string }>();
   readonly #disposed = new AbortController();
-  #round: number;
-  /** The `.changes` file to which incremental backups are appended. */
-  #file: Deno.FsFile;
-  /** The number in the name of `#file`. */
+  /** The file to which incremental backups are appended. */
+  #changes: ChangesWriter;
+  /** The number in the name of that file. */
   #number: number;
-  /** The size of the complete backups in `#file`. A failed backup is cut off at this size. */
-  #bytes: number;
   /** When the next base is due, as `performance.now()`; Infinity while a base is being written. */
   #nextBaseMs: number;
   /** The Unix time of the last round by the clocks of the cluster. */
@@ -124,19 +146,20 @@ class Follower implements AsyncDisposable {
   #base: Promise<void> = Promise.resolve();
   #status = "";
 
-  constructor(archive: Archive, options: FollowOptions) {
+  constructor(
+    archive: Archive,
+    changes: ChangesWriter,
+    options: FollowOptions,
+  ) {
     this.#directory = archive.path;
     this.#options = options;
-    ({ clusterId: this.#clusterId, round: this.#round } = archive.header!);
+    this.#changes = changes;
+    this.#clusterId = archive.header!.clusterId;
     for (const [group, { name, end }] of archive.heads) {
       this.#cursors.set(group, { ...end, name });
     }
     const files = archiveFiles(archive.path);
-    const last = files.at(-1)!;
-    this.#number = last.number;
-    this.#bytes = last.kind === "changes" ? archive.completeBytes : 0;
-    this.#file = this.#openChanges();
-    this.#file.truncateSync(this.#bytes);
+    this.#number = files.at(-1)!.number;
     const base = files.findLast(({ kind }) => kind === "base")!;
     const ageMs = Math.max(0, Date.now() - completedMs(base.path));
     this.#nextBaseMs = performance.now() - ageMs + this.#baseIntervalMs;
@@ -147,7 +170,7 @@ class Follower implements AsyncDisposable {
     while (!signal.aborted) {
       const startMs = performance.now();
       if (await this.#appendRound()) {
-        if (performance.now() >= this.#nextBaseMs) this.#beginBase();
+        if (performance.now() >= this.#nextBaseMs) await this.#beginBase();
         this.#prune();
       }
       const tookMs = performance.now() - startMs;
@@ -160,7 +183,7 @@ class Follower implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#disposed.abort();
     await this.#base;
-    this.#file.close();
+    this.#changes[Symbol.dispose]();
   }
 
   /**
@@ -172,15 +195,13 @@ class Follower implements AsyncDisposable {
     let saved: Saved;
     try {
       const request = { ...this.#request, cursors: this.#cursors };
-      const chunks = fetch({ ...request, round: this.#round + 1 });
-      saved = await copyBackup(chunks, { sink: this.#file });
+      const chunks = fetch({ ...request, round: request.round + 1 });
+      saved = await this.#changes.append(chunks);
     } catch (error) {
-      await this.#file.truncate(this.#bytes);
       if (!(error instanceof DkvError && isTransient(error))) throw error;
       this.#report("waiting for the cluster", error.message);
       return false;
     }
-    await this.#file.syncData();
     this.#advance(saved);
     const waiting = saved.missing.filter(({ isDeleted }) => !isDeleted);
     const names = waiting.map(({ name }) => name).join(", ");
@@ -189,10 +210,8 @@ class Follower implements AsyncDisposable {
     return names === "";
   }
 
-  #advance({ header, bytes, sections, missing }: Saved): void {
+  #advance({ header, sections, missing }: Saved): void {
     this.#clusterMs = header.wallTimeMs;
-    this.#round++;
-    this.#bytes += bytes;
     for (const section of sections) {
       const { group, name, sinceIndex, end } = section;
       const cursor = this.#cursors.get(group);
@@ -224,12 +243,15 @@ class Follower implements AsyncDisposable {
    * Starts to write a new base in the background. The incremental backups continue meanwhile, in a
    * new file with the same number as the base.
    */
-  #beginBase(): void {
+  async #beginBase(): Promise<void> {
     const { fetch, log } = this.#options;
-    this.#file.close();
     const number = ++this.#number;
-    this.#file = this.#openChanges();
-    this.#bytes = 0;
+    const changes = await ChangesWriter.create(
+      archivePath(this.#directory, { number, kind: "changes" }),
+      this.#changes.round,
+    );
+    this.#changes[Symbol.dispose]();
+    this.#changes = changes;
     this.#nextBaseMs = Infinity;
     const path = archivePath(this.#directory, { number, kind: "base" });
     const { signal } = this.#disposed;
@@ -271,28 +293,14 @@ class Follower implements AsyncDisposable {
     this.#options.log(reason === undefined ? status : `${status}: ${reason}`);
   }
 
-  #openChanges(): Deno.FsFile {
-    const name = { number: this.#number, kind: "changes" } as const;
-    const file = openForAppend(archivePath(this.#directory, name));
-    syncDirectory(this.#directory);
-    return file;
-  }
-
   get #request(): BackupRequest {
-    return { ...FULL_BACKUP, clusterId: this.#clusterId, round: this.#round };
+    const { round } = this.#changes;
+    return { ...FULL_BACKUP, clusterId: this.#clusterId, round };
   }
 
   get #baseIntervalMs(): number {
     return this.#options.retainMs / BASES_PER_RETENTION;
   }
-}
-
-function openForAppend(path: string): Deno.FsFile {
-  return Deno.openSync(path, {
-    create: true,
-    append: true,
-    mode: NEW_FILE.mode,
-  });
 }
 
 /**

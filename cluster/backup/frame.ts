@@ -45,7 +45,7 @@ import type { PastSplit } from "../../store/rows.ts";
  */
 export const FORMAT = 3;
 export const MAGIC: Uint8Array = new TextEncoder().encode("dkv backup\n");
-const PREFIX_BYTES = 13;
+export const PREFIX_BYTES = 13;
 const CHUNK_BYTES = 1024 * 1024;
 /**
  * The offsets of the fields in a frame's prefix. The prefix has a checksum of its own. Without it,
@@ -160,6 +160,8 @@ const TYPES = [
   "messagesBegin",
   "messages",
   "messageLog",
+  // Only between the backups in a file of changes (`changes_file.ts`).
+  "mark",
 ] as const;
 
 export type FrameType = typeof TYPES[number];
@@ -327,6 +329,14 @@ export function childName(parent: GroupName, split: SavedSplit): GroupName {
 /** `problem` completes a sentence that begins with the path. */
 export function invalidBackup(path: string, problem: string): DkvError {
   return new DkvError("BACKUP_INVALID", `${path} ${problem}`);
+}
+
+/** The error for a file of an archive that doesn't begin where the previous file ends. */
+export function notContinued(path: string): DkvError {
+  return invalidBackup(
+    path,
+    "does not continue the files before it: one of them is missing or truncated",
+  );
 }
 
 export function damagedBackup(path: string, how: string): DkvError {

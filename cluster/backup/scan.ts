@@ -40,7 +40,7 @@ export interface StoredSection extends Section {
   readonly extents: Partial<Record<DataType, number[]>>;
 }
 
-export type DataType = Exclude<FrameType, keyof Descriptions>;
+export type DataType = Exclude<FrameType, keyof Descriptions | "mark">;
 
 /** What the frames before the frame `section` add to a full section. */
 type Preamble = Pick<StoredSection, "messageScan" | "extents">;
@@ -110,7 +110,10 @@ export async function scanNext(
       // Before an incremental section, a preamble is the rest of a full section that has failed.
       if (section.sinceIndex === null) Object.assign(open, preamble);
       preamble = null;
-    } else if (open === null || type === "header" || type === "messages") {
+    } else if (
+      open === null || type === "header" || type === "messages" ||
+      type === "mark"
+    ) {
       throw reader.damaged(`the frame at byte ${offset} is out of order`);
     } else if (type === "sectionEnd") {
       found.sections.push(open);

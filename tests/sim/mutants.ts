@@ -1196,6 +1196,35 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "if (own) return own;",
   },
   {
+    name: "torn-append-refused",
+    seed: 62,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what: "a torn append makes the synced rounds of an archive unreadable",
+    file: "cluster/backup/changes_file.ts",
+    find:
+      "if (await hasLaterRound(path, { ...tail, ...expected })) throw error;",
+    replace: "if (tail) throw error;",
+  },
+  {
+    name: "synced-rounds-dropped",
+    seed: 62,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what: "damage before the last append of an archive passes as a torn append",
+    file: "cluster/backup/changes_file.ts",
+    find: "if (found !== null && found > round) return true;",
+    replace: "",
+  },
+  {
+    name: "stored-archive-passes-as-round",
+    seed: 62,
+    options: "--splits --only transfer --clients 3 --watches 0",
+    what:
+      "another archive among the values of a torn append passes as a later round",
+    file: "cluster/backup/changes_file.ts",
+    find: "mark && Buffer.compare(mark.salt, salt) === 0",
+    replace: "mark && salt",
+  },
+  {
     name: "expiry-leaves-entries",
     options: "--groups 1 --indexes",
     what: "a record that expires keeps its entries in indexes",

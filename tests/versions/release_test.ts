@@ -111,12 +111,18 @@ async function replayCalls(cluster: TestCluster): Promise<void> {
   }
 }
 
-for (const file of ["all.backup", "followed"]) {
+/** The folder `unmarked` is from before the appends of `--follow` had marks. */
+const BACKUPS = ["0.3.0", "unmarked"]
+  .flatMap((folder) => [`${folder}/all.backup`, `${folder}/followed`]);
+
+for (const file of BACKUPS) {
   clusterTest(
-    `versions: ${file} of 0.3.0 restores`,
+    `versions: ${file} restores`,
     ONE_NODE,
     async (cluster) => {
-      await new CommandLine(cluster).prints(`restore '${FOLDER}/${file}'`);
+      await new CommandLine(cluster).prints(
+        `restore '${ROOT}tests/versions/${file}'`,
+      );
       await checkState(cluster);
     },
   );

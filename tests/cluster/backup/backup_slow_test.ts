@@ -339,8 +339,10 @@ clusterTest(
     const plain = await savedKeys(path, { atMs: lost.atMs, database: "plain" });
     assertEquals(plain, { plain: lost.keys["plain"]! });
 
+    const { number } = archiveFiles(path).at(-1)!;
     const fourth = stack.use(await startFollower(cluster, "--retain", "2s"));
-    while (archiveFiles(path)[0]!.number < 3) {
+    // The start takes one number, and each of two new bases takes another.
+    while (archiveFiles(path)[0]!.number < number + 3) {
       moments.push(await change(clients));
     }
     await fourth[Symbol.asyncDispose]();

@@ -4,16 +4,19 @@
  * @module
  */
 
-import { joinBytes } from "../../../base/bytes.ts";
+import { existsSync } from "node:fs";
+import { joinBytes, toBuffer } from "../../../base/bytes.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { archivePath } from "../../../cluster/backup/archive.ts";
 import type { Backup } from "../../../cluster/backup/backup.ts";
+import { encodeMark } from "../../../cluster/backup/changes_file.ts";
 import {
   encodeBackup,
   FORMAT,
   type Frame,
   type GroupName,
   type Header,
+  PREFIX_BYTES,
 } from "../../../cluster/backup/frame.ts";
 import {
   restoreBackup,
@@ -111,14 +114,22 @@ export function encoded(
   }, Iterator.from(frames).filter((frame) => frame !== null)));
 }
 
-/** Adds a backup to the first file of this kind in an archive. */
+/** Adds a backup from {@linkcode encoded} to the first file of this kind in an archive. */
 export function append(
   directory: string,
   kind: "base" | "changes",
   bytes: Uint8Array[],
 ): void {
   const path = archivePath(directory, { number: 1, kind });
-  Deno.writeFileSync(path, joinBytes(bytes), { append: true });
+  const marks: Uint8Array[] = [];
+  if (kind === "changes") {
+    const header = toBuffer(bytes[1]!).toString("utf8", PREFIX_BYTES);
+    const { round } = JSON.parse(header) as Header;
+    const salt = new Uint8Array(8).fill(1);
+    if (!existsSync(path)) marks.push(encodeMark({ round: round - 1, salt }));
+    marks.push(encodeMark({ round, salt }));
+  }
+  Deno.writeFileSync(path, joinBytes([...marks, ...bytes]), { append: true });
 }
 
 /** Restores the database `default` and the users of a backup into an empty store. */

@@ -1,7 +1,7 @@
 /**
  * Restores the backups of the database that splits into empty stores, as `dkv restore --at` does.
  * Together, the restored shards must have each key and message that the model had at that moment
- * exactly once, and nothing else.
+ * exactly once, and nothing else. Before that, the archive loses its power during an append.
  *
  * @module
  */
@@ -29,7 +29,9 @@ import { FakeRows } from "../../store/fake_rows.ts";
 import { messagesIn } from "../../store/queues/queue_model.ts";
 import { applyEntry } from "../../store/requests.ts";
 import { listAll, textOf } from "../checks/states.ts";
+import { tearNextAppend } from "../checks/torn_appends.ts";
 import { SPLIT_DATABASE } from "../plan.ts";
+import { Random } from "../random.ts";
 import { must } from "../violation.ts";
 import type { Series } from "./backups.ts";
 import type { StampedChange } from "./database_model.ts";
@@ -58,7 +60,10 @@ export async function checkRestores(
     const bytes = await encoded(frames, { wallTimeMs, isIncremental, round });
     append(directory.path, isIncremental ? "changes" : "base", bytes);
   }
-  const archive = await Archive.read(directory.path);
+  const random = new Random(series[last]!.wallTimeMs, "torn append");
+  const archive = last === 0
+    ? await Archive.read(directory.path)
+    : await tearNextAppend(directory.path, { round: last + 1, random });
   const saved = changes.slice(0, series[last]!.changes!);
   const covered = momentsMs.filter((atMs) =>
     atMs > series[0]!.wallTimeMs + SKEW_MS && atMs <= series[last]!.wallTimeMs
