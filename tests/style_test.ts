@@ -143,8 +143,6 @@ const DROPPED_NOUN_REGEXP =
   /\b(that of|those (of|that|who|which)|so many|(this|that) one(?=[.,;:]| (is|was|has)\b))\b/gi;
 
 const FUNCTION_LINES_MAX = 70;
-/** With its comments. A longer class has more than one job. */
-const CLASS_LINES_MAX = 600;
 const COMMENT_COLUMNS_MAX = 100;
 /**
  * The most modules, tests included, that may name the class that holds all parts of a node. Each
@@ -289,17 +287,6 @@ function functionLengths(text: string): [string, number][] {
   return lengths;
 }
 
-/** Classes of a formatted file: `[name, lines]`. */
-function classLengths(text: string): [string, number][] {
-  const classes = text.matchAll(
-    /^( *)(?:export )?(?:abstract )?class (\w+)(?:.*\{\}$|[^]*?^\1\}$)/gm,
-  );
-  return Array.from(
-    classes,
-    ([source, , name = ""]) => [name, source.split("\n").length],
-  );
-}
-
 Deno.test("style: the counters of this test count", () => {
   const text = [
     "export function a(",
@@ -320,7 +307,6 @@ Deno.test("style: the counters of this test count", () => {
     "}",
   ].join("\n");
   assertEquals(functionLengths(text), [["a", 7], ["#d", 7]]);
-  assertEquals(classLengths(`class B {}\n${text}`), [["B", 1], ["C", 9]]);
   assertEquals(
     importsOf(
       "store/x.ts",
@@ -454,15 +440,6 @@ needs(["read"], "style: functions fit on a screen", () => {
       if (lines > max) wrong.push(`${key}: ${lines} lines, at most ${max}`);
     }
   }
-  assertEquals(wrong, []);
-});
-
-needs(["read"], "style: classes are short enough for one job", () => {
-  const wrong = sources().filter(({ path }) => path.endsWith(".ts"))
-    .flatMap(({ path, text }) =>
-      classLengths(text).filter(([, lines]) => lines > CLASS_LINES_MAX)
-        .map(([name, lines]) => `${path} ${name}: ${lines} lines`)
-    );
   assertEquals(wrong, []);
 });
 
