@@ -3,7 +3,7 @@
  *
  * ```text
  *   release   cluster version   data directory, journal   SQLite files   peer protocol
- *   0.3.0     4                 4                         7              5
+ *   0.3.0     5                 5                         8              6
  * ```
  *
  * A node uses the formats of its cluster's version, not the formats of its release. So the previous
@@ -20,11 +20,11 @@ import { DkvError } from "./errors.ts";
 export const RELEASE: string = manifest.version;
 
 /** The oldest cluster version that this release supports. */
-export const CLUSTER_VERSION_MIN = 4;
+export const CLUSTER_VERSION_MIN = 5;
 /** The newest cluster version that this release supports. New clusters start with it. */
-export const CLUSTER_VERSION_MAX = 4;
+export const CLUSTER_VERSION_MAX = 5;
 
-/** The cluster version of dkv 0.2.0. The next version was used only by previews of 0.3.0. */
+/** The cluster version of dkv 0.2.0. Versions 3 and 4 were used only by previews of 0.3.0. */
 const CLUSTER_VERSION_OF_0_2 = 2;
 
 /** The advice for data and nodes with a cluster version below {@linkcode CLUSTER_VERSION_MIN}. */

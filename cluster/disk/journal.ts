@@ -20,7 +20,7 @@
  *
  * A frame is written only after the frame before it has been synced. So a broken frame at the end
  * was interrupted by a crash and never acknowledged, while a broken frame before an intact one is
- * damage.
+ * damage. The salt of each segment (`journal_salt.ts`) tells its frames from all other bytes.
  *
  * The journal releases a segment once all groups have committed its records to SQLite. Each segment
  * begins with the last frame and the last log index that every group had written before. So after
@@ -46,9 +46,10 @@ import type { Histogram } from "../../base/metrics.ts";
 import {
   decodeFrame,
   encodeFrame,
-  hasLaterFrame,
+  hasFrameFrom,
   type JournalFrame,
   locateEntries,
+  sealFrame,
 } from "./journal_frame.ts";
 import { entryBytes } from "../../replicate/log.ts";
 import type { Index } from "../../replicate/message.ts";
@@ -59,6 +60,12 @@ import {
   type JournalMark,
   type ReplayedRecord,
 } from "./group_log.ts";
+import {
+  FIRST_FRAME_AT,
+  randomSalt,
+  readSalt,
+  writeSalt,
+} from "./journal_salt.ts";
 
 /** How to open a {@linkcode Journal}. */
 export interface JournalOptions {
@@ -76,6 +83,8 @@ export interface JournalOptions {
    * again. Only for a journal that gets no new records.
    */
   readonly keepsRecords?: boolean;
+  /** Makes the salts of the segments, for a simulation with a seed. Default: random bytes. */
+  readonly newSalt?: () => Uint8Array;
 }
 
 /**
@@ -87,6 +96,8 @@ export type OnDurable = (error: unknown) => void;
 interface NumberedSegment {
   readonly number: number;
   readonly segment: Segment;
+  /** Null in a new file, which gets its salt before anything else is written to it. */
+  salt: Uint8Array | null;
 }
 
 /** A segment that holds frames. */
@@ -364,13 +375,14 @@ export class Journal {
     const live = this.#segmentFor(frame.length);
     const { segment, end } = live;
     let all = records;
-    if (end === 0) {
+    if (end === FIRST_FRAME_AT) {
       const lastUses = [...this.#lastUses].map((
         [group, use],
       ) => ({ ...use, group, type: "lastUse" } as const));
       all = [...lastUses, ...records];
       frame = encodeFrame(number, all, this.format);
     }
+    sealFrame(frame, { salt: live.salt ??= this.#renewSalt(segment), at: end });
     segment.write(end, frame);
     live.end += frame.length;
     this.#lastFrame++;
@@ -456,9 +468,13 @@ export class Journal {
       this.#isFull = false;
       return false;
     }
-    const segment = this.#segmentToExtend();
+    const last = this.#segmentToExtend();
+    const { segment } = last;
     try {
-      segment.write(segment.bytes, EXTENSION);
+      last.salt ??= this.#renewSalt(segment);
+      // Stop at a whole megabyte, so that the salt doesn't make a segment exceed its size.
+      const zeros = EXTENSION.subarray(segment.bytes % EXTENSION.length);
+      segment.write(segment.bytes, zeros);
       segment.sync();
       this.#isFull = false;
     } catch (error) {
@@ -529,13 +545,30 @@ export class Journal {
   }
 
   /** The segment that the next step of the reserve extends. */
-  #segmentToExtend(): Segment {
+  #segmentToExtend(): NumberedSegment {
     const last = this.#spares.at(-1) ?? this.#current;
-    if (last.segment.bytes < this.#segmentBytes) return last.segment;
-    const number = last.number + 1;
+    if (last.segment.bytes < this.#segmentBytes) return last;
+    const spare = this.#openSegment(last.number + 1);
+    this.#spares.push(spare);
+    return spare;
+  }
+
+  /** Opens the file of a segment, or creates it. */
+  #openSegment(number: number): NumberedSegment {
     const segment = this.#options.segments.open(number);
-    this.#spares.push({ number, segment });
-    return segment;
+    // If nothing follows the salt, a crash may have come before the salt was durable.
+    if (segment.bytes <= FIRST_FRAME_AT) return { number, segment, salt: null };
+    const salt = readSalt(segment);
+    if (salt !== null) return { number, segment, salt };
+    segment.close();
+    throw this.#corrupt(`segment ${number} of its journal fails its checksum`);
+  }
+
+  #renewSalt(segment: Segment): Uint8Array {
+    const { newSalt = randomSalt } = this.#options;
+    const salt = newSalt();
+    writeSalt(segment, salt);
+    return salt;
   }
 
   /**
@@ -548,14 +581,15 @@ export class Journal {
     const roomBytes = this.#spares.length > 0
       ? Math.min(segment.bytes, this.#segmentBytes)
       : this.#segmentBytes;
-    if (end === 0 || end + bytes <= roomBytes) return this.#current;
+    if (end === FIRST_FRAME_AT || end + bytes <= roomBytes) {
+      return this.#current;
+    }
     const frameBytes = Math.min(bytes, this.#segmentBytes / 2);
     while (
       this.#spares.length > 1 && this.#spares[0]!.segment.bytes < frameBytes
     ) this.#discard(this.#spares.shift()!);
-    const next = this.#spares.shift() ??
-      { number: number + 1, segment: this.#options.segments.open(number + 1) };
-    this.#live.push({ ...next, end: 0, uses: new Map() });
+    const next = this.#spares.shift() ?? this.#openSegment(number + 1);
+    this.#live.push({ ...next, end: FIRST_FRAME_AT, uses: new Map() });
     return this.#current;
   }
 
@@ -579,15 +613,19 @@ export class Journal {
     this.#options.segments.remove(number);
   }
 
-  #recycle({ number, segment }: NumberedSegment): void {
+  #recycle(released: NumberedSegment): void {
+    const { number, segment } = released;
     const isWanted = this.#spares.length < SPARES_MIN ||
       this.#allocatedBytes < 2 * this.#reserveBytes;
     if (!isWanted || segment.bytes > 2 * this.#segmentBytes) {
-      return this.#discard({ number, segment });
+      return this.#discard(released);
     }
     const next = (this.#spares.at(-1) ?? this.#current).number + 1;
+    // The salt comes first, so that no crash leaves a spare with valid frames. A crash between the
+    // two steps leaves an oldest segment without frames, which is released again.
+    const salt = this.#renewSalt(segment);
     this.#options.segments.renumber(number, next);
-    this.#spares.push({ number: next, segment });
+    this.#spares.push({ number: next, segment, salt });
   }
 
   // ---------------------------------------------------------------- start
@@ -596,53 +634,34 @@ export class Journal {
   *#load(): Steps<void> {
     const numbers = this.#options.segments.list();
     for (const number of numbers.length > 0 ? numbers : [1]) {
-      const segment = this.#options.segments.open(number);
-      const bytes = segment.read(0, segment.bytes);
-      if (this.#isSpare(bytes)) {
-        this.#spares.push({ number, segment });
-        continue;
-      }
-      this.#loadSegment({ number, segment }, bytes);
+      const opened = this.#openSegment(number);
+      this.#live.push({ ...opened, end: FIRST_FRAME_AT, uses: new Map() });
+      this.#loadFrames();
       // A journal with one segment in use is read in a single step.
-      if (this.#live.length > 1) yield;
+      if (this.#live.length === 1) continue;
+      if (this.#current.end > FIRST_FRAME_AT) yield;
+      else this.#spares.push(this.#live.pop()!);
     }
   }
 
-  /**
-   * True if a segment with these bytes is a spare: it doesn't begin with the next frame, so it has
-   * only zeros, or old frames from before it was recycled.
-   */
-  #isSpare(bytes: Uint8Array): boolean {
-    if (this.#live.length === 0) return false;
-    const frame = decodeFrame(bytes, 0);
-    if (frame !== null && frame.number === this.#lastFrame + 1) return false;
-    this.#checkInterrupted(bytes, 0);
-    return true;
-  }
-
-  #loadSegment({ number, segment }: NumberedSegment, bytes: Uint8Array): void {
-    const live: LiveSegment = { number, segment, end: 0, uses: new Map() };
-    this.#live.push(live);
+  /** Reads the frames of the last segment that was opened. */
+  #loadFrames(): void {
+    const live = this.#current;
+    const { segment, salt } = live;
+    if (salt === null) return;
+    const bytes = segment.read(0, segment.bytes);
     for (;;) {
-      const frame = decodeFrame(bytes, live.end);
+      const frame = decodeFrame(bytes, { salt, at: live.end });
       const isNext = frame !== null &&
         (this.#lastFrame === 0 || frame.number === this.#lastFrame + 1);
       if (!isNext) break;
-      this.#lastFrame = frame.number;
       this.#replay(frame, bytes.subarray(live.end));
       live.end += frame.bytes;
     }
-    this.#checkInterrupted(bytes, live.end);
-  }
-
-  /**
-   * Call when the next frame is missing or broken. That is harmless if a crash interrupted its
-   * write. But if an intact later frame follows, the broken frame had been synced, so the journal
-   * is damaged, and this method throws.
-   */
-  #checkInterrupted(bytes: Uint8Array, from: number): void {
+    // The next frame is missing or broken. That is harmless if a crash interrupted its write. But
+    // if an intact frame follows, the broken frame had been synced, so the journal is damaged.
+    if (!hasFrameFrom(bytes, { salt, at: live.end })) return;
     const number = this.#lastFrame + 1;
-    if (!hasLaterFrame(bytes, { from, number })) return;
     throw this.#corrupt(`frame ${number} of its journal fails its checksum`);
   }
 
@@ -651,6 +670,8 @@ export class Journal {
    * the log of their group. Of an entry, it keeps the location instead of the data.
    */
   #replay({ number: frame, records }: JournalFrame, data: Uint8Array): void {
+    const isOldest = this.#lastFrame === 0;
+    this.#lastFrame = frame;
     const live = this.#current;
     const { segment, end: start } = live;
     const locations = locateEntries(data, { records, segment, start });
@@ -660,7 +681,7 @@ export class Journal {
       const replayed = this.#unopened.getOrInsertComputed(group, () => []);
       if (record.type === "lastUse") {
         this.#lastUses.set(group, record);
-        if (live === this.#live[0]) this.#releasedUses.set(group, record);
+        if (isOldest) this.#releasedUses.set(group, record);
         continue;
       }
       this.#noteUse(live, record);

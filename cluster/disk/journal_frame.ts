@@ -3,12 +3,15 @@
  * one checksum.
  *
  * ```text
- *   crc32 4 │ length 4 │ number 8 │ format 1 │ JournalRecords of proto/journal.proto │ padding
+ *   salt 12 │ crc32 4 │ length 4 │ number 8 │ format 1 │ JournalRecords of proto/journal.proto
  * ```
  *
  * In the drawing, each field is followed by its size in bytes. Numbers are little-endian, and
- * `number` is a double. The padding fills the frame up to a multiple of 8 bytes. The checksum
- * covers everything after itself, except for the padding.
+ * `number` is a double. The checksum covers everything after itself.
+ *
+ * A frame is valid only in its own place: it repeats the salt of its segment (`journal_salt.ts`),
+ * and its checksum starts from its offset. So a copy of a frame inside a stored value is never
+ * valid.
  *
  * @module
  */
@@ -26,30 +29,32 @@ import {
 } from "../../proto/generated/journal.ts";
 import type { Entry } from "../../replicate/message.ts";
 import type { Segment } from "./journal_segments.ts";
+import { SALT_BYTES } from "./journal_salt.ts";
 
 /** A decoded frame. */
 export interface JournalFrame {
   /** One more than the number of the previous frame. */
   readonly number: number;
   readonly records: readonly JournalRecord[];
-  /** The size of the frame, with its padding. */
+  /** The size of the frame, with its header. */
   readonly bytes: number;
 }
 
-/**
- * Frames begin at multiples of this many bytes, so that {@linkcode hasLaterFrame} has fewer offsets
- * to check when it searches a segment.
- */
-const FRAME_ALIGNMENT = 8;
+/** Where a frame is: the salt of its segment, and its offset there. */
+export interface FramePlace {
+  readonly salt: Uint8Array;
+  readonly at: number;
+}
+
 /** Offsets in the header. */
-const AT = { crc: 0, length: 4, number: 8, format: 16 } as const;
-const HEADER_BYTES = 17;
+const AT = {
+  crc: SALT_BYTES,
+  length: SALT_BYTES + 4,
+  number: SALT_BYTES + 8,
+  format: SALT_BYTES + 16,
+} as const;
+const HEADER_BYTES = AT.format + 1;
 const BLANK_HEADER = new Uint8Array(HEADER_BYTES);
-/** Arrays of zeros that pad a frame: `PADDINGS[n]` has `n` bytes. */
-const PADDINGS = Array.from(
-  { length: FRAME_ALIGNMENT },
-  (_, bytes) => new Uint8Array(bytes),
-);
 
 /**
  * The encoder of all frames, which reuses its buffer. It leaves three bytes for the length of each
@@ -57,7 +62,7 @@ const PADDINGS = Array.from(
  */
 const writer = new Writer({ lengthBytesMin: 3 });
 
-/** Encodes a frame. The result is valid until the next call. */
+/** Encodes a frame for {@linkcode sealFrame}. The result is valid until the next call. */
 export function encodeFrame(
   number: number,
   records: readonly JournalRecord[],
@@ -66,38 +71,42 @@ export function encodeFrame(
   writer.reset();
   writer.raw(BLANK_HEADER);
   writeJournalRecords(writer, { records });
-  const { length } = writer.view();
-  writer.raw(PADDINGS[aligned(length) - length]!);
   const frame = toBuffer(writer.view());
-  frame.writeUInt32LE(length, AT.length);
+  frame.writeUInt32LE(frame.length, AT.length);
   frame.writeDoubleLE(number, AT.number);
   frame.writeUInt8(format, AT.format);
-  frame.writeUInt32LE(crc32(frame.subarray(AT.length, length)), AT.crc);
   return frame;
 }
 
+/** Adds the salt and the checksum to an encoded frame, once its size has decided its place. */
+export function sealFrame(frame: Uint8Array, { salt, at }: FramePlace): void {
+  frame.set(salt);
+  toBuffer(frame).writeUInt32LE(crc32(frame.subarray(AT.length), at), AT.crc);
+}
+
 /**
- * Decodes the frame at `at`; null if there is no intact frame. Its data are views of `bytes`.
+ * Decodes a frame from the `bytes` of a segment; null if the place has no intact frame. The data
+ * of the records are views of `bytes`.
  *
  * @throws {DkvError} FORMAT_UNSUPPORTED
  */
 export function decodeFrame(
   bytes: Uint8Array,
-  at: number,
+  { salt, at }: FramePlace,
 ): JournalFrame | null {
   const buffer = toBuffer(bytes);
   if (at + HEADER_BYTES > buffer.length) return null;
-  const number = buffer.readDoubleLE(at + AT.number);
-  if (!Number.isSafeInteger(number) || number <= 0) return null;
+  if (!buffer.subarray(at, at + SALT_BYTES).equals(salt)) return null;
   const length = buffer.readUInt32LE(at + AT.length);
   if (length < HEADER_BYTES || at + length > buffer.length) return null;
-  const crc = crc32(buffer.subarray(at + AT.length, at + length));
-  if (crc !== buffer.readUInt32LE(at)) return null;
+  const crc = crc32(buffer.subarray(at + AT.length, at + length), at);
+  if (crc !== buffer.readUInt32LE(at + AT.crc)) return null;
   checkFormat(buffer.readUInt8(at + AT.format));
   const { records } = readJournalRecords(
     readerOf(buffer.subarray(at + HEADER_BYTES, at + length)),
   );
-  return { number, records, bytes: aligned(length) };
+  const number = buffer.readDoubleLE(at + AT.number);
+  return { number, records, bytes: length };
 }
 
 /**
@@ -145,27 +154,15 @@ export function readEntry(
   return record?.type === "entry" ? record.entry : null;
 }
 
-/** True if there is an intact frame with a higher number after offset `from`. */
-export function hasLaterFrame(
-  bytes: Uint8Array,
-  { from, number }: { from: number; number: number },
-): boolean {
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
-  for (
-    let at = from;
-    at + HEADER_BYTES <= bytes.length;
-    at += FRAME_ALIGNMENT
-  ) {
-    // Checking the frame number first rules out nearly all offsets without computing a checksum.
-    const found = view.getFloat64(at + AT.number, true);
-    if (found <= number || !Number.isSafeInteger(found)) continue;
-    if (decodeFrame(bytes, at) !== null) return true;
+/** True if the `bytes` of a segment have an intact frame at a place or after it. */
+export function hasFrameFrom(bytes: Uint8Array, from: FramePlace): boolean {
+  const buffer = toBuffer(bytes);
+  const { salt } = from;
+  let at = buffer.indexOf(salt, from.at);
+  while (at >= 0 && decodeFrame(bytes, { salt, at }) === null) {
+    at = buffer.indexOf(salt, at + 1);
   }
-  return false;
-}
-
-function aligned(bytes: number): number {
-  return Math.ceil(bytes / FRAME_ALIGNMENT) * FRAME_ALIGNMENT;
+  return at >= 0;
 }
 
 function readerOf(bytes: Uint8Array): Reader {

@@ -47,6 +47,7 @@ import {
   type ModifyOperation,
   type PutOperation,
 } from "../store/requests.ts";
+import { pieceOfJournal } from "./directory.ts";
 
 /** The behavior of the clients. */
 export interface ClientPlan {
@@ -229,6 +230,7 @@ export class Client {
         return this.#transact([
           this.#put(key),
           this.#put(`k${random.below(this.#plan.keys)}.both`),
+          this.#putFile(),
           { type: "get", key, ...CURRENT },
         ]);
       case 12:
@@ -273,6 +275,15 @@ export class Client {
       value: bytesOf(`${this.name}.${this.#sequence + 1}`),
       lease,
       returnPrevious: false,
+    };
+  }
+
+  /** Stores a piece of a node's own files, which must never pass as a part of that file. */
+  #putFile(): PutOperation {
+    const { directory, diskRandom } = this.#replica.machine;
+    return {
+      ...this.#put("file"),
+      value: pieceOfJournal(directory, diskRandom),
     };
   }
 

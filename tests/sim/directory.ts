@@ -22,6 +22,8 @@ import type { GroupId } from "../../store/catalogue.ts";
 import type { StoreState } from "../../store/rows.ts";
 import { Crashed, damageIn, type ReplicaFile, SimDisk } from "./disk.ts";
 import type { Process } from "./machine.ts";
+import type { Random } from "./random.ts";
+import { FIRST_FRAME_AT, SALT_BYTES } from "../../cluster/disk/journal_salt.ts";
 
 /** Everything that survives a crash. */
 export interface Directory {
@@ -44,6 +46,17 @@ export function emptyDirectory(identity: Identity): Directory {
   return { identity, segments, files: new Map(), position: 0 };
 }
 
+/** Up to 256 bytes of a segment of the journal, as a user might store them in a value. */
+export function pieceOfJournal(
+  { segments }: Directory,
+  random: Random,
+): Uint8Array {
+  const numbers = segments.list();
+  if (numbers.length === 0) return new Uint8Array(0);
+  const segment = segments.open(random.pick(numbers));
+  return segment.read(random.pick([0, random.below(segment.bytes + 1)]), 256);
+}
+
 /** A directory while a process uses it. */
 export class SimFiles implements ReplicaFiles {
   readonly journal: Journal;
@@ -55,6 +68,8 @@ export class SimFiles implements ReplicaFiles {
   readonly disks = new Map<GroupId, SimDisk>();
   /** Tell the disks that the last frame of the journal is durable. */
   #onSynced: (() => void)[] = [];
+  /** The frame that is written, but not synced yet. */
+  #unsynced: { segment: Segment; at: number; bytes: Uint8Array } | null = null;
 
   constructor(process: Process) {
     const { cluster: { plan: { segmentBytes } }, directory, name: path } =
@@ -65,6 +80,8 @@ export class SimFiles implements ReplicaFiles {
     this.journal = allSteps(Journal.load({
       path,
       segmentBytes,
+      newSalt: () =>
+        Uint8Array.fromHex(process.machine.diskRandom.hex(SALT_BYTES)),
       segments: {
         list: () => segments.list(),
         open: (number) => this.#observed(segments.open(number)),
@@ -82,6 +99,7 @@ export class SimFiles implements ReplicaFiles {
     const { process } = this;
     const sync = () => {
       segment.sync();
+      this.#unsynced = null;
       for (const tell of this.#onSynced.splice(0)) tell();
     };
     return {
@@ -91,6 +109,8 @@ export class SimFiles implements ReplicaFiles {
       read: (at, length) => segment.read(at, length),
       write: (at, bytes) => {
         segment.write(at, bytes);
+        if (at < FIRST_FRAME_AT) return;
+        this.#unsynced = { segment, at, bytes: new Uint8Array(bytes) };
         this.#onSynced = [...this.disks.values()].map((one) => one.onFrame());
       },
       sync: () => this.#onSynced.length === 0 ? sync() : this.write(sync),
@@ -191,6 +211,19 @@ export class SimFiles implements ReplicaFiles {
   crash(): void {
     for (const disk of this.disks.values()) disk.abandon();
     this.directory.segments.crash();
+    this.#tearLastFrame();
     this.directory.position = this.journal.frame;
+  }
+
+  /** Lets the unsynced frame reach the disk, except for a piece that gets other bytes. */
+  #tearLastFrame(): void {
+    const random = this.process.machine.diskRandom;
+    if (this.#unsynced === null || random.chance(300)) return;
+    const { segment, at, bytes } = this.#unsynced;
+    const start = random.pick([0, random.below(bytes.length)]);
+    const piece = bytes.subarray(start, start + random.pick([1, 32, 512]));
+    piece.fill(piece[0] === 0 ? 0xff : 0);
+    segment.write(at, bytes);
+    segment.sync();
   }
 }

@@ -26,6 +26,7 @@ import { EMPTY_STATE } from "../../store/rows.ts";
 import type { SimFiles } from "./directory.ts";
 import type { Random } from "./random.ts";
 import { must } from "./violation.ts";
+import { FIRST_FRAME_AT, readSalt } from "../../cluster/disk/journal_salt.ts";
 
 /** The contents of a disk. Replaced as a whole by each change. */
 export interface DiskContents {
@@ -344,14 +345,16 @@ export function damageJournal(
   return `a bit in frame ${frame} of ${last} of the journal`;
 }
 
-/** All valid frames, including old ones in spare segments. */
+/** The frames of all segments, each up to its first broken frame. */
 function framesOf(segments: SegmentsInMemory) {
   return segments.list().flatMap((number) => {
     const segment = segments.open(number);
     const bytes = segment.read(0, segment.bytes);
     const found: Record<"number" | "frame" | "at" | "bytes", number>[] = [];
-    let frame = decodeFrame(bytes, 0);
-    for (let at = 0; frame !== null; frame = decodeFrame(bytes, at)) {
+    const salt = readSalt(segment);
+    for (let at = FIRST_FRAME_AT; salt !== null;) {
+      const frame = decodeFrame(bytes, { salt, at });
+      if (frame === null) break;
       found.push({ number, frame: frame.number, at, bytes: frame.bytes });
       at += frame.bytes;
     }

@@ -34,6 +34,8 @@ export class Machine {
   readonly cluster: Cluster;
   readonly name: string;
   readonly random: Random;
+  /** Chooses salts and torn bytes, which have no influence on the course of a run. */
+  readonly diskRandom: Random;
   directory: Directory;
   /** An earlier copy of the directory. */
   backup: Directory | null = null;
@@ -49,6 +51,7 @@ export class Machine {
     this.cluster = cluster;
     this.name = name;
     this.random = new Random(cluster.plan.seed, name);
+    this.diskRandom = new Random(cluster.plan.seed, `${name} disk`);
     this.directory = this.#emptyDirectory();
   }
 

@@ -14,7 +14,7 @@ import { AssertionError, DkvError } from "../../../base/errors.ts";
 import type { GroupLog, JournalMark } from "../../../cluster/disk/group_log.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
-import { decodeFrame } from "../../../cluster/disk/journal_frame.ts";
+import { FIRST_FRAME_AT } from "../../../cluster/disk/journal_salt.ts";
 import type { Entry } from "../../../replicate/message.ts";
 import {
   type Segment,
@@ -105,9 +105,7 @@ function framesOf(segments: SegmentsInMemory, counts: readonly number[]) {
       log.append(batch(log.lastIndex + 1));
     }
     journal.sync();
-    const bytes = segments.open(1).read(0, MIB);
-    const begin = ends.at(-1) ?? 0;
-    ends.push(begin + (decodeFrame(bytes, begin)?.bytes ?? 0));
+    ends.push(segments.open(1).bytes);
   }
   return { journal, log, ends };
 }
@@ -370,12 +368,10 @@ Deno.test("journal: ignores a last frame that a crash interrupted at any byte", 
     torn.open(1).write(0, bytes.subarray(0, at));
     torn.open(1).write(at, new Uint8Array(500));
     const { journal, log } = open(torn);
-    // Without the padding at its end, the frame is still complete.
-    const isWhole = log.lastIndex === 4;
-    assert(isWhole ? at > end - 32 : log.lastIndex === 1, `torn at ${at}`);
-    log.append(batch(log.lastIndex + 1));
+    assertEquals(log.lastIndex, 1, `torn at ${at}`);
+    log.append(batch(2));
     journal.sync();
-    assertEquals(logOf(open(torn)).length, isWhole ? 5 : 2);
+    assertEquals(logOf(open(torn)).length, 2);
   }
   // A disk may write sectors in any order.
   for (let at = kept; at < end - 8; at += 8) {
@@ -390,21 +386,86 @@ Deno.test("journal: a broken frame before an intact one is damage, never ignored
   const whole = new SegmentsInMemory();
   const { ends } = framesOf(whole, [1, 2, 1, 1]);
   const bytes = whole.open(1).read(0, ends[3]!);
-  let found = 0;
   for (let at = 0; at < ends[2]!; at++) {
     const damaged = new SegmentsInMemory();
     damaged.open(1).write(0, bytes);
     damaged.open(1).write(at, Uint8Array.of(bytes[at]! ^ 0x10));
-    try {
-      // Nothing depends on the padding of a frame.
-      assertEquals(logOf(open(damaged)).length, 5, `byte ${at}`);
-    } catch (error) {
-      assert(error instanceof DkvError, String(error));
-      assertEquals(error.code, "DATA_CORRUPT");
-      found++;
-    }
+    const { code } = assertThrows(() => open(damaged), DkvError);
+    assertEquals(code, "DATA_CORRUPT", `byte ${at}`);
   }
-  assert(found > ends[2]! - 3 * 8, `${found} of ${ends[2]}`);
+});
+
+Deno.test("journal: a lost sector is damage, also with the salt of the last segment in it", () => {
+  const segments = new SegmentsInMemory();
+  fill(open(segments), { count: 10 });
+  for (const at of [0, FIRST_FRAME_AT, 512]) {
+    const damaged = segments.copy();
+    damaged.open(damaged.list().at(-1)!).write(at, new Uint8Array(512));
+    assertEquals(
+      assertThrows(() => open(damaged), DkvError).code,
+      "DATA_CORRUPT",
+    );
+  }
+});
+
+/** Writes an entry whose data is the last segment of a journal, after `offset` zeros. */
+function storeFile(
+  { journal, log }: OneGroup,
+  { of: source, offset }: { of: Segments; offset: number },
+): void {
+  const file = source.open(source.list().at(-1)!).read(0, 2 * KIB);
+  const data = Uint8Array.of(...new Uint8Array(offset), ...file);
+  log.append({ index: log.lastIndex + 1, term: 1, type: "batch", data });
+  journal.sync();
+}
+
+Deno.test("journal: a stored journal doesn't pass as frames in a reused segment", () => {
+  const other = new SegmentsInMemory();
+  fill(open(other), { count: 500, bytes: 10 });
+  const segments = new SegmentsInMemory();
+  const group = open(segments);
+  const { log } = group;
+  for (let offset = 0; offset < 32; offset++) {
+    storeFile(group, { of: offset < 16 ? other : segments, offset });
+    release(group, log.lastIndex - 1);
+    assertEquals(
+      open(segments.copy(), { mark: log.mark }).log.lastIndex,
+      log.lastIndex,
+    );
+  }
+});
+
+Deno.test("journal: a stored copy of the same segment doesn't make a torn frame damage", () => {
+  for (let offset = 0; offset < 8; offset++) {
+    const segments = new SegmentsInMemory();
+    const { ends, ...group } = framesOf(segments, [1]);
+    const later = segments.copy();
+    framesOf(later, [1, 1, 1]);
+    storeFile(group, { of: later, offset });
+    segments.open(1).write(ends[0]!, new Uint8Array(16));
+    assertEquals(open(segments).log.lastIndex, 1);
+  }
+});
+
+Deno.test("journal: starts after a crash in the reuse or the creation of a segment", () => {
+  const segments = new SegmentsInMemory();
+  const group = open(segments);
+  fill(group, { count: 20 });
+  segments.renumber = () => {
+    throw new Error("crash");
+  };
+  assertThrows(() => release(group, 15), Error, "crash");
+  const crashed = segments.copy();
+  // The new file has its size, but not its salt.
+  crashed.open(crashed.list().at(-1)! + 1).write(
+    0,
+    new Uint8Array(FIRST_FRAME_AT),
+  );
+  assertThrows(() => open(crashed), DkvError, "has lost its last commits");
+  const again = open(crashed, { mark: group.log.mark });
+  release(again, 15);
+  fill(again, { count: 30 });
+  assertEquals(logOf(open(crashed, { mark: again.log.mark }), 16).length, 35);
 });
 
 Deno.test("journal: the frames before the last commit must exist", () => {
@@ -428,7 +489,7 @@ Deno.test("journal: the frames before the last commit must exist", () => {
 Deno.test("journal: detects a frame that is damaged while the node is running", () => {
   const segments = new SegmentsInMemory();
   const { log } = framesOf(segments, [1, 1]);
-  segments.open(1).write(40, Uint8Array.of(0xee));
+  segments.open(1).write(70, Uint8Array.of(0xee));
   assertThrows(() => log.entry(1), DkvError, "fails its checksum");
   assertEquals(log.entry(2).index, 2);
 });

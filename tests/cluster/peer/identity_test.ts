@@ -67,7 +67,7 @@ directoryTest("identity: a directory keeps its identity", (root) => {
   );
   assertEquals([founders, incarnation], [nodes, first.incarnation]);
   const member = bootstrap(directory);
-  assertEquals(member, { ...first, memberId: "node1", format: 4 });
+  assertEquals(member, { ...first, memberId: "node1", format: 5 });
   assertEquals(openIdentity(options(directory)), member);
   const other = openIdentity(options(`${root}/c`));
   assertNotEquals(other.incarnation, first.incarnation);
