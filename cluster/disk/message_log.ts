@@ -17,6 +17,7 @@ import {
   writeMessageChange,
 } from "../../proto/generated/entry.ts";
 import type { StoreState } from "../../store/rows.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import { corruptError } from "./errors.ts";
 import { isBlob } from "./row_codec.ts";
 import { PAGE_BYTES, type Statements } from "./schema.ts";
@@ -136,9 +137,12 @@ export class MessageLog {
   }
 
   /** @throws {DkvError} DATA_CORRUPT unless all blocks pass their checksums */
-  verify(): void {
+  *verify(): Steps<void> {
     let row = this.#rowAfter(0);
-    while (row !== null) row = this.#rowAfter(row.lastIndex);
+    while (row !== null) {
+      yield;
+      row = this.#rowAfter(row.lastIndex);
+    }
   }
 
   get bufferBytes(): number {

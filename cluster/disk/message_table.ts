@@ -22,6 +22,7 @@ import {
 } from "../../proto/generated/entry.ts";
 import type { Key } from "../../store/range.ts";
 import type { MessagePart, QueueRow } from "../../store/rows.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import { corruptError } from "./errors.ts";
 import {
   isBlob,
@@ -227,10 +228,11 @@ export class MessageTable {
   }
 
   /** @throws {DkvError} DATA_CORRUPT unless all messages are whole, and pass their checksums */
-  verify(): void {
+  *verify(): Steps<void> {
     const last = Number.MAX_SAFE_INTEGER;
     for (let after = 0; after < last;) {
       after = this.#rows({ after, last, bytesMax: VERIFIED_BYTES }).last;
+      yield;
     }
   }
 

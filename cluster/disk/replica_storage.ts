@@ -444,7 +444,7 @@ export class ReplicaStorage implements LogStorage {
    * Replaces all rows with the rows in `file`, and keeps this replica's term and vote. The switch
    * is one rename, so a crash leaves either the old state or the new state. The new file records
    * that the group's earlier records in the journal are void, so a restart doesn't replay the old
-   * log. The file must have passed `verifyDatabase` and `metaOf` of `sqlite.ts`.
+   * log. The file must have passed `verify.ts` and `metaOf` of `sqlite.ts`.
    */
   installSnapshot(file: SqliteFile, { index, term }: SnapshotMeta): void {
     const incoming = new SqliteRows(file);

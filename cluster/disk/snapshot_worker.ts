@@ -13,8 +13,9 @@ import type { DkvError, ErrorCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { translateError } from "./errors.ts";
 import { PAGE_BYTES } from "./schema.ts";
-import { metaOf, SqliteRows, verifyDatabase } from "./sqlite.ts";
+import { metaOf, SqliteRows } from "./sqlite.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
+import { verifyLiveFile } from "./verify.ts";
 
 interface CopyRequest {
   readonly source: string;
@@ -40,7 +41,7 @@ const scope = self as unknown as {
 };
 
 /**
- * How long a verification waits for a locked file. The node locks its file for a moment while it
+ * How long the worker waits for a locked file. The node locks its file for a moment while it
  * installs a snapshot.
  */
 const BUSY_MS_MAX = 10_000;
@@ -60,9 +61,14 @@ scope.onmessage = async ({ data }) => {
   }
 };
 
+/** A connection that could write would create the file anew if the node has just deleted it. */
+function openReader(path: string): DatabaseSync {
+  return new DatabaseSync(path, { readOnly: true, timeout: BUSY_MS_MAX });
+}
+
 function verify(path: string): null {
-  using db = new DatabaseSync(path, { readOnly: true, timeout: BUSY_MS_MAX });
-  verifyDatabase(db, path);
+  using db = openReader(path);
+  verifyLiveFile(db, path);
   return null;
 }
 
@@ -71,7 +77,7 @@ async function copy(
 ): Promise<SnapshotMeta> {
   {
     // Deno forbids `VACUUM INTO` without --allow-all, because it attaches a database.
-    using db = new DatabaseSync(source);
+    using db = openReader(source);
     // Without one read transaction around all its steps, SQLite's backup would start over whenever
     // the node commits between two steps.
     db.exec("BEGIN; SELECT count(*) FROM sqlite_schema");

@@ -12,7 +12,6 @@ import { crc32 } from "node:zlib";
 import {
   leaseColumns,
   leaseOf,
-  RECORD_TABLES,
   recordColumns,
   recordOf,
   type RecordRow,
@@ -52,16 +51,14 @@ import type { UserRow } from "../../proto/generated/entry.ts";
 import { corruptError, isFull, translateError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
 import type { OnDurable } from "./journal.ts";
-import { MessageLog, type MessageLogBlock } from "./message_log.ts";
+import type { MessageLogBlock } from "./message_log.ts";
 import { SqliteMessageRows } from "./message_rows.ts";
-import { MessageTable } from "./message_table.ts";
 import { ObsoleteFiles } from "./obsolete_files.ts";
 import { RedoLog, type WriteStatement } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
 import {
   fileFormatAt,
   imageOf,
-  integrityProblem,
   keepPages,
   openDatabase,
   pragmaOf,
@@ -72,6 +69,8 @@ import {
 import type { ValueCache } from "./value_cache.ts";
 import { scannedOf } from "./version_block.ts";
 import { type Checkpointer, WriteAheadLog } from "./wal.ts";
+import { verifySteps } from "./verify.ts";
+import { allSteps } from "../../base/scheduler.ts";
 
 export interface SqliteFile {
   /** The file, or ":memory:". */
@@ -109,9 +108,6 @@ export interface SqliteRowsOptions extends SqliteFile {
  */
 export type SavedName = typeof SAVED_NAMES[number];
 const SAVED_NAMES = ["hard", "store", "configuration", "start"] as const;
-
-/** How many leases {@linkcode verifyDatabase} reads at a time. */
-const VERIFIED_LEASES = 4096;
 
 /**
  * On a full disk, a commit is overdue at this size of the redo log. Removing rows changes up to
@@ -311,7 +307,7 @@ export class SqliteRows implements Rows {
     return this.messages.page(range);
   }
 
-  /** See {@linkcode MessageLog.after}. */
+  /** See `after` in `message_log.ts`. */
   messageLogAfter(index: number): MessageLogBlock | "end" | "gap" {
     return this.messages.logAfter(index);
   }
@@ -500,9 +496,9 @@ export class SqliteRows implements Rows {
     return this.#isCommitPostponed && this.#redo.isFull;
   }
 
-  /** Reads the whole file and verifies its checksums: see {@linkcode verifyDatabase}. */
+  /** Reads the whole file and verifies its checksums: see {@linkcode verifySteps}. */
   verify(): void {
-    this.#run(() => verifyDatabase(this.#db, this.#path));
+    this.#run(() => allSteps(verifySteps(this.#db, this.#path)));
   }
 
   // ---------------------------------------------------------------- copies
@@ -714,34 +710,8 @@ export class SqliteRows implements Rows {
 }
 
 /**
- * Reads every page, and verifies the checksums of all rows. It changes nothing.
- *
- * @throws {DkvError} DATA_CORRUPT, or an error of SQLite
- */
-export function verifyDatabase(db: DatabaseSync, path: string): void {
-  const problem = integrityProblem(db);
-  if (problem !== null) throw corruptError(path, problem);
-  const sql = prepareStatements(db, new RedoLog());
-  new VersionTable(sql, { path }).verify();
-  new MessageTable(sql, path).verify();
-  new MessageLog(sql, path).verify();
-  for (const table of RECORD_TABLES) {
-    for (const row of sql[table].all.all()) recordOf(row, { table, path });
-  }
-  // Read the leases and the timeline in pages, because these tables may not fit into memory.
-  for (let after: string | undefined = ""; after !== undefined;) {
-    const page = sql.leasePage.all(after, VERIFIED_LEASES);
-    after = page.map((row) => leaseOf(row, path)).at(-1)?.lease.toString();
-  }
-  const timeline = new TimelineTable(sql, path);
-  for (let block = timeline.after(0); block !== null;) {
-    block = timeline.after(block.lastIndex);
-  }
-}
-
-/**
  * Returns the last applied entry and the members that a copy of a replica's file has saved. It also
- * verifies the checksums of all saved values, which {@linkcode verifyDatabase} doesn't.
+ * verifies the checksums of all saved values, which {@linkcode verifySteps} doesn't.
  *
  * @throws {DkvError} DATA_CORRUPT
  */

@@ -23,6 +23,7 @@ import {
 import { assert } from "../../base/errors.ts";
 import { BLOCK_VERSIONS_MAX } from "../../store/block_meta.ts";
 import type { PlacedBlock, VersionRow, VersionView } from "../../store/rows.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import { corruptError } from "./errors.ts";
 import { PagePacker } from "./page_packer.ts";
 import type { Statements } from "./schema.ts";
@@ -274,10 +275,11 @@ export class VersionTable {
   }
 
   /** @throws {DkvError} DATA_CORRUPT unless all blocks pass their checksums */
-  verify(): void {
+  *verify(): Steps<void> {
     const last = Number.MAX_SAFE_INTEGER;
     for (let after = 0; after < last;) {
       after = this.blocks({ after, last, bytesMax: BUFFER_BYTES_MAX }).last;
+      yield;
     }
   }
 

@@ -595,6 +595,16 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "if (live.end > 0) return;",
   },
   {
+    name: "verified-across-commits",
+    test: "tests/cluster/disk/verify_test.ts",
+    what:
+      "the verification of a live file reads a message from different commits",
+    file: "cluster/disk/verify.ts",
+    find:
+      'for (const _step of verifySteps(db, path)) db.exec("COMMIT; BEGIN");',
+    replace: 'db.exec("COMMIT"); [...verifySteps(db, path)]; db.exec("BEGIN");',
+  },
+  {
     name: "salt-kept-at-reuse",
     options: "--groups 1 --only crash",
     seed: 13,

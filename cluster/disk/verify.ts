@@ -1,0 +1,64 @@
+/**
+ * Verifies a replica's SQLite file: the structure of its pages, and the checksums of all rows.
+ *
+ * @module
+ */
+
+import type { DatabaseSync } from "node:sqlite";
+import type { Steps } from "../../base/scheduler.ts";
+import { corruptError } from "./errors.ts";
+import { MessageLog } from "./message_log.ts";
+import { MessageTable } from "./message_table.ts";
+import { RedoLog } from "./redo_log.ts";
+import { leaseOf, RECORD_TABLES, recordOf } from "./row_codec.ts";
+import { integrityProblem, prepareStatements } from "./schema.ts";
+import { TimelineTable } from "./timeline_table.ts";
+import { VersionTable } from "./version_table.ts";
+
+/** How many leases one step reads. */
+const STEP_LEASES = 4096;
+
+/**
+ * Verifies a file on a second connection, while the node may commit to it.
+ *
+ * Each step has a read transaction. Without it, the queries of a step could see different commits,
+ * such as the head of a message without its body. One transaction for all steps would make the
+ * write-ahead log grow for as long as the verification takes.
+ *
+ * @throws {DkvError} DATA_CORRUPT, or an error of SQLite
+ */
+export function verifyLiveFile(db: DatabaseSync, path: string): void {
+  db.exec("BEGIN");
+  for (const _step of verifySteps(db, path)) db.exec("COMMIT; BEGIN");
+  db.exec("COMMIT");
+}
+
+/**
+ * Reads a whole file, and changes nothing. The file may change between two steps, but not within a
+ * step.
+ *
+ * @throws {DkvError} DATA_CORRUPT, or an error of SQLite
+ */
+export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
+  const problem = integrityProblem(db);
+  if (problem !== null) throw corruptError(path, problem);
+  yield;
+  const sql = prepareStatements(db, new RedoLog());
+  yield* new VersionTable(sql, { path }).verify();
+  yield* new MessageTable(sql, path).verify();
+  yield* new MessageLog(sql, path).verify();
+  for (const table of RECORD_TABLES) {
+    for (const row of sql[table].all.all()) recordOf(row, { table, path });
+    yield;
+  }
+  for (let after: string | undefined = ""; after !== undefined;) {
+    const page = sql.leasePage.all(after, STEP_LEASES);
+    after = page.map((row) => leaseOf(row, path)).at(-1)?.lease.toString();
+    yield;
+  }
+  const timeline = new TimelineTable(sql, path);
+  for (let block = timeline.after(0); block !== null;) {
+    yield;
+    block = timeline.after(block.lastIndex);
+  }
+}

@@ -1,0 +1,68 @@
+import { assertEquals, assertGreater, assertThrows } from "@std/assert";
+import { DatabaseSync } from "node:sqlite";
+import { DkvError } from "../../../base/errors.ts";
+import { KIB } from "../../../base/limits.ts";
+import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
+import { fileBytes } from "../../../cluster/disk/free_space.ts";
+import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
+import { verifyLiveFile } from "../../../cluster/disk/verify.ts";
+import { readMessageHead } from "../../../proto/generated/entry.ts";
+import { directoryTest } from "../../harness/needs.ts";
+import { versionAt } from "./sqlite_rows.ts";
+
+const VALUE = new Uint8Array(8 * KIB);
+const EMPTY_HEAD = readMessageHead(new Reader(NO_BYTES, "test", "MALFORMED"));
+
+function headOf(number: number) {
+  return { ...EMPTY_HEAD, number, queue: "q", bodyBytes: VALUE.length };
+}
+
+/** A second connection to a file, which calls `meanwhile` before each query for many rows. */
+function interleaved(path: string, meanwhile: () => void): DatabaseSync {
+  const db = new DatabaseSync(path, { readOnly: true });
+  const prepare = db.prepare.bind(db);
+  db.prepare = (text) => {
+    const statement = prepare(text);
+    const all = statement.all.bind(statement);
+    return Object.assign(statement, {
+      all(...values: number[]) {
+        meanwhile();
+        return all(...values);
+      },
+    });
+  };
+  return db;
+}
+
+directoryTest(
+  "verify: commits of the node don't look like damage, and its log can shrink meanwhile",
+  (directory) => {
+    const path = `${directory}/g1.db`;
+    using stack = new DisposableStack();
+    const rows = stack.adopt(
+      new SqliteRows({ path }),
+      (rows) => rows.abandon(),
+    );
+    for (let number = 1; number <= 100; number++) {
+      rows.appendVersion(versionAt(number, VALUE));
+      rows.messages.putHead(headOf(number));
+      rows.messages.putPart(number, "body", VALUE);
+    }
+    rows.commit();
+    let removed = 0;
+    const walSizes: number[] = [];
+    using db = interleaved(path, () => {
+      rows.messages.remove(headOf(++removed));
+      rows.checkpoint();
+      walSizes.push(fileBytes(`${path}-wal`));
+    });
+    verifyLiveFile(db, path);
+    assertGreater(removed, 3);
+    assertEquals(walSizes.at(-1), 0);
+
+    rows.messages.putHead(headOf(101));
+    rows.commit();
+    const { code } = assertThrows(() => verifyLiveFile(db, path), DkvError);
+    assertEquals(code, "DATA_CORRUPT");
+  },
+);
