@@ -131,7 +131,8 @@ export const ERROR_ADVICE = {
     "wait for the previous change to finish, or do what the message says",
   BACKUP_INVALID: "use another backup",
   BACKUP_INCOMPLETE: "start the missing nodes, or choose another time",
-  DATA_CORRUPT: "move its data directory away, and start the node again",
+  DATA_CORRUPT:
+    "if a majority of the nodes keeps its data, move this node's data directory away, and start it again",
   DISK_FAILED: "check the disk and the kernel's log, and start the node again",
   FORMAT_UNSUPPORTED:
     "start the node with the version of dkv that wrote its data",
@@ -323,3 +324,11 @@ export function hasCode(
 export function isErrorCode(text: string): text is ErrorCode {
   return Object.hasOwn(ERROR_ADVICE, text);
 }
+
+/**
+ * The end of every advice to move a data directory away. If all nodes reported the same error, an
+ * operator could otherwise follow the advice on each of them, and empty the cluster.
+ */
+export const MAJORITY_WARNING =
+  "A majority of the nodes must keep its data: move a directory away only while the other nodes " +
+  'serve, and don\'t delete it. Otherwise, see "Recover from a lost majority" in docs/operations.md';

@@ -7,7 +7,7 @@
 import { Buffer } from "node:buffer";
 import { statSync } from "node:fs";
 import { dirname } from "node:path";
-import { DkvError } from "./errors.ts";
+import { DkvError, MAJORITY_WARNING } from "./errors.ts";
 import { randomHex } from "./random.ts";
 
 /** Creates a file that only this user may read. */
@@ -73,7 +73,7 @@ export function damaged(
 ): DkvError {
   return new DkvError(
     "DATA_CORRUPT",
-    `${path} is damaged: ${how}. Move the data directory away, but keep it, and start the node again`,
+    `${path} is damaged: ${how}. Move the data directory away, but keep it, and start the node again. ${MAJORITY_WARNING}`,
     options,
   );
 }

@@ -11,10 +11,11 @@ import { isJoint } from "../replicate/members.ts";
 import type { Configuration, Index, MemberId } from "../replicate/message.ts";
 import { votersAmong } from "./group/join.ts";
 import type { StateVerdict } from "./group/state_check.ts";
+import { MAJORITY_WARNING } from "../base/errors.ts";
 
 const OTHER_DATA =
   "the node has other data than the majority, and serves no reads. Stop it, move its data directory " +
-  "aside, which may have writes that the others lack, and start it again: it copies their data";
+  `aside, which may have writes that the others lack, and start it again: it copies their data. ${MAJORITY_WARNING}`;
 const UNDECIDED =
   "the nodes have different data, and no majority has the same. Keep all data directories, and start " +
   "the nodes that are down. If all are running, see docs/operations.md";

@@ -28,7 +28,7 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { DkvError, MAJORITY_WARNING } from "../base/errors.ts";
 import { listed } from "../base/text.ts";
 import { CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN } from "../base/version.ts";
 import type { Hello, Report } from "../proto/generated/peer.ts";
@@ -220,7 +220,8 @@ function bootstrapOrJoin(
 
   if (!self.hasSeenData) return bootstrapTogether(self, reports, inquiry);
   const reason =
-    "waiting for a node with data of this cluster, which another node had before. To give it up, " +
+    "waiting for a node with data of this cluster, which another node had before. The cluster can " +
+    "only go on if a majority of the nodes keeps its data. To give up all of its data, " +
     "stop all nodes, move their data directories aside, and start them again";
   return { type: "wait", reason };
 }
@@ -306,7 +307,7 @@ function outdated({ nodeId }: StartingNode): DkvError {
     "DATA_CORRUPT",
     `The data directory of ${nodeId} is an older copy: other nodes have received votes or ` +
       "acknowledgements from it that it doesn't contain. Restore the latest one, or move this one " +
-      "aside and start the node again",
+      `aside and start the node again. ${MAJORITY_WARNING}`,
   );
 }
 
@@ -326,6 +327,6 @@ export function removed(memberId: MemberId): DkvError {
     `${memberId} was removed from the cluster. To bring ${
       nodeOfMember(memberId)
     } back, add it again with dkv member add, move its data ` +
-      "directory aside, and start it",
+      `directory aside, and start it. ${MAJORITY_WARNING}`,
   );
 }

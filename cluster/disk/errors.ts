@@ -9,6 +9,7 @@ import {
   DkvError,
   type ErrorCode,
   hasCode,
+  MAJORITY_WARNING,
 } from "../../base/errors.ts";
 import { lacksSpace } from "./free_space.ts";
 
@@ -60,7 +61,7 @@ export class NodeDamageError extends DkvError {
     super(
       "DATA_CORRUPT",
       `${cause.message}. This node will not use it again. Move its data directory away, but keep it, ` +
-        "and start the node again: it joins as a new member and copies the data from the other nodes",
+        `and start the node again: it joins as a new member and copies the data from the other nodes. ${MAJORITY_WARNING}`,
       { cause },
     );
   }

@@ -13,6 +13,7 @@ import {
 import { clusterVersionsOf } from "./frame.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
 import { digestOf, isRejoined } from "./identity.ts";
+import { MAJORITY_WARNING } from "../../base/errors.ts";
 
 /** The id of a node in the configuration file. */
 export type NodeId = string;
@@ -85,7 +86,7 @@ function firstMismatch(
   if (hello.clusterId && own.clusterId && hello.clusterId !== own.clusterId) {
     return differs("cluster id", "clusterId") +
       "One of the two data directories belongs to another cluster: " +
-      "start that node with the right one, or move this one aside";
+      `start that node with the right one, or move this one aside. ${MAJORITY_WARNING}`;
   }
   if (hello.nodeId === own.nodeId) {
     return "it has the same id. Either two nodes run with one id, or an address is wrong";

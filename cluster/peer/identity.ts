@@ -31,7 +31,12 @@ import { createHash } from "node:crypto";
 import { z } from "zod";
 import { randomHex } from "../../base/random.ts";
 import { fingerprint } from "../../base/config.ts";
-import { DkvError, type ErrorCode, isErrorCode } from "../../base/errors.ts";
+import {
+  DkvError,
+  type ErrorCode,
+  isErrorCode,
+  MAJORITY_WARNING,
+} from "../../base/errors.ts";
 import {
   checked,
   damaged,
@@ -166,7 +171,7 @@ export function openIdentity(options: IdentityOptions): Identity {
       throw new DkvError(
         "DATA_CORRUPT",
         `${directory} contains ${name}, but its identity.json is missing or incomplete. Restore ` +
-          "that file, or move the directory away and start the node again",
+          `that file, or move the directory away and start the node again. ${MAJORITY_WARNING}`,
       );
     }
   }
@@ -356,11 +361,11 @@ export class KnownMembers {
     if (known === undefined) return null;
     if (known.digest !== incarnation) {
       return `${member} has a new data directory, so the votes and acknowledgements in its old one ` +
-        "are lost. Restore the old directory, or move the new one aside and start the node again";
+        `are lost. Restore the old directory, or move the new one aside and start the node again. ${MAJORITY_WARNING}`;
     }
     if (known.position > position) {
       return `the data directory of ${member} is an older copy, so its latest votes and ` +
-        "acknowledgements are lost. Restore the latest copy, or move this one aside and start the node again";
+        `acknowledgements are lost. Restore the latest copy, or move this one aside and start the node again. ${MAJORITY_WARNING}`;
     }
     return null;
   }
