@@ -13,10 +13,13 @@
 import type { Client } from "../client/client.ts";
 import { toRange } from "../client/keys.ts";
 import { shardKeyOfRange } from "../proto/formats/shard_key.ts";
-import { formatShardName, layoutOf } from "../proto/formats/shard_layout.ts";
+import {
+  formatShardName,
+  layoutOf,
+  type ShardName,
+} from "../proto/formats/shard_layout.ts";
 import {
   allShards,
-  type NamedShard,
   successorsAfter,
 } from "../proto/formats/shard_successors.ts";
 import { connect, type Connecting } from "./connection.ts";
@@ -24,7 +27,8 @@ import type { Invocation } from "./invocation.ts";
 
 /** What {@linkcode mapShards} passes to each of its calls, besides the connection. */
 export interface ShardVisit<Progress> {
-  readonly isSharded: boolean;
+  /** Null in a database without shards. */
+  readonly name: ShardName | null;
   /**
    * How far the work has got, for the call to update. If the shard splits, the calls for its
    * successors get copies of it, so that they don't repeat the work.
@@ -41,6 +45,11 @@ export interface ShardSelection<Progress> extends Connecting {
   readonly key?: Uint8Array | undefined;
   /** The progress with which each shard begins. It must be plain data. */
   readonly progress?: Progress;
+  /**
+   * Goes on with these visits of an earlier call, each with its own progress, instead of beginning
+   * in the shards that the database has now.
+   */
+  readonly resumed?: readonly ShardVisit<Progress>[];
 }
 
 /**
@@ -61,38 +70,37 @@ export function keyOfOnlyShard(
 export async function mapShards<Result, Progress = undefined>(
   cli: Invocation,
   run: (shard: Client, visit: ShardVisit<Progress>) => Promise<Result>,
-  { client, key, progress, ...options }: ShardSelection<Progress> = {},
+  { client, key, progress, resumed, ...options }: ShardSelection<Progress> = {},
 ): Promise<Result[]> {
   await using own = client ? null : await connect(cli, options);
   const whole = client ?? own!;
   const { shards, cuts = [], database } = await whole.status();
-  const initial = progress as Progress;
-  if (shards === 0) {
-    const visit = { isSharded: false, progress: initial, owns: () => true };
-    return [await run(whole, visit)];
-  }
   const results: Result[] = [];
-  const visitAll = async (some: readonly NamedShard[], before: Progress) => {
-    for (const { name, owns } of some) {
+  const visitAll = async (some: readonly ShardVisit<Progress>[]) => {
+    for (const { name, owns, progress } of some) {
       if (key !== undefined && !owns(key)) continue;
-      const visit = {
-        isSharded: true,
-        progress: structuredClone(before),
-        owns,
-      };
+      const visit = { name, owns, progress: structuredClone(progress) };
+      if (name === null) {
+        results.push(await run(whole, visit));
+        continue;
+      }
       try {
         const shard = formatShardName(database, name);
         await using shardClient = await connect(cli, { ...options, shard });
         results.push(await run(shardClient, visit));
       } catch (error) {
         const status = () => whole.status();
-        await visitAll(
-          await successorsAfter(error, { name, status }),
-          visit.progress,
-        );
+        const successors = await successorsAfter(error, { name, status });
+        await visitAll(successors.map((next) => ({ ...visit, ...next })));
       }
     }
   };
-  await visitAll(allShards(layoutOf(shards, cuts)), initial);
+  const current = shards === 0
+    ? [{ name: null, owns: () => true }]
+    : allShards(layoutOf(shards, cuts));
+  await visitAll(
+    resumed ??
+      current.map((shard) => ({ ...shard, progress: progress as Progress })),
+  );
   return results;
 }

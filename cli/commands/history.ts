@@ -11,7 +11,6 @@ import type { Client } from "../../client/client.ts";
 import { rangeOf, type Target, toRange } from "../../client/keys.ts";
 import { bytesField, Entry } from "../../client/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
-import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import {
   beginningAt,
   type RevertCalls,
@@ -160,7 +159,7 @@ export const revert = command({
   usage: PERIOD_USAGE,
   about: "undo the changes since a moment",
   details: [
-    "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted. Keys get their old values and expiry times back. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time or revision.",
+    "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted. Keys get their old values and expiry times back. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time or revision, and with the time of its start as --until.",
     "It leaves keys alone that have changed after --until, or while it runs; the exit code is then 1. It also leaves alone keys with a lease, and old values whose TTL has ended. It never changes queues, locks or users.",
     "Indexes follow the keys. If an old value would be a duplicate in a unique index at the end, the command leaves that key alone, names it, and exits with 1. --dry-run doesn't find such keys.",
   ],
@@ -252,50 +251,67 @@ interface Visit extends ShardVisit<RevertProgress> {
   readonly period: Period;
 }
 
-/** Calls `take` for each shard that may have some of the keys, one shard after the other. */
+/**
+ * Calls `take` for each shard that may have some of the keys, one shard after the other.
+ *
+ * The periods of all shards are fixed first, and the successors of a shard that splits inherit its
+ * period. A period that ended only when its shard's turn came would include the writes that
+ * programs have made meanwhile, and a revert would undo them. Also, if the history of any shard
+ * lacks a moment, the command fails before it has changed anything.
+ */
 async function forEachShard(
   cli: Invocation<typeof PERIOD_FLAGS>,
   take: (shard: Client, visit: Visit) => Promise<void>,
 ): Promise<void> {
-  const { at: atMs, until: untilMs = 0, last: isLast } = cli.flags;
-  let { revision } = cli.flags;
+  const { at: atMs, revision, last: isLast } = cli.flags;
   const target = targetOf(cli);
   if ([atMs, revision, isLast].filter(Boolean).length !== 1) {
     throw new UsageError(`${cli.name} takes --at TIME, --revision N or --last`);
   }
   const { start, end } = boundsOf(target);
-  // The cluster's time is read only once, so that an age such as `10m` means the same moment in all
-  // shards.
-  let now: Promise<NodeStatus> | undefined;
-  const revisionsOf = async (shard: Client) => {
-    const { timeMs } = await (now ??= shard.status());
-    return {
-      fromRevision: revision ?? await locate(shard, unixMsOf(atMs!, timeMs)),
-      toRevision: await locate(shard, unixMsOf(untilMs, timeMs)),
-    };
-  };
-  const range = { start, end };
-  const run = async (shard: Client, visit: ShardVisit<RevertProgress>) => {
-    if (isLast && revision === undefined) {
-      const request = { range, revision: 0 };
-      const last = await shard.request(HISTORY_METHODS.LastChange, request);
-      if (last.revision === 0) return;
-      revision = last.revision - 1;
-      // Tell the user the revision. Repeating an interrupted revert with `--last` would undo the
-      // revert itself, which is the last change by then.
-      note(`The moment before the last change is --revision ${revision}`);
-    }
-    const period = { ...await revisionsOf(shard), range };
-    await take(shard, { ...visit, period });
-  };
   await using client = await connect(cli);
   const isWide = atMs !== undefined && shardKeyOfRange(start, end) === null;
-  // First locate the moment in all shards. If the history of any shard lacks it, the command fails
-  // before it has changed anything.
-  if (isWide) await mapShards(cli, revisionsOf, { client });
   const key = isWide ? undefined : await keyInOneShard(client, target);
-  const progress = beginningAt(toLatin1(start));
-  await mapShards(cli, run, { client, key, progress });
+  // The cluster's time is read only once, so that an age such as `10m` means the same moment in all
+  // shards.
+  const { timeMs: nowMs } = await client.status();
+  const planned = await mapShards(cli, async (shard, visit) => {
+    const period = await periodIn(shard, { cli, range: { start, end }, nowMs });
+    if (period === null) return [];
+    return [{
+      ...visit,
+      progress: { ...beginningAt(toLatin1(start)), period },
+    }];
+  }, { client, key });
+  await mapShards(
+    cli,
+    (shard, visit) => take(shard, { ...visit, period: visit.progress.period }),
+    { client, key, resumed: planned.flat() },
+  );
+}
+
+/** The period that the flags select in one shard; null if `--last` finds no change. */
+async function periodIn(
+  shard: Client,
+  { cli, range, nowMs }: {
+    cli: Invocation<typeof PERIOD_FLAGS>;
+    range: Range;
+    nowMs: number;
+  },
+): Promise<Period | null> {
+  const { at: atMs, until: untilMs = 0, revision } = cli.flags;
+  const fromRevision = atMs === undefined
+    ? revision
+    : await locate(shard, unixMsOf(atMs, nowMs));
+  const toRevision = await locate(shard, unixMsOf(untilMs, nowMs));
+  if (fromRevision !== undefined) return { range, fromRevision, toRevision };
+  const request = { range, revision: toRevision };
+  const last = await shard.request(HISTORY_METHODS.LastChange, request);
+  if (last.revision === 0) return null;
+  // Tell the user the revision. Repeating an interrupted revert with `--last` would undo the
+  // revert itself, which is the last change by then.
+  note(`The moment before the last change is --revision ${last.revision - 1}`);
+  return { range, fromRevision: last.revision - 1, toRevision };
 }
 
 export const compact = command({

@@ -403,7 +403,9 @@ export const browse = command({
     // Keys are assigned to shards by their part up to the first `/`. So a folder without a `/`,
     // such as `sess:`, has keys in every shard. Such folders are added up here, and printed last.
     const shared = new Map<string, TreeNode>();
-    await mapShards(cli, async (shard, { isSharded, progress }) => {
+    await mapShards(cli, async (shard, visit) => {
+      const { progress } = visit;
+      const isSharded = visit.name !== null;
       do {
         const page = await shard.request(KEY_VALUE_METHODS.Browse, {
           ...query,
