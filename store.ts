@@ -207,6 +207,7 @@ export class Store {
     this.#parts = {
       ...parts,
       keys,
+      keyHistory,
       indexReader: this.indexes,
       sessions: new Sessions(parts),
       queues,

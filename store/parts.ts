@@ -8,6 +8,7 @@ import type { Mutable } from "../base/protobuf.ts";
 import type { Catalogue } from "./catalogue.ts";
 import type { Compactor } from "./compactor.ts";
 import type { Digest } from "./digest.ts";
+import type { KeyHistory } from "./key_history.ts";
 import type { Keys } from "./keys.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc } from "./mvcc.ts";
@@ -43,6 +44,7 @@ export interface StoreParts extends StoreBase {
   readonly mvcc: Mvcc;
   /** Changes keys. */
   readonly keys: Keys;
+  readonly keyHistory: KeyHistory;
   readonly compactor: Compactor;
   readonly leases: Leases;
   readonly queues: Queues;

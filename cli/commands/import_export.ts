@@ -10,7 +10,10 @@ import { replaceFile } from "../../base/files.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
 import { toRange } from "../../client/keys.ts";
-import type { Range } from "../../proto/generated/kvstore_client.ts";
+import {
+  KEY_VALUE_METHODS,
+  type Range,
+} from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS, timeoutFlag } from "../connection.ts";
 import { EXIT, exitCodeOf } from "../exit.ts";
@@ -41,6 +44,8 @@ const PATIENT = { timeoutMs: TIMEOUT_MS };
  * may have kept running after the export.
  */
 const LATER_REVISIONS = 1_000_000_000;
+/** The revision of a database or shard in which no key was ever written. */
+const UNUSED_REVISION = 1;
 
 const PATIENT_FLAGS = { ...DATABASE_FLAGS, timeout: timeoutFlag(TIMEOUT_MS) };
 const { json: _, ...EXPORT_FLAGS } = PATIENT_FLAGS;
@@ -174,7 +179,7 @@ export const importing = command({
   usage: ["FILE", "-"],
   about: "store keys and values from JSON lines",
   details: [
-    "Import into a new cluster before anything else uses it: an empty cluster continues after the revisions of the exported one, so that fencing tokens of its locks don't recur.",
+    "Import into a new cluster before anything else uses it: a database in which no key was ever written continues after the revisions of the export, so that fencing tokens of locks don't recur. Any other database keeps its revisions and its history.",
     "The whole input is checked first: if a line is invalid, or an export fails its checksum, nothing is imported. --resume continues an interrupted import; its progress is in FILE.progress. Standard input, -, is first copied to a temporary file.",
     "Indexes follow the keys. If a record would be a duplicate in a unique index at the end, the command leaves that record out, names it, and exits with 1.",
   ],
@@ -242,43 +247,56 @@ export const importing = command({
 });
 
 /**
- * Makes an empty cluster continue after the revisions of the exported cluster. The fencing tokens
+ * Makes an unused database continue after the revisions of the exported cluster. The fencing tokens
  * of locks are revisions. If revisions started again from 1, tokens would recur, and writes of a
  * former holder could be accepted.
+ *
+ * Raising a revision discards the history before it. So if any shard was ever written, all shards
+ * stay as they are: a revert or a watch needs the history of the empty shards, too.
  */
 async function continueAfter(
-  revision: number,
+  exported: number,
   { client, cli }: { client: Client; cli: Invocation },
 ): Promise<void> {
-  if (revision === 0) return;
-  const raise = (shard: Client) => raiseRevision(shard, revision);
-  const obstacles = await mapShards(cli, raise, { client, ...PATIENT });
-  const obstacle = obstacles.find((reason) => reason !== null);
-  if (obstacle === undefined) return;
+  if (exported === 0) return;
+  const raised = exported + LATER_REVISIONS;
+  const selection = { client, ...PATIENT };
+  const revisions = await mapShards(
+    cli,
+    async (shard) => (await shard.transact({})).revision,
+    selection,
+  );
+  // An interrupted attempt of this import may have raised some of the shards.
+  const isUnused = revisions.every((revision) =>
+    revision === UNUSED_REVISION || revision === raised
+  );
+  let obstacle = "the database has been used before";
+  try {
+    if (isUnused) {
+      await mapShards(cli, (shard) => raiseUnused(shard, raised), selection);
+      return;
+    }
+  } catch (error) {
+    if (hasCode(error, "PERMISSION_DENIED")) {
+      obstacle = "this user doesn't administer the cluster";
+    } else if (!hasCode(error, "REVISION_FUTURE")) throw error;
+  }
+  if (Math.min(...revisions) >= exported) return;
   note(
     `dkv: ${obstacle}, so its revisions don't continue after the export's revisions: tokens of locks can recur`,
   );
 }
 
 /**
- * Raises the revision of an empty database or shard far above `revision`. Returns null if its
- * revision has reached `revision` afterwards, and otherwise the reason why it hasn't.
+ * Raises the revision of an unused database or shard, unless that has been done already.
+ *
+ * @throws {DkvError} REVISION_FUTURE if a program has just written a key; PERMISSION_DENIED
  */
-async function raiseRevision(
-  client: Client,
-  revision: number,
-): Promise<string | null> {
-  let obstacle = "the cluster already has keys";
+async function raiseUnused(shard: Client, revision: number): Promise<void> {
+  const request = { revision, raise: false, raiseIfUnused: true };
   try {
-    if (await client.count() === 0) {
-      await client.compact(revision + LATER_REVISIONS, { raise: true });
-      return null;
-    }
+    await shard.request(KEY_VALUE_METHODS.Compact, request, { write: true });
   } catch (error) {
-    // An earlier attempt of this import has raised the revision already.
-    if (hasCode(error, "REVISION_COMPACTED")) return null;
-    if (!hasCode(error, "PERMISSION_DENIED")) throw error;
-    obstacle = "this user doesn't administer the cluster";
+    if (!hasCode(error, "REVISION_COMPACTED")) throw error;
   }
-  return (await client.transact({})).revision < revision ? obstacle : null;
 }

@@ -653,6 +653,7 @@ function readCommand_compact(reader: pb.Reader) {
   let $revision: imported.CompactRequest["revision"] = 0;
   let $raise: imported.CompactRequest["raise"] = false;
   let $isAutomatic: imported.CompactRequest["isAutomatic"];
+  let $raiseIfUnused: imported.CompactRequest["raiseIfUnused"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -667,10 +668,14 @@ function readCommand_compact(reader: pb.Reader) {
         $isAutomatic = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $raiseIfUnused = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "compact" as const, revision: $revision, raise: $raise, isAutomatic: $isAutomatic };
+  return { type: "compact" as const, revision: $revision, raise: $raise, isAutomatic: $isAutomatic, raiseIfUnused: $raiseIfUnused };
 }
 
 function readCommand_identify(reader: pb.Reader) {
@@ -1022,6 +1027,7 @@ function readCommand_trimShard(reader: pb.Reader) {
 
 function readCommand_revert(reader: pb.Reader) {
   let $transaction: Revert["transaction"] | null = null;
+  let $toRevision: Revert["toRevision"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1030,11 +1036,15 @@ function readCommand_revert(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      case 16: {
+        $toRevision = reader.int64("toRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
   $transaction ??= reader.absent(imported.readTransactRequest);
-  return { type: "revert" as const, transaction: $transaction };
+  return { type: "revert" as const, transaction: $transaction, toRevision: $toRevision };
 }
 
 /**
@@ -1044,10 +1054,13 @@ function readCommand_revert(reader: pb.Reader) {
 export interface Revert {
   /** Changes each key, unless the key has been written again meanwhile. */
   readonly transaction: imported.TransactRequest;
+  /** If present, every comparison of a key that was put or deleted after this revision is false. */
+  readonly toRevision?: number | undefined;
 }
 
 export function readRevert(reader: pb.Reader): Revert {
   let $transaction: Revert["transaction"] | null = null;
+  let $toRevision: Revert["toRevision"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1056,11 +1069,15 @@ export function readRevert(reader: pb.Reader): Revert {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      case 16: {
+        $toRevision = reader.int64("toRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
   $transaction ??= reader.absent(imported.readTransactRequest);
-  return { transaction: $transaction };
+  return { transaction: $transaction, toRevision: $toRevision };
 }
 
 export function writeRevert(writer: pb.Writer, message: Revert): void {
@@ -1068,6 +1085,9 @@ export function writeRevert(writer: pb.Writer, message: Revert): void {
     const opened = writer.open(1);
     imported.writeTransactRequest(writer, message.transaction);
     writer.close(opened);
+  }
+  if (message.toRevision !== undefined) {
+    writer.int64(2, message.toRevision);
   }
 }
 

@@ -6762,12 +6762,15 @@ export interface CompactRequest {
    * as long as it would miss no change.
    */
   readonly isAutomatic?: boolean | undefined;
+  /** Like `raise`, but only if no key was ever written to the store, so that no history is lost. */
+  readonly raiseIfUnused?: boolean | undefined;
 }
 
 export function readCompactRequest(reader: pb.Reader): CompactRequest {
   let $revision: CompactRequest["revision"] = 0;
   let $raise: CompactRequest["raise"] = false;
   let $isAutomatic: CompactRequest["isAutomatic"];
+  let $raiseIfUnused: CompactRequest["raiseIfUnused"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -6782,10 +6785,14 @@ export function readCompactRequest(reader: pb.Reader): CompactRequest {
         $isAutomatic = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $raiseIfUnused = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { revision: $revision, raise: $raise, isAutomatic: $isAutomatic };
+  return { revision: $revision, raise: $raise, isAutomatic: $isAutomatic, raiseIfUnused: $raiseIfUnused };
 }
 
 export function writeCompactRequest(writer: pb.Writer, message: CompactRequest): void {
@@ -6797,6 +6804,9 @@ export function writeCompactRequest(writer: pb.Writer, message: CompactRequest):
   }
   if (message.isAutomatic !== undefined) {
     writer.boolean(3, message.isAutomatic);
+  }
+  if (message.raiseIfUnused !== undefined) {
+    writer.boolean(4, message.raiseIfUnused);
   }
 }
 

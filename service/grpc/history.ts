@@ -24,7 +24,7 @@ import {
   type TransactRequest,
 } from "../../store/command.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
-import { checkRequest, onlyReads } from "../../store/operations/table.ts";
+import { checkRequest } from "../../store/operations/table.ts";
 import { steadyMs } from "../../store/eras.ts";
 import {
   type Difference,
@@ -33,7 +33,7 @@ import {
   isSame,
   mayRevert,
 } from "../../store/reads/history.ts";
-import { isWithin, rangeOf } from "../../store/range.ts";
+import { isWithin, type KeyRange, rangeOf } from "../../store/range.ts";
 import { PAGE_BYTES } from "../../store/reads/range_read.ts";
 import {
   entryBytes,
@@ -134,7 +134,13 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
         `Cannot go back from revision ${toRevision} to the later revision ${query.fromRevision}`;
       throw new DkvError("REVISION_INVALID", text);
     }
-    return { ...await undoAll(service, { ...query, some }, options), next };
+    const wanted = some.filter((difference) =>
+      mayUndo(service, difference, options)
+    );
+    const run = query.dryRun ? previewUndo : undoAll;
+    const page = { wanted, range: query.range, toRevision };
+    const skipped = some.length - wanted.length;
+    return { ...await run(service, page, options), skipped, next };
   },
 };
 
@@ -313,49 +319,65 @@ function mayUndo(
   // The undoing write must fit into a request. A page of small differences always does. A larger
   // difference has a page of its own, so its size alone decides.
   if (differenceBytes(difference) <= PAGE_BYTES) return true;
-  const request = revertRequest([difference]);
+  const request = revertRequest([difference], Number.MAX_SAFE_INTEGER);
   const command = { origin: 0, id: 0, writeId: null, caller, request };
   const bytes = encodeCommand(command).length + COMMAND_IDS_BYTES;
   return bytes <= service.settings.requestBytesMax;
 }
 
-/**
- * Undoes the differences of one page in one transaction. A dry run makes the same comparisons
- * without the operations, so it is only a read.
- */
+/** The differences that one call of a revert tries to undo. */
+interface RevertPage {
+  readonly wanted: readonly Difference[];
+  readonly range: KeyRange;
+  readonly toRevision: number;
+}
+
+type UndoCounts = Pick<api.RevertResponse, "reverted" | "conflicts">;
+
+/** Counts what {@linkcode undoAll} would do now. It needs the same permissions, but only reads. */
+async function previewUndo(
+  service: KeyValueService,
+  { wanted, range, toRevision: revision }: RevertPage,
+  options: CallOptions,
+): Promise<UndoCounts> {
+  const footprint = checkRequest(undoing(wanted), service.settings);
+  await service.admit(footprint, { ...options, serializable: true });
+  return await service.reads.read(
+    { type: "read", range },
+    options,
+    function* ({ history, keys }) {
+      const changed = wanted.filter(({ key }) =>
+        history.hasChanged({ key, revision })
+      );
+      const conflicts = yield* countConflicts(keys, changed);
+      return { reverted: wanted.length - changed.length, conflicts };
+    },
+  );
+}
+
+/** Undoes the differences of one page in one transaction. */
 async function undoAll(
   service: KeyValueService,
-  { some, range, dryRun }: api.RevertRequest & { some: readonly Difference[] },
+  { wanted, range, toRevision }: RevertPage,
   options: CallOptions,
-): Promise<Omit<api.RevertResponse, "next">> {
-  const wanted = some.filter((difference) =>
-    mayUndo(service, difference, options)
-  );
-  let request = undoing(wanted, undo);
-  if (dryRun) {
-    const footprint = checkRequest(request, service.settings);
-    await service.admit(footprint, { ...options, serializable: true });
-    request = undoing(wanted, () => []);
-  }
-  // Unlike a transaction in the log, the command `revert` may have several shard keys.
-  const { results, revision } = await service.write(
-    onlyReads(request) ? request : { type: "revert", transaction: request },
-    options,
-  );
+): Promise<UndoCounts> {
+  // An empty transaction needs no log entry.
+  const request = wanted.length === 0
+    ? undoing([])
+    : revertRequest(wanted, toRevision);
+  const { results, revision } = await service.write(request, options);
   const wasUnchanged = results.flatMap(innermostOutcomes);
   const changed = wanted.filter((_, at) => wasUnchanged[at] === false);
-  const counting = changed.length === 0
-    ? Promise.resolve(0)
-    : service.reads.read(
-      { type: "read", range },
-      // If the shard has split since the write, it still serves the revision of the write.
-      dryRun ? options : { ...options, revision },
-      ({ keys }) => countConflicts(keys, changed),
-    );
-  const text = "The keys were reverted, but the conflicts could not be counted";
-  const conflicts = await (dryRun ? counting : afterChange(counting, text));
   const reverted = wanted.length - changed.length;
-  return { reverted, conflicts, skipped: some.length - wanted.length };
+  if (changed.length === 0) return { reverted, conflicts: 0 };
+  const counting = service.reads.read(
+    { type: "read", range },
+    // If the shard has split since the write, it still serves the revision of the write.
+    { ...options, revision },
+    ({ keys }) => countConflicts(keys, changed),
+  );
+  const text = "The keys were reverted, but the conflicts could not be counted";
+  return { reverted, conflicts: await afterChange(counting, text) };
 }
 
 /** For each transaction without further transactions inside: whether its comparisons held. */
@@ -382,9 +404,12 @@ function* countConflicts(
   return conflicts;
 }
 
-/** The command that undoes some differences. */
-export function revertRequest(some: readonly Difference[]): Request {
-  return { type: "revert", transaction: undoing(some, undo) };
+/** The command that undoes some differences, but spares keys changed after `toRevision`. */
+export function revertRequest(
+  some: readonly Difference[],
+  toRevision: number,
+): Request & { type: "revert" } {
+  return { type: "revert", transaction: undoing(some), toRevision };
 }
 
 /**
@@ -393,12 +418,11 @@ export function revertRequest(some: readonly Difference[]): Request {
  */
 function undoing(
   some: readonly Difference[],
-  operationsOf: (difference: Difference) => Operation[],
 ): TransactRequest {
   const guarded = some.map((difference): Operation => ({
     type: "transact",
     compares: [unchanged(difference)],
-    then: operationsOf(difference),
+    then: undo(difference),
     else: [],
   }));
   const then = nested(guarded, (transaction) => transaction);

@@ -10,6 +10,7 @@ import type { CompactRequest } from "../../proto/generated/kvstore.ts";
 import { all } from "../footprint.ts";
 import type { Mvcc } from "../mvcc.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
+import { EMPTY_STATE } from "../rows.ts";
 import type { CommandDefinition } from "./definition.ts";
 import { checkRevision } from "./validate.ts";
 
@@ -43,9 +44,12 @@ export const COMPACT: CommandDefinition<CompactRequest, "done"> = {
 };
 
 function compactionError(
-  { revision, raise }: CompactRequest,
+  request: CompactRequest,
   { revision: current, compactRevision }: Mvcc,
 ): ErrorResult | null {
+  const { revision, raiseIfUnused } = request;
+  const raise = request.raise ||
+    raiseIfUnused && current <= EMPTY_STATE.revision;
   if (!Number.isSafeInteger(revision) || revision <= 0) {
     const text = `Revision is not a positive integer: ${revision}`;
     return errorResult("REVISION_INVALID", text);

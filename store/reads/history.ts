@@ -114,6 +114,13 @@ export class HistoryView {
     }
   }
 
+  /** True if a key was put or deleted after `revision`. */
+  hasChanged({ key, revision }: { key: Key; revision: number }): boolean {
+    const { ranges, keyHistory } = this.#store();
+    return keyHistory.revisionAt(key, ranges.pointOf(0).revision) >
+      ranges.pointOf(revision).revision;
+  }
+
   /**
    * The last revision up to `revision` that has changed a key of the range; 0 if the state before
    * that change is compacted. It is a binary search over the revisions. Each probe is cheap,

@@ -21,6 +21,7 @@ import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
 import { ROOT } from "../harness/needs.ts";
+import { Proxy } from "../harness/proxy.ts";
 
 type State = ReadonlyMap<string, string>;
 type WireEntry = { key: Uint8Array; value: Uint8Array } | null;
@@ -246,6 +247,7 @@ clusterTest(
       kv.put("large1", large),
       kv.put("large2", large),
       kv.put("later", "old"),
+      kv.put("deleted again", "old"),
     ]);
     await kv.put("session", "s", { ttlMs: 3_600_000 });
     const { lease } = (await kv.get("session"))!;
@@ -265,6 +267,8 @@ clusterTest(
     await using _lock = await kv.lock("job");
     const { revision: toRevision } = await kv.put("new", "n");
     await kv.put("later", "newer");
+    await kv.put("deleted again", "newer");
+    await kv.delete("deleted again");
     const revert = async (dryRun = false) => {
       const pages = await pagesOf((start) =>
         kv.request(HISTORY_METHODS.Revert, {
@@ -278,7 +282,7 @@ clusterTest(
         pages.reduce((sum, page) => sum + page[name], 0)
       );
     };
-    for (const counts of [[4, 1, 3], [0, 1, 3]]) {
+    for (const counts of [[4, 2, 3], [0, 2, 3]]) {
       assertEquals([await revert(true), await revert()], [counts, counts]);
     }
     const keys = await Array.fromAsync(
@@ -658,5 +662,53 @@ clusterTest(
     } finally {
       Date.now = now;
     }
+  },
+);
+
+/** A time after all writes so far, and before all later writes. */
+async function momentOf(kv: Client): Promise<string> {
+  const momentMs = (await kv.status()).timeMs + 100;
+  await eventually(
+    "the moment has passed",
+    async () => (await kv.status()).timeMs > momentMs + 100,
+  );
+  return new Date(momentMs).toJSON();
+}
+
+clusterTest(
+  "history: a revert leaves alone what is written while it runs, also in later and in new shards",
+  ONE_NODE,
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await admin.databases.create("shop", { shards: 2 });
+    await using kv = await connect(cluster.addresses, {
+      database: "shop",
+      timeoutMs: 30_000,
+    });
+    const carts = Array.from({ length: 400 }, (_, n) => `u${100 + n}/cart`);
+    await Promise.all(carts.map((key) => kv.put(key, "old")));
+    const moment = await momentOf(kv);
+    await kv.delete({ prefix: "" });
+
+    const written = carts.slice(-20).flatMap((key) => [key, `${key}2`]);
+    const interfere = async () => {
+      await Promise.all(written.map((key) => kv.put(key, "new")));
+      await admin.databases.split("shop", { shards: 4 });
+    };
+    let interference: Promise<void> | undefined;
+    await using proxy = new Proxy(cluster.address("node1"));
+    proxy.before("back", async () => {
+      if (await kv.count() > 0) await (interference ??= interfere());
+    });
+    const env = { DKV_ENDPOINTS: proxy.address, DKV_DATABASE: "shop" };
+    const { code, out, err } = await new CommandLine(cluster, { env })
+      .run(`revert --prefix u --at ${moment} --timeout 30s --json`);
+    const state = await stateOf(kv);
+    assertEquals(written.filter((key) => state.get(key) !== "new"), []);
+    assertEquals(
+      [code, state.size, JSON.parse(out).conflicts],
+      [1, 420, 20],
+      err,
+    );
   },
 );

@@ -134,6 +134,19 @@ Deno.test("store: compaction can continue from the revisions of another cluster"
   assertEquals(test.store.revision, 2 ** 50 + 1);
 });
 
+Deno.test("store: only a store without history raises its revision for an import", () => {
+  const request = {
+    type: "compact",
+    revision: 1000,
+    raise: false,
+    raiseIfUnused: true,
+  } as const;
+  assertEquals(new TestStore().try(request), "ok");
+  const emptied = new TestStore();
+  emptied.apply(put("a"), del("a"));
+  assertEquals(emptied.try(request), "REVISION_FUTURE");
+});
+
 Deno.test("store: listing only keys reads no values", () => {
   const test = new TestStore();
   test.apply(put("a"), put("b"), put("a"));

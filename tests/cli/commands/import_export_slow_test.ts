@@ -6,6 +6,7 @@ import {
   assertLess,
   assertMatch,
 } from "@std/assert";
+import { connect } from "../../../client/client.ts";
 import {
   clusterTest,
   eventually,
@@ -17,7 +18,7 @@ import { CommandLine, jsonLines } from "../command_line.ts";
 
 clusterTest("cli: export and import", ONE_NODE, async (cluster) => {
   const steps = [invalidLines, roundTrip, sharded, interrupted, repeated];
-  for (const step of [...steps, leftOut, wrongClock]) {
+  for (const step of [...steps, emptyShards, leftOut, wrongClock]) {
     await step(new CommandLine(cluster), cluster);
   }
 });
@@ -78,9 +79,8 @@ async function roundTrip(dkv: CommandLine, cluster: TestCluster) {
   await dkv.exits("list", 1, "");
   await dkv.prints(`import ${edited} --unverified`);
   await dkv.prints(`import '${path}'`);
-  const { header } = await cluster.status("node1");
-  // So no fencing token from before recurs.
-  assertGreater(header.revision, before + 1_000_000_000);
+  // The database was empty, but has kept its history.
+  await dkv.prints(`get a --revision ${before}`, "later");
   const exported = async (line: string) =>
     (await dkv.run(line)).out.trim().split("\n").slice(1, -1);
   assertEquals(await exported("export"), records.slice(0, -1));
@@ -236,4 +236,31 @@ async function wrongClock(dkv: CommandLine) {
     .finally(() => Date.now = now);
   const [, { expiresAt }] = jsonLines(out);
   assertLess(Math.abs(Date.parse(expiresAt) - now()), 120_000);
+}
+
+/** One shard was emptied by mistake, and the other shards were never written. */
+async function emptyShards(dkv: CommandLine, cluster: TestCluster) {
+  await dkv.prints("database create tenants --shards 3");
+  const tenants = dkv.with({ env: { DKV_DATABASE: "tenants" } });
+  await using kv = await connect(cluster.addresses, { database: "tenants" });
+  const { revision } = await kv.put("ann/1", "plums");
+  const before = kv.watch({ prefix: "" });
+  await before.started();
+  await before.return();
+  await kv.delete("ann/1");
+  const file = fileOf(cluster, [
+    '{"revision":50}',
+    '{"key":"bob/1","value":""}',
+  ]);
+  assertMatch((await tenants.run(`import ${file}`)).err, /can recur/);
+  await using watch = kv.watch({ prefix: "", from: before.token });
+  await watch.started();
+  const events = [await watch.next(), await watch.next()];
+  assertEquals(events.map(({ value }) => value?.key).sort(), [
+    "ann/1",
+    "bob/1",
+  ]);
+  await tenants.prints(`revert ann/1 --revision ${revision}`);
+  await tenants.prints("get ann/1", "plums");
+  await dkv.prints("database del tenants --yes");
 }

@@ -191,7 +191,7 @@ export class SplitClient {
         const meant = rangeOfName(this.#directory.layout, name);
         checkDiff(reply, { history, meant });
         if (reply.differences.length === 0) return this.think();
-        const request = revertRequest(reply.differences);
+        const request = revertRequest(reply.differences, reply.toRevision);
         const pending = { ...this.#model.begin(this.#name, shardKey), request };
         // After a split, the differences must be found again in each of the two shards.
         this.#send(pending, this.#routeOf(shardKey), () => this.think());

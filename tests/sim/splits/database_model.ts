@@ -71,6 +71,10 @@ export class DatabaseModel {
     Key,
     { text: string; version: number; revision: number }
   >();
+  /** The revision of each key's last delete. */
+  readonly #deleteRevisions = new Map<Key, number>();
+  /** While a revert is applied: it must spare the keys that were deleted after this revision. */
+  #revertedRevision = Infinity;
   /** For each client and shard key, the sequence number of the last write that took effect. */
   readonly #lastWrites = new Map<string, number>();
   /** The key that each lease was granted for, until the lease ends. */
@@ -181,7 +185,10 @@ export class DatabaseModel {
     switch (request.type) {
       case "revert":
         this.#count("reverts");
-        return this.#transact(shard, request.transaction, result);
+        this.#revertedRevision = request.toRevision!;
+        this.#transact(shard, request.transaction, result);
+        this.#revertedRevision = Infinity;
+        return;
       case "transact":
         return this.#transact(shard, request, result);
       case "put": {
@@ -233,7 +240,9 @@ export class DatabaseModel {
       isLockKey(compare.key)
         ? this.#locks.holds(compare)
         : compare.modRevision ===
-          (this.#values.get(compare.key)?.revision ?? 0);
+            (this.#values.get(compare.key)?.revision ?? 0) &&
+          (this.#deleteRevisions.get(compare.key) ?? 0) <=
+            this.#revertedRevision;
     must(
       result.succeeded === compares.every(holds),
       "conditions mean the same after a split",
@@ -270,6 +279,9 @@ export class DatabaseModel {
     );
     for (const key of keys) {
       this.#values.delete(key);
+      if (result.type === "delete") {
+        this.#deleteRevisions.set(key, result.revision);
+      }
       this.#stamp(shard, key, null);
     }
     must(
