@@ -1,17 +1,20 @@
 /**
- * Changes files so that a crash can't damage them.
+ * Changes files so that a crash can't damage them. Every command creates its files and directories
+ * here, so whatever a command reports as written survives a loss of power.
  *
  * @module
  */
 
 import { Buffer } from "node:buffer";
-import { statSync } from "node:fs";
-import { dirname } from "node:path";
+import { existsSync, rmSync, statSync } from "node:fs";
+import { basename, dirname } from "node:path";
 import { DkvError, MAJORITY_WARNING } from "./errors.ts";
 import { randomHex } from "./random.ts";
 
 /** Creates a file that only this user may read. */
 export const NEW_FILE = { createNew: true, write: true, mode: 0o600 } as const;
+/** The mode of a directory that only this user may enter. */
+export const DIRECTORY_MODE = 0o700;
 
 /**
  * The contents of a file; undefined if it doesn't exist.
@@ -55,14 +58,73 @@ export function checked<T>(path: string, json: unknown, schema: Schema<T>): T {
   throw damaged(path, `its ${field} is missing or invalid`);
 }
 
-/** Replaces a file durably. After a crash, it has either the old or the new contents. */
+/** Like {@linkcode writeText}, for a value as indented JSON. */
 export function writeJson(path: string, value: unknown): void {
-  const draft = `${path}.new`;
-  const text = `${JSON.stringify(value, null, 2)}\n`;
-  Deno.writeTextFileSync(draft, text, { mode: 0o600 });
-  syncFile(draft);
-  Deno.renameSync(draft, path);
-  syncDirectory(dirname(path));
+  writeText(path, `${JSON.stringify(value, null, 2)}\n`);
+}
+
+/** Like {@linkcode writeTexts}, for one file. */
+export function writeText(path: string, text: string): void {
+  writeTexts(dirname(path), { [basename(path)]: text });
+}
+
+/**
+ * Durably creates or replaces files that only this user may read. `texts` has their contents by
+ * name. After a crash, each file has either its old or its new contents. The files are replaced in
+ * their order once all are written, so a full disk can't separate a certificate from its key.
+ *
+ * @throws {DkvError} CONFIG_INVALID if a name belongs to anything but a regular file
+ */
+export function writeTexts(
+  directory: string,
+  texts: Readonly<Record<string, string>>,
+): void {
+  const paths: string[] = [];
+  try {
+    for (const [name, text] of Object.entries(texts)) {
+      const path = `${directory}/${name}`;
+      checkReplaceable(path);
+      paths.push(path);
+      Deno.writeTextFileSync(`${path}.new`, text, { mode: NEW_FILE.mode });
+      syncFile(`${path}.new`);
+    }
+    for (const path of paths) Deno.renameSync(`${path}.new`, path);
+  } catch (error) {
+    for (const path of paths) rmSync(`${path}.new`, { force: true });
+    throw error;
+  }
+  syncDirectory(directory);
+}
+
+/** Without this check, a rename would replace a device such as `/dev/null`, or a named pipe. */
+function checkReplaceable(path: string): void {
+  if (statSync(path, { throwIfNoEntry: false })?.isFile() ?? true) return;
+  throw new DkvError(
+    "CONFIG_INVALID",
+    `Cannot write ${path}: it is not a regular file`,
+  );
+}
+
+/**
+ * Durably creates a directory and its missing parents, which only this user may enter. Does nothing
+ * if the directory exists.
+ *
+ * The name of a directory belongs to its parent, which Deno's permissions may hide. Then only the
+ * new directory is synced, with which ext4 and XFS also save its name.
+ */
+export function makeDirectory(directory: string): void {
+  const changed = new Set<string>();
+  let path = directory;
+  while (path !== dirname(path) && mayRead(path) && !existsSync(path)) {
+    changed.add(path).add(dirname(path));
+    path = dirname(path);
+  }
+  Deno.mkdirSync(directory, { recursive: true, mode: DIRECTORY_MODE });
+  changed.values().filter(mayRead).forEach(syncDirectory);
+}
+
+function mayRead(path: string): boolean {
+  return Deno.permissions.querySync({ name: "read", path }).state === "granted";
 }
 
 /** The error for a file with unexpected contents. */
@@ -81,11 +143,14 @@ export function damaged(
 /**
  * Creates or replaces a file that only this user may read. `write` fills a temporary file, which is
  * renamed to `path` once it is complete and durable. So a crash never leaves half a file there.
+ *
+ * @throws {DkvError} CONFIG_INVALID if the path belongs to anything but a regular file
  */
 export async function replaceFile<Result>(
   path: string,
   write: (file: Deno.FsFile) => Promise<Result>,
 ): Promise<Result> {
+  checkReplaceable(path);
   // The temporary name is random, so that two overlapping calls don't write into the same file.
   const partial = `${path}.${randomHex(4)}.partial`;
   using file = await Deno.open(partial, NEW_FILE);

@@ -15,6 +15,7 @@ import { X509Certificate } from "node:crypto";
 import { existsSync, statSync } from "node:fs";
 import { isIpAddress } from "../base/address.ts";
 import type { Config } from "../base/config.ts";
+import { makeDirectory, writeTexts } from "../base/files.ts";
 import {
   certificatesIn,
   certificateWithKey,
@@ -276,13 +277,13 @@ export class CertificateFolder {
 
   #write(name: string, files: Readonly<Record<string, string>>): void {
     const directory = `${this.path}/${name}`;
-    Deno.mkdirSync(directory, { recursive: true, mode: 0o700 });
-    for (const [file, text] of Object.entries(files)) {
-      // Write a new file and rename it, so that a running node never reads half a file.
-      const path = `${directory}/${file}`;
-      Deno.writeTextFileSync(`${path}.new`, text, { mode: 0o600 });
-      Deno.renameSync(`${path}.new`, path);
-    }
+    makeDirectory(directory);
+    // Keys come first. A crash must not leave the certificate of a new CA without its key, because
+    // a repeated command would take that CA for complete.
+    const keys = Object.entries(files).filter(([file]) =>
+      file.endsWith(".key")
+    );
+    writeTexts(directory, { ...Object.fromEntries(keys), ...files });
     note(`wrote ${directory}/${Object.keys(files).join(", ")}`);
   }
 }

@@ -15,7 +15,7 @@
  * @module
  */
 
-import { readPieces, writeAll } from "../base/files.ts";
+import { readPieces, replaceFile, writeAll } from "../base/files.ts";
 import { fromLatin1, type Key, toLatin1 } from "../base/latin1.ts";
 import { KIB, LIMITS, MIB } from "../base/limits.ts";
 import { allWrites } from "../base/outcome.ts";
@@ -216,10 +216,12 @@ export class Source {
     }
     this.#savedMs = performance.now();
     const saved = { line: this.doneLine, ...this.#file, target: this.#target };
-    const path = `${this.#path}.progress`;
+    const bytes = new TextEncoder().encode(JSON.stringify(saved));
     try {
-      await Deno.writeTextFile(`${path}.partial`, JSON.stringify(saved));
-      await Deno.rename(`${path}.partial`, path);
+      await replaceFile(
+        `${this.#path}.progress`,
+        (file) => writeAll(file, bytes),
+      );
     } catch {
       // For example, the directory is read-only. The import itself can continue.
       this.#savesProgress = false;

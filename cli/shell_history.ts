@@ -5,6 +5,8 @@
  * @module
  */
 
+import { existsSync } from "node:fs";
+import { writeText } from "../base/files.ts";
 import { withoutSecrets } from "../base/text.ts";
 import { readIfExists } from "../base/tls/certificate_files.ts";
 import { lookUp } from "./arguments.ts";
@@ -39,7 +41,9 @@ export class History {
     if (!this.#path) return;
     const text = `${this.lines.toReversed().join("\n")}\n`;
     try {
-      Deno.writeTextFileSync(this.#path, text, { mode: 0o600 });
+      // A symbolic link stays, and its target is replaced.
+      const path = this.#path;
+      writeText(existsSync(path) ? Deno.realPathSync(path) : path, text);
     } catch {
       // The shell also works in a home directory that is read-only.
     }

@@ -142,6 +142,26 @@ const IMPURE_REGEXP =
 const DROPPED_NOUN_REGEXP =
   /\b(that of|those (of|that|who|which)|so many|(this|that) one(?=[.,;:]| (is|was|has)\b))\b/gi;
 
+/** A call of `Deno` or `node:fs` that creates or writes a file, or opens a file with options. */
+const FILE_WRITE_REGEXP =
+  /\bDeno\.(create|rename|link|symlink|truncate)(Sync)?\(|\bDeno\.writeFile|\b(writeFileSync|writeTextFile|appendFile|copyFile|mkdir|createWriteStream|cp)(Sync)?\(|\brenameSync\(|\b(Deno\.open|openSync)\(([^)]*,|$)|node:fs\/promises/;
+
+/** The storage of replicas, which orders its own syncs, and the durable helper itself. */
+const FILE_WRITERS_REGEXP =
+  /^(cluster\/disk\/|cluster\/snapshot|base\/files\.ts)/;
+
+/** The number of lines with which other modules write files without `base/files.ts`. */
+const DIRECT_WRITES: Readonly<Record<string, number>> = {
+  // Temporary copies, which end with their command.
+  "cli/backup.ts": 1,
+  "cli/importer.ts": 1,
+  "cluster/backup/denokv_file.ts": 1,
+  "cluster/backup/stopped_node.ts": 1,
+  // The synced appends to an archive, and its empty lock file.
+  "cluster/backup/changes_file.ts": 2,
+  "cluster/backup/follower.ts": 1,
+};
+
 const FUNCTION_LINES_MAX = 70;
 const COMMENT_COLUMNS_MAX = 100;
 /**
@@ -573,4 +593,12 @@ needs(["read"], "style: only the command line may reach other machines", () => {
       net.some((one) => !/^(127\.0\.0\.1|localhost)(:\d+)?$/.test(one))
     );
   assertEquals(open.map(([name]) => name), ["dkv", "compile"]);
+});
+
+needs(["read"], "style: files are written durably, by base/files.ts", () => {
+  const counts = modules()
+    .filter(({ path }) => !FILE_WRITERS_REGEXP.test(path))
+    .map((file) => [file.path, hits([file], FILE_WRITE_REGEXP).length] as const)
+    .filter(([, count]) => count > 0);
+  assertEquals(Object.fromEntries(counts), DIRECT_WRITES);
 });

@@ -9,7 +9,7 @@ import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { readConfig } from "../../base/config.ts";
 import { assert, DkvError } from "../../base/errors.ts";
-import { writeJson } from "../../base/files.ts";
+import { makeDirectory, writeJson } from "../../base/files.ts";
 import { type Client, connect, type NodeStatus } from "../../client/client.ts";
 import { tempDirectory } from "../installation.ts";
 import { ClusterLauncher } from "../launch/launcher.ts";
@@ -70,7 +70,7 @@ export class DemoCluster {
   async start(addresses: readonly string[]): Promise<void> {
     const dir = tempDirectory();
     if (!existsSync(dir)) {
-      Deno.mkdirSync(dir, { recursive: true });
+      makeDirectory(dir);
       // The removal fails if another program has put something there.
       this.#cleanup.defer(() => Deno.remove(dir).catch(() => {}));
     }

@@ -8,6 +8,7 @@
 import * as colors from "@std/fmt/colors";
 import type { Config } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
+import { makeDirectory } from "../../base/files.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import type { GivenFlags } from "../arguments.ts";
 import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
@@ -71,7 +72,7 @@ let directory: Deno.FsFile | undefined;
 /** Locks the data directory, so that a second cluster in it fails with one clear message. */
 function lockDirectory(data: string): void {
   try {
-    Deno.mkdirSync(data, { recursive: true, mode: 0o700 });
+    makeDirectory(data);
     directory = Deno.openSync(data);
   } catch (error) {
     const reason = error instanceof Error ? error.message : error;

@@ -5,9 +5,14 @@
  */
 
 import type { Config } from "../../base/config.ts";
+import { makeDirectory, writeText } from "../../base/files.ts";
 
-/** What dkv keeps next to the directories of the nodes. */
-const OTHER_ENTRIES: readonly string[] = ["certs", "nodes.json"];
+/** What dkv keeps next to the directories of the nodes, and the draft that a crash may leave. */
+const OTHER_ENTRIES: readonly string[] = [
+  "certs",
+  "nodes.json",
+  ".gitignore.new",
+];
 
 /**
  * Writes a `.gitignore` that covers the whole directory `data`, and creates the directory if
@@ -22,12 +27,9 @@ export function hideFromGit(
 ): void {
   const own = new Set([...OTHER_ENTRIES, ...nodes.map(({ id }) => id)]);
   try {
-    Deno.mkdirSync(data, { recursive: true, mode: 0o700 });
+    makeDirectory(data);
     if ([...Deno.readDirSync(data)].some(({ name }) => !own.has(name))) return;
-    Deno.writeTextFileSync(
-      `${data}/.gitignore`,
-      "# The data of dkv's nodes.\n*\n",
-    );
+    writeText(`${data}/.gitignore`, "# The data of dkv's nodes.\n*\n");
   } catch {
     // Nodes don't need the file. If they can't write their own directories either, they say so.
   }

@@ -9,7 +9,7 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
-import { NEW_FILE, syncDirectory } from "../../base/files.ts";
+import { makeDirectory, NEW_FILE, syncDirectory } from "../../base/files.ts";
 import { formatTime } from "../../base/text.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import {
@@ -60,7 +60,7 @@ export async function follow(
   directory: string,
   options: FollowOptions,
 ): Promise<void> {
-  Deno.mkdirSync(directory, { recursive: true, mode: 0o700 });
+  makeDirectory(directory);
   using lock = Deno.openSync(`${directory}/lock`, {
     create: true,
     append: true,

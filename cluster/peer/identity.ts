@@ -40,6 +40,8 @@ import {
 import {
   checked,
   damaged,
+  DIRECTORY_MODE,
+  makeDirectory,
   readJson,
   unlessFull,
   writeJson,
@@ -50,9 +52,6 @@ import {
   CLUSTER_VERSION_MAX,
   CLUSTER_VERSION_MIN,
 } from "../../base/version.ts";
-
-/** The mode of a data directory: only the user who runs the node may read it. */
-const DIRECTORY_MODE = 0o700;
 
 const TEXT = z.string().min(1);
 
@@ -156,7 +155,7 @@ function keepOthersOut(directory: string): void {
  */
 export function openIdentity(options: IdentityOptions): Identity {
   const { directory } = options;
-  Deno.mkdirSync(directory, { recursive: true, mode: DIRECTORY_MODE });
+  makeDirectory(directory);
   refuseRetired(directory);
   const path = `${directory}/identity.json`;
   const json = readJson(path);
