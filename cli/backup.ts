@@ -86,8 +86,8 @@ async function save(
 }
 
 /**
- * The keys and messages of a database or shard, as `dkv status` counts them. An older backup has
- * only the number of all stored keys, in which each message counts as several keys.
+ * The keys and messages of a database or shard, as `dkv status` counts them. Some sources, such as
+ * a snapshot of etcd, have only the number of all stored keys.
  */
 function countsOf(
   { keys, contents }: Pick<Section, "keys" | "contents">,

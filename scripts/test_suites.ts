@@ -23,7 +23,6 @@ export const LONGEST_FILES: readonly string[] = [
   "tests/sim/sim_test.ts",
   "tests/client/client_test.ts",
   "tests/service/etcd/permission_table_test.ts",
-  "tests/versions/backup_test.ts",
   "tests/service/denokv/kv_connect_interop_test.ts",
   "tests/cluster/bootstrap_slow_test.ts",
   "tests/cluster/backup/backup_slow_test.ts",

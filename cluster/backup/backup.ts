@@ -71,8 +71,7 @@ export interface BackupGroup {
   versions(): AsyncIterable<readonly BackupVersion[]>;
   /**
    * Returns the same versions as `versions`, in the blocks in which replicas store them, so that a
-   * restore needn't encode them again. Null if the source isn't a backup of dkv, or if `versions`
-   * has to convert them.
+   * restore needn't encode them again. Null if the source isn't a backup of dkv.
    */
   readonly blocks: (() => AsyncIterable<readonly Block[]>) | null;
   /** The messages of all queues, in pages of any size and in any order. */

@@ -14,7 +14,6 @@ import {
   readMessageChanges,
   readMessagePage,
 } from "../../proto/generated/entry.ts";
-import { LAST_FORMAT_WITH_MESSAGE_KEYS } from "./message_keys.ts";
 import { replayMessages } from "./message_replay.ts";
 import { findMoment, type Period } from "./moment.ts";
 import {
@@ -26,7 +25,6 @@ import {
 } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";
 import { Block, packedBlocks } from "../disk/version_block.ts";
-import { isQueueKey } from "../../store/queues/keys.ts";
 import type { LeaseRow, VersionRow } from "../../store/rows.ts";
 import type { ArchivedSection } from "./archive.ts";
 import { FrameReader } from "./frame.ts";
@@ -166,18 +164,12 @@ export class Chain {
   async *blocks(stop: Stop): AsyncGenerator<Block[]> {
     let last = 0;
     let isOver = false;
-    const hasMessageKeys =
-      this.sectionOf(stop).format <= LAST_FORMAT_WITH_MESSAGE_KEYS;
-    const isWanted = ({ position, revision, key }: VersionRow) => {
+    const isWanted = ({ position, revision }: VersionRow) => {
       // Skip versions that were yielded already. Sections overlap, because they consist of whole
       // blocks, and because a base is written while the incremental backups go on.
       if (position <= last || position > stop.position) return false;
       last = position;
-      // Stop at the first later revision, unless it changes a queue in an older format. There, one
-      // change of a message could take several revisions, and a part of them would leave the
-      // message in no state.
-      isOver ||= revision > stop.revision &&
-        !(hasMessageKeys && isQueueKey(key));
+      isOver ||= revision > stop.revision;
       return !isOver;
     };
     for await (const body of bodies(this.#through(stop), "versions")) {

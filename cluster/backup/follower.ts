@@ -22,6 +22,7 @@ import {
 import { ChangesWriter, sealChanges } from "./changes_file.ts";
 import { type BackupRequest, FULL_BACKUP } from "./request.ts";
 import { saveBackup, type Saved } from "./save.ts";
+import { checkFormat } from "./scan.ts";
 import type { Cursor } from "./section.ts";
 
 /**
@@ -53,14 +54,17 @@ export interface FollowOptions {
  * continues the backups in it. While the cluster is unavailable, it waits and retries.
  *
  * @throws {DkvError} CONFIG_INVALID if another process writes to the directory; BACKUP_INVALID if
- *   it is damaged; IDENTITY_MISMATCH if it belongs to another cluster; a lasting error of the first
- *   base
+ *   it is damaged; IDENTITY_MISMATCH if it belongs to another cluster; FORMAT_UNSUPPORTED;
+ *   a lasting error of the first base
  */
 export async function follow(
   directory: string,
   options: FollowOptions,
 ): Promise<void> {
   makeDirectory(directory);
+  // A directory in another format stays as it is, so this check precedes even the lock file.
+  const base = archiveFiles(directory).findLast(({ kind }) => kind === "base");
+  if (base !== undefined) await checkFormat(base.path);
   using lock = Deno.openSync(`${directory}/lock`, {
     create: true,
     append: true,

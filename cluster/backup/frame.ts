@@ -39,9 +39,8 @@ import type { Contents } from "../../store/index/key_census.ts";
 import type { PastSplit } from "../../store/rows.ts";
 
 /**
- * The format that this release writes; dkv 0.2.0 wrote format 1. Every later format must keep the
- * magic text, the header frame and its field `format`, so that older releases can say why they
- * can't read a backup.
+ * The format that this release writes and reads. Every later format must keep the magic text, the
+ * header frame and its field `format`, so that older releases can say why they can't read a backup.
  */
 export const FORMAT = 3;
 export const MAGIC: Uint8Array = new TextEncoder().encode("dkv backup\n");
@@ -105,7 +104,7 @@ export interface Section extends SavedGroup {
   readonly end: Point;
   /** All keys in the store, including the keys in which it keeps queues and locks. */
   readonly keys: number;
-  /** The keys of programs and the messages, as users count them. Older backups lack this field. */
+  /** The keys of programs and the messages, as users count them. Absent for a lost shard. */
   readonly contents?: Contents | undefined;
   /** All splits of this shard up to `end`, oldest first. Absent if there were none. */
   readonly splits?: readonly SavedSplit[] | undefined;

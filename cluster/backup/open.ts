@@ -31,11 +31,6 @@ import {
   DEFAULT_DATABASE,
 } from "./backup.ts";
 import { isBolt } from "./bbolt.ts";
-import { withConvertedMessages } from "./foreign_messages.ts";
-import {
-  LAST_FORMAT_WITH_MESSAGE_KEYS,
-  withMessagesFromKeys,
-} from "./message_keys.ts";
 import { openEtcdSnapshot } from "./etcd_snapshot.ts";
 import {
   type Chain,
@@ -75,8 +70,8 @@ const MAIN: GroupName = { group: DEFAULT, name: DEFAULT };
  * Verifies all checksums, and returns the contents.
  *
  * @throws {DkvError} BACKUP_INVALID if it is damaged or truncated; FORMAT_UNSUPPORTED if it is too
- *   new; BACKUP_INCOMPLETE if it lacks the time or revision; TIME_AMBIGUOUS; DATABASE_NOT_FOUND;
- *   DATABASE_INVALID for a revision of a sharded database
+ *   old or too new; BACKUP_INCOMPLETE if it lacks the time or revision; TIME_AMBIGUOUS;
+ *   DATABASE_NOT_FOUND; DATABASE_INVALID for a revision of a sharded database
  */
 export async function openBackup(
   path: string,
@@ -328,8 +323,8 @@ function groupOf(
   archive: Archive,
   { group: id, chain, stop }: ShardTarget,
 ): BackupGroup {
-  const { keys, contents, format } = chain.sectionOf(stop);
-  const group: BackupGroup = {
+  const { keys, contents } = chain.sectionOf(stop);
+  return {
     id,
     keys,
     contents,
@@ -353,9 +348,6 @@ function groupOf(
       }
     },
   };
-  const isOld = archive.header?.release.startsWith("0.2.");
-  if (format > LAST_FORMAT_WITH_MESSAGE_KEYS) return group;
-  return isOld ? withConvertedMessages(group) : withMessagesFromKeys(group);
 }
 
 /**

@@ -7,12 +7,11 @@
 import { createHash, type Hash } from "node:crypto";
 import { toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
-import { ORIGIN } from "../disk/timeline_block.ts";
 import { packedBlocks } from "../disk/version_block.ts";
 import {
   type Descriptions,
   FORMAT,
-  type FrameReader,
+  FrameReader,
   type FrameType,
   type Header,
   invalidBackup,
@@ -25,13 +24,13 @@ import {
 } from "./frame.ts";
 
 const SHA256_BYTES = 32;
+/** A commit of dkv that reads all older formats, and writes {@linkcode FORMAT}. */
+const CONVERTING_COMMIT = "a55531dc";
 
 /** A complete section, and where its data is. */
 export interface StoredSection extends Section {
   readonly path: string;
-  /** The format of the backup that has this section. */
-  readonly format: number;
-  /** Absent in an incremental section, and in the formats that kept messages in keys. */
+  /** Absent in an incremental section. */
   readonly messageScan?: MessageScan;
   /**
    * For each type of data frame, the ranges of the file that contain all the section's frames of
@@ -104,9 +103,7 @@ export async function scanNext(
       extend(preamble, { type, start: offset, end: reader.offset });
     } else if (type === "section") {
       const section = parse<Section>(body, reader);
-      // Backups of 0.2.0 lack the fields `era` and `shiftMs`, so `ORIGIN` supplies them.
-      const end = { ...ORIGIN, ...section.end };
-      open = { ...section, end, path, format: header.format, extents: {} };
+      open = { ...section, path, extents: {} };
       // Before an incremental section, a preamble is the rest of a full section that has failed.
       if (section.sinceIndex === null) Object.assign(open, preamble);
       preamble = null;
@@ -140,6 +137,16 @@ function extend(
   extents[type] = [extents[type]?.[0] ?? start, end];
 }
 
+/**
+ * Verifies only the header of a backup file.
+ *
+ * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
+ */
+export async function checkFormat(path: string): Promise<void> {
+  await using reader = FrameReader.open(path);
+  await readHeader(reader);
+}
+
 async function readHeader(reader: FrameReader) {
   const { path, offset } = reader;
   if (!toBuffer(await reader.bytes(MAGIC.length)).equals(MAGIC)) {
@@ -150,13 +157,14 @@ async function readHeader(reader: FrameReader) {
   const { type, prefix, body } = await reader.frame();
   if (type !== "header") throw reader.damaged("its header is missing");
   const header = parse<Header>(body, reader);
-  if (header.format >= 1 && header.format <= FORMAT) {
-    return { header, prefix, body };
-  }
+  if (header.format === FORMAT) return { header, prefix, body };
+  const advice = header.format < FORMAT
+    ? `Restore it into a new cluster that runs dkv at commit ${CONVERTING_COMMIT}, and run dkv backup there`
+    : `Use dkv ${header.release} or newer`;
   throw new DkvError(
     "FORMAT_UNSUPPORTED",
-    `${path} has format ${header.format}, and this version of dkv reads formats 1 to ${FORMAT}: ` +
-      `use dkv ${header.release} or newer`,
+    `${path} has format ${header.format}, and this version of dkv reads format ${FORMAT}. ` +
+      `Nothing was changed. ${advice}`,
   );
 }
 

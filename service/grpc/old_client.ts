@@ -11,8 +11,8 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { RELEASE } from "../../base/version.ts";
-import { isOldQueueKey } from "../../cluster/backup/foreign_messages.ts";
 import type {
   PipelineOperation,
   Range,
@@ -25,6 +25,8 @@ type Operation = NonNullable<PipelineOperation["operation"]>;
  * The key of a candidate for a lock or an election ends with its lease, in this many hex digits.
  */
 const LEASE_DIGITS = 16;
+const OLD_KEY_REGEXP =
+  /^.*queue:[^/]+\/((ready|dead|running\/[\da-f-]+|delayed)\/([\da-f]{12})?[\da-f]{30}|listeners\/[\da-f-]+)$/s;
 
 /**
  * Call for each operation of a pipeline whose client states no version.
@@ -87,6 +89,12 @@ function writesToQueue(operation: Operation): boolean {
     default:
       return false;
   }
+}
+
+/** True for the key of a message or a listener of 0.2.0, in a queue with a valid name. */
+function isOldQueueKey(key: string): boolean {
+  return key.includes("queue:") && key.length <= LIMITS.queueBytesMax &&
+    !key.includes("/\0") && OLD_KEY_REGEXP.test(key);
 }
 
 /** True for a transaction that does nothing but put the key `NAME/LEASE`, with that lease. */

@@ -41,6 +41,7 @@ import type { Request } from "../../../store/command.ts";
 import type { UserChange } from "../../../proto/generated/entry.ts";
 import { directoryTest, needs, tempDir } from "../../harness/needs.ts";
 import { atomic, del, delRange, put, transact } from "../../store/requests.ts";
+import { filesIn } from "../../versions/frozen.ts";
 import { keysOf, savedKeys } from "./contents.ts";
 import { append, encoded, ENTRY_MS, KEYS, Replica } from "./replica.ts";
 
@@ -363,6 +364,31 @@ Deno.test("backup/scan: refuses every truncation, changed byte and lost frame, a
   await refused([bytes, bytes], "follows its end");
   await refused(await encoded([], { format: FORMAT + 1 }), "dkv 9.0.0");
 });
+
+directoryTest(
+  "backup/scan: an older format is refused with the way forward, and stays as it is",
+  async (directory) => {
+    append(directory, "base", await encoded([], { format: FORMAT - 1 }));
+    Deno.writeTextFileSync(`${directory}/000002.base.00.partial`, "");
+    const files = filesIn(directory);
+    const readers = [
+      () => openBackup(directory),
+      () => openBackup(`${directory}/000001.base`),
+      () =>
+        follow(directory, {
+          retainMs: HOUR_MS,
+          signal: AbortSignal.abort(),
+          isTransient: () => false,
+          log() {},
+          async *fetch() {},
+        }),
+    ];
+    for (const read of readers) {
+      const { code } = await assertRejects(read, DkvError, "a55531dc");
+      assertEquals([code, filesIn(directory)], ["FORMAT_UNSUPPORTED", files]);
+    }
+  },
+);
 
 Deno.test("backup/section: a pin pauses a removal in progress, except on a full disk", async () => {
   using replica = new Replica();
