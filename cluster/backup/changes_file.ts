@@ -14,14 +14,14 @@
  * The search for such a mark also passes over stored values. They can't pass as a later mark: the
  * salt is random and never sent to the cluster, and a copy of the file has no later round.
  *
- * Early archives have neither marks nor a salt. There, the beginning of any backup counts as a
- * later round, so a doubt ends in an error.
+ * Early archives have neither marks nor a salt. There, the header of a backup takes the place of
+ * the mark, and the id of the cluster takes the place of the salt.
  *
  * @module
  */
 
 import { Buffer } from "node:buffer";
-import { hasCode } from "../../base/errors.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
 import { headOf, readPieces, replaceFile, writeAll } from "../../base/files.ts";
 import { MIB } from "../../base/limits.ts";
 import {
@@ -34,7 +34,7 @@ import {
   TruncatedError,
 } from "./frame.ts";
 import { copyBackup, type Saved } from "./save.ts";
-import { type Contents, scanNext } from "./scan.ts";
+import { type Contents, headerAt, scanNext } from "./scan.ts";
 
 const ROUND_BYTES = 6;
 const SALT_BYTES = 8;
@@ -160,6 +160,8 @@ export async function readChanges(
     } catch (error) {
       if (!isNewest || !hasCode(error, "BACKUP_INVALID")) throw error;
       if (error instanceof TruncatedError) return tail;
+      // The first mark of a file is synced before any append, so its damage is no torn append.
+      if (tail.start === 0 && hasMarkedAppend(path)) throw error;
       if (await hasLaterRound(path, { ...tail, ...expected })) throw error;
       return tail;
     }
@@ -183,23 +185,46 @@ async function readAppend(
   return contents;
 }
 
+/** True if the second mark of a file is intact. */
+function hasMarkedAppend(path: string): boolean {
+  return decodeMark(headOf(path, 2 * MARK_BYTES).subarray(MARK_BYTES)) !== null;
+}
+
 /** True if a later round than the expected round begins anywhere in a tail. */
 async function hasLaterRound(
   path: string,
-  { start, end, round, salt }: Tail & Expected,
+  { start, end, clusterId, round, salt }: Tail & Expected,
 ): Promise<boolean> {
   let bytes = Buffer.alloc(0);
+  let readTo = start;
   for await (const piece of readPieces(path, MIB, { start, end })) {
     // The beginning of an append may span two pieces.
     bytes = Buffer.concat([bytes.subarray(-MARK_BYTES - MAGIC.length), piece]);
-    let at = bytes.indexOf(MAGIC, MARK_BYTES);
+    readTo += piece.length;
+    let at = bytes.indexOf(MAGIC, salt === null ? 0 : MARK_BYTES);
     for (; at >= 0; at = bytes.indexOf(MAGIC, at + 1)) {
-      if (salt === null) return true;
-      const found = roundOf(bytes.subarray(at - MARK_BYTES, at), salt);
+      const offset = readTo - bytes.length + at;
+      const found = salt === null
+        ? await unmarkedRound(path, { offset, clusterId })
+        : roundOf(bytes.subarray(at - MARK_BYTES, at), salt);
       if (found !== null && found > round) return true;
     }
   }
   return false;
+}
+
+/** The round of the backup at an offset; null unless its header is intact and from this cluster. */
+async function unmarkedRound(
+  path: string,
+  { offset, clusterId }: { offset: number; clusterId: string },
+): Promise<number | null> {
+  try {
+    const header = await headerAt(path, offset);
+    return header.clusterId === clusterId ? header.round : null;
+  } catch (error) {
+    if (error instanceof DkvError) return null;
+    throw error;
+  }
 }
 
 /** The frame that precedes the backup of a round. */

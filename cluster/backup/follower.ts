@@ -22,7 +22,7 @@ import {
 import { ChangesWriter, sealChanges } from "./changes_file.ts";
 import { type BackupRequest, FULL_BACKUP } from "./request.ts";
 import { saveBackup, type Saved } from "./save.ts";
-import { checkFormat } from "./scan.ts";
+import { headerAt } from "./scan.ts";
 import type { Cursor } from "./section.ts";
 
 /**
@@ -64,7 +64,7 @@ export async function follow(
   makeDirectory(directory);
   // A directory in another format stays as it is, so this check precedes even the lock file.
   const base = archiveFiles(directory).findLast(({ kind }) => kind === "base");
-  if (base !== undefined) await checkFormat(base.path);
+  if (base !== undefined) await headerAt(base.path, 0);
   using lock = Deno.openSync(`${directory}/lock`, {
     create: true,
     append: true,

@@ -138,13 +138,13 @@ function extend(
 }
 
 /**
- * Verifies only the header of a backup file.
+ * Reads and verifies only the header of the backup that begins at an offset of a file.
  *
  * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
  */
-export async function checkFormat(path: string): Promise<void> {
-  await using reader = FrameReader.open(path);
-  await readHeader(reader);
+export async function headerAt(path: string, start: number): Promise<Header> {
+  await using reader = FrameReader.open(path, { start });
+  return (await readHeader(reader)).header;
 }
 
 async function readHeader(reader: FrameReader) {

@@ -104,6 +104,8 @@ directoryTest(
       if (at < lastStart) await assertRefused(reading);
       else assertEquals((await reading).tail?.start, lastStart);
     }
+    Deno.writeFileSync(path, bytes.subarray(0, lastStart).with(0, 0));
+    await assertRefused(Archive.read(directory));
   },
 );
 
@@ -166,7 +168,7 @@ directoryTest(
     Deno.writeFileSync(path, bytes.with(lastStart - 1, 0));
     await assertRefused(Archive.read(directory));
 
-    Deno.writeFileSync(path, joinBytes([bytes, new Uint8Array(8192)]));
+    Deno.writeFileSync(path, joinBytes([bytes, new Uint8Array(8192), bytes]));
     assertEquals((await Archive.read(directory)).tail?.start, bytes.length);
     await followOnce(directory);
     const { header, tail } = await Archive.read(directory);
