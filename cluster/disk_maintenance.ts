@@ -23,6 +23,7 @@ import type { GroupId } from "../store/catalogue.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { translateErrors } from "./disk/errors.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
+import { FileShrinker, type ShrinkableReplica } from "./file_shrinker.ts";
 import { journalBytesMax } from "./group/log_retention.ts";
 
 /**
@@ -71,14 +72,11 @@ const RECOVERY_TICKS = 20;
 const SETTLE_TICKS = 60;
 
 /** A running replica, as far as the upkeep of its file goes. */
-export interface MaintainedReplica {
-  readonly disk: ReplicaStorage;
+export interface MaintainedReplica extends ShrinkableReplica {
   /** About how many bytes a delete of all keys of the replica would write. */
   readonly deletionBytes: number;
   /** True once nothing more may be written. */
   readonly isHalted: boolean;
-  /** Runs a function unless the replica has halted, and deals with the function's errors. */
-  guard(run: () => void): void;
   /** Deletes some rows of compacted versions. Returns true if more such rows are left. */
   removeCompactedRows(): boolean;
 }
@@ -103,6 +101,7 @@ export class DiskMaintenance {
   readonly #options: DiskMaintenanceOptions;
   /** The replicas whose commit is waiting in the scheduler. */
   readonly #scheduled = new WeakSet<MaintainedReplica>();
+  readonly #shrinker: FileShrinker;
   #ticks = 0;
   /** The last measurement of the space that {@linkcode ROOM_BYTES} has thresholds for. */
   #roomBytes = Infinity;
@@ -116,6 +115,7 @@ export class DiskMaintenance {
 
   constructor(options: DiskMaintenanceOptions) {
     this.#options = options;
+    this.#shrinker = new FileShrinker(options.scheduler);
   }
 
   /** Why this node refuses writes; null if it accepts them. */
@@ -162,6 +162,8 @@ export class DiskMaintenance {
     for (const replica of all) {
       if (isRetryDue || replica.disk.isCommitDue) this.#schedule(replica);
     }
+    // On a full disk, writes wait for the space, so each commit returns space without pauses.
+    if (!this.#isFull) this.#shrinker.tick(all, { isDiskTight: this.isTight });
   }
 
   /** True if {@linkcode onIdle} has anything to do. */

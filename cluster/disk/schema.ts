@@ -96,13 +96,6 @@ export const PAGE_BYTES = 8192;
  */
 const CACHE_BYTES = 16 * 1024 * 1024;
 
-/**
- * How many free pages a file gives back to the file system at a time. To shrink the file, SQLite
- * may have to move as many used pages from its end, and these pages need space in the write-ahead
- * log.
- */
-const SHRINK_PAGES = 256;
-
 /** Methods of Deno's `DatabaseSync` that its types lack. */
 interface Serializable {
   serialize(): Uint8Array;
@@ -210,6 +203,19 @@ export function spillPages(db: DatabaseSync): void {
   db.exec("PRAGMA cache_size=32; PRAGMA cache_spill=1");
 }
 
+/**
+ * Cuts the file of a completely copied write-ahead log to `bytes`. SQLite does that only in the
+ * commit that restarts the log, so the function commits a write that changes nothing.
+ */
+function shortenWal(db: DatabaseSync, bytes: number): void {
+  db.exec(`PRAGMA journal_size_limit=${bytes}`);
+  try {
+    db.exec(`PRAGMA user_version=${pragmaOf(db, "user_version")}`);
+  } finally {
+    db.exec("PRAGMA journal_size_limit=-1");
+  }
+}
+
 /** The value of a numeric pragma. */
 export function pragmaOf(db: DatabaseSync, name: string): number {
   return Number(Object.values(db.prepare(`PRAGMA ${name}`).get() ?? {})[0]);
@@ -259,10 +265,11 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
     rollback: db.prepare("ROLLBACK"),
     checkpoint: rows<WalColumns>("PRAGMA wal_checkpoint(PASSIVE)"),
     truncateWal: rows("PRAGMA wal_checkpoint(TRUNCATE)"),
+    shortenWal: { run: (bytes: number) => shortenWal(db, bytes) },
     // `incremental_vacuum` frees one page per step, and only `all` runs all steps. `run` and `exec`
     // would stop after the first page.
     shrink: redo.recording({
-      run: () => db.prepare(`PRAGMA incremental_vacuum(${SHRINK_PAGES})`).all(),
+      run: (pages) => db.prepare(`PRAGMA incremental_vacuum(${pages})`).all(),
     }),
     setFormat: redo.recording({
       run: (format) => db.exec(`PRAGMA user_version=${format}`),

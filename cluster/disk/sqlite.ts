@@ -61,6 +61,7 @@ import {
   imageOf,
   keepPages,
   openDatabase,
+  PAGE_BYTES,
   pragmaOf,
   prepareStatements,
   spillPages,
@@ -68,7 +69,7 @@ import {
 } from "./schema.ts";
 import type { ValueCache } from "./value_cache.ts";
 import { scannedOf } from "./version_block.ts";
-import { type Checkpointer, WriteAheadLog } from "./wal.ts";
+import { type Checkpointer, type ShrinkOutcome, WriteAheadLog } from "./wal.ts";
 import { verifySteps } from "./verify.ts";
 import { allSteps } from "../../base/scheduler.ts";
 
@@ -114,6 +115,12 @@ const SAVED_NAMES = ["hard", "store", "configuration", "start"] as const;
  * four times as many bytes of pages, and these pages must fit into the reserve.
  */
 const FULL_COMMIT_BYTES = 1024 * 1024;
+
+/**
+ * By how much one commit shrinks a file. SQLite may have to move as many used pages from the end of
+ * the file, and these pages need space in the write-ahead log.
+ */
+export const SHRINK_BYTES_MAX = 2 * 1024 * 1024;
 
 /** An open SQLite file. */
 export class SqliteRows implements Rows {
@@ -425,8 +432,10 @@ export class SqliteRows implements Rows {
    */
   checkpoint(): void {
     this.#run(() => {
-      if (!this.#isCommitPostponed && this.freeBytes > 0) {
-        this.#sql.shrink.run();
+      // While a reader holds up the checkpoints, moving pages would only take more space.
+      const isBlocked = this.#isCommitPostponed || this.#wal.isPinned;
+      if (!isBlocked && this.freeBytes > 0) {
+        this.#sql.shrink.run(SHRINK_BYTES_MAX / PAGE_BYTES);
       }
       if (this.#end()) {
         this.#emptyWal();
@@ -434,6 +443,31 @@ export class SqliteRows implements Rows {
       }
       this.#options.reserve?.refill();
     });
+  }
+
+  /**
+   * Removes up to `pagesMax` free pages. The file system gets their space after the next commit
+   * and its checkpoint.
+   */
+  shrink(pagesMax: number): void {
+    this.#write(() => this.#sql.shrink.run(pagesMax));
+  }
+
+  /** See {@linkcode WriteAheadLog.shrink}. Uncommitted changes block it. */
+  shrinkWal(): ShrinkOutcome {
+    if (this.#dirty) return "blocked";
+    return this.#run(() => {
+      if (!this.#tryWriting(() => this.#sql.commit.run())) return "blocked";
+      this.#clean();
+      const outcome = this.#wal.shrink();
+      this.#sql.begin.run();
+      return outcome;
+    });
+  }
+
+  /** See {@linkcode WriteAheadLog.hasBacklog}. */
+  get hasWalBacklog(): boolean {
+    return this.#wal.hasBacklog;
   }
 
   /** Discards everything written since the last commit. */
@@ -480,6 +514,13 @@ export class SqliteRows implements Rows {
   get freeBytes(): number {
     return pragmaOf(this.#db, "freelist_count") *
       pragmaOf(this.#db, "page_size");
+  }
+
+  /** The disk space that {@linkcode shrink} and {@linkcode shrinkWal} can return. */
+  get unusedBytes(): number {
+    if (this.#path === ":memory:") return this.freeBytes;
+    const removedBytes = Math.max(0, fileBytes(this.#path) - this.bytes);
+    return this.freeBytes + removedBytes + this.#wal.excessBytes;
   }
 
   /** True if the disk is full. Commits then use the reserve. */

@@ -53,8 +53,14 @@ export interface WriteAheadLogOptions {
 /** The statements that a {@linkcode WriteAheadLog} runs. */
 type WalStatements = Pick<
   Statements,
-  "location" | "walFrames" | "checkpoint" | "truncateWal"
+  "location" | "walFrames" | "checkpoint" | "truncateWal" | "shortenWal"
 >;
+
+/**
+ * The result of {@linkcode WriteAheadLog.shrink}. `empty`: the log takes no space. `shrinking`:
+ * another call will continue. `blocked`: a reader still needs the log, or the disk is full.
+ */
+export type ShrinkOutcome = "empty" | "shrinking" | "blocked";
 
 /**
  * By default, the log is copied completely and reused when it has reached this size. More frequent
@@ -77,6 +83,14 @@ const REST_PARTS = 64;
  * number. After that, a commit waits and makes the checkpoint itself.
  */
 const LATE_PARTS = 4;
+/**
+ * The most that one step of shrinking copies without the checkpointer, and the most that it cuts
+ * off the log's file. The node is blocked during both.
+ */
+const SHRINK_STEP_BYTES = {
+  copied: 512 * 1024,
+  cut: 32 * 1024 * 1024,
+} as const;
 /** A page in the log, with its header. */
 const FRAME_BYTES = PAGE_BYTES + 24;
 
@@ -105,6 +119,7 @@ export class WriteAheadLog {
   #extraBytes = 0;
   /** True if the last checkpoint failed because the file couldn't grow. */
   #full = false;
+  #isPinned = false;
 
   constructor(sql: WalStatements, options: WriteAheadLogOptions) {
     const { path, walBytes = LIMIT_BYTES, checkpointer } = options;
@@ -129,6 +144,21 @@ export class WriteAheadLog {
   /** How much of the log is not in the file yet, as of the last commit or checkpoint. */
   get restBytes(): number {
     return this.#restBytes;
+  }
+
+  /** True if so much of the log awaits a checkpoint that work which can wait should add nothing. */
+  get hasBacklog(): boolean {
+    return this.#restBytes >= this.#limitBytes / 2;
+  }
+
+  /** By how much the log's file is larger than ordinary commits make it. */
+  get excessBytes(): number {
+    return Math.max(0, this.#fileBytes - 2 * this.#limitBytes);
+  }
+
+  /** True if a reader kept the last call of {@linkcode checkpoint} from copying the whole log. */
+  get isPinned(): boolean {
+    return this.#isPinned;
   }
 
   /** Makes the commits so far durable. Blocks unless `onDurable` is given. */
@@ -158,7 +188,6 @@ export class WriteAheadLog {
    */
   checkpointIfDue(largeBytes: number): void {
     const restBytes = this.#measure();
-    if (this.#bytes < this.#begunBytes) this.#begunBytes = 0; // SQLite restarted the log.
     // A checkpointer that has copied a backlog must still sync the file. The larger the backlog,
     // the longer the sync takes. So the log may keep growing meanwhile, or a commit would wait for
     // the sync.
@@ -168,9 +197,7 @@ export class WriteAheadLog {
     this.#extraBytes = Math.max(this.#extraBytes, 2 * largeBytes);
     // No checkpoint gets past a worker that is copying or verifying the file. The larger the file
     // is, the longer that takes, and the larger is the backlog when the worker has finished.
-    const isHeldUp = this.#checkpointer?.state === "idle" &&
-      this.#bytes - restBytes < this.#begunBytes;
-    if (isHeldUp) this.#extraBytes = 2 * this.#bytes;
+    if (this.#isHeldUp) this.#extraBytes = 2 * this.#bytes;
     // After a checkpoint has failed on a full disk, only `truncate` tries again, because its caller
     // can release reserved space for the checkpoint.
     if (this.#full) return;
@@ -202,22 +229,68 @@ export class WriteAheadLog {
   /** Copies the log into the file. Call it between two transactions. Without space, sets `full`. */
   checkpoint(): void {
     this.#checkpointer?.settle(); // SQLite allows one checkpoint at a time.
-    try {
-      const { checkpoint } = this.#sql;
-      const [busy] = translateErrors(this.#path, () => checkpoint.get()!);
+    this.#isPinned = false;
+    this.#unlessFull(() => {
+      const [busy] = this.#sql.checkpoint.get()!;
       if (busy !== 0) return; // A checkpointer that timed out is still copying.
       this.#full = false;
-      if (this.#measure() > 0) this.#begunBytes = this.#bytes;
-    } catch (error) {
-      if (!hasCode(error, "DISK_FULL")) throw error;
-      this.#full = true;
-    }
+      this.#isPinned = this.#measure() > 0;
+      if (this.#isPinned) this.#begunBytes = this.#bytes;
+    });
   }
 
   /** Makes a checkpoint, and then returns the space of the log to the file system. */
   truncate(): void {
     this.checkpoint();
-    if (!this.#full && this.#measure() === 0) this.#sql.truncateWal.get();
+    if (this.#full || this.#measure() > 0) return;
+    this.#sql.truncateWal.get();
+    this.#measure();
+  }
+
+  /**
+   * Does a part of {@linkcode truncate} that is short whatever the size of the log. Call it between
+   * two transactions.
+   */
+  shrink(): ShrinkOutcome {
+    const checkpointer = this.#checkpointer;
+    if (checkpointer?.state === "working") return "shrinking";
+    const isRestLarge = this.#measure() > SHRINK_STEP_BYTES.copied;
+    if (isRestLarge && checkpointer?.state === "idle") {
+      const outcome = this.#isHeldUp ? "blocked" : "shrinking";
+      this.#begunBytes = this.#bytes;
+      checkpointer.begin(this.#path);
+      return outcome;
+    }
+    this.checkpoint();
+    if (this.#full || this.#restBytes > 0) return "blocked";
+    const keptBytes = Math.max(0, this.#fileBytes - SHRINK_STEP_BYTES.cut);
+    this.#unlessFull(() => {
+      if (keptBytes > 0) this.#sql.shortenWal.run(keptBytes);
+      else this.#sql.truncateWal.get();
+    });
+    this.#measure();
+    if (this.#fileBytes > keptBytes) return "blocked";
+    return keptBytes > 0 ? "shrinking" : "empty";
+  }
+
+  /** True if the checkpointer has stopped short of its goal, because a reader needs the pages. */
+  get #isHeldUp(): boolean {
+    return this.#checkpointer?.state === "idle" &&
+      this.#bytes - this.#restBytes < this.#begunBytes;
+  }
+
+  get #fileBytes(): number {
+    return this.#file?.statSync().size ?? 0;
+  }
+
+  /** Runs statements that write to the disk. Without space, sets `full`. */
+  #unlessFull(run: () => void): void {
+    try {
+      translateErrors(this.#path, run);
+    } catch (error) {
+      if (!hasCode(error, "DISK_FULL")) throw error;
+      this.#full = true;
+    }
   }
 
   /** Measures the log and returns how many of its bytes are not in the file yet. */
@@ -225,6 +298,7 @@ export class WriteAheadLog {
     const [, frames, copied] = this.#sql.walFrames.get()!;
     this.#bytes = Math.max(0, frames) * FRAME_BYTES;
     this.#restBytes = Math.max(0, frames - copied) * FRAME_BYTES;
+    if (this.#bytes < this.#begunBytes) this.#begunBytes = 0; // SQLite restarted the log.
     return this.#restBytes;
   }
 }
