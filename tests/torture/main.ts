@@ -29,6 +29,7 @@ import {
   type Violation,
 } from "./checker.ts";
 import { DEFAULT } from "./databases.ts";
+import { type FileSystem, usableFileSystems } from "./disk_images.ts";
 import { SEVERAL } from "./keyspaces.ts";
 import { Deck, FAULTS } from "./nemesis.ts";
 import type { TortureRecord } from "./record.ts";
@@ -189,7 +190,7 @@ async function stop(why: string): Promise<void> {
 async function playRound(
   own: Pick<
     RoundOptions,
-    "round" | "loadMs" | "smallDisks" | "shortSessions" | "random" | "deck"
+    "round" | "loadMs" | "storage" | "shortSessions" | "random" | "deck"
   >,
 ): Promise<RoundResult> {
   const { round, random } = own;
@@ -213,7 +214,7 @@ async function playRound(
     signal: abort.signal,
   }).finally(flush);
   const { counts, violations, faults, elections, snapshots } = result;
-  const disks = own.smallDisks ? " on small disks" : "";
+  const disks = own.storage === "directories" ? "" : ` on ${own.storage}`;
   const sessions = own.shortSessions ? ", short sessions" : "";
   const longestMs = Math.round(result.longestMs);
   console.log(
@@ -227,12 +228,36 @@ async function playRound(
   return result;
 }
 
+/** The rounds take turns with the kinds of storage that the selected faults need. */
+function storageOf(
+  round: number,
+  { mounts, fileSystems }: { mounts: boolean; fileSystems: FileSystem[] },
+): RoundOptions["storage"] {
+  const small = mounts ? "small disks" : "directories";
+  const image = fileSystems[(seed + round) % fileSystems.length] ??
+    "directories";
+  const turns: RoundOptions["storage"][] = [];
+  if (only.length === 0) turns.push("directories");
+  const isSelected = (name: string) =>
+    only.length === 0 || only.some((kind) => kind.startsWith(name));
+  if (isSelected("full disk")) turns.push(small);
+  if (isSelected("power loss")) turns.push(image);
+  return turns[round % turns.length] ?? "directories";
+}
+
 /** Runs rounds until the time is up. Returns true if there are no violations. */
 async function torture(): Promise<boolean> {
   const mounts = mayMount();
   console.log(`torture: ${seconds} s, seed ${seed}, history in ${path}`);
   if (!mounts) {
     console.log("  without full disks: no permission to mount file systems");
+  }
+  const fileSystems = await usableFileSystems();
+  if (fileSystems.length === 0) {
+    console.log(
+      "  without power loss: it needs xfsprogs, and permission to mount images",
+    );
+    if (only.includes("power loss")) return false;
   }
   Deno.mkdirSync(".tmp", { recursive: true });
   Deno.writeTextFileSync(path, "");
@@ -249,14 +274,11 @@ async function torture(): Promise<boolean> {
     const spent = (performance.now() - startMs) / 1000;
     const share = (seconds - spent) / (rounds - round);
     const loadMs = 1000 * Math.max(LOAD_SECONDS_MIN, share - AROUND_SECONDS);
-    // Small disks are in memory, where a sync takes no time, so most rounds use the real disk.
-    const smallDisks = mounts &&
-      (round % 3 === 1 || only.some((kind) => kind.startsWith("full disk")));
     const shortSessions = round % 2 === 0 || only.includes("outlast sessions");
     const result = await playRound({
       round,
       loadMs,
-      smallDisks,
+      storage: storageOf(round, { mounts, fileSystems }),
       shortSessions,
       random,
       deck,

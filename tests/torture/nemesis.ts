@@ -23,6 +23,7 @@ import {
   stateText,
 } from "./cluster_probe.ts";
 import type { Databases } from "./databases.ts";
+import type { DiskImages } from "./disk_images.ts";
 import { attack } from "./hostile.ts";
 import type { ClientProcesses } from "./client_processes.ts";
 import { between, Network, type Way } from "./network.ts";
@@ -39,6 +40,7 @@ export const FAULTS = {
     "kill minority",
     "kill majority",
     "kill all",
+    "power loss",
     "pause leader",
     "pause follower",
     "pause majority",
@@ -94,12 +96,17 @@ const OVERLAPS: Record<FaultGroup, FaultGroup[]> = {
   clock: ["network", "client"],
 };
 
+/** Only few rounds allow these faults, so the deck alone would hardly ever deal them. */
+const RARE: readonly FaultKind[] = ["outlast sessions", "power loss"];
+
 export interface NemesisOptions {
   readonly cluster: TestCluster;
   readonly clientProcesses: ClientProcesses;
   readonly databases: Databases;
   /** Null if this round doesn't use small disks. */
   readonly disks: SmallDisks | null;
+  /** Null if the disks of this round can't lose their power. */
+  readonly images: DiskImages | null;
   /** True if the nodes forget a session after a few seconds. */
   readonly shortSessions: boolean;
   readonly availability: Availability;
@@ -165,21 +172,21 @@ export class Nemesis {
     deck: Deck,
     isSelected: (kind: FaultKind) => boolean,
   ): Promise<void> {
-    const { random, databases, disks, shortSessions } = this.#options;
+    const { random, databases, disks, images, shortSessions } = this.#options;
     const hasSeveral = databases.names.length > 1;
     const fits = (kind: FaultKind) =>
       isSelected(kind) && (!kind.startsWith("full disk") || disks !== null) &&
+      (kind !== "power loss" || images !== null) &&
       (kind !== "outlast sessions" || shortSessions) &&
       (groupOf(kind) !== "database" || hasSeveral) &&
       (kind !== "lose new node" ||
-        disks === null && this.#newNodes < NEW_NODES_MAX) &&
+        disks === null && images === null && this.#newNodes < NEW_NODES_MAX) &&
       // The directory of a small disk can't be moved.
       (kind !== "wipe majority" || disks === null);
     await this.#sleep(random.between(500, 1500));
     while (!this.#abort.signal.aborted) {
-      // Few rounds have short sessions, so the deck alone would rarely let a freeze outlast them.
-      const isDue = fits("outlast sessions") && random.below(4) === 0;
-      const kind = isDue ? "outlast sessions" : deck.deal(fits);
+      const rare = RARE.filter(fits).find(() => random.below(4) === 0);
+      const kind = rare ?? deck.deal(fits);
       const kinds = [kind];
       const groups = OVERLAPS[groupOf(kind)];
       const others = groups.length > 0 ? FAULTS[random.pick(groups)] : [];
@@ -245,6 +252,7 @@ export class Nemesis {
     "kill minority": this.#kill,
     "kill majority": this.#kill,
     "kill all": this.#kill,
+    "power loss": this.#cutPower,
     "pause leader": this.#pause,
     "pause follower": this.#pause,
     "pause majority": this.#pause,
@@ -298,6 +306,26 @@ export class Nemesis {
     });
   }
 
+  async #cutPower(kind: FaultKind): Promise<void> {
+    const { cluster, images, onFault, random } = this.#options;
+    assert(images !== null, "This round has no disk images");
+    const who = random.pick(["leader", "majority", "all", "all"]);
+    const victims = await this.#probe.choose(who);
+    const isTorn = random.below(2) === 0;
+    onFault(kind, `${victims.join(", ")}${isTorn ? ", with torn writes" : ""}`);
+    await this.#affecting(victims, async () => {
+      // The nodes stop at the same moment, and never see the errors of their file systems.
+      for (const id of victims) cluster.freeze(id);
+      for (const id of victims) {
+        if (isTorn) await images.tear(id, random);
+        await images.cutPower(id);
+        await cluster.kill(id);
+        await images.restorePower(id);
+      }
+      await Promise.all(victims.map((id) => this.#start(id)));
+    });
+  }
+
   async #pause(kind: FaultKind): Promise<void> {
     const { cluster, onFault, random } = this.#options;
     const victims = await this.#probe.choose(kind.split(" ")[1]!);
@@ -347,7 +375,7 @@ export class Nemesis {
     const id = random.pick(cluster.ids);
     onFault("stop and start", id);
     await this.#affecting([id], async () => {
-      await this.#stop(id);
+      await stop(cluster, id);
       await this.#sleep(random.pick([0, 500, 3000]));
       await this.#start(id);
     });
@@ -539,7 +567,7 @@ export class Nemesis {
     onFault(kind, victims.join(", "));
     await this.#affecting(victims, async () => {
       for (const id of victims) disks.addBallast(id, FULL_FREE_BYTES);
-      await this.#fill();
+      await fill(this.#options, this.#abort.signal);
       await this.#sleep(random.between(1000, 4000));
       const states = await this.#probe.states();
       const full = victims.filter((id) => states.get(id)?.writeRefusal);
@@ -556,17 +584,6 @@ export class Nemesis {
         CATCH_UP_MS_MAX,
       );
     });
-  }
-
-  /** Puts large values, to fill the disks. No client reads or watches these keys. */
-  async #fill(): Promise<void> {
-    const { cluster, random } = this.#options;
-    const value = randomBytes(FILL_BYTES);
-    for (let at = 0; at < FILLS && !this.#abort.signal.aborted; at++) {
-      const key = new TextEncoder().encode(`fill/${at % 5}`);
-      const id = random.pick(cluster.ids);
-      await cluster.call(id, "KeyValue.Put", { key, value }).catch(() => {});
-    }
   }
 
   /** Damages or deletes the data of a node, which then rejoins as a new member. */
@@ -651,7 +668,7 @@ export class Nemesis {
    */
   async #damage(id: string): Promise<void> {
     const { cluster, random } = this.#options;
-    await this.#stop(id);
+    await stop(cluster, id);
     const files = [...Deno.readDirSync(cluster.dataDir(id))]
       .map(({ name }) => name).filter((name) => /^\w+\.db$/.test(name));
     const path = `${cluster.dataDir(id)}/${random.pick(files.sort())}`;
@@ -716,14 +733,6 @@ export class Nemesis {
     await started;
   }
 
-  async #stop(id: string): Promise<void> {
-    const { code, signal } = await this.#options.cluster.stop(id);
-    assert(
-      code === 0,
-      `${id} exited with ${signal ?? `code ${code}`} after SIGTERM`,
-    );
-  }
-
   async #affecting(
     ids: readonly string[],
     run: () => Promise<void>,
@@ -746,6 +755,28 @@ export class Nemesis {
 /** Waits for `ms`, or until the signal is aborted. */
 export function sleep(ms: number, signal: AbortSignal): Promise<void> {
   return delay(ms, undefined, { signal }).catch(() => {});
+}
+
+/** Puts large values, to fill the disks. No client reads or watches these keys. */
+async function fill(
+  { cluster, random }: NemesisOptions,
+  signal: AbortSignal,
+): Promise<void> {
+  const value = randomBytes(FILL_BYTES);
+  for (let at = 0; at < FILLS && !signal.aborted; at++) {
+    const key = new TextEncoder().encode(`fill/${at % 5}`);
+    const id = random.pick(cluster.ids);
+    await cluster.call(id, "KeyValue.Put", { key, value }).catch(() => {});
+  }
+}
+
+/** Stops a node with SIGTERM, after which it must exit without an error. */
+async function stop(cluster: TestCluster, id: string): Promise<void> {
+  const { code, signal } = await cluster.stop(id);
+  assert(
+    code === 0,
+    `${id} exited with ${signal ?? `code ${code}`} after SIGTERM`,
+  );
 }
 
 type PartitionKind =

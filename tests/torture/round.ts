@@ -21,6 +21,7 @@ import { Availability } from "./availability.ts";
 import { ClientProcesses } from "./client_processes.ts";
 import { checkRecords, type CheckResult } from "./checker.ts";
 import { Databases, DEFAULT } from "./databases.ts";
+import { DiskImages, type FileSystem } from "./disk_images.ts";
 import { Jobs } from "./jobs.ts";
 import { databaseOf, keyspaceOf, prefixOf } from "./keyspaces.ts";
 import { Memory } from "../harness/memory.ts";
@@ -52,8 +53,11 @@ export interface RoundOptions {
   /** The databases of the clients, `default` among them. */
   readonly databases: readonly string[];
   readonly settings: Partial<Settings>;
-  /** Store the data of each node on a small file system, to test full disks. */
-  readonly smallDisks: boolean;
+  /**
+   * Where each node stores its data: in a directory, on a small disk that can become full, or in an
+   * image of a file system that can lose its power.
+   */
+  readonly storage: "directories" | "small disks" | FileSystem;
   /** Let the nodes forget a session after a few seconds, so that faults outlast sessions. */
   readonly shortSessions: boolean;
   readonly loadMs: number;
@@ -168,13 +172,25 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
   };
 }
 
+/** Gives each node a file system of its own, if the round needs that. */
+async function mountDisks({ stack, nodes, storage }: RoundOptions) {
+  if (storage === "directories") return { disks: null, images: null };
+  const ids = Array.from({ length: nodes }, (_, at) => `node${at + 1}`);
+  const { path } = stack.use(await tempDir());
+  if (storage === "small disks") {
+    const disks = stack.use(new SmallDisks(path, { ids, bytes: DISK_BYTES }));
+    return { disks, images: null };
+  }
+  const images = stack.use(new DiskImages(path, storage));
+  for (const id of ids) await images.create(id);
+  return { disks: null, images };
+}
+
 /** Starts all processes. Adds each of them to `options.stack` immediately. */
 async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
   const { stack, nodes, settings, seed, random, databases: names } = options;
-  const ids = Array.from({ length: nodes }, (_, at) => `node${at + 1}`);
-  const dir = options.smallDisks ? stack.use(await tempDir()) : null;
-  const disks = dir &&
-    stack.use(new SmallDisks(dir.path, { ids, bytes: DISK_BYTES }));
+  const { disks, images } = await mountDisks(options);
+  const mounted = disks ?? images;
   const starting = TestCluster.start({
     nodes,
     proxied: true,
@@ -183,7 +199,7 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
       : `${CHECKOUT}tests/events/jumping_clock_node.ts`,
     spares: NEW_NODES_MAX,
     settings,
-    ...disks && { dataDir: (id) => disks.dataDir(id) },
+    ...mounted && { dataDir: (id) => mounted.dataDir(id) },
   });
   // Also stop a cluster that is still starting.
   stack.defer(async () => {
@@ -210,7 +226,15 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
   for (const keyspace of names.filter((name) => prefixOf(name) !== "")) {
     queues.push(stack.use(await Jobs.start(cluster.addresses, keyspace)));
   }
-  return { cluster, clientProcesses, databases, disks, availability, queues };
+  return {
+    cluster,
+    clientProcesses,
+    databases,
+    disks,
+    images,
+    availability,
+    queues,
+  };
 }
 
 type Parts =

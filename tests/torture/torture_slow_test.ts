@@ -25,7 +25,7 @@ needs(
       nodes: 3,
       databases: ["default"],
       settings: { catchUpEntries: 50 },
-      smallDisks: false,
+      storage: "directories",
       shortSessions: false,
       loadMs: 6000,
       seed,
