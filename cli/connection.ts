@@ -27,6 +27,12 @@ export function timeoutFlag(defaultMs: number) {
   );
 }
 
+/**
+ * The default timeout for deleting a range, and for compacting. Their time grows with the keys and
+ * index entries, so the usual timeout would report a failure while the cluster is still at work.
+ */
+export const BULK_TIMEOUT_MS = 120_000;
+
 /** The flags of all commands that connect to a cluster. */
 export const CLIENT_FLAGS = {
   ...IDENTITY_FLAGS,

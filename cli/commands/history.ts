@@ -27,7 +27,12 @@ import {
   type RevertRequest,
 } from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
-import { connect, DATABASE_FLAGS } from "../connection.ts";
+import {
+  BULK_TIMEOUT_MS,
+  connect,
+  DATABASE_FLAGS,
+  timeoutFlag,
+} from "../connection.ts";
 import { denoKvText, shownKey } from "../denokv_text.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
 import { defined, moment, number, toggle, unixMsOf } from "../flags.ts";
@@ -320,9 +325,11 @@ export const compact = command({
     "The cluster does this itself after an hour. When a disk is full, delete keys first, and then their old versions, which frees the space. Watches and reads of earlier revisions fail afterwards.",
   ],
   examples: ["dkv compact"],
-  flags: DATABASE_FLAGS,
+  flags: { ...DATABASE_FLAGS, timeout: timeoutFlag(BULK_TIMEOUT_MS) },
   async run(cli) {
-    const revisions = await mapShards(cli, compactAll);
+    const revisions = await mapShards(cli, compactAll, {
+      timeoutMs: BULK_TIMEOUT_MS,
+    });
     const [revision] = revisions;
     if (revisions.length === 1) {
       const text = `old versions before revision ${revision} deleted`;

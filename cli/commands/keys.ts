@@ -18,7 +18,7 @@ import {
   type TreeNode,
 } from "../../proto/generated/kvstore_client.ts";
 import { command, operation } from "../command.ts";
-import { connect, DATABASE_FLAGS } from "../connection.ts";
+import { BULK_TIMEOUT_MS, connect, DATABASE_FLAGS } from "../connection.ts";
 import { denoKvText, shownKey } from "../denokv_text.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
 import {
@@ -225,12 +225,16 @@ const rename = command({
 const del = command({
   usage: ["KEY", "--prefix P", "--from KEY --to KEY"],
   about: "delete a key or a range of keys",
+  details: [
+    `For a range, the default of --timeout is ${BULK_TIMEOUT_MS / 1000}s.`,
+  ],
   examples: ["dkv del greeting", "dkv del --prefix to"],
   synonyms: ["delete", "remove", "rm"],
   flags: { ...KEYS_FLAGS, ...DATABASE_FLAGS },
   async run(cli) {
     const target = selectedKeys(cli);
-    await using client = await connect(cli);
+    const options = "key" in target ? {} : { timeoutMs: BULK_TIMEOUT_MS };
+    await using client = await connect(cli, options);
     const { revision, deleted } = await client.delete(
       "key" in target ? target.key : target,
     );

@@ -19,6 +19,9 @@ import type { Index } from "../../replicate/message.ts";
 const NOT_CONFIRMED =
   "The read was not confirmed before its deadline: this node cannot reach a leader. " +
   "Serializable reads work without one";
+const NOT_APPLIED =
+  "The leader has confirmed the read, but this node didn't apply the earlier writes before the " +
+  "deadline: it is catching up, or busy with a large delete. Retry with a longer timeout";
 
 /** Called once: with null when this replica's state may be read, or with an error. */
 export type ReadCallback = (error: DkvError | null) => void;
@@ -129,14 +132,21 @@ export class PendingReads {
   /** Ends the reads whose deadline has passed. */
   expire(tick: number, error?: DkvError): void {
     if (this.#size === 0) return;
-    const expired: Read[] = [];
-    const isLeft = (read: Read) =>
-      read.deadlineTick > tick || !expired.push(read);
-    this.#waiting = this.#waiting.filter(isLeft);
-    for (const round of this.#rounds) round.reads = round.reads.filter(isLeft);
-    // The callbacks come last, because they may add reads.
-    for (const read of expired) {
-      this.#end(read, error ?? new DkvError("NO_LEADER", NOT_CONFIRMED));
+    const expired = new Map<Read, string>();
+    const withoutExpired = (reads: Read[], reason: string) =>
+      reads.filter((read) => {
+        if (read.deadlineTick <= tick) expired.set(read, reason);
+        return read.deadlineTick > tick;
+      });
+    this.#waiting = withoutExpired(this.#waiting, NOT_CONFIRMED);
+    for (const round of this.#rounds) {
+      const reason = round.index === Infinity ? NOT_CONFIRMED : NOT_APPLIED;
+      round.reads = withoutExpired(round.reads, reason);
+    }
+    // The callbacks come last, because they may add reads. At the code NO_LEADER, the clients of
+    // all APIs try another node, which may be further ahead.
+    for (const [read, reason] of expired) {
+      this.#end(read, error ?? new DkvError("NO_LEADER", reason));
     }
   }
 

@@ -56,7 +56,13 @@ smallDisksTest(
 
     // The client waits longer than the command line would, while the node opens the database.
     assertEquals(await kv.count(), count);
-    await kv.delete({ prefix: "logs/" });
+    const deleted = await runOn(
+      cluster,
+      "del",
+      "--prefix=logs/",
+      "--database=events",
+    );
+    assertEquals(deleted.code, 0, deleted.err);
     assertEquals(await kv.count(), 0);
     const compacted = await runOn(cluster, "compact", "--database", "events");
     assertEquals(compacted.code, 0, compacted.err);

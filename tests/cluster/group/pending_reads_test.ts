@@ -114,3 +114,15 @@ Deno.test("PendingReads: keeps a read that the callback of an expired read adds"
   reads.applied(1);
   assertEquals([results, reads.size], [["next ready"], 0]);
 });
+
+Deno.test("PendingReads: only an unconfirmed read blames the connection to the leader", () => {
+  const { reads } = new Fixture();
+  const blames: boolean[] = [];
+  for (const isConfirmed of [true, false]) {
+    reads.add((error) => blames.push(/cannot reach/.test(error!.message)), 5);
+    const round = reads.start(1);
+    if (isConfirmed) reads.confirm(round, 10);
+  }
+  reads.expire(5);
+  assertEquals(blames, [false, true]);
+});
