@@ -268,6 +268,8 @@ function* defragment(replica: MaintainedReplica): Steps<void> {
     if (disk.rows.isCommitOverdue) return false;
     return replica.removeCompactedRows();
   });
+  // The first checkpoint after a reader has left only empties the write-ahead log.
+  replica.guard(() => disk.makeSpace());
   yield* repeat(replica, () => {
     const before = disk.rows.freeBytes;
     if (before > 0) disk.makeSpace();
