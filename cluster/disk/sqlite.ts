@@ -8,7 +8,6 @@
  */
 
 import type { DatabaseSync } from "node:sqlite";
-import { crc32 } from "node:zlib";
 import {
   leaseColumns,
   leaseOf,
@@ -48,7 +47,7 @@ import type {
   VersionView,
 } from "../../store/rows.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
-import { corruptError, isFull, translateError } from "./errors.ts";
+import { isFull, translateError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
 import type { OnDurable } from "./journal.ts";
 import type { MessageLogBlock } from "./message_log.ts";
@@ -56,6 +55,7 @@ import { SqliteMessageRows } from "./message_rows.ts";
 import { ObsoleteFiles } from "./obsolete_files.ts";
 import { RedoLog, type WriteStatement } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
+import { readSaved, type SavedName, writeSaved } from "./saved_values.ts";
 import {
   fileFormatAt,
   imageOf,
@@ -98,17 +98,6 @@ export interface SqliteRowsOptions extends SqliteFile {
   /** Frees the file after its replacement, and its write-ahead log after closing. */
   readonly obsolete?: ObsoleteFiles | undefined;
 }
-
-/**
- * The names of the small values that are saved as JSON together with the rows:
- *
- * - `hard`: Raft's term, vote and commit index
- * - `store`: the counters of the store, such as its revision and applied index
- * - `configuration`: the members of the group
- * - `start`: where the log begins, and which records of the journal are still needed
- */
-export type SavedName = typeof SAVED_NAMES[number];
-const SAVED_NAMES = ["hard", "store", "configuration", "start"] as const;
 
 /**
  * On a full disk, a commit is overdue at this size of the redo log. Removing rows changes up to
@@ -350,17 +339,7 @@ export class SqliteRows implements Rows {
 
   /** The last committed value; undefined if there is none. */
   saved<T>(name: SavedName): T | undefined {
-    const rows = this.#run(() => this.#sql.stateAll.all());
-    // No checksum covers the names of the rows. So if the row is missing, and another row has an
-    // unknown name, that is damage. Otherwise, a replica could forget its vote and vote twice.
-    const row = rows.find(([rowName]) => rowName === name) ??
-      rows.find(([rowName]) => !SAVED_NAMES.some((known) => known === rowName));
-    if (row === undefined) return undefined;
-    const [found, data, crc] = row;
-    if (found !== name || typeof data !== "string" || crc32(data) !== crc) {
-      throw corruptError(this.#path, `state row "${name}" fails its checksum`);
-    }
-    return JSON.parse(data) as T;
+    return this.#run(() => readSaved<T>(this.#sql, { name, path: this.#path }));
   }
 
   // ---------------------------------------------------------------- durability
@@ -418,7 +397,7 @@ export class SqliteRows implements Rows {
     this.#run(() => {
       const largeBytes = this.#redo.isFull ? this.#redo.bytes : 0;
       if (this.#end(onDurable)) {
-        if (this.full) this.#emptyWal();
+        if (this.full) this.#wal.truncateUsingReserve(this.bytes);
         else this.#wal.checkpointIfDue(largeBytes);
         this.#sql.begin.run();
       }
@@ -438,7 +417,7 @@ export class SqliteRows implements Rows {
         this.#sql.shrink.run(SHRINK_BYTES_MAX / PAGE_BYTES);
       }
       if (this.#end()) {
-        this.#emptyWal();
+        this.#wal.truncateUsingReserve(this.bytes);
         this.#sql.begin.run();
       }
       this.#options.reserve?.refill();
@@ -630,10 +609,7 @@ export class SqliteRows implements Rows {
     this.endBlocks();
     this.messages.flush();
     this.#writeSessions();
-    for (const [name, value] of this.#unsaved) {
-      const data = JSON.stringify(value);
-      this.#sql.statePut.run(name, data, crc32(data));
-    }
+    writeSaved(this.#sql, this.#unsaved);
     this.#unsaved.clear();
     while (!this.#tryWriting(() => this.#sql.commit.run())) {
       if (reserve?.release(this.#changedBytes)) continue;
@@ -643,20 +619,6 @@ export class SqliteRows implements Rows {
     this.#clean();
     this.#wal.sync(onDurable);
     return true;
-  }
-
-  /**
-   * Copies the write-ahead log into the file, which may grow into the reserve for that, and frees
-   * the space of the log. The log is never smaller than the growth, so this loses no space. A log
-   * that stayed would grow with every commit, even with deletes, until the reserve was used up.
-   */
-  #emptyWal(): void {
-    const { reserve } = this.#options;
-    this.#wal.truncate();
-    if (!this.#wal.full || reserve === undefined) return;
-    const growthBytes = this.bytes - fileBytes(this.#path);
-    if (!reserve.hasRoomFor(growthBytes)) return;
-    if (reserve.release(growthBytes)) this.#wal.truncate();
   }
 
   /**

@@ -18,8 +18,10 @@
 
 import { hasCode } from "../../base/errors.ts";
 import { translateErrors } from "./errors.ts";
+import { fileBytes } from "./free_space.ts";
 import type { OnDurable } from "./journal.ts";
 import type { ObsoleteFiles } from "./obsolete_files.ts";
+import type { DiskReserve } from "./reserve.ts";
 import { PAGE_BYTES, type Statements } from "./schema.ts";
 
 /** Makes checkpoints while commits continue. */
@@ -46,6 +48,8 @@ export interface WriteAheadLogOptions {
   readonly walBytes?: number | undefined;
   /** Makes checkpoints in the background. Default: none, so commits make the checkpoints. */
   readonly checkpointer?: Checkpointer | undefined;
+  /** Space for checkpoints on a full disk. Default: none. */
+  readonly reserve?: DiskReserve | undefined;
   /** Frees the log in steps after SQLite has deleted it. Default: none, so it is freed at once. */
   readonly obsolete?: Pick<ObsoleteFiles, "remove"> | undefined;
 }
@@ -105,6 +109,7 @@ export class WriteAheadLog {
   readonly #sql: WalStatements;
   readonly #limitBytes: number;
   readonly #checkpointer: Checkpointer | undefined;
+  readonly #reserve: DiskReserve | undefined;
   readonly #obsolete: WriteAheadLogOptions["obsolete"];
   /** Size of the log since SQLite last restarted it. */
   #bytes = 0;
@@ -127,6 +132,7 @@ export class WriteAheadLog {
     this.#sql = sql;
     this.#limitBytes = walBytes;
     this.#checkpointer = checkpointer;
+    this.#reserve = options.reserve;
     this.#obsolete = options.obsolete;
     // If `path` is a symbolic link, the log is next to its target.
     const [, , file] = sql.location.get()!;
@@ -245,6 +251,22 @@ export class WriteAheadLog {
     if (this.#full || this.#measure() > 0) return;
     this.#sql.truncateWal.get();
     this.#measure();
+  }
+
+  /**
+   * Copies the write-ahead log into the file, which may grow into the reserve for that, and frees
+   * the space of the log. The log is never smaller than the growth, so this loses no space. A log
+   * that stayed would grow with every commit, even with deletes, until the reserve was used up.
+   *
+   * @param databaseBytes The size that the file will have after the checkpoint.
+   */
+  truncateUsingReserve(databaseBytes: number): void {
+    const reserve = this.#reserve;
+    this.truncate();
+    if (!this.#full || reserve === undefined) return;
+    const growthBytes = databaseBytes - fileBytes(this.#path);
+    if (!reserve.hasRoomFor(growthBytes)) return;
+    if (reserve.release(growthBytes)) this.truncate();
   }
 
   /**
