@@ -81,7 +81,7 @@ export interface NodeHealthOptions {
   readonly replicas: ReplicaStates;
   readonly redundancy: Pick<
     Redundancy,
-    "weakest" | "awaitedGroups" | "namesOf"
+    "withoutMajority" | "awaitedGroups" | "namesOf"
   >;
   /** The state of the connections to the other nodes. */
   readonly peers: Pick<
@@ -259,13 +259,11 @@ export class NodeHealth {
       stateChecks.filter(([, { verdict }]) => verdict === wanted).map(([id]) =>
         id
       );
-    const { weakest } = redundancy;
-    const lacksMajority = weakest !== null && weakest.spareReplicas < 0;
     return databaseWarning({
       outvoted: having("minority"),
       undecided: having("undecided"),
       damaged: replicas.unavailable.damaged ?? [],
-      withoutMajority: lacksMajority ? weakest.name : null,
+      withoutMajority: redundancy.withoutMajority,
     }, (groups) => redundancy.namesOf(groups));
   }
 

@@ -167,13 +167,7 @@ export class NodeHost<N extends Network = Network> {
     const main = this.defaultGroup;
     this.addresses = this.#makeAddresses();
     this.users = new KnownUsers(main, () => clock.nowMs());
-    this.redundancy = new Redundancy({
-      host: identity.memberId,
-      configuration: () => main.latestConfiguration,
-      catalogue: () => main.catalogue,
-      isUp: (host) => this.addresses.isUp(host),
-      votesIn: (id) => this.replicas.votesIn(id),
-    });
+    this.redundancy = this.#makeRedundancy();
     this.balancing = new Balancing({
       main,
       addresses: this.addresses,
@@ -256,6 +250,7 @@ export class NodeHost<N extends Network = Network> {
       diskWarning: this.#slowDisk.warning,
       isReplicated: redundancy.isReplicated,
       weakest: redundancy.weakest,
+      shortfallOf: (member) => redundancy.shortfallOf(member),
       isConnected: (nodeId) => this.peers.connected(nodeId),
     };
   }
@@ -575,6 +570,18 @@ export class NodeHost<N extends Network = Network> {
       mayReach: this.#environment.mayReach,
       onAddresses: (addresses) => this.peers.setAddresses(addresses),
       logger,
+    });
+  }
+
+  #makeRedundancy(): Redundancy {
+    return new Redundancy({
+      host: this.#options.identity.memberId,
+      configuration: () => this.defaultGroup.latestConfiguration,
+      catalogue: () => this.defaultGroup.catalogue,
+      isUp: (host) => this.addresses.isUp(host),
+      votesIn: (id) => this.replicas.votesIn(id),
+      coreOf: (id) => this.replicas.get(id)?.group.core,
+      isFull: () => (this.writeRefusal ?? this.memory.refusal) !== null,
     });
   }
 

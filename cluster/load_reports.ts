@@ -3,7 +3,7 @@
  * failures the cluster tolerates, and the balancer wouldn't know which nodes are busy.
  *
  * ```text
- *   which of the node's replicas don't vote   ──▶ every node (`placement/redundancy.ts`)
+ *   which replicas don't count                ──▶ every node (`placement/redundancy.ts`)
  *   whether the node's disk is full           ──▶ every node (`balancing.ts`)
  *   the load of the groups that it leads      ──▶ the leader of `default` (`balancing.ts`)
  * ```
@@ -22,13 +22,13 @@ import type {
 import type { GroupId, HostId } from "../store/catalogue.ts";
 import type { Contents } from "../store/index/key_census.ts";
 import type { LargestShardKey } from "../store/shard_key_sizes.ts";
-import type { Redundancy } from "./placement/redundancy.ts";
+import type { Redundancy, ReplicaReport } from "./placement/redundancy.ts";
 import { loadsOf, type Traffic, trafficOf } from "./placement/load.ts";
 import type { HotShardKey } from "./placement/split_advice.ts";
 
 /** How often a node sends its report. */
 export const REPORT_TICKS = 40;
-/** How often a node checks whether the votes of its replicas have changed, to report that early. */
+/** How often a node checks whether the state of its replicas has changed, to report that early. */
 const NEWS_TICKS = 5;
 
 /**
@@ -98,36 +98,32 @@ export class LoadReports {
   tick(): void {
     const { main, redundancy } = this.#options;
     this.#ticks++;
-    const hasNewPeer = redundancy.tick();
-    if (!hasNewPeer && this.#ticks % NEWS_TICKS !== 0) return;
+    const isUrgent = redundancy.tick();
+    if (!isUrgent && this.#ticks % NEWS_TICKS !== 0) return;
     const own = redundancy.ownReport;
     const isNews = redundancy.receive(main.member, own);
     // A report is due even if nothing has changed, because followers also learn each other's clocks
     // from the reports (`peer_clocks.ts`).
     const isDue = this.#ticks % REPORT_TICKS === 0;
-    if (!isDue && !isNews && !hasNewPeer) return;
+    if (!isDue && !isNews && !isUrgent) return;
     const groups = isDue ? this.#measure() : [];
-    this.#sendToAll({
-      epoch: own.epoch,
-      notVoting: [...own.notVoting],
-      groups,
-    });
+    this.#sendToAll(own, groups);
   }
 
   /** Takes the report of a node. */
   receive(report: LoadReport): void {
     const { redundancy, onReport } = this.#options;
-    const { from, epoch, notVoting } = report;
-    redundancy.receive(from, { epoch, notVoting: new Set(notVoting) });
+    const { from, epoch, notVoting, isFull, followers } = report;
+    redundancy.receive(from, {
+      epoch,
+      notVoting: new Set(notVoting),
+      isFull,
+      followers,
+    });
     onReport(report);
   }
 
-  #sendToAll(
-    { epoch, notVoting, groups }: Pick<
-      LoadReport,
-      "epoch" | "notVoting" | "groups"
-    >,
-  ): void {
+  #sendToAll(own: ReplicaReport, groups: readonly GroupLoad[]): void {
     const { main, isUp, isDiskFull, send } = this.#options;
     for (const to of futureMembersOf(main.latestConfiguration)) {
       if (!isUp(to)) continue;
@@ -137,8 +133,8 @@ export class LoadReports {
         to,
         term: main.term,
         isDiskFull: isDiskFull(),
-        epoch,
-        notVoting,
+        ...own,
+        notVoting: [...own.notVoting],
         groups: to === main.leader ? groups : [],
       };
       if (to === main.member) this.receive(report);

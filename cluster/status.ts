@@ -9,7 +9,7 @@ import type { Readiness } from "../base/readiness.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import { membersOf, placeOf } from "../replicate/members.ts";
 import { nodeOfMember } from "./peer/identity.ts";
-import type { WeakestGroup } from "./placement/redundancy.ts";
+import type { Shortfall, WeakestGroup } from "./placement/redundancy.ts";
 import type { ReplicaSummary } from "./replica_summary.ts";
 
 /** The facts from which the status of a node is made. */
@@ -28,6 +28,8 @@ export interface StatusFacts {
   readonly isReplicated: boolean;
   /** Null if there are no other databases than `default`. */
   readonly weakest: WeakestGroup | null;
+  /** Why a member's replica of `default` doesn't count; null if it counts. */
+  readonly shortfallOf: (member: string) => Shortfall | null;
   readonly isConnected: (nodeId: string) => boolean;
 }
 
@@ -47,7 +49,10 @@ export function statusOf(node: StatusFacts, { cluster, nodes }: Config) {
     version: RELEASE,
     clusterVersion: main.clusterVersion,
     clusterVersionMax: CLUSTER_VERSION_MAX,
-    members: memberStatus(main, nodes, node.isConnected),
+    members: memberStatus(main, nodes, node.isConnected).map((member) => {
+      const shortfall = node.shortfallOf(member.memberId);
+      return { ...member, ...shortfall !== null && { shortfall } };
+    }),
     writeRefusal: node.writeRefusal ?? "",
     notReady: isReady ? "" : reason,
     warning: isReady ? reason : "",

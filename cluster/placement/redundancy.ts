@@ -5,16 +5,18 @@
  * - May a member of `default` be removed or replaced? Its data directory is never accepted again.
  * - Does a node that has just started still wait for replicas?
  *
- * A replica counts if its node runs with the same data directory, and has reported that the replica
- * votes. Every node reports to every other node, so all nodes can answer, even right after an
- * election. A report names the epoch (the version) of the catalogue that it is based on, so it says
- * nothing about replicas that were placed later. It is discarded when the connection ends, because
- * the node may have restarted.
+ * A replica counts if it votes and needs no copy, and if its node has room and has answered within
+ * an election timeout. Each node reports its own votes and its room, and the leaders report the
+ * rest (`follower_reports.ts`). Every node reports to every other node, so all nodes can answer,
+ * even right after an election. A node's report names the epoch (the version) of the catalogue that
+ * it is based on, so it says nothing about replicas that were placed later. It is discarded when
+ * the connection ends, because the node may have restarted.
  *
  * @see docs/decisions.md#no-member-leaves-if-a-group-needs-it
  * @module
  */
 
+import type { FollowerReport } from "../../proto/generated/peer.ts";
 import type { Configuration } from "../../replicate/message.ts";
 import { isInvited, isRejoined, nodeOfMember } from "../peer/identity.ts";
 import { futureMembersOf } from "../../replicate/members.ts";
@@ -27,6 +29,11 @@ import {
   type HostId,
   type PlacedReplica,
 } from "../../store/catalogue.ts";
+import {
+  followerReportOf,
+  FollowerReports,
+  type ReportingCore,
+} from "./follower_reports.ts";
 
 /**
  * A group counts as new for one to two periods of this many ticks. Its nodes need some time to
@@ -34,12 +41,37 @@ import {
  */
 const NEW_GROUP_TICKS = 100;
 
+/** Why a replica doesn't count. Each value completes the sentence "node2 is …". */
+export type Shortfall =
+  | "unreachable"
+  | "not voting"
+  | "catching up"
+  | "silent"
+  | "full"
+  | "not confirmed yet";
+
+/** No report covers the replica yet. That is no reason for an alarm. */
+const UNKNOWN: readonly Shortfall[] = ["not confirmed yet"];
+/** With these shortfalls, a replica is still connected and has the data, so it needs no repair. */
+const INTACT: readonly Shortfall[] = [...UNKNOWN, "silent", "full"];
+
+/** Why members must not be removed. */
+interface Refusal {
+  readonly reason: string;
+  /** True if a later attempt may succeed by itself. */
+  readonly isBusy: boolean;
+}
+
 /** What a node says about its own replicas. */
 export interface ReplicaReport {
   /** The epoch of the node's catalogue. */
   readonly epoch: number;
   /** Groups whose replica is opening, damaged, still copying the data, or has wrong data. */
   readonly notVoting: ReadonlySet<GroupId>;
+  /** True if the node refuses writes for lack of disk space or memory. */
+  readonly isFull: boolean;
+  /** One report for each group that the node leads. */
+  readonly followers: readonly FollowerReport[];
 }
 
 /** The database or shard that can lose the fewest nodes. */
@@ -52,7 +84,7 @@ export interface WeakestGroup {
 
 /** The available replicas of one group. */
 export interface GroupHealth {
-  /** The nodes whose replica is down, lost, damaged or still opening. */
+  /** The nodes whose replica is down, lost, damaged, still opening or far behind. */
   readonly unavailable: readonly string[];
   readonly lacksMajority: boolean;
 }
@@ -68,12 +100,19 @@ export interface RedundancyOptions {
   readonly isUp: (host: HostId) => boolean;
   /** Whether this node's replica of a group votes, and has the right data. */
   readonly votesIn: (group: GroupId) => boolean;
+  /** The Raft core of this node's replica of a group; undefined unless the replica runs. */
+  readonly coreOf: (group: GroupId) => ReportingCore | undefined;
+  /** Whether this node refuses writes for lack of disk space or memory. */
+  readonly isFull: () => boolean;
 }
 
 export class Redundancy {
   readonly #options: RedundancyOptions;
   /** The running members of `default`, each with its last report; null until the first one. */
   readonly #running = new Map<HostId, ReplicaReport | null>();
+  readonly #followers = new FollowerReports();
+  /** True if the first report of a node has arrived since the last tick. */
+  #hasFirstReport = false;
   /**
    * The groups in which {@linkcode awaitedGroups} has seen a replica of this node that didn't vote.
    * If such a replica is then dropped, the node keeps waiting for its replacement.
@@ -104,20 +143,25 @@ export class Redundancy {
   }
 
   /**
-   * Updates which nodes are connected; call it on every tick. Returns true if a node has newly
-   * connected, so that the caller sends it this node's report.
+   * Updates which nodes are connected and answer; call it on every tick. Returns true if the other
+   * nodes should get this node's report at once.
    */
   tick(): boolean {
-    const { isUp } = this.#options;
+    const { isUp, coreOf } = this.#options;
     const gone = [...this.#running.keys()].filter((host) => !isUp(host));
     const connected = this.#hosts.filter((host) =>
       !this.#running.has(host) && isUp(host)
     );
     for (const host of gone) this.#running.delete(host);
     for (const host of connected) this.#running.set(host, null);
-    if (gone.length + connected.length > 0) this.#cached = null;
+    const answers = followerReportOf(DEFAULT, coreOf(DEFAULT));
+    const isNews = answers !== null && this.#followers.receive([answers]);
+    if (isNews || gone.length + connected.length > 0) this.#cached = null;
     if (this.#ticks++ % NEW_GROUP_TICKS === 0) this.#beginPeriod();
-    return connected.length > 0;
+    // A node ignores reports until its own connection is open, which its first report shows.
+    const hasNewPeer = connected.length > 0 || this.#hasFirstReport;
+    this.#hasFirstReport = false;
+    return hasNewPeer || isNews;
   }
 
   #beginPeriod(): void {
@@ -125,6 +169,9 @@ export class Redundancy {
     const previous = this.#epochs?.current ?? epoch;
     if (previous !== this.#epochs?.previous) this.#cached = null;
     this.#epochs = { previous, current: epoch };
+    this.#followers.retain((id) =>
+      id === DEFAULT || this.#catalogue.group(id) !== null
+    );
   }
 
   /** True if all replicas of a group were placed so recently that they may not exist yet. */
@@ -139,20 +186,29 @@ export class Redundancy {
    * report.
    */
   receive(from: HostId, report: ReplicaReport): boolean {
+    if (!this.#options.isUp(from)) return false;
     const last = this.#running.get(from);
+    const hasFollowerNews = this.#followers.receive(report.followers);
     const isSame = last?.epoch === report.epoch &&
+      last.isFull === report.isFull &&
       last.notVoting.symmetricDifference(report.notVoting).size === 0;
-    if (isSame || !this.#options.isUp(from)) return false;
+    if (isSame && !hasFollowerNews) return false;
+    if (!last) this.#hasFirstReport = true;
     this.#running.set(from, report);
     this.#cached = null;
     return true;
   }
 
   get ownReport(): ReplicaReport {
-    const { host, votesIn } = this.#options;
+    const { host, votesIn, coreOf, isFull } = this.#options;
     const placed = this.#catalogue.groupsOf(host).map(({ id }) => id);
-    const notVoting = [DEFAULT, ...placed].filter((id) => !votesIn(id));
-    return { epoch: this.#catalogue.epoch, notVoting: new Set(notVoting) };
+    const ids = [DEFAULT, ...placed];
+    return {
+      epoch: this.#catalogue.epoch,
+      notVoting: new Set(ids.filter((id) => !votesIn(id))),
+      isFull: isFull(),
+      followers: ids.flatMap((id) => followerReportOf(id, coreOf(id)) ?? []),
+    };
   }
 
   /** The weakest group other than `default`; null if there are no others. */
@@ -176,11 +232,21 @@ export class Redundancy {
       // having no spare replica. That keeps operators from stopping a node, without raising a false
       // alarm.
       const known = this.#spare(group);
-      const spare = known >= 0 ? known : Math.min(0, this.#spareAtBest(group));
+      const spare = known >= 0
+        ? known
+        : Math.min(0, this.#spareAtBest(group, UNKNOWN));
       if (spare < spareReplicas) [weakest, spareReplicas] = [group.id, spare];
     }
     if (weakest === null) return null;
     return { name: this.nameOf(weakest), spareReplicas };
+  }
+
+  /** The name of a database or shard whose majority is down or lacks the data; null if none. */
+  get withoutMajority(): string | null {
+    if ((this.weakest?.spareReplicas ?? 0) >= 0) return null;
+    const lost = this.#catalogue.groups()
+      .find((group) => this.#spareAtBest(group, INTACT) < 0);
+    return lost === undefined ? null : this.nameOf(lost.id);
   }
 
   /**
@@ -222,13 +288,13 @@ export class Redundancy {
           group.former.includes(replica);
         return mayNotVote
           ? !this.#options.isUp(host)
-          : this.#votes(group.id, { host, epoch: epochOf(replica) }) === false;
+          : !counts(this.#shortfallIn(group, replica), INTACT);
       },
     ).map(({ host }) => nodeOfMember(host));
     return {
       unavailable: [...new Set(unavailable)],
       lacksMajority: unavailable.length > 0 &&
-        this.#spareAtBest(group) < 0,
+        this.#spareAtBest(group, INTACT) < 0,
     };
   }
 
@@ -236,26 +302,72 @@ export class Redundancy {
   get failuresTolerated(): number {
     const { voters, votersOutgoing } = this.#options.configuration();
     const sets = [voters, votersOutgoing].filter(({ length }) => length > 0);
+    const spare = (despite: readonly Shortfall[]) =>
+      spareOf(sets, (host) => counts(this.shortfallOf(host), despite));
     return Math.min(
-      spareOf(sets, (host) => this.#votes(DEFAULT, { host }) ?? true),
+      // As in the other groups, missing reports alone don't make the result negative.
+      Math.max(spare([]), Math.min(0, spare(UNKNOWN))),
       this.weakest?.spareReplicas ?? Infinity,
     );
   }
 
+  /** Why a member's replica of `default` doesn't count; null if it counts. */
+  shortfallOf(host: HostId): Shortfall | null {
+    return this.#shortfall(DEFAULT, {
+      id: host,
+      host,
+      votes: this.#votes(DEFAULT, { host }),
+    });
+  }
+
   /**
-   * Says why these hosts must not be removed: some group would have no majority without their
-   * replicas. Returns null if they may be removed. `isBusy` is true if a later attempt may succeed
-   * by itself.
+   * Says why these hosts must not be removed: in some group, too few of the other replicas count.
+   * Returns null if they may be removed.
    */
-  refusalToRemove(
-    hosts: readonly HostId[],
-  ): { reason: string; isBusy: boolean } | null {
+  refusalToRemove(hosts: readonly HostId[]): Refusal | null {
+    return this.#refusalOfDatabases(hosts) ?? this.#refusalOfDefault(hosts);
+  }
+
+  /** Unlike the other groups, `default` has fewer voters as soon as the hosts are removed. */
+  #refusalOfDefault(hosts: readonly HostId[]): Refusal | null {
+    const { voters } = this.#options.configuration();
+    const staying = voters.filter((host) => !hosts.includes(host));
+    if (staying.length === 0 || staying.length === voters.length) return null;
+    const shortfalls = new Map(
+      staying.map((host) => [host, this.shortfallOf(host)]),
+    );
+    // A replacement is the only repair for wrong data in `default`. If voters with wrong data
+    // didn't count here, two of them would prevent each other's repair.
+    const hasMajority = (...despite: Shortfall[]) =>
+      spareOf(
+        [staying],
+        (host) => counts(shortfalls.get(host)!, ["not voting", ...despite]),
+      ) >= 0;
+    if (hasMajority()) return null;
+    return {
+      reason: waitReason(DEFAULT, { hosts, shortfalls }),
+      isBusy: hasMajority(...UNKNOWN, "catching up"),
+    };
+  }
+
+  #refusalOfDatabases(hosts: readonly HostId[]): Refusal | null {
     const endangered = hosts.flatMap((host) => this.#catalogue.groupsOf(host))
       .filter((group) => this.#spare(group, { without: hosts }) < 0);
     const [first] = endangered;
     if (first === undefined) return null;
     const nodes = hosts.map(nodeOfMember).join(", ");
     const names = this.namesOf(endangered.map(({ id }) => id));
+    // While the other replicas only lack room or time, advice to delete a database would be wrong.
+    const despite = [...INTACT, "catching up"] as const;
+    if (
+      endangered.every((group) =>
+        this.#spare(group, { without: hosts, despite }) >= 0
+      )
+    ) {
+      const shortfalls = new Map([...first.replicas, ...first.former]
+        .map((replica) => [replica.host, this.#shortfallIn(first, replica)]));
+      return { reason: waitReason(names, { hosts, shortfalls }), isBusy: true };
+    }
     const stays = ({ host }: PlacedReplica) =>
       this.#options.isUp(host) && !hosts.includes(host);
     return {
@@ -273,7 +385,7 @@ export class Redundancy {
     };
   }
 
-  /** True if a majority of a group votes without this node's replica. */
+  /** True if a majority of a group counts without this node's replica. */
   mayLeave(group: GroupPlacement): boolean {
     return this.#spare(group, { without: [this.#options.host] }) >= 0;
   }
@@ -286,9 +398,10 @@ export class Redundancy {
 
   /**
    * The groups that keep this node from reporting that it is ready after its start, because its
-   * replica doesn't vote yet. Operators take readiness as the signal to stop the next node, which
-   * could otherwise cost these groups their majority. Groups that can't be repaired are left out:
-   * they would keep all nodes unready, and so from serving the other databases.
+   * replica doesn't vote yet or needs a copy. Operators take readiness as the signal to stop the
+   * next node, which could otherwise cost these groups their majority. Groups that can't be
+   * repaired are left out: they would keep all nodes unready, and so from serving the other
+   * databases.
    */
   awaitedGroups(): GroupId[] {
     const members = this.#hosts;
@@ -301,7 +414,7 @@ export class Redundancy {
     group: GroupPlacement,
     hasDisk: (replica: PlacedReplica) => boolean,
   ): boolean {
-    const { host, isUp, votesIn } = this.#options;
+    const { host, isUp, votesIn, isFull } = this.#options;
     const { id, replicas, former, database } = group;
     const node = nodeOfMember(host);
     const isPredecessor = (replica: PlacedReplica) =>
@@ -312,8 +425,13 @@ export class Redundancy {
     if (replicas.some(isPredecessor) || former.some(isPredecessor)) {
       return spareOf(voterSetsOf(group), hasDisk) >= 0;
     }
-    if (votesIn(id) || this.#spare(group, { unknown: true }) < 0) return false;
+    if (this.#spare(group, { despite: INTACT }) < 0) return false;
     const isOwn = (replica: PlacedReplica) => replica.host === host;
+    if (votesIn(id)) {
+      // A full node gets no copy, so it would wait for ever.
+      return !isFull() && replicas.filter(isOwn)
+        .some((replica) => this.#shortfallIn(group, replica) === "catching up");
+    }
     if (replicas.some(isOwn) || former.some(isOwn)) this.#awaited.add(id);
     if (replicas.some(isOwn)) {
       // This node's replica doesn't vote yet. There is no need to wait if it is the target of a
@@ -354,35 +472,54 @@ export class Redundancy {
   }
 
   /**
-   * How many more voting replicas a group has than a majority needs; negative if it has too few.
-   * `without` names hosts whose replicas don't count. `unknown` says whether a replica counts if no
-   * report covers it yet.
+   * How many more replicas of a group count than a majority needs; negative if too few count.
+   * `without` names hosts whose replicas don't count. `despite` names shortfalls to overlook.
    */
   #spare(
     group: GroupPlacement,
-    { without = [], unknown = false }: {
+    { without = [], despite = [] }: {
       without?: readonly HostId[];
-      unknown?: boolean;
+      despite?: readonly Shortfall[];
     } = {},
   ): number {
-    return spareOf(voterSetsOf(group), (replica) => {
-      const { host } = replica;
-      if (without.includes(host)) return false;
-      // The new replica of a move only becomes a voter once it has the data. So it counts whenever
-      // its node is up, even if it is still copying.
-      if (isReplacement(replica, group)) return this.#options.isUp(host);
-      const epoch = epochOf(replica);
-      return this.#votes(group.id, { host, epoch }) ?? unknown;
-    });
+    return spareOf(
+      voterSetsOf(group),
+      (replica) =>
+        !without.includes(replica.host) &&
+        counts(this.#shortfallIn(group, replica), despite),
+    );
   }
 
-  /**
-   * Like `#spare`, but a replica counts unless it is known to have failed. In a new group, only a
-   * node that is down shows that.
-   */
-  #spareAtBest(group: GroupPlacement): number {
-    if (!this.#isNew(group)) return this.#spare(group, { unknown: true });
+  /** Like `#spare`, but in a new group, every replica counts unless its node is down. */
+  #spareAtBest(group: GroupPlacement, despite: readonly Shortfall[]): number {
+    if (!this.#isNew(group)) return this.#spare(group, { despite });
     return spareOf([group.replicas], ({ host }) => this.#options.isUp(host));
+  }
+
+  #shortfallIn(
+    group: GroupPlacement,
+    replica: PlacedReplica,
+  ): Shortfall | null {
+    const { id, host } = replica;
+    // The new replica of a move only becomes a voter once it has the data. So no majority depends
+    // on that replica while it is still copying.
+    const votes = isReplacement(replica, group) ||
+      this.#votes(group.id, { host, epoch: epochOf(replica) });
+    return this.#shortfall(group.id, { id, host, votes });
+  }
+
+  /** Defines which replicas count: returns the worst shortfall, or null if there is none. */
+  #shortfall(
+    group: GroupId,
+    { id, host, votes }: { id: string; host: HostId; votes: boolean | null },
+  ): Shortfall | null {
+    if (!this.#options.isUp(host)) return "unreachable";
+    if (votes === false) return "not voting";
+    const followers = this.#followers.get(group);
+    if (followers?.behind.includes(id)) return "catching up";
+    if (this.#followers.get(DEFAULT)?.silent.includes(host)) return "silent";
+    if (this.#running.get(host)?.isFull) return "full";
+    return votes && followers ? null : "not confirmed yet";
   }
 
   /** Whether a replica that was placed in `epoch` votes; null if no report covers it yet. */
@@ -390,14 +527,38 @@ export class Redundancy {
     group: GroupId,
     { host, epoch = 0 }: { host: HostId; epoch?: number },
   ): boolean | null {
-    const { host: own, isUp, votesIn } = this.#options;
-    if (!isUp(host)) return false;
+    const { host: own, votesIn } = this.#options;
     if (host === own) return votesIn(group);
     const report = this.#running.get(host);
     return report && report.epoch >= epoch
       ? !report.notVoting.has(group)
       : null;
   }
+}
+
+function counts(
+  shortfall: Shortfall | null,
+  despite: readonly Shortfall[],
+): boolean {
+  return shortfall === null || despite.includes(shortfall);
+}
+
+/** Words the refusal to remove `hosts`, given the shortfalls of the replicas of a group. */
+function waitReason(
+  names: string,
+  { hosts, shortfalls }: {
+    hosts: readonly HostId[];
+    shortfalls: ReadonlyMap<HostId, Shortfall | null>;
+  },
+): string {
+  const nodes = hosts.map(nodeOfMember).join(", ");
+  const causes = [...shortfalls]
+    .filter(([host, shortfall]) => shortfall !== null && !hosts.includes(host))
+    .map(([host, shortfall]) => `${nodeOfMember(host)} is ${shortfall}`).join(
+      ", ",
+    );
+  return `${names} would have no majority for writes without ${nodes}, because ${causes}. ` +
+    `Keep the data directory of ${nodes} until that is corrected`;
 }
 
 /** True for a new replica that takes the place of another one in a move that isn't complete. */

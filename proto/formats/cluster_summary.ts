@@ -58,7 +58,7 @@ export interface ClusterSummary {
   readonly text: string;
 }
 
-/** A node that lacks more log entries is catching up, and doesn't count as a complete copy. */
+/** If a node that isn't ready lacks more log entries, the summary shows its progress. */
 const LAG_MAX = 1000;
 
 /** Summarizes the cluster from the status of its nodes. Returns null if no node has responded. */
@@ -100,7 +100,7 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     return { acceptsWrites, text };
   }
   if (weakestShard !== "" && spareReplicas < 0) {
-    const cause = problems || "its nodes have lost their data";
+    const cause = problems || "too few of its replicas are available";
     const text = `no majority for ${weakestShard}: ${cause}`;
     return { acceptsWrites: false, text };
   }
@@ -180,7 +180,15 @@ export interface MemberCondition {
 }
 
 function conditionOf(
-  { nodeId, memberId, address, suffrage, connected, matchIndex }: MemberStatus,
+  {
+    nodeId,
+    memberId,
+    address,
+    suffrage,
+    connected,
+    matchIndex,
+    shortfall = "",
+  }: MemberStatus,
   { rows, view }: {
     readonly rows: readonly Row[];
     readonly view: NodeStatus;
@@ -221,10 +229,12 @@ function conditionOf(
   const isBehind = isKnown && own?.notReady !== "" &&
     view.lastIndex - index > LAG_MAX;
   const percent = Math.floor(100 * index / view.lastIndex);
+  // A learner isn't meant to vote.
+  const reported = isVoter || shortfall !== "not voting" ? shortfall : "";
   const problem = isBehind
     ? `catching up, ${percent} %`
     : own === undefined || isWritable(own)
-    ? ""
+    ? reported
     : own.notReady === ""
     ? `full (${own.writeRefusal})`
     : isVoter

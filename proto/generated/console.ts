@@ -1150,6 +1150,12 @@ export interface Member {
   readonly progress: string;
   /** Whether the node that sends this status is connected to the member, and gets responses. */
   readonly connected: boolean;
+  /**
+   * Why the member's replica of `default` doesn't count towards the failures that the cluster
+   * survives: unreachable, not voting, catching up, silent, full or not confirmed yet. Absent if
+   * the replica counts, and in the status of another database.
+   */
+  readonly shortfall?: string | undefined;
 }
 
 export function readMember(reader: pb.Reader): Member {
@@ -1160,6 +1166,7 @@ export function readMember(reader: pb.Reader): Member {
   let $matchIndex: Member["matchIndex"] = 0;
   let $progress: Member["progress"] = "";
   let $connected: Member["connected"] = false;
+  let $shortfall: Member["shortfall"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1190,10 +1197,14 @@ export function readMember(reader: pb.Reader): Member {
         $connected = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 162: {
+        $shortfall = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 20]);
     }
   }
-  return { memberId: $memberId, nodeId: $nodeId, address: $address, suffrage: $suffrage, matchIndex: $matchIndex, progress: $progress, connected: $connected };
+  return { memberId: $memberId, nodeId: $nodeId, address: $address, suffrage: $suffrage, matchIndex: $matchIndex, progress: $progress, connected: $connected, shortfall: $shortfall };
 }
 
 export interface TransferLeadershipRequest {

@@ -12258,6 +12258,12 @@ export interface Member {
   readonly progress: string;
   /** Whether the node that sends this status is connected to the member, and gets responses. */
   readonly connected: boolean;
+  /**
+   * Why the member's replica of `default` doesn't count towards the failures that the cluster
+   * survives: unreachable, not voting, catching up, silent, full or not confirmed yet. Absent if
+   * the replica counts, and in the status of another database.
+   */
+  readonly shortfall?: string | undefined;
 }
 
 export function readMember(reader: pb.Reader): Member {
@@ -12268,6 +12274,7 @@ export function readMember(reader: pb.Reader): Member {
   let $matchIndex: Member["matchIndex"] = 0;
   let $progress: Member["progress"] = "";
   let $connected: Member["connected"] = false;
+  let $shortfall: Member["shortfall"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -12298,10 +12305,14 @@ export function readMember(reader: pb.Reader): Member {
         $connected = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 162: {
+        $shortfall = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 20]);
     }
   }
-  return { memberId: $memberId, nodeId: $nodeId, address: $address, suffrage: $suffrage, matchIndex: $matchIndex, progress: $progress, connected: $connected };
+  return { memberId: $memberId, nodeId: $nodeId, address: $address, suffrage: $suffrage, matchIndex: $matchIndex, progress: $progress, connected: $connected, shortfall: $shortfall };
 }
 
 export function writeMember(writer: pb.Writer, message: Member): void {
@@ -12325,6 +12336,9 @@ export function writeMember(writer: pb.Writer, message: Member): void {
   }
   if (message.connected !== false) {
     writer.boolean(7, message.connected);
+  }
+  if (message.shortfall !== undefined) {
+    writer.string(20, message.shortfall);
   }
 }
 

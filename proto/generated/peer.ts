@@ -1539,6 +1539,8 @@ function readMessage_load(reader: pb.Reader) {
   const $groups: Load["groups"][number][] = [];
   let $epoch: Load["epoch"] = 0;
   const $notVoting: Load["notVoting"][number][] = [];
+  let $isFull: Load["isFull"] = false;
+  const $followers: Load["followers"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1561,10 +1563,21 @@ function readMessage_load(reader: pb.Reader) {
         $notVoting.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 80: {
+        $isFull = reader.bool();
+        break;
+      }
+      case 90: {
+        const outer = reader.enter();
+        reader.countElement($followers);
+        $followers.push(readFollowerReport(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11]);
     }
   }
-  return { type: "load" as const, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting };
+  return { type: "load" as const, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers };
 }
 
 function readMessage_alive(reader: pb.Reader) {
@@ -2512,6 +2525,10 @@ export interface Load {
   readonly epoch: number;
   /** The groups in which the node should have a voting replica, but hasn't. */
   readonly notVoting: readonly (string)[];
+  /** True if the node refuses writes for lack of disk space or memory. */
+  readonly isFull: boolean;
+  /** One report for each group that the node leads. */
+  readonly followers: readonly (FollowerReport)[];
 }
 
 export function readLoad(reader: pb.Reader): Load {
@@ -2519,6 +2536,8 @@ export function readLoad(reader: pb.Reader): Load {
   const $groups: Load["groups"][number][] = [];
   let $epoch: Load["epoch"] = 0;
   const $notVoting: Load["notVoting"][number][] = [];
+  let $isFull: Load["isFull"] = false;
+  const $followers: Load["followers"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2541,10 +2560,21 @@ export function readLoad(reader: pb.Reader): Load {
         $notVoting.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 80: {
+        $isFull = reader.bool();
+        break;
+      }
+      case 90: {
+        const outer = reader.enter();
+        reader.countElement($followers);
+        $followers.push(readFollowerReport(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11]);
     }
   }
-  return { isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting };
+  return { isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers };
 }
 
 export function writeLoad(writer: pb.Writer, message: Load): void {
@@ -2560,6 +2590,75 @@ export function writeLoad(writer: pb.Writer, message: Load): void {
     writer.uint64(3, message.epoch);
   }
   for (const element of message.notVoting) {
+    writer.string(4, element);
+  }
+  if (message.isFull !== false) {
+    writer.boolean(10, message.isFull);
+  }
+  for (const element of message.followers) {
+    const opened = writer.open(11);
+    writeFollowerReport(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** The followers on which the leader of a group can't rely. */
+export interface FollowerReport {
+  /** The id of the group. */
+  readonly group: string;
+  /** The term of the leader. */
+  readonly term: number;
+  /** The voters that need a copy of the data, or lack much of the log. */
+  readonly behind: readonly (string)[];
+  /**
+   * The members that haven't answered within an election timeout. Only for `default`, which has
+   * every node as a member, and never stops its heartbeats.
+   */
+  readonly silent: readonly (string)[];
+}
+
+export function readFollowerReport(reader: pb.Reader): FollowerReport {
+  let $group: FollowerReport["group"] = "";
+  let $term: FollowerReport["term"] = 0;
+  const $behind: FollowerReport["behind"][number][] = [];
+  const $silent: FollowerReport["silent"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $group = reader.string();
+        break;
+      }
+      case 16: {
+        $term = reader.uint64("term");
+        break;
+      }
+      case 26: {
+        reader.countElement($behind);
+        $behind.push(reader.string());
+        break;
+      }
+      case 34: {
+        reader.countElement($silent);
+        $silent.push(reader.string());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { group: $group, term: $term, behind: $behind, silent: $silent };
+}
+
+export function writeFollowerReport(writer: pb.Writer, message: FollowerReport): void {
+  if (message.group !== "") {
+    writer.string(1, message.group);
+  }
+  if (message.term !== 0) {
+    writer.uint64(2, message.term);
+  }
+  for (const element of message.behind) {
+    writer.string(3, element);
+  }
+  for (const element of message.silent) {
     writer.string(4, element);
   }
 }
@@ -2587,6 +2686,11 @@ export interface GroupLoad {
   /** Absent if the group has no secondary indexes. */
   readonly indexes?: GroupIndexes | undefined;
   /**
+   * Only for a shard that has split or comes from a split: the width of the hash range that the
+   * three counts cover. 0 while they are estimated.
+   */
+  readonly countedWidth?: number | undefined;
+  /**
    * The shard key with the most calls in the node's samples. Absent unless the shard is nearly busy
    * enough for a split, and with too few samples.
    */
@@ -2612,6 +2716,7 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
   let $keys: GroupLoad["keys"] = 0;
   let $messages: GroupLoad["messages"] = 0;
   let $indexes: GroupLoad["indexes"];
+  let $countedWidth: GroupLoad["countedWidth"];
   let $hotShardKey: GroupLoad["hotShardKey"];
   let $hotPercent: GroupLoad["hotPercent"];
   let $largestShardKey: GroupLoad["largestShardKey"];
@@ -2661,6 +2766,10 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         reader.leave(outer);
         break;
       }
+      case 112: {
+        $countedWidth = reader.uint64("countedWidth");
+        break;
+      }
       case 162: {
         $hotShardKey = reader.latin1();
         break;
@@ -2677,10 +2786,10 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         $largestPercent = reader.uint64("largestPercent");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 12, 13, 20, 21, 22, 23]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 12, 13, 14, 20, 21, 22, 23]);
     }
   }
-  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, writtenBytes: $writtenBytes, readBytes: $readBytes, keys: $keys, messages: $messages, indexes: $indexes, hotShardKey: $hotShardKey, hotPercent: $hotPercent, largestShardKey: $largestShardKey, largestPercent: $largestPercent };
+  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, writtenBytes: $writtenBytes, readBytes: $readBytes, keys: $keys, messages: $messages, indexes: $indexes, countedWidth: $countedWidth, hotShardKey: $hotShardKey, hotPercent: $hotPercent, largestShardKey: $largestShardKey, largestPercent: $largestPercent };
 }
 
 export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
@@ -2715,6 +2824,9 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
     const opened = writer.open(13);
     writeGroupIndexes(writer, message.indexes);
     writer.close(opened);
+  }
+  if (message.countedWidth !== undefined) {
+    writer.uint64(14, message.countedWidth);
   }
   if (message.hotShardKey !== undefined) {
     writer.latin1(20, message.hotShardKey);

@@ -55,7 +55,11 @@ function readinessOf(condition: NodeCondition) {
   const health = new NodeHealth({
     main: { ...groupIn(condition), probe: (done) => reads.push(done) },
     replicas: { stateChecks: new Map(), unavailable: {} },
-    redundancy: { weakest: null, awaitedGroups: () => [], namesOf: String },
+    redundancy: {
+      withoutMajority: null,
+      awaitedGroups: () => [],
+      namesOf: String,
+    },
     peers: {
       connected: (id) => !unreachableVoters.includes(id),
       isResponsive: (id) => !unreachableVoters.includes(id),

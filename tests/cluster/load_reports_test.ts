@@ -25,7 +25,12 @@ Deno.test("load reports: the load of a replaced replica counts from zero", () =>
     },
     redundancy: {
       tick: () => false,
-      ownReport: { epoch: 0, notVoting: new Set() },
+      ownReport: {
+        epoch: 0,
+        notVoting: new Set(),
+        isFull: false,
+        followers: [],
+      },
       receive: () => false,
     },
     isUp: () => true,

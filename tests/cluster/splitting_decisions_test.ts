@@ -120,6 +120,8 @@ class Leader {
         isDiskFull: false,
         epoch: this.catalogue.epoch,
         notVoting: [],
+        isFull: false,
+        followers: [],
         groups: [{ group, voters, ...idle, ...this.load }],
       });
     }

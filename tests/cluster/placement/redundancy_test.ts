@@ -3,12 +3,15 @@
 import { emptyBase } from "../../store/fake_rows.ts";
 import { assertEquals } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
-import { Redundancy } from "../../../cluster/placement/redundancy.ts";
+import {
+  Redundancy,
+  type ReplicaReport,
+} from "../../../cluster/placement/redundancy.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import { Catalogue, UNLIMITED } from "../../../store/catalogue.ts";
 
-/** A cluster with the group g1 on `hosts`, as the last of its `members` sees it. */
-function clusterOf(hosts: string, members = "a b c d e f") {
+/** A catalogue with the group g1 on `hosts`. */
+function catalogueOf(hosts: string): Catalogue {
   const catalogue = new Catalogue(emptyBase(LIMITS));
   const placed = hosts.split(" ");
   catalogue.apply({
@@ -19,6 +22,12 @@ function clusterOf(hosts: string, members = "a b c d e f") {
     shards: [{ hosts: placed }],
     quota: UNLIMITED,
   });
+  return catalogue;
+}
+
+/** A cluster with the group g1 on `hosts`, as the last of its `members` sees it. */
+function clusterOf(hosts: string, members = "a b c d e f") {
+  const catalogue = catalogueOf(hosts);
   const all = members.split(" ");
   const up = new Set(all);
   const own = new Set(["default"]);
@@ -29,19 +38,38 @@ function clusterOf(hosts: string, members = "a b c d e f") {
     catalogue: () => catalogue,
     isUp: (host) => up.has(host),
     votesIn: (id) => own.has(id),
+    coreOf: () => undefined,
+    isFull: () => false,
   });
-  const report = (host: string, ...notVoting: string[]) =>
+  const send = (host: string, fields: Partial<ReplicaReport>) =>
     redundancy.receive(host, {
       epoch: catalogue.epoch,
-      notVoting: new Set(notVoting),
+      notVoting: new Set(),
+      isFull: false,
+      followers: [],
+      ...fields,
+    });
+  const report = (host: string, ...notVoting: string[]) =>
+    send(host, { notVoting: new Set(notVoting) });
+  /** Sends the report of a group's leader. */
+  const lead = (
+    group: string,
+    fields: Partial<ReplicaReport["followers"][0]> = {},
+  ) =>
+    send(all[0]!, {
+      followers: [{ group, term: 1, behind: [], silent: [], ...fields }],
     });
   for (const host of all) report(host);
+  lead("default");
+  lead("g1");
   return {
     redundancy,
     catalogue,
     up,
     own,
     report,
+    send,
+    lead,
     place: (hosts: string) =>
       catalogue.apply({
         type: "placeGroup",
@@ -82,7 +110,7 @@ Deno.test("redundancy: a member must stay if a group has no majority without it"
       ["a b c", ["b c d"], "", 1, ""],
       ["a b c", ["b c d"], "a", 0, "b c"],
       ["a b c", ["b c d"], "d", 0, "b c"],
-      ["a b c", ["b c d", "b c e"], "a d e", 0, "b c"],
+      ["a b c", ["b c d", "b c e"], "a d e", 0, "b c f"],
       ["a/1 b/1 c", [], "", -1, "c"],
     ] as const
   ) {
@@ -95,6 +123,58 @@ Deno.test("redundancy: a member must stay if a group has no majority without it"
       `${hosts} to ${moves}, without ${down}`,
     );
   }
+});
+
+Deno.test("redundancy: a replica doesn't count if it is full, silent or behind", () => {
+  const { catalogue, lead, redundancy, send, state } = clusterOf("a b c");
+  send("c", { isFull: true });
+  assertEquals(state(), [0, "a b"]);
+  send("b", { isFull: true });
+  assertEquals(redundancy.failuresTolerated, -1);
+  assertEquals(redundancy.withoutMajority, null, "deletes still work");
+  for (const host of ["b", "c"]) send(host, {});
+  lead("default", { silent: ["b"] });
+  assertEquals(state(), [0, "a c"]);
+  lead("default");
+  lead("g1", { term: 2, behind: [catalogue.group("g1")!.replicas[2]!.id] });
+  assertEquals(state(), [0, "a b"]);
+  send("a", {});
+  assertEquals(state(), [0, "a b"], "the group is electing a leader");
+  lead("g1", { term: 1 });
+  assertEquals(state(), [0, "a b"], "a former leader has reported");
+  lead("g1", { term: 3 });
+  assertEquals(state(), [1, ""]);
+});
+
+Deno.test("redundancy: the same replicas count in default", () => {
+  const { catalogue, lead, redundancy, send } = clusterOf("a", "a b c");
+  catalogue.apply({ type: "deleteDatabase", name: "orders" });
+  const state = () => [
+    redundancy.failuresTolerated,
+    ["a", "b", "c"].filter((host) => redundancy.refusalToRemove([host])),
+  ];
+  for (
+    const harm of [
+      () => send("b", { isFull: true }),
+      () => lead("default", { silent: ["b"] }),
+      () => lead("default", { behind: ["b"] }),
+    ]
+  ) {
+    assertEquals(state(), [1, []]);
+    harm();
+    assertEquals(state(), [0, ["a", "c"]]);
+    send("b", {});
+    lead("default");
+  }
+});
+
+Deno.test("redundancy: a restarted node waits for the copy that its replica needs", () => {
+  const { catalogue, lead, own, redundancy } = clusterOf("a b c", "a b c");
+  own.add("g1");
+  lead("g1", { behind: [catalogue.group("g1")!.replicas[2]!.id] });
+  assertEquals(redundancy.awaitedGroups(), ["g1"]);
+  lead("g1");
+  assertEquals(redundancy.awaitedGroups(), []);
 });
 
 Deno.test("redundancy: only a current report vouches for a replica", () => {

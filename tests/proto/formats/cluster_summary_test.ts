@@ -23,6 +23,7 @@ interface Node {
   readonly connected?: boolean;
   /** The id of a node that this node can't reach, although others can. */
   readonly cutFrom?: string;
+  readonly shortfall?: string;
   readonly weakestShard?: string;
   readonly spareReplicas?: number;
 }
@@ -42,6 +43,7 @@ function rowsOf(nodes: readonly Node[]): Row[] {
     suffrage: node.suffrage ?? "voter",
     matchIndex: node.appliedIndex ?? LAST_INDEX,
     progress: "replicate",
+    shortfall: node.shortfall,
     connected: node.connected ?? node.notReady !== undefined,
   }));
   return nodes.map((node, at): Row => {
@@ -131,6 +133,21 @@ const CASES: readonly [readonly Node[], boolean, string][] = [
     [UP, UP, UP, { notReady: "", cutFrom: "node5" }, UP],
     true,
     "survives the loss of 1 node; node5 is not connected to node4",
+  ],
+  [
+    [UP, UP, { ...UP, shortfall: "catching up" }],
+    true,
+    "cannot lose another node: node3 is catching up",
+  ],
+  [
+    [UP, UP, { connected: true, shortfall: "full" }],
+    true,
+    "cannot lose another node: node3 is full",
+  ],
+  [
+    [UP, UP, UP, { ...LEARNER, shortfall: "not voting" }],
+    true,
+    "survives the loss of 1 node",
   ],
   [[UP], true, "cannot lose another node: only 1 node can vote"],
   [
