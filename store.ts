@@ -27,6 +27,7 @@ import { Keys } from "./store/keys.ts";
 import { Leases } from "./store/leases.ts";
 import { Mvcc, type WatchEvent } from "./store/mvcc.ts";
 import { commandOf } from "./store/operations/table.ts";
+import { advanceCensus, contentsOf } from "./store/own_contents.ts";
 import { type InitialShard, Ownership } from "./store/ownership.ts";
 import { isSteps, Pace, type Work } from "./store/pace.ts";
 import type { StoreParts } from "./store/parts.ts";
@@ -328,9 +329,12 @@ export class Store {
 
   /** The counts that users see. They include the finished steps of a paused command. */
   get contents(): Contents {
-    const indexes = this.#parts.indexLifecycle.counts;
-    const { unfinished: messages } = this.#parts.messageIndex.totals;
-    return { keys: this.#index.dataKeys, messages, ...indexes && { indexes } };
+    return contentsOf({ ...this.#parts, index: this.#index });
+  }
+
+  /** Call on every tick, so that {@linkcode contents} is soon exact after a split. */
+  advanceCensus(): void {
+    advanceCensus({ index: this.#index, ownership: this.ownership });
   }
 
   /** Estimates from a sample which shard key has the most data; undefined if it can't tell. */

@@ -242,8 +242,10 @@ export class Balancing {
 
   /** What a group holds, by its leader's last report. Only the leader of `default` gets reports. */
   contentsOf(group: string): Contents {
-    const { keys = 0, messages = 0, indexes } = this.#reports.get(group) ?? {};
-    return { keys, messages, indexes };
+    const report = this.#reports.get(group);
+    if (report === undefined) return { keys: 0, messages: 0, countedWidth: 0 };
+    const { keys, messages, indexes, countedWidth } = report;
+    return { keys, messages, indexes, countedWidth };
   }
 
   /** Whether a shard should be split. Only the leader of `default` knows that. */

@@ -225,6 +225,7 @@ export class HostedReplica {
     return {
       database: this.database,
       queues: store.queues,
+      isOwned: store.ownership.currentFilter,
       contents: store.contents,
       wallMs: this.group.wallMs,
     };

@@ -89,6 +89,8 @@ export class LoadReports {
   #ticks = 0;
   /** The work of each replica at the time of the last regular report. */
   readonly #reported = new WeakMap<object, ReplicaWork>();
+  /** The loads in the last regular report. */
+  #loads = new Map<GroupId, GroupLoad>();
 
   constructor(options: LoadReportsOptions) {
     this.#options = options;
@@ -106,7 +108,7 @@ export class LoadReports {
     // from the reports (`peer_clocks.ts`).
     const isDue = this.#ticks % REPORT_TICKS === 0;
     if (!isDue && !isNews && !isUrgent) return;
-    const groups = isDue ? this.#measure() : [];
+    const groups = isDue ? this.#measure() : this.#recountSplitShards();
     this.#sendToAll(own, groups);
   }
 
@@ -169,6 +171,23 @@ export class LoadReports {
         voters: [...voters, ...votersOutgoing],
       });
     }
+    this.#loads = new Map(loads.map((load) => [load.group, load]));
     return loads;
+  }
+
+  /**
+   * The new counts of the shards whose range has changed since the last regular report, with their
+   * last known load. The list of the databases would otherwise wait for the next regular report.
+   */
+  #recountSplitShards(): GroupLoad[] {
+    return [...this.#options.work().values()].flatMap((work) => {
+      const { group, isLeader, contents, configuration } = work;
+      const last = this.#loads.get(group);
+      if (!isLeader || contents.countedWidth === last?.countedWidth) return [];
+      const voters = [...configuration.voters, ...configuration.votersOutgoing];
+      const load = last ??
+        { group, ...trafficOf(() => 0), bytes: work.bytes() };
+      return { ...load, ...contents, indexes: contents.indexes, voters };
+    });
   }
 }

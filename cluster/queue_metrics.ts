@@ -21,6 +21,8 @@ const QUEUES_MAX = 200;
 export interface LedKeys {
   readonly database: string;
   readonly queues: Pick<QueueReader, "names" | "status">;
+  /** False for a queue that a split has given to another shard. Null if there is no such queue. */
+  readonly isOwned: ((queue: string) => boolean) | null;
   /** The numbers of keys and indexes, as users count them. */
   readonly contents: Contents;
   /** The Unix time by which the group decides which messages are due. */
@@ -32,8 +34,9 @@ export function writeQueueMetrics(
   groups: Iterable<LedKeys>,
 ): void {
   const queues: { labels: Labels; status: QueueStatus }[] = [];
-  for (const { database, queues: reader, wallMs } of groups) {
-    for (const queue of reader.names().take(QUEUES_MAX - queues.length)) {
+  for (const { database, queues: reader, isOwned, wallMs } of groups) {
+    const names = reader.names().filter((name) => isOwned?.(name) ?? true);
+    for (const queue of names.take(QUEUES_MAX - queues.length)) {
       const status = reader.status(queue, wallMs);
       const labels = { database, queue: labelOf(status.queue) };
       queues.push({ labels, status });

@@ -281,6 +281,7 @@ export class Replicas {
     // A client's read that finds a fault only fails itself. The replica stops here.
     if (fault !== null) throw fault;
     group.tick();
+    group.store.advanceCensus();
     snapshots.discardObsolete();
     this.#moves.tick(group);
   }

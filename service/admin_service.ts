@@ -85,6 +85,7 @@ import {
   sharedCatchUp,
   waitAt,
 } from "./gate.ts";
+import { awaitSplitCounts, type GroupFacts } from "./split_counts.ts";
 
 const LIST = { type: "look" } as const;
 const CHANGE_USERS = {
@@ -98,10 +99,10 @@ const CHANGE_MEMBERS = {
 const REPLICAS = 3;
 
 export interface AdminServiceOptions
-  extends Pick<AdmissionOptions, "isExposed" | "settings">, MembershipOptions {
-  readonly healthOf: (group: GroupPlacement) => GroupHealth;
-  /** The numbers of keys and messages in a group. They may be a little old. */
-  readonly contentsOf: (group: string) => Contents;
+  extends
+    Pick<AdmissionOptions, "isExposed" | "settings">,
+    MembershipOptions,
+    GroupFacts {
   /** Whether a shard should be split. Absent in tests without a node. */
   readonly splitAdviceOn?: (group: string) => SplitAdvice | null;
   readonly audit: Audit;
@@ -452,6 +453,11 @@ export class AdminService {
   /** `default`, and the databases for which the caller has a permission. */
   async listDatabases(options: CallOptions): Promise<ListDatabasesResponse> {
     await this.admit(LIST, options);
+    const timeoutMs = this.admission.timeoutOf(options);
+    await awaitSplitCounts(() => this.catalogue, {
+      ...this.#options,
+      timeoutMs,
+    });
     const { catalogue } = this.#group.store;
     const privileges = this.#privilegesOf(options.caller);
     const mayKnow = (name: string) =>

@@ -180,7 +180,7 @@ function begin(
     shiftMs,
   };
   const { keys } = store.metrics;
-  const { indexes: _, ...contents } = store.contents;
+  const { contents } = store;
   return describe("section", {
     group,
     name,
@@ -188,7 +188,7 @@ function begin(
     sinceIndex,
     end,
     keys,
-    contents,
+    contents: { keys: contents.keys, messages: contents.messages },
     ...splitFields(store.state),
   });
 }

@@ -378,7 +378,7 @@ export class KeyIndex {
   #live = 0;
   /** The sum of the lengths of these keys. */
   #liveKeyBytes = 0;
-  #census = new KeyCensus();
+  #census = this.#newCensus();
   /**
    * False while keys are being loaded and {@linkcode sort} hasn't run. `#order` is empty until
    * then.
@@ -400,6 +400,14 @@ export class KeyIndex {
     });
   }
 
+  #newCensus(): KeyCensus {
+    return new KeyCensus({
+      lastId: () => this.#records.lastId,
+      liveKey: (id) =>
+        this.isLive(id) ? this.#records.keys.view(id, counted) : null,
+    });
+  }
+
   #newDeadlines(): DeadlineHeap {
     return new DeadlineHeap((id) => this.#records.position(id));
   }
@@ -411,7 +419,7 @@ export class KeyIndex {
     this.#order = this.#newOrder();
     this.#deadlines = this.#newDeadlines();
     this.#live = this.#liveKeyBytes = 0;
-    this.#census = new KeyCensus();
+    this.#census = this.#newCensus();
   }
 
   /** Reads the records of keys by their ids. */
@@ -469,9 +477,9 @@ export class KeyIndex {
     this.#isSorted = true;
   }
 
-  /** How many keys of programs exist now, without bookkeeping keys. */
-  get dataKeys(): number {
-    return this.#census.keys;
+  /** Counts the keys of programs that exist now. */
+  get census(): Omit<KeyCensus, "count"> {
+    return this.#census;
   }
 
   /** The number of keys that exist now. */
@@ -562,7 +570,7 @@ export class KeyIndex {
     const key = this.#records.keys.view(id, counted);
     this.#live += change;
     this.#liveKeyBytes += change * key.length;
-    this.#census.count(key, change);
+    this.#census.count(key, id, change);
   }
 
   /** Gives the newest version of a key another deadline. */

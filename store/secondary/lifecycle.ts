@@ -76,11 +76,30 @@ export class IndexLifecycle implements IndexWork {
     return this.#discarded.size > 0;
   }
 
-  /** The numbers for the status and the metrics; undefined if there are no indexes. */
-  get counts(): IndexCounts | undefined {
+  /**
+   * The numbers for the status and the metrics; undefined if there are no indexes. After a split,
+   * `isOwned` chooses the indexes by their prefix.
+   */
+  countsOf(
+    isOwned: ((prefix: Key) => boolean) | null,
+  ): IndexCounts | undefined {
     if (this.#definitions.size === 0) return undefined;
-    const entries = this.#store.mvcc.count(ALL_ENTRIES, 0);
-    return { ...this.#definitions.states, entries };
+    const { mvcc } = this.#store;
+    if (isOwned === null) {
+      return {
+        ...this.#definitions.states,
+        entries: mvcc.count(ALL_ENTRIES, 0),
+      };
+    }
+    const counts = { ready: 0, building: 0, failed: 0, entries: 0 };
+    for (const { index, id, state } of this.#definitions.all()) {
+      if (!isOwned(index.prefix)) continue;
+      counts[state]++;
+      if (state !== "failed") counts.entries += mvcc.count(entriesRange(id), 0);
+    }
+    return counts.ready + counts.building + counts.failed > 0
+      ? counts
+      : undefined;
   }
 
   /** See {@linkcode Definitions.load}. */

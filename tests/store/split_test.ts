@@ -15,7 +15,9 @@ import { EMPTY_STATE, type Result, Store } from "../../store.ts";
 import { ANONYMOUS, type Caller, TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import type { Half } from "../../store/halves.ts";
+import { addContents } from "../../store/index/key_census.ts";
 import { childState, type InitialShard } from "../../store/ownership.ts";
+import { KEYS_PER_MESSAGE } from "../../store/queues/keys.ts";
 import { rangeOf } from "../../store/range.ts";
 import { prefixRange } from "../../store/secondary/layout.ts";
 import { Watchers } from "../../store/watch.ts";
@@ -515,11 +517,41 @@ Deno.test("trimming: takes several steps for the keys, for the entries of an ind
     ...numbers.map(() => enqueue(`${MOVED}queue:jobs/`)),
   );
   shard.apply(TRUSTED, SPLIT);
-  const size = () => shard.store.metrics.keys + shard.store.contents.messages;
+  const { store } = shard;
+  const size = () =>
+    store.metrics.keys +
+    (store.quotaKeys - store.metrics.keys) / KEYS_PER_MESSAGE;
   for (let before = size(); shard.trimStep(); before = size()) {
     assert(before - size() < count, `${before - size()} in one step`);
   }
   assertEquals(size(), count);
+});
+
+Deno.test("split: a large shard counts its own keys in steps, while the keys change", () => {
+  const shard = new Shard();
+  const count = 10_000;
+  for (const user of [MOVED, KEPT]) {
+    shard.apply(
+      STALE,
+      ...Array.from({ length: count }, (_, at) => put(`${user}${at}`)),
+    );
+  }
+  shard.apply(TRUSTED, SPLIT);
+  assertEquals(shard.store.contents.countedWidth, 0);
+  shard.store.advanceCensus();
+  shard.apply(
+    CURRENT,
+    del(`${KEPT}0`),
+    del(`${KEPT}${count - 1}`),
+    put(`${KEPT}new`),
+  );
+  do {
+    assertEquals(shard.store.contents, {
+      keys: count - 1,
+      messages: 0,
+      countedWidth: CUT,
+    });
+  } while (shard.trimStep());
 });
 
 Deno.test("split: the measured halves are what the shards hold after trimming, also before an earlier split is trimmed", () => {
@@ -652,6 +684,9 @@ Deno.test("split: both shards together behave like a shard that never split", ()
       const shard = pick(2) === 0 ? parent : child;
       if (pick(8) === 0) shard.trimStep();
       if (pick(30) === 0) shard.restart();
+      const sum = addContents(parent.store.contents, child.store.contents);
+      const { keys, messages, indexes } = whole.store.contents;
+      assertEquals(sum, { keys, messages, indexes }, `seed ${seed}`);
     }
     while (parent.trimStep());
     while (child.trimStep());

@@ -1,0 +1,59 @@
+/**
+ * Counts what a database or shard holds, as users see it. After a split, both shards have a copy of
+ * everything until they are trimmed, so their plain counts would add up to twice the data.
+ *
+ * @module
+ */
+
+import { INITIAL_WIDTH } from "../proto/formats/shard_layout.ts";
+import type { Contents } from "./index/key_census.ts";
+import type { KeyIndex } from "./index/key_index.ts";
+import { type KeyFilter, type Ownership, widthOf } from "./ownership.ts";
+import type { MessageIndex } from "./queues/message_index.ts";
+import type { IndexLifecycle } from "./secondary/lifecycle.ts";
+
+/** What {@linkcode contentsOf} needs from the store. */
+export interface ContentsNeeds {
+  readonly index: Pick<KeyIndex, "census">;
+  readonly ownership: Pick<Ownership, "shard" | "currentFilter">;
+  readonly messageIndex: Pick<MessageIndex, "totals" | "names" | "queue">;
+  readonly indexLifecycle: Pick<IndexLifecycle, "countsOf">;
+}
+
+/** Makes one step of the search for foreign keys, if a split has left such keys to be found. */
+export function advanceCensus(
+  { index: { census }, ownership }: Pick<ContentsNeeds, "index" | "ownership">,
+): void {
+  const isOwned = ownership.currentFilter;
+  census.advance(
+    isOwned && { isOwned, width: widthOf(ownership.shard!.range) },
+  );
+}
+
+/** The counts without foreign state. They include the finished steps of a paused command. */
+export function contentsOf(store: ContentsNeeds): Contents {
+  // A small shard needs only this one step, so its count is exact at once.
+  advanceCensus(store);
+  const { census } = store.index;
+  const { shard, currentFilter: isOwned } = store.ownership;
+  const indexes = store.indexLifecycle.countsOf(isOwned);
+  const width = shard === null ? INITIAL_WIDTH : widthOf(shard.range);
+  return {
+    keys: census.keys,
+    messages: countMessages(store, isOwned),
+    ...indexes && { indexes },
+    ...width < INITIAL_WIDTH && { countedWidth: census.isExact ? width : 0 },
+  };
+}
+
+function countMessages(
+  { messageIndex }: ContentsNeeds,
+  isOwned: KeyFilter | null,
+): number {
+  if (isOwned === null) return messageIndex.totals.unfinished;
+  let count = 0;
+  for (const name of messageIndex.names("")) {
+    if (isOwned(name)) count += messageIndex.queue(name)!.totals.unfinished;
+  }
+  return count;
+}
