@@ -208,7 +208,7 @@ export class Cluster {
     this.operator.start();
     if (plan.hasQueues) this.backups.start();
     startFaults(this);
-    this.#runFor(plan.safetyMs);
+    this.runFor(plan.safetyMs);
     this.#heal();
     if (this.#progress()) {
       administrator.stop();
@@ -217,15 +217,15 @@ export class Cluster {
     for (const { history } of this.groups.values()) history.finish();
   }
 
-  #runFor(ms: number): void {
+  runFor(ms: number): void {
     const endMs = this.clock.nowMs + ms;
     while (this.clock.step(endMs));
     this.#placements.check();
   }
 
   /** Runs until `problem` returns nothing, at most for `ms`. Returns what is left. */
-  #await(ms: number, problem: () => unknown): unknown {
-    for (; ms > 0 && problem(); ms -= POLL_MS) this.#runFor(POLL_MS);
+  runWhile(ms: number, problem: () => unknown): unknown {
+    for (; ms > 0 && problem(); ms -= POLL_MS) this.runFor(POLL_MS);
     return problem();
   }
 
@@ -251,7 +251,7 @@ export class Cluster {
         machine.process.pausedUntilMs - this.clock.nowMs,
       );
     }
-    this.#runFor(pausedMs);
+    this.runFor(pausedMs);
   }
 
   /** False if a disaster has left no majority. */
@@ -266,7 +266,7 @@ export class Cluster {
       clients.some((client) => client.writes === (before.get(client) ?? 0));
     // New clients may have to wait until they can replace a session.
     const { sessionIdleMsMin = 0 } = this.plan.limits;
-    const problem = this.#await(
+    const problem = this.runWhile(
       this.#bounds.progressMs + sessionIdleMsMin,
       () => owners().find(isStuck) ?? this.operator.unfinished,
     );
@@ -278,10 +278,10 @@ export class Cluster {
   #settle(): void {
     const { settleMs, calmMs } = this.#bounds;
     this.#stopClients();
-    this.#runFor(this.lateCopies.release());
+    this.runFor(this.lateCopies.release());
     // Let pending calls complete or time out.
-    this.#runFor(this.plan.client.timeoutMs + 1000);
-    const problem = this.#await(settleMs, () => {
+    this.runFor(this.plan.client.timeoutMs + 1000);
+    const problem = this.runWhile(settleMs, () => {
       // A late request may have deleted a database, which the operator creates again.
       this.#stopClients();
       if (this.clock.nowMs < this.#epochMs + calmMs) {
@@ -292,7 +292,7 @@ export class Cluster {
     });
     must(!problem, "the cluster converges", () => `${problem}`);
     const groups = this.liveGroups;
-    const unfinished = this.#await(
+    const unfinished = this.runWhile(
       settleMs,
       () => groups.find(({ oracle }) => oracle.indexes?.hasWork),
     );
@@ -306,7 +306,7 @@ export class Cluster {
     // missing, so only wait for these revisions.
     const revisions = groups.map(({ oracle }) => oracle.revision);
     const checkSplitWatches = this.splitDatabase?.expectWatches();
-    this.#runFor(2000);
+    this.runFor(2000);
     checkSplitWatches?.();
     for (const [at, { watches }] of groups.entries()) {
       for (const watch of watches) watch.complete(revisions[at]!);
@@ -322,7 +322,7 @@ export class Cluster {
   /** With a short `historyMs`, every replica must remove the old versions, however few they are. */
   #awaitEndOfHistory(groups: SimGroup[], revisions: number[]): void {
     if (this.config.settings.historyMs > HISTORY_END_MS) return;
-    const problem = this.#await(
+    const problem = this.runWhile(
       this.#bounds.settleMs,
       () =>
         groups.find(({ members }, at) =>

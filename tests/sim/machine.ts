@@ -46,6 +46,8 @@ export class Machine {
   /** How far the time of day is ahead. */
   wallErrorMs = 0;
   space: "enough" | "full" | "exhausted" = "enough";
+  /** False if the disk has no room for the copy of a replica, whatever `space` says. */
+  takesCopies = true;
 
   constructor(name: string, cluster: Cluster) {
     this.cluster = cluster;

@@ -242,6 +242,7 @@ export class SimPeers implements Network {
     const { group, message: { to: member, meta } } = envelope;
     const { to, hello } = this.#outbound.get(nodeOfMember(member)) ?? {};
     if (!to || !hello || to !== this.#reach(to.#name)) return false;
+    if (!to.#process.machine.takesCopies) return false;
     const { snapshotSink, onMessages } = to.#options;
     try {
       snapshotSink(group, meta).write(image);

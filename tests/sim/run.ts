@@ -5,6 +5,7 @@
  */
 
 import { smallerLimits } from "../harness/limits.ts";
+import { checkSurvival } from "./checks/survival.ts";
 import { Cluster } from "./cluster.ts";
 import { type PlanChanges, planOf } from "./plan.ts";
 
@@ -33,6 +34,7 @@ export async function runSeed(
     cluster.run();
     await cluster.backups.restore();
     await cluster.splitDatabase?.checkBackups();
+    checkSurvival(cluster);
   } catch (thrown) {
     error = thrown as Error;
   }
