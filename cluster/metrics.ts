@@ -149,6 +149,12 @@ export class NodeMetrics {
     writeGroups(text, node);
     writeStore(text, node, mayCount(DEFAULT));
     const counted = node.ledKeys.filter(({ database }) => mayCount(database));
+    text.add({
+      dkv_groups_hidden: [
+        "The databases and shards that this node leads, but whose keys and queues the caller may not count.",
+        node.ledKeys.length - counted.length,
+      ],
+    });
     writeQueueMetrics(text, counted);
     writeDatabaseContents(text, counted);
     this.#writeProcess(text, connections);

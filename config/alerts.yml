@@ -22,7 +22,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} stops accepting writes if it loses another node: {{ $value }} are ready"
 
-      # Each node counts the replicas that it can reach. One that is cut off isn't ready, and is left out.
+      # Each node counts the replicas as dkv status does. A node that is cut off isn't ready, and is left out.
       - alert: DkvDatabaseNoMajority
         expr: min by (job) (dkv_failures_tolerated and dkv_ready == 1) < 0
         for: 1m
@@ -170,6 +170,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is busy: requests wait for more than 50 ms"
+
+      - alert: DkvDataHidden
+        expr: sum by (job) (dkv_groups_hidden) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Prometheus may not read every database of {{ $labels.job }}, so alerts for queues stay silent. See docs/monitoring.md"
 
       # Only a leader reports its queues. `max by` drops the label of that node, so that a change of
       # the leader doesn't restart the time of an alert.

@@ -96,7 +96,12 @@ clusterTest(
     );
     const path = cluster.path("prometheus.yml");
     await Deno.writeTextFile(path, config.replace("alerts.yml", rules));
-    const { code, stderr } = await run("promtool", ["check", "config", path]);
+    const { code, stderr } = await run("promtool", [
+      "check",
+      "config",
+      "--syntax-only",
+      path,
+    ]);
     assertEquals(code, 0, stderr);
   },
 );

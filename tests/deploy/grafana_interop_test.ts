@@ -1,51 +1,30 @@
 /** The queries of `config/deploy/grafana.json`, on a real Prometheus that scrapes a cluster. */
 
-import { assertEquals } from "@std/assert";
-import { Subprocess } from "../../cli/launch/launcher.ts";
 import { connect } from "../../client/client.ts";
 import DASHBOARD from "../../config/deploy/grafana.json" with { type: "json" };
 import { eventually, TestCluster } from "../harness/cluster.ts";
-import { freeAddresses } from "../harness/ports.ts";
 import { programTest } from "../harness/programs.ts";
+import { Prometheus } from "../harness/prometheus.ts";
 
 programTest(
   ["prometheus"],
   "deploy: every panel of the dashboard has data",
   async () => {
     await using cluster = await TestCluster.start({ kvConnect: {} });
-    const [address = ""] = freeAddresses(1);
     const scraped = {
       job_name: "any",
       scrape_interval: "1s",
       static_configs: [{ targets: cluster.addresses }],
     };
-    Deno.writeTextFileSync(
-      cluster.path("prometheus.yml"),
+    await using prometheus = new Prometheus(
+      cluster.path(""),
       JSON.stringify({ scrape_configs: [scraped] }),
     );
-    await using _prometheus = new Subprocess("prometheus", {
-      args: [
-        "--config.file=prometheus.yml",
-        "--storage.tsdb.path=tsdb",
-        `--web.listen-address=${address}`,
-      ],
-      cwd: cluster.path(""),
-    });
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
-    const valuesOf = async (expression: string): Promise<number[]> => {
-      const query = expression.replaceAll("$job", "any").replaceAll(
-        "$__rate_interval",
-        "1m",
+    const valuesOf = (query: string) =>
+      prometheus.valuesOf(
+        query.replaceAll("$job", "any").replaceAll("$__rate_interval", "1m"),
       );
-      const response = await fetch(
-        `http://${address}/api/v1/query?${new URLSearchParams({ query })}`,
-      );
-      const { data, error } = await response.json();
-      assertEquals(error, undefined);
-      return data.result.map(({ value }: { value: string[] }) =>
-        Number(value[1])
-      );
-    };
     const post = (url: string | URL, init: RequestInit) =>
       fetch(url, { method: "POST", ...init });
     const base = cluster.httpUrl("node1");

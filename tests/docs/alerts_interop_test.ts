@@ -370,6 +370,7 @@ if (missingProgram("promtool") === null) {
 }
 
 needs(["read"], "alerts: each one is tried", async () => {
-  const tried = Object.values(EXPECTED).flat().toSorted();
+  // DkvDataHidden needs users, so `monitoring_interop_test.ts` tries it.
+  const tried = ["DkvDataHidden", ...Object.values(EXPECTED).flat()].toSorted();
   assertEquals((await alertsIn(RULES)).toSorted(), tried);
 });

@@ -1,11 +1,14 @@
 /**
  * Evaluates alert rules on the metrics of a cluster. An alert needs a condition to last for
  * minutes, so a test scrapes the nodes twice, and `promtool` extrapolates the changes over an hour.
+ * Tests of scraping and of queries run a real Prometheus.
  *
  * @module
  */
 
 import { assert, assertEquals } from "@std/assert";
+import { Subprocess } from "../../cli/launch/launcher.ts";
+import { freeAddresses } from "./ports.ts";
 import type { TestCluster } from "./cluster.ts";
 import { run } from "./programs.ts";
 import { tempDir } from "./needs.ts";
@@ -18,6 +21,41 @@ const SCRAPE_MS_MAX = 10_000;
 
 /** The value of each series, such as `dkv_ready{job="dkv-etcd",instance="node1"}`. */
 export type Scrape = ReadonlyMap<string, number>;
+
+/** A running Prometheus. */
+export class Prometheus implements AsyncDisposable {
+  readonly #address = freeAddresses(1)[0]!;
+  readonly #process: Subprocess;
+
+  /** Starts Prometheus in a directory, with the text of its configuration file. */
+  constructor(directory: string, config: string) {
+    Deno.writeTextFileSync(`${directory}/prometheus.yml`, config);
+    this.#process = new Subprocess("prometheus", {
+      args: [
+        "--config.file=prometheus.yml",
+        "--storage.tsdb.path=tsdb",
+        `--web.listen-address=${this.#address}`,
+      ],
+      cwd: directory,
+    });
+  }
+
+  /** The current value of each series that a query returns. */
+  async valuesOf(query: string): Promise<number[]> {
+    const response = await fetch(
+      `http://${this.#address}/api/v1/query?${new URLSearchParams({ query })}`,
+    );
+    const { data, error } = await response.json();
+    assertEquals(error, undefined);
+    return data.result.map(({ value }: { value: string[] }) =>
+      Number(value[1])
+    );
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#process[Symbol.asyncDispose]();
+  }
+}
 
 /** Reads the metrics of all nodes, as Prometheus does. */
 export async function scrape(cluster: TestCluster): Promise<Scrape> {
