@@ -293,7 +293,11 @@ export async function connect(
   const { signal, lazy, traceKeys: withKeys = false } = options;
   if (Tracing.isWanted) {
     const database = all.sharding.database || "default";
-    const traced = { address: all.addresses[0]!, database, withKeys };
+    const traced = {
+      address: all.connections.members.given[0]!,
+      database,
+      withKeys,
+    };
     all.connections.tracing = await Tracing.load(traced);
   }
   try {
@@ -315,6 +319,7 @@ export async function connect(
     throw Object.defineProperty(error, "connectAgain", { value });
   }
   all.sharding.isUnsharded = all.sharding.layout === null;
+  all.followMembers();
   return new Client(all);
 }
 
@@ -351,6 +356,7 @@ function endpointsOf(
     login: user === undefined ? null : { user, password: password ?? "" },
     timeoutMs,
     clusterId,
+    followMembers: options.followMembers,
   });
   const all = new Endpoints(connections, database);
   if (shards > 0) all.sharding.layout = { base: shards, cuts: [] };
@@ -377,7 +383,15 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   /** The addresses that were passed to {@linkcode connect}. */
   get endpoints(): readonly string[] {
-    return [...this.#endpoints.addresses];
+    return [...this.#endpoints.connections.members.given];
+  }
+
+  /**
+   * The addresses of the members that the client has learned, and may switch to. Empty if it
+   * doesn't follow the members: see {@linkcode ConnectOptions.followMembers}.
+   */
+  get members(): readonly string[] {
+    return [...this.#endpoints.connections.members.learned];
   }
 
   /**

@@ -72,6 +72,8 @@ export class ClusterChoice {
   }
 
   #record(address: string, status: NodeStatus | undefined): void {
+    // The members that the client has learned have no say: the cluster itself has named them.
+    if (!this.#addresses.includes(address)) return;
     if (status?.clusterId) this.#statuses.set(address, status);
     else this.#statuses.delete(address);
     const majority = this.#majority;

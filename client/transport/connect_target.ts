@@ -37,6 +37,11 @@ export interface ConnectOptions extends CallOptions {
   /** The id of the only cluster to use. Default: the cluster at a majority of the addresses. */
   readonly clusterId?: string;
   /**
+   * Learn the addresses of the cluster's members, and use them once a node has failed. Default:
+   * true if one of the addresses is a member's own address, and false behind a proxy.
+   */
+  readonly followMembers?: boolean;
+  /**
    * Resolve at once, even if the cluster is down. Each call then waits for it until its own
    * timeout.
    */
@@ -80,6 +85,7 @@ export const CONNECT_OPTIONS = {
   password: "text",
   database: "text",
   clusterId: "clusterId",
+  followMembers: "boolean",
   lazy: "boolean",
   shards: "count",
   traceKeys: "boolean",

@@ -21,6 +21,7 @@ import { FetchChannel } from "./fetch_channel.ts";
 import { type FullTarget, toBase64Url, toBytes } from "../keys.ts";
 import { DefaultChannel, latestOf, setImmediate } from "./runtime.ts";
 import type { Tracing } from "./tracing.ts";
+import { MemberAddresses } from "./members.ts";
 
 /** The client doesn't log in again within this time after a login. */
 const LOGIN_MS_MIN = 1000;
@@ -31,6 +32,7 @@ interface Identity {
   /** Null for connections without TLS. */
   readonly tls?: TlsOptions | (() => TlsOptions) | null;
   readonly clusterId?: string | undefined;
+  readonly followMembers?: boolean | undefined;
   readonly login?: api.LogInRequest | null;
   /**
    * The timeout for setting up a connection, and for each call that has no timeout of its own.
@@ -147,7 +149,9 @@ export interface WriteTracker {
 }
 
 export class Connections {
-  readonly all: readonly NodeConnection[];
+  /** The connections for new calls. Each change of the addresses replaces the array. */
+  all: readonly NodeConnection[] = [];
+  readonly members: MemberAddresses;
   readonly cluster: ClusterChoice;
   /** The timeout of each call that has no timeout of its own. */
   readonly timeoutMs: number;
@@ -163,12 +167,15 @@ export class Connections {
   tracing: Tracing | null = null;
   /** True once the client takes no more calls. */
   isClosing = false;
+  #isClosed = false;
   /** The number of unsettled writes, in pipelines or in calls of their own. */
   #writes = 0;
   #onWritten = () => {};
   /** The functions to call at the end of this iteration of the event loop. */
   #senders: (() => void)[] = [];
   readonly #connecting: Connecting;
+  /** By address. It includes former members, whose calls may still be open. */
+  readonly #opened = new Map<string, NodeConnection>();
   readonly #login: api.LogInRequest | null;
   #loggingIn: Promise<void> | null = null;
   /** When the client last logged in, by `performance.now()`. */
@@ -176,11 +183,11 @@ export class Connections {
 
   constructor(
     addresses: readonly string[],
-    { tls = null, login = null, timeoutMs = TIMEOUT_MS, clusterId }: Identity =
-      {},
+    options: Identity = {},
   ) {
+    const { tls = null, login = null, timeoutMs = TIMEOUT_MS } = options;
     this.timeoutMs = timeoutMs;
-    this.cluster = new ClusterChoice(addresses, clusterId);
+    this.cluster = new ClusterChoice(addresses, options.clusterId);
     const read = typeof tls === "function" ? tls : tls && (() => tls);
     if (read) addresses.forEach((address) => checkTls(address, read));
     this.#connecting = {
@@ -191,9 +198,25 @@ export class Connections {
       setupMsMax: timeoutMs,
     };
     this.#login = login;
-    this.all = addresses.map((address) =>
-      new NodeConnection(address, this.#connecting)
-    );
+    this.members = new MemberAddresses(addresses, {
+      follows: options.followMembers,
+      onChange: (addresses) => this.#use(addresses),
+    });
+    this.#use(addresses);
+  }
+
+  #use(addresses: readonly string[]): void {
+    // A new connection would outlive the client, and keep the program running.
+    if (this.#isClosed) return;
+    for (const connection of this.all) {
+      if (!addresses.includes(connection.address)) connection.reset();
+    }
+    this.all = addresses.map((address) => {
+      const connection = this.#opened.get(address) ??
+        new NodeConnection(address, this.#connecting);
+      this.#opened.set(address, connection);
+      return connection;
+    });
   }
 
   /**
@@ -272,9 +295,10 @@ export class Connections {
 
   /** Rejects everything that is pending. */
   close(): void {
+    this.#isClosed = true;
     for (const feeds of this.feeds) feeds.close();
     for (const dependent of [...this.dependents].reverse()) dependent.close();
-    for (const connection of this.all) connection.close();
+    for (const connection of this.#opened.values()) connection.close();
   }
 }
 

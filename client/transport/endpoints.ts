@@ -65,6 +65,7 @@ import {
 } from "./retry.ts";
 import { Session } from "./session.ts";
 import { keepRequestAlive, SHARED_WORK_MS_MAX } from "./worker_requests.ts";
+import { inBackground } from "./runtime.ts";
 
 /**
  * Timeout of a status query, which includes connecting; doubled while a node doesn't respond in
@@ -83,6 +84,8 @@ const AVOID_MS = 2000;
 const NEAR_MS = 10;
 /** Timeout of the first attempt of a call; doubled with each attempt. */
 const ATTEMPT_MS = 1500;
+/** How often a client asks one node for the members, even while the program makes no calls. */
+const MEMBERS_MS = 5000;
 /** Timeout of a login. Checking a password takes long on purpose. */
 const LOGIN_MS = 5000;
 /**
@@ -91,6 +94,14 @@ const LOGIN_MS = 5000;
  * cluster.
  */
 const OUTNUMBERED_ROUNDS_MAX = 7;
+/** The errors of a status query at an address that has no running node of the client's cluster. */
+const NODE_GONE = [
+  "UNREACHABLE",
+  "SHUTTING_DOWN",
+  "WRONG_CLUSTER",
+  "NO_LEADER",
+  "CONFIG_INVALID",
+] as const;
 
 /**
  * A method and its encoded request, for a call that expects one response. If the method has
@@ -263,8 +274,11 @@ export class Endpoint {
 
 /** The nodes that a client can use, and the choice between them. */
 export class Endpoints {
-  readonly all: readonly Endpoint[];
-  readonly addresses: readonly string[];
+  readonly #database: string;
+  #all: readonly Endpoint[] = [];
+  /** The connections from which `#all` was made. */
+  #allOf: readonly NodeConnection[] = [];
+  #cancelMembersQuery = () => {};
   #current: Endpoint | null = null;
   #finding: Promise<Endpoint> | null = null;
   /** Aborted to end the pause between two rounds of a search. */
@@ -294,11 +308,18 @@ export class Endpoints {
     this.pin = pin;
     const { cluster } = connections;
     this.positions = new LogPositions({ cluster, database: pin });
-    this.all = connections.all.map((connection) =>
-      new Endpoint(connection, database, { pin })
-    );
-    this.addresses = this.all.map(({ address }) => address);
+    this.#database = database;
     connections.dependents.add(this);
+  }
+
+  /** One endpoint for each address that the client uses now (`members.ts`). */
+  get all(): readonly Endpoint[] {
+    if (this.#allOf === this.connections.all) return this.#all;
+    this.#allOf = this.connections.all;
+    return this.#all = this.#allOf.map((connection) =>
+      this.#all.find((known) => known.connection === connection) ??
+        new Endpoint(connection, this.#database, { pin: this.pin })
+    );
   }
 
   /** The node that gets the writes, the leader if possible; null if none is known: call `find`. */
@@ -639,6 +660,35 @@ export class Endpoints {
     for (const endpoint of this.all) this.#refresh(endpoint);
   }
 
+  /**
+   * Asks for the members from time to time, until the client is closed. Without that, a client
+   * whose calls all succeed would query no status, and miss the nodes that replace its own.
+   */
+  followMembers(): void {
+    if (this.#isClosed) return;
+    this.#cancelMembersQuery = inBackground(MEMBERS_MS, () => {
+      // After a refused login, further queries would only add to the user's failed logins.
+      this.#queryMembers().then(() => this.followMembers(), () => {});
+    });
+  }
+
+  /** @throws {DkvError} AUTH_FAILED */
+  async #queryMembers(): Promise<void> {
+    const { cluster, members } = this.connections;
+    if (!members.isFollowing) return;
+    const endpoint = this.all.find(({ serving }) => serving);
+    if (endpoint === undefined) return this.refreshAll();
+    try {
+      const status = await this.status(endpoint, { timeoutMs: MEMBERS_MS });
+      const serves = status.clusterId === cluster.id && status.leader !== "";
+      if (serves) return members.learn(status);
+    } catch (error) {
+      if (hasCode(error, "AUTH_FAILED")) throw error;
+    }
+    // If the node fails this query, too, another node gets the next one.
+    this.#refresh(endpoint);
+  }
+
   /** Runs a call, in a span if the program traces. */
   traced<Result>(
     { path }: Method,
@@ -653,6 +703,7 @@ export class Endpoints {
     this.#isClosed = true;
     this.#searchPause?.abort();
     this.#current = null;
+    this.#cancelMembersQuery();
     clearInterval(this.#recheck);
   }
 
@@ -764,7 +815,10 @@ export class Endpoints {
       } catch (error) {
         if (!(error instanceof DkvError)) throw error;
         this.avoid(endpoint, error);
-        if (error.code === "CONFIG_INVALID") {
+        const isGiven = this.connections.members.given.includes(
+          endpoint.address,
+        );
+        if (error.code === "CONFIG_INVALID" && isGiven) {
           // Only a missing permission has a cause. Without a cause, the error comes from a node.
           if (error.cause === undefined) final = error;
           else reject(this.#forbidden(error));
@@ -792,14 +846,20 @@ export class Endpoints {
 
   /** Adds to an error about a missing permission the flag of Deno that permits all nodes. */
   #forbidden(error: DkvError): DkvError {
-    const text = `${error.message}: run it with --allow-net=${this.addresses}`;
+    const { given } = this.connections.members;
+    const text = `${error.message}: run it with --allow-net=${given}`;
     return new DkvError(error.code, text, { cause: error.cause });
   }
 
   /** Queries the status of a node and updates its endpoint. */
   async #query(endpoint: Endpoint): Promise<NodeStatus> {
-    const { cluster } = this.connections;
-    const status = await cluster.admit(endpoint.address, endpoint.probe());
+    const { cluster, members } = this.connections;
+    const status = await cluster.admit(endpoint.address, endpoint.probe())
+      .catch((error) => {
+        if (hasCode(error, ...NODE_GONE)) members.noteFailure();
+        throw error;
+      });
+    members.learn(status);
     this.sharding.learn(status);
     endpoint.lastStatus = status;
     endpoint.nodeId = status.nodeId;
@@ -843,7 +903,8 @@ export class Endpoints {
 
   #unreachable(last?: DkvError): DkvError {
     if (last && this.all.length === 1) return last;
-    const text = `Cannot reach any of ${this.addresses.join(", ")}`;
+    const addresses = this.all.map(({ address }) => address);
+    const text = `Cannot reach any of ${addresses.join(", ")}`;
     return new DkvError(
       "UNREACHABLE",
       last ? `${text}: ${last.message}` : text,

@@ -7,6 +7,7 @@
 
 import { hostname } from "node:os";
 import process from "node:process";
+import { clearTimeout, setTimeout } from "node:timers";
 import { createSecureContext } from "node:tls";
 
 export { readFileSync } from "node:fs";
@@ -21,14 +22,34 @@ export function emitWarning(text: string): void {
   process.emitWarning(text);
 }
 
-/** Reads an environment variable. Undefined if it is empty, or if the program may not read it. */
-export function variable(name: string): string | undefined {
-  // Without this query, Deno would prompt the user for permission. Node and Bun have no `Deno`.
+/** Checks a permission before its use, at which Deno would prompt the user. */
+function isGranted(permission: Deno.PermissionDescriptor): boolean {
+  // Node and Bun have no `Deno`.
   const { Deno: deno }: { Deno?: Pick<typeof Deno, "permissions"> } =
     globalThis;
-  const state = deno?.permissions.querySync({ name: "env", variable: name });
-  const isReadable = state === undefined || state.state === "granted";
-  return isReadable && process.env[name] || undefined;
+  return deno === undefined ||
+    deno.permissions.querySync(permission).state === "granted";
+}
+
+/** Reads an environment variable. Undefined if it is empty, or if the program may not read it. */
+export function variable(name: string): string | undefined {
+  return isGranted({ name: "env", variable: name }) && process.env[name] ||
+    undefined;
+}
+
+/** True if the program may connect to `host:port`, although it hasn't named that address. */
+export function mayConnect(address: string): boolean {
+  try {
+    return isGranted({ name: "net", host: address });
+  } catch {
+    return false; // Deno can't parse the address.
+  }
+}
+
+/** Runs a function after a delay, unless the program has nothing else to do and exits before. */
+export function inBackground(delayMs: number, run: () => void): () => void {
+  const timer = setTimeout(run, delayMs).unref();
+  return () => clearTimeout(timer);
 }
 
 /**
@@ -37,14 +58,8 @@ export function variable(name: string): string | undefined {
  * and the user isn't asked.
  */
 export function holderName(): string {
-  const { Deno: deno }: { Deno?: Pick<typeof Deno, "permissions"> } =
-    globalThis;
-  const permission = deno?.permissions.querySync({
-    name: "sys",
-    kind: "hostname",
-  });
   const name = `process ${process.pid}`;
-  const mayRead = permission === undefined || permission.state === "granted";
+  const mayRead = isGranted({ name: "sys", kind: "hostname" });
   return mayRead ? `${hostname()}, ${name}` : name;
 }
 

@@ -31,6 +31,16 @@ export function emitWarning(text: string): void {
 
 export function variable(): undefined {}
 
+/** A page or an edge function uses only the addresses that it names: others may be blocked. */
+export function mayConnect(): boolean {
+  return false;
+}
+
+/** Runs nothing, because edge runtimes allow no work outside of a request. */
+export function inBackground(): () => void {
+  return () => {};
+}
+
 export function holderName(): string {
   return globalThis.location?.host ?? globalThis.navigator?.userAgent ?? "";
 }

@@ -207,6 +207,7 @@ Deno.test("arguments: every method is tested", () => {
   // `request`, `retry`, `atomicWrite` and `seemsDown` are internal.
   assertEquals(missing, [
     "endpoints",
+    "members",
     "clusterId",
     "databases",
     "request",
