@@ -24,16 +24,20 @@ export const CLUSTER_VERSION_MIN = 5;
 /** The newest cluster version that this release supports. New clusters start with it. */
 export const CLUSTER_VERSION_MAX = 5;
 
-/** The cluster version of dkv 0.2.0. Versions 3 and 4 were used only by previews of 0.3.0. */
-const CLUSTER_VERSION_OF_0_2 = 2;
+/** The oldest cluster version whose backups this release reads. */
+const BACKUP_CLUSTER_VERSION_MIN = 4;
+
+/** The advice for an older backup. That commit reads all older formats of backups. */
+export const CONVERT_BACKUP_ADVICE =
+  "Restore the backup into a new cluster that runs dkv at commit a55531dc, and run dkv backup there";
 
 /** The advice for data and nodes with a cluster version below {@linkcode CLUSTER_VERSION_MIN}. */
 export function restoreAdvice(clusterVersion: number): string {
-  const older = clusterVersion <= CLUSTER_VERSION_OF_0_2
-    ? "dkv 0.2.0"
-    : "the preview of dkv 0.3.0 that the cluster ran";
-  return `Run dkv backup with ${older}, and then dkv restore ` +
-    `on a new cluster of dkv ${RELEASE}`;
+  const backup = "Run dkv backup with the version of dkv that the cluster ran";
+  const restore = `run dkv restore on a new cluster of dkv ${RELEASE}`;
+  return clusterVersion >= BACKUP_CLUSTER_VERSION_MIN
+    ? `${backup}. Then ${restore}`
+    : `${backup}. ${CONVERT_BACKUP_ADVICE}. Then ${restore}`;
 }
 
 /**

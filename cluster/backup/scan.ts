@@ -22,10 +22,9 @@ import {
   prefixCrc,
   type Section,
 } from "./frame.ts";
+import { CONVERT_BACKUP_ADVICE } from "../../base/version.ts";
 
 const SHA256_BYTES = 32;
-/** A commit of dkv that reads all older formats, and writes {@linkcode FORMAT}. */
-const CONVERTING_COMMIT = "a55531dc";
 
 /** A complete section, and where its data is. */
 export interface StoredSection extends Section {
@@ -159,7 +158,7 @@ async function readHeader(reader: FrameReader) {
   const header = parse<Header>(body, reader);
   if (header.format === FORMAT) return { header, prefix, body };
   const advice = header.format < FORMAT
-    ? `Restore it into a new cluster that runs dkv at commit ${CONVERTING_COMMIT}, and run dkv backup there`
+    ? CONVERT_BACKUP_ADVICE
     : `Use dkv ${header.release} or newer`;
   throw new DkvError(
     "FORMAT_UNSUPPORTED",

@@ -13,13 +13,10 @@ import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { filesIn, unpackDirectory } from "./frozen.ts";
 
-/** By the folder with a packed directory: the release that the error must name. */
-const RELEASES = {
-  "0.2.0": "dkv 0.2.0",
-  "0.3.0-preview": "the preview of dkv 0.3.0 that the cluster ran",
-};
+/** By the folder with a packed directory: whether its backup must pass through another commit. */
+const NEEDS_CONVERSION = { "0.2.0": true, "0.3.0-preview": false };
 
-for (const [folder, release] of Object.entries(RELEASES)) {
+for (const [folder, needsConversion] of Object.entries(NEEDS_CONVERSION)) {
   needs(
     CLUSTER_NEEDS,
     `versions: a node and an offline backup refuse a directory of ${folder}, and change nothing`,
@@ -30,10 +27,8 @@ for (const [folder, release] of Object.entries(RELEASES)) {
       const refuses = async (args: string[], options = {}) => {
         const { code, err } = await run(args, options);
         assertNotEquals(code, 0);
-        assertStringIncludes(
-          err,
-          `dkv backup with ${release}, and then dkv restore`,
-        );
+        assertStringIncludes(err, "dkv restore");
+        assertEquals(err.includes("a55531dc"), needsConversion);
         assertEquals(filesIn(data), files);
       };
       const [address] = freeAddresses(1);

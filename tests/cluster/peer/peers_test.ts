@@ -434,12 +434,12 @@ const FOREIGN_HELLOS: readonly [string, Partial<Hello>, string][] = [
   [
     "a node of dkv 0.2.0",
     { protocolVersion: 3, protocolVersionMax: 3 },
-    "dkv backup with dkv 0.2.0",
+    "commit a55531dc",
   ],
   [
     "a node of a preview of dkv 0.3.0",
     { protocolVersion: 4, protocolVersionMax: 4 },
-    "dkv backup with the preview of dkv 0.3.0",
+    "dkv restore",
   ],
 ];
 
