@@ -124,6 +124,27 @@ Deno.test("replicas: a group that has lost two files recovers once either is res
   until(() => c.host!.redundancy.failuresTolerated === 1);
 });
 
+Deno.test("replicas: a replica that needs a copy counts on no node, under any leader, until it has the copy", () => {
+  const { machines, group, a, b, c, run, until } = clusterOf(3);
+  const tolerated = () =>
+    machines.map(({ host }) => host!.redundancy.failuresTolerated);
+  c.space = "exhausted";
+  c.takesCopies = false;
+  until(() =>
+    (group.leader?.group!.core.firstIndex ?? 0) >
+      group.on(c).group!.core.lastIndex + 20
+  );
+  c.space = "enough";
+  group.leader!.whenAvailable((leader) => leader.transferLeadership(null));
+  for (let ms = 0; ms < 3000; ms += 50) {
+    run(50);
+    assertEquals(tolerated(), [0, 0, 0]);
+  }
+  assert(a.host!.redundancy.refusalToRemove([b.name]) !== null);
+  c.takesCopies = true;
+  until(() => tolerated().every((count) => count === 1));
+});
+
 Deno.test("replicas: a draining node gets a damaged replica back, but no replica that it never had", () => {
   const { cluster, group, a, b, c, run, until, takeFile, placement } =
     clusterOf(3);

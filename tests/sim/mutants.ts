@@ -772,6 +772,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "lagging-replica-counts",
+    seed: 22,
     options: "--groups 3 --only transfer --safety-ms 2000",
     what: "the status counts a replica that needs a copy",
     file: "cluster/placement/redundancy.ts",
@@ -780,6 +781,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "full-replica-counts",
+    seed: 30,
     options: "--groups 3 --only transfer --safety-ms 2000",
     what: "the status counts a replica on a full disk",
     file: "cluster/placement/redundancy.ts",
@@ -788,6 +790,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "silent-replica-counts",
+    seed: 100,
     options: "--groups 3 --only transfer --safety-ms 2000",
     what: "the status counts a replica on a frozen node",
     file: "cluster/placement/follower_reports.ts",

@@ -33,9 +33,11 @@ export function checkSurvival(cluster: Cluster): void {
   const random = new Random(cluster.plan.seed, "survival");
   const running = cluster.machines.filter(({ host }) => host !== undefined);
   if (!claimsSurvival(cluster)) return;
-  harm(random.pick(running), random);
+  const victim = random.pick(running);
+  harm(victim, random);
   cluster.runFor(NOTICE_MS);
-  for (const machine of random.sample(running, running.length)) {
+  // The victim comes last, because a restart would thaw a frozen victim.
+  for (const machine of [...running.filter((one) => one !== victim), victim]) {
     if (cluster.runWhile(WAIT_MS, () => !claimsSurvival(cluster))) return;
     cluster.count("stops that the status allowed");
     machine.crash("the status allows it", FOREVER_MS);
