@@ -31,7 +31,7 @@ import type { HostedReplica } from "./hosted_replica.ts";
 import type { ReplicaList } from "./replica_list.ts";
 import { Standby } from "./standby.ts";
 
-/** After a copy has failed, the next attempt waits until this many ticks after the last began. */
+/** After a copy has failed, the next attempt waits for this many ticks. */
 const RETRY_TICKS = 40;
 
 /** The replicas of this node. */
@@ -65,7 +65,8 @@ export interface ChildFilesOptions {
 interface Attempt {
   readonly parent: HostedReplica;
   readonly standby: Standby;
-  readonly beganTick: number;
+  /** When the failure of the standby was noticed. */
+  failedTick?: number;
 }
 
 export class ChildFiles {
@@ -153,15 +154,16 @@ export class ChildFiles {
     const { main: { ticks }, files, scheduler, stepLimits, onProgress } =
       this.#options;
     const last = this.#attempts.get(child);
+    if (last?.standby.failure) last.failedTick ??= ticks;
     const isDue = last === undefined ||
-      last.standby.failure !== null && ticks >= last.beganTick + RETRY_TICKS;
+      ticks >= (last.failedTick ?? Infinity) + RETRY_TICKS;
     if (!isDue || parent.disk.isInEntry || files.exists(child)) return;
     parent.guard(() => {
       const options = { files, scheduler, stepLimits, onProgress };
       const { database, group: { id: group } } = parent;
       const logger = this.#options.logger.with({ database, group });
       const standby = new Standby({ ...options, parent, child, logger });
-      this.#attempts.set(child, { parent, standby, beganTick: ticks });
+      this.#attempts.set(child, { parent, standby });
     });
   }
 
