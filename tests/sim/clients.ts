@@ -804,6 +804,8 @@ export class WatchClient {
         if (session !== this.#session) return;
         // The node deletes the replica, or stops it.
         if (error.code === "SHUTTING_DOWN" || replica.disk.rows.damage) return;
+        const isDeleted = replica.catalogue.group(group.id) === null;
+        if (error.code === "DATABASE_NOT_FOUND" && isDeleted) return;
         const isAlone = error.code === "NO_LEADER" &&
           (group.core.leader === null || replica.disk.exhausted ||
             group.divergence !== null);
