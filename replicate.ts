@@ -349,6 +349,7 @@ export class Replica implements ReplicaStatus {
       message.to === this.id,
       () => `${this.id} received a message for ${message.to}`,
     );
+    if (message.type === "snapshot") return this.#onSnapshot(message);
     if (!this.#checkTerm(message)) return;
     const { from } = message;
     switch (message.type) {
@@ -358,9 +359,6 @@ export class Replica implements ReplicaStatus {
       case "heartbeat":
         this.#follow(from);
         return this.#follower.heartbeat(message);
-      case "snapshot":
-        this.#follow(from);
-        return this.#follower.snapshot(message);
       case "appendReply":
         return this.#leading?.appendReply(from, message.index);
       case "appendReject":
@@ -432,6 +430,18 @@ export class Replica implements ReplicaStatus {
       const reply = { type: "voteReply", preVote, granted: false } as const;
       this.#outbox.sendWhenDurable(from, reply);
     }
+  }
+
+  /**
+   * A snapshot has only committed entries, so it is valid from any replica and any term. But the
+   * receiver must reach the sender's term first: only the leaders from that term on are sure to
+   * have these entries, which the receiver will acknowledge.
+   */
+  #onSnapshot({ term, meta }: Received<"snapshot">): void {
+    if (term > this.term) this.#becomeFollower(term, null);
+    if (this.#role === "leader" || meta.term > term) return;
+    if (this.#role !== "follower") this.#becomeFollower(this.term, null);
+    this.#follower.snapshot(meta, this.#leader);
   }
 
   /** Accepts the sender as the leader of this term. */
@@ -634,7 +644,7 @@ export class Replica implements ReplicaStatus {
 }
 
 function isFromLeader({ type }: CoreMessage): boolean {
-  return type === "append" || type === "heartbeat" || type === "snapshot";
+  return type === "append" || type === "heartbeat";
 }
 
 function checkOptions(options: ReplicaOptions): void {

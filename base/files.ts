@@ -237,20 +237,3 @@ export async function writeAll(
     at += await sink.write(bytes.subarray(at));
   }
 }
-
-/**
- * The destination of a snapshot that another node is sending. After `finish` or `abort`, no method
- * is called.
- */
-export interface IncomingSnapshot {
-  /** Writes the next bytes. The method may keep the array, so the caller must not change it. */
-  write(bytes: Uint8Array): void | Promise<void>;
-  /**
-   * Verifies the complete file and makes it durable.
-   *
-   * @throws {DkvError} MALFORMED if the file differs from the sender's description
-   */
-  finish(): Promise<void>;
-  /** Removes everything written, because the transfer failed. Must not throw. */
-  abort(): void | Promise<void>;
-}

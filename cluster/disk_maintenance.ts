@@ -125,6 +125,14 @@ export class DiskMaintenance {
       : null;
   }
 
+  /** How large a file the disk can take now. */
+  get snapshotRoomBytes(): number {
+    const { spareBytes } = this.#options.files;
+    // A process that may not ask for the free space only knows whether its writes have failed.
+    const isFull = () => this.#options.replicas().some(({ disk }) => disk.full);
+    return spareBytes === Infinity && isFull() ? 0 : spareBytes;
+  }
+
   /** True if the disk has lately become full, so that it may soon be full again. */
   get isFilling(): boolean {
     return this.#ticks - this.#filledTick < FILLING_TICKS;

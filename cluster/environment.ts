@@ -10,7 +10,6 @@
 import { getHeapStatistics } from "node:v8";
 import type { ProcessMemory } from "./node_memory.ts";
 import { isAddress } from "../base/address.ts";
-import type { Budget } from "../base/budget.ts";
 import { collectGarbage } from "../base/garbage.ts";
 import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
@@ -20,7 +19,7 @@ import {
   type DataDirectoryOptions,
   type ReplicaFiles,
 } from "./disk/data_directory.ts";
-import { Snapshots } from "./snapshots.ts";
+import { snapshotFilesOf } from "./snapshots.ts";
 import { Peers, type PeersOptions } from "./peer/peers.ts";
 import type { ReplicaEnvironment } from "./hosted_replica.ts";
 
@@ -59,7 +58,6 @@ export function processEnvironment(
 ): Environment<Peers> & { readonly files: DataDirectory } {
   const { scheduler } = options;
   const files = new DataDirectory(directory, options);
-  const slots = new Map<string, Budget>();
   let peers: Peers;
   return {
     clock: scheduler.clock,
@@ -70,13 +68,12 @@ export function processEnvironment(
     mayReach,
     timeZones: options.timeZones,
     connect: (options) => peers = new Peers(options),
-    snapshotsOf: (replica, { bootstrap, logger }) =>
-      new Snapshots(replica, {
+    snapshotFilesOf: ({ disk, bootstrap }) =>
+      snapshotFilesOf({
+        disk,
         bootstrap,
-        logger,
         files,
         scheduler,
-        slots,
         sendSnapshot: (nodeId, snapshot) =>
           peers.sendSnapshot(nodeId, snapshot),
       }),

@@ -248,6 +248,12 @@ export class NodeHost<N extends Network = Network> {
       writeRefusal: this.writeRefusal ?? this.memory.refusal,
       clockWarning: this.#clockWarning.text,
       diskWarning: this.#slowDisk.warning,
+      copies: replicas.all.flatMap(({ group, copies }) =>
+        copies.map((copy) => ({
+          ...copy,
+          database: redundancy.nameOf(group.id),
+        }))
+      ),
       isReplicated: redundancy.isReplicated,
       weakest: redundancy.weakest,
       shortfallOf: (member) => redundancy.shortfallOf(member),
@@ -511,6 +517,12 @@ export class NodeHost<N extends Network = Network> {
         this.peers.refuse(nodeId, new DkvError("MALFORMED", text));
       },
       slowLines: new TokenBucket(clock, { perSecond: 1, burst: 10 }),
+      snapshotSlots: new Map(),
+      roomBytes: () =>
+        this.replicas.all.reduce(
+          (bytes, { incoming }) => bytes - incoming.awaitedBytes,
+          this.maintenance.snapshotRoomBytes,
+        ),
     };
   }
 
@@ -668,11 +680,12 @@ export class NodeHost<N extends Network = Network> {
         }
       },
       admit: (hello) => this.addresses.admit(hello),
-      snapshotSink: (group, meta) => {
-        const hosted = this.replicas.get(group);
-        if (hosted !== undefined) return hosted.snapshots.receive(meta);
-        const { nodeId: own } = identity;
-        throw new DkvError("UNREACHABLE", `${own} has no replica of ${group}`);
+      snapshotSink: ({ memberId }, snapshot) => {
+        const hosted = this.replicas.receiverOf(snapshot, memberId);
+        if (hosted?.isHalted === false) return hosted.incoming.open(snapshot);
+        const text =
+          `${identity.nodeId} has no such replica of ${snapshot.group}`;
+        throw new DkvError("CANCELLED", text);
       },
     });
   }

@@ -5,9 +5,9 @@
  * @module
  */
 
+import { Budget } from "../base/budget.ts";
 import type { Cancel, Clock } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
-import type { IncomingSnapshot } from "../base/files.ts";
 import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
 import type { Scheduler } from "../base/scheduler.ts";
@@ -18,6 +18,9 @@ import type {
 } from "./disk/replica_storage.ts";
 import { Group } from "./group/group.ts";
 import type { GroupOptions, GroupOutputs } from "./group/group_options.ts";
+import { IncomingSnapshots } from "./incoming_snapshots.ts";
+import { type CopyProgress, OutgoingSnapshot } from "./outgoing_snapshot.ts";
+import type { SnapshotFiles } from "./snapshot_files.ts";
 import type { LedKeys } from "./queue_metrics.ts";
 import { type ReplicaSummary, summaryOf } from "./replica_summary.ts";
 import { nodeOfMember } from "./peer/identity.ts";
@@ -27,11 +30,9 @@ import type {
   Index,
   MemberId,
   Message,
-  SnapshotMeta,
   Term,
 } from "../replicate/message.ts";
 import type { GroupId } from "../store/catalogue.ts";
-import type { KeyLoader } from "../store/index/key_loader.ts";
 import type { InitialShard } from "../store/ownership.ts";
 import type { StepLimits } from "../store/pace.ts";
 import type { Handover } from "../store/rows.ts";
@@ -95,22 +96,11 @@ export interface HostedReplicaOptions
   readonly onFailure: (error: unknown) => void;
 }
 
-/** The snapshots of one replica, for members that need entries which the leader has dropped. */
-export interface SnapshotTransfers {
-  /**
-   * Makes a snapshot, sends it with `Group.snapshotMessage`, and then calls `Group.snapshotSent`.
-   */
-  send(to: MemberId, term: Term): void;
-  /** Opens the destination for a snapshot that the leader is sending. */
-  receive(meta: SnapshotMeta): IncomingSnapshot;
-  /** Replaces the state on disk with the snapshot that was received for `meta`. */
-  install(meta: SnapshotMeta): KeyLoader;
-  /**
-   * Removes the received snapshots that Raft will never install, because the replica has already
-   * applied their entries, or has halted.
-   */
-  discardObsolete(): void;
-}
+/** The replica whose snapshots are sent and received. */
+export type SnapshotOwner = Pick<
+  HostedReplicaOptions,
+  "id" | "member" | "disk" | "bootstrap"
+>;
 
 /** What a replica gets from the real or simulated process that it runs in. */
 export interface ReplicaEnvironment {
@@ -121,10 +111,7 @@ export interface ReplicaEnvironment {
   /** Returns `bytes` random bytes, each as two hexadecimal digits. */
   randomHex(bytes: number): string;
   /** Called once for each replica. */
-  snapshotsOf(
-    replica: HostedReplica,
-    options: HostedReplicaOptions,
-  ): SnapshotTransfers;
+  snapshotFilesOf(replica: SnapshotOwner): SnapshotFiles;
 }
 
 /** The outputs that are the same for all groups of a node. */
@@ -169,6 +156,10 @@ export interface ReplicaLinks {
   readonly onImpossibleMessage: (nodeId: string, reason: string) => void;
   /** Limits the log lines about slow requests, so that an overloaded node doesn't flood its log. */
   readonly slowLines: TokenBucket;
+  /** For each other node, the slot for the one snapshot that this node sends to it at a time. */
+  readonly snapshotSlots: Map<string, Budget>;
+  /** The free space of the disk, without the space that incoming snapshots will still take. */
+  readonly roomBytes: () => number;
 }
 
 export class HostedReplica {
@@ -177,7 +168,7 @@ export class HostedReplica {
   readonly database: string;
   /** What the shard owned when its group was created; undefined in a database without shards. */
   readonly initialShard: InitialShard | undefined;
-  readonly snapshots: SnapshotTransfers;
+  readonly incoming: IncomingSnapshots;
   /** Schedules a Ready cycle. */
   readonly wake: () => void;
   /** Call with any error of the group or its disk. */
@@ -185,6 +176,9 @@ export class HostedReplica {
   /** True once nothing more may be written or sent. */
   isHalted = false;
   #cancelTimer: Cancel = () => {};
+  readonly #snapshotFiles: SnapshotFiles;
+  /** The snapshots that this replica sends, by their receivers. */
+  readonly #outgoing = new Map<MemberId, OutgoingSnapshot>();
 
   constructor(options: HostedReplicaOptions, links: ReplicaLinks) {
     const { environment, settings } = links;
@@ -202,7 +196,43 @@ export class HostedReplica {
       origin: Number.parseInt(environment.randomHex(6), 16),
       outputs: this.#outputs(options, links),
     });
-    this.snapshots = environment.snapshotsOf(this, options);
+    const { id, member, disk, bootstrap } = options;
+    this.#snapshotFiles = environment.snapshotFilesOf({
+      id,
+      member,
+      disk,
+      bootstrap,
+    });
+    this.incoming = new IncomingSnapshots({
+      group: this.group,
+      files: this.#snapshotFiles,
+      roomBytes: links.roomBytes,
+      logger: options.logger,
+      send: (message) => links.send(nodeOfMember(message.to), id, message),
+    });
+  }
+
+  /** Call every `settings.tickMs`. */
+  tick(): void {
+    this.group.tick();
+    this.incoming.tick();
+    for (const snapshot of this.#outgoing.values()) snapshot.tick();
+  }
+
+  /** Takes a message that another replica has sent to this replica. */
+  receive(message: Message): void {
+    if (message.type === "snapshotOffer") {
+      this.guard(() => this.incoming.offered(message));
+    } else if (message.type === "snapshotAnswer") {
+      this.guard(() => this.#outgoing.get(message.from)?.answered(message));
+    } else this.group.receive(message);
+  }
+
+  /** The snapshots that this replica sends, each with the node of its receiver. */
+  get copies(): (CopyProgress & { readonly nodeId: string })[] {
+    return [...this.#outgoing].flatMap(([to, { progress }]) =>
+      progress === null ? [] : { ...progress, nodeId: nodeOfMember(to) }
+    );
   }
 
   /** The current term of the group. */
@@ -286,7 +316,9 @@ export class HostedReplica {
   halt(): void {
     this.isHalted = true;
     this.#cancelTimer();
-    this.snapshots.discardObsolete();
+    this.incoming.discard();
+    for (const snapshot of this.#outgoing.values()) snapshot.close();
+    this.#outgoing.clear();
   }
 
   /**
@@ -299,6 +331,28 @@ export class HostedReplica {
     } catch (error) {
       this.fail(error);
     }
+  }
+
+  #sendSnapshot(
+    to: MemberId,
+    { links, logger }: { links: ReplicaLinks; logger: Logger },
+  ): void {
+    if (this.#outgoing.has(to)) return;
+    const nodeId = nodeOfMember(to);
+    const snapshot = new OutgoingSnapshot(to, {
+      group: this.group,
+      disk: this.disk,
+      files: this.#snapshotFiles,
+      slot: links.snapshotSlots.getOrInsert(nodeId, new Budget(1)),
+      randomId: () => links.environment.randomHex(8),
+      send: (message) => links.send(nodeId, this.group.id, message),
+      fail: (error) => {
+        if (!this.isHalted) this.fail(error);
+      },
+      onEnd: () => this.#outgoing.delete(to),
+      logger,
+    });
+    this.#outgoing.set(to, snapshot);
   }
 
   #outputs(options: HostedReplicaOptions, links: ReplicaLinks): GroupOutputs {
@@ -327,8 +381,8 @@ export class HostedReplica {
       after: (delayMs, run) => {
         this.#cancelTimer = environment.clock.after(delayMs, run);
       },
-      sendSnapshot: (to, term) => this.snapshots.send(to, term),
-      installSnapshot: (meta) => this.snapshots.install(meta),
+      sendSnapshot: (to) => this.#sendSnapshot(to, { links, logger }),
+      installSnapshot: (meta) => this.incoming.install(meta),
       refused: ({ from }, reason) =>
         links.onImpossibleMessage(nodeOfMember(from), reason),
       timed: (request, times) => {

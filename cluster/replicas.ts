@@ -22,6 +22,7 @@ import { GroupBudgets } from "../base/resources.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
+import type { Envelope } from "../proto/generated/peer.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import { DefaultGroup } from "./default_group.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
@@ -236,8 +237,16 @@ export class Replicas {
     return this.#withoutSpace.size > 0;
   }
 
-  /** Takes a message from a node, whose member id in `default` is `host`. */
-  receive(id: GroupId, host: MemberId, message: Message): void {
+  /** Takes a message from a node, if that node may send the message. */
+  receive(group: GroupId, host: MemberId, message: Message): void {
+    this.receiverOf({ group, message }, host)?.receive(message);
+  }
+
+  /** The replica that takes a message from a node, whose member id in `default` is `host`. */
+  receiverOf(
+    { group: id, message }: Envelope,
+    host: MemberId,
+  ): HostedReplica | undefined {
     // A node may only send messages in the name of replicas that the catalogue places on it.
     // Otherwise, one node could cast the votes of all others.
     const isSender = ({ id, host: own }: PlacedReplica) =>
@@ -247,7 +256,8 @@ export class Replicas {
       ? id === DEFAULT && message.from === host
       : placement.replicas.some(isSender) || placement.former.some(isSender) ||
         placement.founders.some(isSender);
-    if (isOwn) this.get(id)?.group.receive(message);
+    const replica = isOwn ? this.get(id) : undefined;
+    return replica?.group.member === message.to ? replica : undefined;
   }
 
   /** Call on every tick. */
@@ -276,13 +286,13 @@ export class Replicas {
     this.#schedule(this.#reconcile(), this.#slots.get(DEFAULT)!);
   }
 
-  #tick({ group, disk, snapshots }: HostedReplica): void {
+  #tick(replica: HostedReplica): void {
+    const { group, disk } = replica;
     const fault = disk.rows.damage ?? disk.rows.failure;
     // A client's read that finds a fault only fails itself. The replica stops here.
     if (fault !== null) throw fault;
-    group.tick();
+    replica.tick();
     group.store.advanceCensus();
-    snapshots.discardObsolete();
     this.#moves.tick(group);
   }
 

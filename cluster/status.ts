@@ -7,6 +7,7 @@
 import type { Config } from "../base/config.ts";
 import type { Readiness } from "../base/readiness.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
+import type { Copy } from "../proto/generated/kvstore.ts";
 import { membersOf, placeOf } from "../replicate/members.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import type { Shortfall, WeakestGroup } from "./placement/redundancy.ts";
@@ -24,6 +25,7 @@ export interface StatusFacts {
   /** Each warning is empty if all is well. */
   readonly clockWarning: string;
   readonly diskWarning: string;
+  readonly copies: readonly Copy[];
   /** True if no database is waiting for a replica that would make the stop of a node safer. */
   readonly isReplicated: boolean;
   /** Null if there are no other databases than `default`. */
@@ -60,6 +62,7 @@ export function statusOf(node: StatusFacts, { cluster, nodes }: Config) {
     clockWarning: node.clockWarning,
     timeMs: main.wallMs,
     diskWarning: node.diskWarning,
+    copies: node.copies,
     weakestShard: weakest?.name ?? "",
     spareReplicas: weakest?.spareReplicas ?? 0,
     // The caller replaces these fields if the client asks about another database than `default`.

@@ -42,6 +42,9 @@ export type CoreMessage = Exclude<
       | "configureRefused"
       | "stateHash"
       | "sleep"
+      | "snapshotOffer"
+      | "snapshotAnswer"
+      | "keepLog"
       | "load"
       | "alive";
   }

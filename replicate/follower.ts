@@ -1,7 +1,7 @@
 /**
  * The follower's part of a replica: makes its log equal to the leader's log, from appends,
  * heartbeats and snapshots (Raft thesis, 3.5 and 5.1). `replicate.ts` has checked before that each
- * message comes from the leader of the current term.
+ * append and heartbeat comes from the leader of the current term.
  *
  * @module
  */
@@ -92,9 +92,9 @@ export class Follower {
     outbox.sendWhenDurable(message.from, { type: "heartbeatReply", readRound });
   }
 
-  /** Tells the group to install the leader's snapshot, unless the log already covers it. */
-  snapshot({ from, term, meta }: Received<"snapshot">): void {
-    if (this.#installing !== null || meta.term > term) return;
+  /** Tells the group to install a snapshot, unless the log already covers it. */
+  snapshot(meta: SnapshotMeta, leader: MemberId | null): void {
+    if (this.#installing !== null) return;
     const { log, writer, outbox } = this.#host;
     if (meta.index > log.commit && !log.has(meta)) {
       this.#installing = meta;
@@ -103,8 +103,9 @@ export class Follower {
     // The snapshot contains nothing new, but it proves that everything up to its index is
     // committed.
     writer.commitTo(meta.index);
+    if (leader === null) return;
     const index = log.commit;
-    outbox.sendWhenDurable(from, { type: "appendReply", index }, index);
+    outbox.sendWhenDurable(leader, { type: "appendReply", index }, index);
   }
 
   /** Continues the log after the installed snapshot, and acknowledges it to `leader`, if any. */

@@ -40,15 +40,17 @@ export function impossibleReason(
   replica: ReplicaView,
 ): string | null {
   const { from, term, type } = message;
-  if (term < replica.term) return null; // A message of an older term changes nothing.
   if (term > replica.term + TERM_LEAD_MAX) {
     return `term ${term} is far ahead of term ${replica.term}`;
   }
+  if (type === "snapshot") {
+    return configurationProblem(message.meta.configuration);
+  }
+  if (term < replica.term) return null; // Any other message of an older term changes nothing.
   const isSameTerm = term === replica.term;
   switch (type) {
     case "append":
     case "heartbeat":
-    case "snapshot":
     case "timeoutNow": {
       const { leader } = replica;
       if (isSameTerm && leader !== null && leader !== from) {
@@ -56,9 +58,6 @@ export function impossibleReason(
       }
       if (type === "append") {
         return entriesProblem(message) ?? conflict(message, replica);
-      }
-      if (type === "snapshot") {
-        return configurationProblem(message.meta.configuration);
       }
       return type === "heartbeat" && message.commit > replica.lastIndex
         ? `entry ${message.commit} is committed, but the log here ends at ${replica.lastIndex}`

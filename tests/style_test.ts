@@ -126,6 +126,8 @@ const PURE_AREAS: readonly string[] = [
 const PURE_MODULES: readonly string[] = [
   "base/errors.ts",
   "cluster/health.ts",
+  "cluster/incoming_snapshots.ts",
+  "cluster/outgoing_snapshot.ts",
   "cluster/readiness.ts",
   "cluster/ticker.ts",
   "service/server/http1_connection.ts",

@@ -260,6 +260,7 @@ export function statusTable(rows: readonly Row[]): string[] {
         yellow(`${nodeId}: ${text}`)
       )
     ),
+    ...statuses.flatMap(copyLines),
     ...timeZoneWarning === null ? [] : [yellow(timeZoneWarning)],
     ...majority === null ? [] : [majority],
     ...upgrade.isPending ? [yellow(upgrade.summary)] : [],
@@ -267,6 +268,19 @@ export function statusTable(rows: readonly Row[]): string[] {
       yellow,
     ),
   ];
+}
+
+/** One line for each copy that a node sends. */
+function copyLines({ nodeId: from, copies }: NodeStatus): string[] {
+  const size = (bytes: number) => format(bytes, { binary: true });
+  return copies.map((copy) => {
+    const { database, nodeId, state, bytes, receivedBytes, lastError } = copy;
+    const percent = Math.floor(100 * receivedBytes / bytes);
+    const line = `Copy of ${database} from ${from} to ${nodeId}: ${state}, ` +
+      `${size(receivedBytes)} of ${size(bytes)} (${percent} %)`;
+    if (lastError === "") return line;
+    return yellow(`${line}; last error: ${oneLine(lastError)}`);
+  });
 }
 
 function summaryLine(rows: readonly Row[]): string[] {

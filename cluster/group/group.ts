@@ -28,11 +28,8 @@ import { describeConfiguration, membersOf } from "../../replicate/members.ts";
 import type {
   Configuration,
   ConfigurationChange,
-  Index,
   MemberId,
   Message,
-  SnapshotMeta,
-  Term,
 } from "../../replicate/message.ts";
 import { impossibleReason } from "../../replicate/message_check.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
@@ -64,6 +61,7 @@ import { sendsEntries } from "./pacing.ts";
 import type { ReadCallback } from "./pending_reads.ts";
 import type { WriteWaiter } from "./proposals.ts";
 import type { Quiescence } from "./quiescence.ts";
+import type { SnapshotRequests } from "./snapshot_requests.ts";
 import type { StateCheck } from "./state_check.ts";
 
 /** Every this many ticks, a replica drops old log entries and rows, and a leader compacts. */
@@ -82,6 +80,7 @@ export class Group {
   readonly stateCheck: StateCheck;
   readonly leadership: Leadership;
   readonly quiescence: Quiescence;
+  readonly snapshots: SnapshotRequests;
 
   readonly #origin: number;
   readonly #out: GroupOutputs;
@@ -122,6 +121,7 @@ export class Group {
     this.stateCheck = parts.stateCheck;
     this.leadership = parts.leadership;
     this.quiescence = parts.quiescence;
+    this.snapshots = parts.snapshots;
   }
 
   // ---------------------------------------------------------------- state
@@ -252,8 +252,12 @@ export class Group {
 
   /** Takes a message from another replica. */
   receive(message: Message): void {
-    const isForNode = message.type === "load" || message.type === "alive";
+    const isForNode = message.type === "load" || message.type === "alive" ||
+      message.type === "snapshotOffer" || message.type === "snapshotAnswer";
     if (message.to !== this.member || isForNode) return;
+    if (message.type === "keepLog") {
+      return this.#parts.housekeeping.keepLog(message);
+    }
     this.quiescence.received(message);
     this.leadership.received(message);
     const isRequest = message.type === "forward" ||
@@ -304,27 +308,6 @@ export class Group {
   disconnected(member: MemberId, { isSilent = false } = {}): void {
     if (member !== this.#core.leader) return;
     this.#input({ type: "disconnected", member, isSilent });
-  }
-
-  /**
-   * The message to send with a snapshot that was requested in `term`. Null if this replica has
-   * stopped leading in that term while the snapshot was made.
-   */
-  snapshotMessage(
-    to: MemberId,
-    { term, meta }: { term: Term; meta: SnapshotMeta },
-  ): (Message & { type: "snapshot" }) | null {
-    if (!this.#leadsIn(term)) return null;
-    if (this.stateCheck.isDiverged) return null; // A snapshot would spread the wrong data.
-    return { type: "snapshot", from: this.member, to, term, meta };
-  }
-
-  /** Call when the transfer that `GroupOutputs.sendSnapshot` began has succeeded or failed. */
-  snapshotSent(
-    member: MemberId,
-    { ok, index }: { ok: boolean; index: Index },
-  ): void {
-    this.#input({ type: "snapshotSent", member, ok, index });
   }
 
   /** True if a snapshot's message waits for the next cycle, which may install that snapshot. */
@@ -538,7 +521,7 @@ export class Group {
       case "readLost":
         return reads.lose(effect.id);
       case "sendSnapshot":
-        return this.#parts.snapshots.start(effect.member);
+        return this.#out.sendSnapshot(effect.member);
       case "configureRefused":
         return this.#out.log("info", effect.message);
       case "installSnapshot":
@@ -575,15 +558,10 @@ export class Group {
       : message;
   }
 
-  #leadsIn(term: Term): boolean {
-    return this.#core.role === "leader" && this.#core.term === term;
-  }
-
   #onRole({ role }: Effect & { type: "role" }): void {
     this.#leading?.batcher.close();
     this.#leading = role === "leader" ? this.#parts.createLeaderParts() : null;
     this.leadership.roleChanged();
-    this.#parts.housekeeping.roleChanged();
     this.#out.roleChanged();
     if (role === "leader") {
       // Followers submit the writes that the last leader has lost as soon as they see a commit of

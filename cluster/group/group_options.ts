@@ -20,7 +20,6 @@ import type {
   MemberId,
   Message,
   SnapshotMeta,
-  Term,
 } from "../../replicate/message.ts";
 import type { KeyLoader } from "../../store/index/key_loader.ts";
 import type { InitialShard } from "../../store/ownership.ts";
@@ -57,11 +56,8 @@ export interface GroupOutputs {
   timeZones(): TimeZones;
   /** Calls `run` after a delay. A group has at most one such timer at a time. */
   after(delayMs: number, run: () => void): void;
-  /**
-   * Makes a snapshot and sends it to a member, with the message from `Group.snapshotMessage`. Calls
-   * `Group.snapshotSent` at the end.
-   */
-  sendSnapshot(to: MemberId, term: Term): void;
+  /** Brings a snapshot to a member, with the help of `Group.snapshots`. */
+  sendSnapshot(to: MemberId): void;
   /**
    * Replaces the state on disk with the snapshot that was received for `meta`, and returns its
    * keys.

@@ -6,7 +6,9 @@
  */
 
 import type { Settings } from "../../base/config.ts";
+import type { KeepLog } from "../../proto/generated/peer.ts";
 import type { Input } from "../../replicate/effect.ts";
+import { membersOf } from "../../replicate/members.ts";
 import type { Index, MemberId } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
@@ -19,8 +21,17 @@ import type { LogClock } from "./log_clock.ts";
 import { LogRetention } from "./log_retention.ts";
 
 export interface HousekeepingOptions {
+  readonly member: MemberId;
   readonly settings: Pick<Settings, "historyMs" | "catchUpEntries">;
-  readonly core: Pick<ReplicaStatus, "firstIndex" | "stableIndex" | "progress">;
+  readonly core: Pick<
+    ReplicaStatus,
+    | "role"
+    | "term"
+    | "configuration"
+    | "firstIndex"
+    | "stableIndex"
+    | "progress"
+  >;
   readonly store: () => CompactableStore & Pick<Store, "ownership">;
   readonly disk: ReplicaStorage;
   readonly clock: Pick<GroupClock, "ticks">;
@@ -28,7 +39,7 @@ export interface HousekeepingOptions {
   readonly jobs: Pick<Jobs, "run">;
   readonly outputs: Pick<
     GroupOutputs,
-    "writeRefusal" | "isDiskTight" | "isSplitFinished" | "standbyIndex"
+    "send" | "writeRefusal" | "isDiskTight" | "isSplitFinished" | "standbyIndex"
   >;
   /** Gives an input to the Raft core, and performs its effects. */
   readonly step: (input: Input) => void;
@@ -45,16 +56,21 @@ export class Housekeeping {
     this.rowRemoval = new RowRemoval(options.settings.historyMs);
   }
 
-  /** Call when a snapshot is made for a member. Keeps the entries that follow the snapshot. */
-  keepLogFor(member: MemberId): void {
-    const { disk, clock } = this.#options;
-    const index = disk.storeState.appliedIndex;
+  /** Keeps the entries that follow the snapshot of a member, for a while. */
+  keepLog({ member, index }: KeepLog): void {
+    const { core, clock } = this.#options;
+    if (!membersOf(core.configuration).includes(member)) return;
     this.#logRetention.hold(member, { index, tick: clock.ticks });
   }
 
-  /** Call when the role changes. Only a leader keeps entries for other members. */
-  roleChanged(): void {
-    this.#logRetention.clear();
+  /** Asks the other replicas to keep these entries, since any of them may be the next leader. */
+  askToKeepLog(kept: KeepLog): void {
+    const { core: { configuration, term }, member: from, outputs } =
+      this.#options;
+    for (const to of membersOf(configuration)) {
+      if (to === from || to === kept.member) continue;
+      outputs.send({ type: "keepLog", from, to, term, ...kept });
+    }
   }
 
   /**
@@ -86,6 +102,10 @@ export class Housekeeping {
       isTight: outputs.isDiskTight(),
       tick: clock.ticks,
     });
+    // Only the leader knows whether a member is still catching up after its snapshot.
+    if (core.role === "leader") {
+      for (const kept of this.#logRetention.held) this.askToKeepLog(kept);
+    }
     const target = Math.min(unneeded, core.stableIndex);
     if (target < core.firstIndex) return;
     disk.dropEntries(target);

@@ -25,6 +25,9 @@ import type { MemberProgress } from "../../replicate/status.ts";
  */
 const HOLD_TICKS_MAX = 1200;
 
+/** A follower stops keeping entries for a member this many ticks after it was last asked to. */
+const FOLLOWER_HOLD_TICKS_MAX = 300;
+
 /**
  * A replica of this size takes seconds to load after a restart, in which a busy group writes more
  * than `catchUpEntries` entries. So while a member lags, only `catchUpBytesMax` limits the log of
@@ -76,12 +79,12 @@ function beforeLagging(
     .reduce((index, { match }) => Math.min(index, match), Infinity);
 }
 
-/** Decides how much of the log a replica drops. Only a leader keeps entries for other members. */
+/** Decides how much of the log a replica drops. */
 export class LogRetention {
   /** For each member: the index of its snapshot, and the last entry that it is known to have. */
   readonly #held = new Map<
     MemberId,
-    { index: Index; match: Index; untilTick: number }
+    { index: Index; match: Index; renewedTick: number }
   >();
 
   /**
@@ -94,23 +97,13 @@ export class LogRetention {
     this.#held.set(member, {
       index,
       match: index,
-      untilTick: tick + HOLD_TICKS_MAX,
+      renewedTick: tick,
     });
   }
 
-  /**
-   * Restarts the time limit of each member whose snapshot is still being copied, sent or loaded.
-   * That takes longer the larger the replica is, and a transfer that stalls fails by itself.
-   */
-  prolong(awaitsSnapshot: (member: MemberId) => boolean, tick: number): void {
-    for (const [member, held] of this.#held) {
-      if (awaitsSnapshot(member)) held.untilTick = tick + HOLD_TICKS_MAX;
-    }
-  }
-
-  /** Call when the role changes. */
-  clear(): void {
-    this.#held.clear();
+  /** The members for which entries are kept, each with the index of its snapshot. */
+  get held(): { member: MemberId; index: Index }[] {
+    return [...this.#held].map(([member, { index }]) => ({ member, index }));
   }
 
   /** The index up to which the log may be dropped. */
@@ -126,7 +119,6 @@ export class LogRetention {
       tick: number;
     },
   ): Index {
-    this.prolong((member) => progress.get(member)?.state === "snapshot", tick);
     const spaceBytes = isTight ? TIGHT_BYTES : Infinity;
     const bytesMax = Math.min(LIMITS.catchUpBytesMax, spaceBytes);
     const usual = disk.beforeNewest({ entriesMax, bytesMax });
@@ -136,7 +128,9 @@ export class LogRetention {
       ? disk.beforeNewest({ entriesMax: Infinity, bytesMax })
       : usual;
     const forMembers = this.limit(forLagging, {
-      matchOf: (member) => progress.get(member)?.match,
+      matchOf: progress.size > 0
+        ? (member) => progress.get(member)?.match
+        : null,
       tick,
     });
     const target = Math.min(forMembers, keptAfter);
@@ -175,21 +169,27 @@ export class LogRetention {
   limit(
     target: Index,
     { matchOf, tick }: {
-      /** The last entry that a member has; undefined if it is no longer a member. */
-      matchOf: (member: MemberId) => Index | undefined;
+      /**
+       * The last entry that a member has; undefined if it is no longer a member. Null on a
+       * follower, which doesn't know.
+       */
+      matchOf: ((member: MemberId) => Index | undefined) | null;
       tick: number;
     },
   ): Index {
     let limit = target;
     for (const [member, held] of this.#held) {
-      const match = matchOf(member);
+      const match = matchOf?.(member);
       if (match !== undefined && match > held.match) {
         held.match = match;
-        held.untilTick = tick + HOLD_TICKS_MAX;
+        held.renewedTick = tick;
       }
-      if (match === undefined || match >= target || tick > held.untilTick) {
-        this.#held.delete(member);
-      } else limit = Math.min(limit, held.index);
+      const ticks = tick - held.renewedTick;
+      const isOver = matchOf === null
+        ? ticks > FOLLOWER_HOLD_TICKS_MAX
+        : match === undefined || match >= target || ticks > HOLD_TICKS_MAX;
+      if (isOver) this.#held.delete(member);
+      else limit = Math.min(limit, held.index);
     }
     return limit;
   }

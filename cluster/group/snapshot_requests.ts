@@ -1,23 +1,24 @@
 /**
- * Starts a snapshot for a member whose next entries the leader has dropped from its log.
+ * What a group does for the snapshots that its replica sends; see `../outgoing_snapshot.ts`.
  *
  * @module
  */
 
 import type { Input } from "../../replicate/effect.ts";
-import type { MemberId } from "../../replicate/message.ts";
+import type { Index, MemberId } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Applier } from "./applier.ts";
-import type { GroupOutputs } from "./group_options.ts";
 import type { Housekeeping } from "./housekeeping.ts";
 
 export interface SnapshotRequestsOptions {
-  readonly core: Pick<ReplicaStatus, "role" | "term">;
-  readonly disk: Pick<ReplicaStorage, "commit">;
+  readonly core: Pick<ReplicaStatus, "progress">;
+  readonly disk: Pick<ReplicaStorage, "commit" | "storeState">;
   readonly applier: Pick<Applier, "betweenEntries">;
-  readonly housekeeping: Pick<Housekeeping, "hasDroppedSplit" | "keepLogFor">;
-  readonly outputs: Pick<GroupOutputs, "sendSnapshot">;
+  readonly housekeeping: Pick<
+    Housekeeping,
+    "hasDroppedSplit" | "keepLog" | "askToKeepLog"
+  >;
   /** Puts an input into the inbox of the next Ready cycle. */
   readonly enqueue: (input: Input & { type: "snapshotSent" }) => void;
 }
@@ -30,21 +31,30 @@ export class SnapshotRequests {
   }
 
   /**
-   * Call when the Raft core asks for a snapshot. Waits for the end of a paused entry, and does
-   * nothing if this replica has stopped leading by then.
+   * Waits for the end of a paused entry, and commits the rows, since a snapshot is a copy of the
+   * committed rows. Calls `done` with their index, or with null if a split forbids a snapshot.
    */
-  start(member: MemberId): void {
-    const { core, disk, applier, housekeeping, outputs, enqueue } =
-      this.#options;
-    const { term } = core;
+  prepare(done: (index: Index | null) => void): void {
+    const { disk, applier, housekeeping } = this.#options;
     applier.betweenEntries(() => {
-      if (core.role !== "leader" || core.term !== term) return;
-      if (housekeeping.hasDroppedSplit) {
-        return enqueue({ type: "snapshotSent", member, ok: false, index: 0 });
-      }
-      disk.commit(); // The snapshot is a copy of the rows as of their last commit.
-      housekeeping.keepLogFor(member);
-      outputs.sendSnapshot(member, term);
+      if (housekeeping.hasDroppedSplit) return done(null);
+      disk.commit();
+      done(disk.storeState.appliedIndex);
     });
+  }
+
+  /** Makes all replicas keep the entries after `index` for a while. Repeat it during a transfer. */
+  keepLog(member: MemberId, index: Index): void {
+    const { housekeeping } = this.#options;
+    housekeeping.keepLog({ member, index });
+    housekeeping.askToKeepLog({ member, index });
+  }
+
+  /** Call when the member has the log up to `index`, or with null if its snapshot is given up. */
+  ended(member: MemberId, index: Index | null): void {
+    const { core, enqueue } = this.#options;
+    if (core.progress().get(member)?.state !== "snapshot") return;
+    const ok = index !== null;
+    enqueue({ type: "snapshotSent", member, ok, index: index ?? 0 });
   }
 }

@@ -11,6 +11,7 @@
 
 import type { Buffer } from "node:buffer";
 import { toBuffer } from "../../base/bytes.ts";
+import type { DkvError } from "../../base/errors.ts";
 import { Reader, Writer } from "../../base/protobuf.ts";
 import {
   type Frame,
@@ -57,6 +58,22 @@ export function clusterVersionsOf(
 
 /** The Raft message that a snapshot is sent with. */
 export type SnapshotMessage = Message & { readonly type: "snapshot" };
+
+/** What each connection of a snapshot begins with; see `SnapshotHeader` in peer.proto. */
+export interface SnapshotDescription {
+  readonly id: string;
+  readonly group: string;
+  readonly message: SnapshotMessage;
+  readonly bytes: number;
+}
+
+/** Takes the bytes of a snapshot that arrive on one connection. */
+export interface SnapshotSink {
+  /** How many bytes earlier connections have brought. */
+  readonly offset: number;
+  /** Writes the next bytes. The method may keep the array, so the caller must not change it. */
+  write(bytes: Uint8Array, done: (error: DkvError | null) => void): void;
+}
 
 /**
  * The encoder of all messages to other nodes. The data of a log entry is nested six messages deep.

@@ -19,11 +19,11 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type { IncomingSnapshot } from "../../base/files.ts";
 import type { Logger, LogLevel } from "../../base/log.ts";
-import type { Message, SnapshotMeta } from "../../replicate/message.ts";
+import type { Message } from "../../replicate/message.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { Hello, Messages } from "../../proto/generated/peer.ts";
+import type { SnapshotDescription, SnapshotSink } from "./frame.ts";
 import { type NodeId, quote, refusalOf, withDigest } from "./handshake.ts";
 import {
   certificateRefusal,
@@ -90,9 +90,9 @@ export interface PeersOptions {
   readonly admit: (hello: Hello) => string | null;
   /** Opens the destination of an incoming snapshot. Throws a {@linkcode DkvError} to refuse it. */
   readonly snapshotSink: (
-    group: string,
-    meta: SnapshotMeta,
-  ) => IncomingSnapshot;
+    from: Hello,
+    snapshot: SnapshotDescription,
+  ) => SnapshotSink;
 }
 
 /** The options with their defaults. */
@@ -216,8 +216,8 @@ export class Peers {
   }
 
   /**
-   * Sends a snapshot on its own connection. Resolves when the other node has stored it and received
-   * its message.
+   * Sends the part of a snapshot that the other node lacks, on its own connection. Resolves when
+   * the other node has written the last byte.
    *
    * @throws {DkvError} `OVERLOADED` if that node is already receiving one; `SHUTTING_DOWN`;
    * `UNREACHABLE` if the node has no address; otherwise as {@linkcode SnapshotSender.run}.
@@ -312,9 +312,8 @@ export class Peers {
           this.#refusalOfDialer(hello),
       onOpen: (opened, { nodeId, address }) => {
         // A node that calls again has lost its old call, even if this node hasn't noticed yet.
-        const error = isStream
-          ? new DkvError("UNREACHABLE", `${nodeId} has opened a newer stream`)
-          : new DkvError("CANCELLED", `${nodeId} has started a newer snapshot`);
+        const text = `${nodeId} has opened a newer stream`;
+        const error = new DkvError("UNREACHABLE", text);
         for (const other of callsOf(nodeId, calls)) {
           if (other !== opened && other.isOpen) other.end(error);
         }

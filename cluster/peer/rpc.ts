@@ -62,13 +62,8 @@ export const PEER_LIMITS = {
    * The maximum number of bytes of a snapshot that are sent but not yet written by the receiver.
    */
   snapshotUnackedBytesMax: 4 * MIB,
-  /** A transfer ends after this time without progress. */
+  /** The connection of a snapshot ends after this time without progress. */
   snapshotStallMsMax: 10_000,
-  /**
-   * After the last byte, the receiver verifies and loads the snapshot, and sends signs of life
-   * meanwhile. The transfer ends after this time without such a sign.
-   */
-  snapshotFinishMsMax: 60_000,
 };
 
 export type PeerLimits = Readonly<Record<keyof typeof PEER_LIMITS, number>>;

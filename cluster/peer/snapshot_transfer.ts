@@ -3,24 +3,20 @@
  * {@linkcode SnapshotSender} is the sender, {@linkcode SnapshotReceiver} the receiver.
  *
  * ```text
- * header: hello, group, message, size ──►
+ * header: hello, id, message, size ─────►
  *                                     ◄── welcome          (or an error that ends the call)
- * data at 0, data at 256 KiB, … ────────►  sink.write
+ *                                     ◄── written bytes    (what earlier calls have brought)
+ * data from there on, with checksums ───►  sink.write
  *                                     ◄── written bytes    (at most 4 MiB are in flight)
- * sha256 ───────────────────────────────►  verify, sink.finish, deliver the message
- *                                     ◄── written bytes    (repeated, as a sign of life)
- *                                     ◄── done
  * ```
  *
- * After a failure, the receiver aborts its sink and the sender gets an error. A transfer cannot be
- * resumed; the next one starts from the beginning.
+ * A call only moves bytes. `../outgoing_snapshot.ts` decides whether another call follows.
  *
  * @module
  */
 
-import { createHash } from "node:crypto";
 import type { Buffer } from "node:buffer";
-import type { IncomingSnapshot } from "../../base/files.ts";
+import { crc32 } from "node:zlib";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { Reader } from "../../base/protobuf.ts";
@@ -31,12 +27,15 @@ import {
   type SnapshotChunk,
   type SnapshotData,
   type SnapshotHeader,
-  type SnapshotMeta,
   type SnapshotReply,
   writeSnapshotChunk,
   writeSnapshotReply,
 } from "../../proto/generated/peer.ts";
-import { encodeForPeer, type SnapshotMessage } from "./frame.ts";
+import {
+  encodeForPeer,
+  type SnapshotDescription,
+  type SnapshotSink,
+} from "./frame.ts";
 import { type Dial, type PeerLimits, toDkvError } from "./rpc.ts";
 import {
   AcceptedCall,
@@ -47,18 +46,12 @@ import {
 /** How much larger the encoded chunks in flight can be than their data. */
 const HEADERS_BYTES_MAX = 64 * 1024;
 
-/** How many signs of life a receiver sends within `snapshotFinishMsMax`. */
-const SIGNS_OF_LIFE = 12;
-
 /** A snapshot to send. */
-export interface SnapshotSource {
-  readonly group: string;
-  /** Delivered to the group at the receiver, once the snapshot is stored. */
-  readonly message: SnapshotMessage;
-  /** The content, in pieces of any size. It is read only as fast as it is sent. */
-  readonly source: AsyncIterable<Uint8Array>;
-  /** The size of the content. */
-  readonly bytes: number;
+export interface SnapshotSource extends SnapshotDescription {
+  /** The content from `offset` on, in pieces of any size. It is read only as fast as it is sent. */
+  readonly read: (offset: number) => AsyncIterable<Uint8Array>;
+  /** Ends the call. */
+  readonly signal?: AbortSignal;
 }
 
 /** What a {@linkcode SnapshotSender} needs from its node. */
@@ -74,12 +67,12 @@ export interface SnapshotSenderOptions {
 export interface SnapshotReceiverOptions extends AcceptOptions {
   /** Opens the file for an incoming snapshot. Throws a {@linkcode DkvError} to refuse it. */
   readonly snapshotSink: (
-    group: string,
-    meta: SnapshotMeta,
-  ) => IncomingSnapshot;
+    from: Hello,
+    snapshot: SnapshotDescription,
+  ) => SnapshotSink;
 }
 
-/** The sender of one snapshot. */
+/** The sending end of one call. */
 export class SnapshotSender {
   readonly #snapshot: SnapshotSource;
   readonly #options: SnapshotSenderOptions;
@@ -89,7 +82,7 @@ export class SnapshotSender {
   /** Resolves with the next reply, and is then replaced. */
   #reply = Promise.withResolvers<void>();
   #timer: ReturnType<typeof setTimeout> | undefined;
-  #state: "dialing" | "sending" | "sent" = "dialing";
+  #state: "dialing" | "welcomed" | "sending" = "dialing";
   #sentBytes = 0;
   /** How many bytes the receiver has written, according to its last reply. */
   #writtenBytes = 0;
@@ -108,7 +101,7 @@ export class SnapshotSender {
   readonly cancel = this.#result.reject;
 
   /**
-   * Resolves when the receiver has stored the snapshot and delivered its message.
+   * Resolves when the receiver has written the whole snapshot.
    *
    * @throws {DkvError} `DEADLINE_EXCEEDED` without progress for `snapshotStallMsMax`;
    *   `UNREACHABLE`; `IDENTITY_MISMATCH`; or the receiver's error.
@@ -117,8 +110,12 @@ export class SnapshotSender {
     const { call, ended, close } = this.#dial;
     call.on("data", this.#receive);
     ended.then(this.cancel);
-    this.#expectReply(this.#options.limits.snapshotStallMsMax);
-    this.#send().catch(this.cancel);
+    this.#snapshot.signal?.addEventListener(
+      "abort",
+      () => this.cancel(new DkvError("CANCELLED", "The snapshot was given up")),
+    );
+    this.#expectReply();
+    this.#send().then(this.#result.resolve, this.cancel);
     try {
       await this.#result.promise;
     } finally {
@@ -129,26 +126,26 @@ export class SnapshotSender {
   }
 
   async #send(): Promise<void> {
-    const { group, message, bytes, source } = this.#snapshot;
+    const { id, group, message, bytes, read } = this.#snapshot;
     const { limits, hello } = this.#options;
-    this.#write({ type: "header", hello: hello(), group, message, bytes });
+    this.#write({ type: "header", hello: hello(), id, group, message, bytes });
     await this.#until(() => this.#state === "sending");
-    const hash = createHash("sha256");
-    for await (const piece of source) {
-      hash.update(piece);
+    for await (const piece of read(this.#sentBytes)) {
       for (let at = 0; at < piece.length; at += LIMITS.snapshotChunkBytes) {
         const data = piece.subarray(at, at + LIMITS.snapshotChunkBytes);
         const endBytes = this.#sentBytes + data.length;
         await this.#until(() =>
           endBytes - this.#writtenBytes <= limits.snapshotUnackedBytesMax
         );
-        this.#write({ type: "data", offset: this.#sentBytes, data });
+        const checksum = crc32(data);
+        this.#write({ type: "data", offset: this.#sentBytes, data, checksum });
         this.#sentBytes = endBytes;
       }
     }
-    // The sender doesn't check that the source had the announced size: the receiver does.
-    this.#write({ type: "end", sha256: hash.digest() });
-    this.#state = "sent";
+    if (this.#sentBytes !== bytes) {
+      throw malformed(`has ${this.#sentBytes} bytes, not ${bytes}`);
+    }
+    await this.#until(() => this.#writtenBytes === bytes);
   }
 
   #write(chunk: SnapshotChunk): void {
@@ -156,14 +153,12 @@ export class SnapshotSender {
   }
 
   readonly #receive = (bytes: Buffer): void => {
-    const { snapshotStallMsMax, snapshotFinishMsMax } = this.#options.limits;
     try {
       this.#take(readSnapshotReply(new Reader(bytes, "SnapshotReply")));
     } catch (error) {
       return this.cancel(error);
     }
-    const isWritten = this.#writtenBytes === this.#snapshot.bytes;
-    this.#expectReply(isWritten ? snapshotFinishMsMax : snapshotStallMsMax);
+    this.#expectReply();
     this.#reply.resolve();
     this.#reply = Promise.withResolvers();
   };
@@ -172,8 +167,12 @@ export class SnapshotSender {
     if (reply.type === "welcome") {
       const refusal = this.#options.refusalOf(reply);
       if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
-      if (this.#state === "dialing") this.#state = "sending";
+      if (this.#state === "dialing") this.#state = "welcomed";
       return;
+    }
+    if (this.#state === "welcomed") {
+      this.#state = "sending";
+      this.#sentBytes = Math.min(reply.bytes, this.#snapshot.bytes);
     }
     if (reply.bytes < this.#writtenBytes || reply.bytes > this.#sentBytes) {
       throw new DkvError(
@@ -182,7 +181,6 @@ export class SnapshotSender {
       );
     }
     this.#writtenBytes = reply.bytes;
-    if (reply.done && this.#state === "sent") this.#result.resolve();
   }
 
   /**
@@ -196,7 +194,8 @@ export class SnapshotSender {
     ]); while (!holds());
   }
 
-  #expectReply(msMax: number): void {
+  #expectReply(): void {
+    const msMax = this.#options.limits.snapshotStallMsMax;
     clearTimeout(this.#timer);
     this.#timer = setTimeout(() => {
       const text = `The snapshot made no progress for ${msMax} ms: ` +
@@ -206,25 +205,17 @@ export class SnapshotSender {
   }
 }
 
-/** The receiver of one snapshot. It delivers the snapshot's message once the snapshot is stored. */
+/** The receiving end of one call. The sender ends the call. */
 export class SnapshotReceiver extends AcceptedCall {
   readonly #openSink: SnapshotReceiverOptions["snapshotSink"];
-  readonly #hash = createHash("sha256");
   /** Resolves when all chunks so far are handled. */
   #handled: Promise<void> = Promise.resolve();
   /** Encoded size of the chunks that are not handled yet. */
   #queueBytes = 0;
   #header: SnapshotHeader | null = null;
-  /** Null before the header, and after the sink has finished. */
-  #sink: IncomingSnapshot | null = null;
+  /** Null before the header. */
+  #sink: SnapshotSink | null = null;
   #receivedBytes = 0;
-  /**
-   * True while the sink verifies and stores the complete snapshot. The receiver sets no time limit
-   * for that step, which takes longer the larger the snapshot is.
-   */
-  #finishing = false;
-  /** Sends the signs of life while the sink finishes. */
-  #signsOfLife: ReturnType<typeof setInterval> | undefined;
 
   constructor(call: ServerCall, options: SnapshotReceiverOptions) {
     super(call, options);
@@ -232,7 +223,7 @@ export class SnapshotReceiver extends AcceptedCall {
   }
 
   get silenceMsMax(): number {
-    return this.#finishing ? Infinity : this.options.limits.snapshotStallMsMax;
+    return this.options.limits.snapshotStallMsMax;
   }
 
   protected onInputEnd(): void {
@@ -257,8 +248,7 @@ export class SnapshotReceiver extends AcceptedCall {
         throw malformed(`has its ${chunk.type} out of order`);
       }
       if (chunk.type === "header") this.#open(chunk);
-      else if (chunk.type === "data") await this.#take(chunk);
-      else await this.#complete(chunk.sha256);
+      else await this.#take(chunk);
       this.#queueBytes -= bytes.length;
       this.movedMs = performance.now();
     });
@@ -278,18 +268,21 @@ export class SnapshotReceiver extends AcceptedCall {
   }
 
   #open(header: SnapshotHeader): void {
-    const { group, message } = header;
+    const { hello, id, group, message, bytes } = header;
     if (message.type !== "snapshot") {
       throw malformed(`has the message ${message.type} in its header`);
     }
-    if (!this.admit(header.hello)) return;
+    if (!this.admit(hello)) return;
+    // This ends the sender's previous call, which must write nothing after the sink's offset.
     this.open();
-    this.#sink = this.#openSink(group, message.meta);
+    this.#sink = this.#openSink(hello, { id, group, message, bytes });
+    this.#receivedBytes = this.#sink.offset;
     this.#header = header;
     this.#write({ ...this.options.hello(), type: "welcome" });
+    this.#write({ type: "written", bytes: this.#receivedBytes });
   }
 
-  async #take({ offset, data }: SnapshotData): Promise<void> {
+  async #take({ offset, data, checksum }: SnapshotData): Promise<void> {
     const { bytes } = this.#header!;
     if (offset !== this.#receivedBytes || offset + data.length > bytes) {
       throw malformed(
@@ -297,61 +290,21 @@ export class SnapshotReceiver extends AcceptedCall {
           `but ${this.#receivedBytes} of ${bytes} bytes were received`,
       );
     }
-    this.#hash.update(data);
-    await this.#sink?.write(data);
-    this.#receivedBytes += data.length;
-    this.#write({ type: "written", bytes: this.#receivedBytes, done: false });
-  }
-
-  async #complete(sha256: Uint8Array): Promise<void> {
-    const { hello, group, message, bytes } = this.#header!;
-    if (this.#receivedBytes !== bytes) {
-      throw malformed(`ends after ${this.#receivedBytes} of ${bytes} bytes`);
-    }
-    if (!this.#hash.digest().equals(sha256)) {
-      const text = `The snapshot of ${bytes} bytes fails its checksum`;
+    if (crc32(data) !== checksum) {
+      const text = `The bytes of the snapshot at ${offset} fail their checksum`;
       throw new DkvError("DATA_CORRUPT", text);
     }
-    await this.#finish();
-    const envelopes = [{ group, message }];
-    this.options.onMessages(hello, { envelopes, position: 0 });
-    this.#write({ type: "written", bytes: this.#receivedBytes, done: true });
-    if (this.close(null)) this.call.end();
-  }
-
-  /**
-   * Lets the sink verify and store the snapshot. Millions of keys take minutes to load. Without
-   * signs of life, the sender would give up meanwhile, and send the whole snapshot again.
-   */
-  async #finish(): Promise<void> {
-    this.#finishing = true;
-    const bytes = this.#receivedBytes;
-    this.#signsOfLife = setInterval(
-      () => this.#write({ type: "written", bytes, done: false }),
-      this.options.limits.snapshotFinishMsMax / SIGNS_OF_LIFE,
+    await new Promise<void>((resolve, reject) =>
+      this.#sink!.write(data, (error) => error ? reject(error) : resolve())
     );
-    try {
-      await this.#sink?.finish();
-    } finally {
-      clearInterval(this.#signsOfLife);
-    }
-    this.#sink = null;
+    this.#receivedBytes += data.length;
+    this.#write({ type: "written", bytes: this.#receivedBytes });
   }
 
   #write(reply: SnapshotReply): void {
     if (!this.isEnded) {
       this.call.write(encodeForPeer(writeSnapshotReply, reply));
     }
-  }
-
-  protected override close(error: DkvError | null): boolean {
-    if (!super.close(error)) return false;
-    // A node that fails drops the sink's work, so `finish` never returns. The timer would then keep
-    // a program alive that has embedded the node.
-    clearInterval(this.#signsOfLife);
-    // Abort the sink only after the chunk that is being written, so that the two don't overlap.
-    this.#handled.then(() => this.#sink?.abort());
-    return true;
   }
 }
 

@@ -831,6 +831,8 @@ export interface StatusResponse {
    * created with `shards` minus the number of cuts.
    */
   readonly cuts: readonly (number)[];
+  /** The copies that this node sends to other nodes, of the databases that the user may use. */
+  readonly copies: readonly (Copy)[];
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -874,6 +876,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $timeZoneVersion: StatusResponse["timeZoneVersion"] = "";
   let $indexes: StatusResponse["indexes"];
   const $cuts: StatusResponse["cuts"][number][] = [];
+  const $copies: StatusResponse["copies"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -999,6 +1002,13 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $diskWarning = reader.string();
         break;
       }
+      case 962: {
+        const outer = reader.enter();
+        reader.countElement($copies);
+        $copies.push(readCopy(reader));
+        reader.leave(outer);
+        break;
+      }
       case 506: {
         $clockWarning = reader.string();
         break;
@@ -1053,11 +1063,69 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 120, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies };
+}
+
+/** A copy of a replica, for a node that is new or far behind. */
+export interface Copy {
+  /** The database, or the shard such as events#12. */
+  readonly database: string;
+  /** The node that gets the copy. */
+  readonly nodeId: string;
+  /**
+   * waiting (for room, or after a failure), queued (behind another copy), preparing, sending or
+   * loading.
+   */
+  readonly state: string;
+  /** The size of the copy; an estimate until the state is sending. */
+  readonly bytes: number;
+  /** How much of the copy has arrived. */
+  readonly receivedBytes: number;
+  /** Why the copy was last refused or interrupted; empty if it never was. */
+  readonly lastError: string;
+}
+
+export function readCopy(reader: pb.Reader): Copy {
+  let $database: Copy["database"] = "";
+  let $nodeId: Copy["nodeId"] = "";
+  let $state: Copy["state"] = "";
+  let $bytes: Copy["bytes"] = 0;
+  let $receivedBytes: Copy["receivedBytes"] = 0;
+  let $lastError: Copy["lastError"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $nodeId = reader.string();
+        break;
+      }
+      case 26: {
+        $state = reader.string();
+        break;
+      }
+      case 32: {
+        $bytes = reader.int64("bytes");
+        break;
+      }
+      case 40: {
+        $receivedBytes = reader.int64("receivedBytes");
+        break;
+      }
+      case 50: {
+        $lastError = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { database: $database, nodeId: $nodeId, state: $state, bytes: $bytes, receivedBytes: $receivedBytes, lastError: $lastError };
 }
 
 export interface ChangeMembersRequest {

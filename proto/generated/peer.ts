@@ -17,7 +17,7 @@ export const PEER_EXCHANGE: pb.ServerMethod<Frame, FrameReply, "duplex"> = {
   writeResponse: writeFrameReply,
 };
 
-/** Sends one snapshot, on its own connection, so that heartbeats don't wait for it. */
+/** Sends the rest of a snapshot, on its own connection, so that heartbeats don't wait for it. */
 export const PEER_INSTALL_SNAPSHOT: pb.ServerMethod<SnapshotChunk, SnapshotReply, "duplex"> = {
   path: "/kvstore.peer.v1.Peer/InstallSnapshot",
   kind: "duplex",
@@ -843,9 +843,9 @@ export function writeAcknowledgement(writer: pb.Writer, message: Acknowledgement
 
 /**
  * A message between two replicas. The Raft core handles the bodies from `append` to `snapshot`, and
- * `transfer_leadership`. The node handles `load` and `alive`, and the group handles all others.
+ * `transfer_leadership`. The node handles `load` and `alive`, and the replica handles the rest.
  */
-export type Message = { readonly from: string; readonly to: string; readonly term: number } & ({ readonly type: "append" } & Append | { readonly type: "appendReply" } & AppendReply | { readonly type: "appendReject" } & AppendReject | { readonly type: "heartbeat" } & Heartbeat | { readonly type: "heartbeatReply" } & HeartbeatReply | { readonly type: "vote" } & Vote | { readonly type: "voteReply" } & VoteReply | { readonly type: "timeoutNow" } & TimeoutNow | { readonly type: "readIndex" } & ReadIndex | { readonly type: "readIndexReply" } & ReadIndexReply | { readonly type: "snapshot" } & Snapshot | { readonly type: "forward" } & Forward | { readonly type: "forwardRefused" } & ForwardRefused | { readonly type: "transferLeadership" } & TransferLeadership | { readonly type: "configure" } & Configure | { readonly type: "configureRefused" } & ConfigureRefused | { readonly type: "stateHash" } & StateHash | { readonly type: "sleep" } & Sleep | { readonly type: "load" } & Load | { readonly type: "alive" } & Empty);
+export type Message = { readonly from: string; readonly to: string; readonly term: number } & ({ readonly type: "append" } & Append | { readonly type: "appendReply" } & AppendReply | { readonly type: "appendReject" } & AppendReject | { readonly type: "heartbeat" } & Heartbeat | { readonly type: "heartbeatReply" } & HeartbeatReply | { readonly type: "vote" } & Vote | { readonly type: "voteReply" } & VoteReply | { readonly type: "timeoutNow" } & TimeoutNow | { readonly type: "readIndex" } & ReadIndex | { readonly type: "readIndexReply" } & ReadIndexReply | { readonly type: "snapshot" } & Snapshot | { readonly type: "forward" } & Forward | { readonly type: "forwardRefused" } & ForwardRefused | { readonly type: "transferLeadership" } & TransferLeadership | { readonly type: "configure" } & Configure | { readonly type: "configureRefused" } & ConfigureRefused | { readonly type: "stateHash" } & StateHash | { readonly type: "sleep" } & Sleep | { readonly type: "load" } & Load | { readonly type: "alive" } & Empty | { readonly type: "snapshotOffer" } & SnapshotOffer | { readonly type: "snapshotAnswer" } & SnapshotAnswer | { readonly type: "keepLog" } & KeepLog);
 
 export function readMessage(reader: pb.Reader): Message {
   let $from: Message["from"] = "";
@@ -986,7 +986,25 @@ export function readMessage(reader: pb.Reader): Message {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 29]);
+      case 322: {
+        const outer = reader.enter();
+        $body = readMessage_snapshotOffer(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 330: {
+        const outer = reader.enter();
+        $body = readMessage_snapshotAnswer(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 338: {
+        const outer = reader.enter();
+        $body = readMessage_keepLog(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 29, 40, 41, 42]);
     }
   }
   if ($body === null) throw reader.malformed("Message is empty, or has an unknown body");
@@ -1124,6 +1142,24 @@ export function writeMessage(writer: pb.Writer, message: Message): void {
     case "alive": {
       const opened = writer.open(29);
       writeEmpty(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "snapshotOffer": {
+      const opened = writer.open(40);
+      writeSnapshotOffer(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "snapshotAnswer": {
+      const opened = writer.open(41);
+      writeSnapshotAnswer(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "keepLog": {
+      const opened = writer.open(42);
+      writeKeepLog(writer, message);
       writer.close(opened);
       break;
     }
@@ -1589,6 +1625,83 @@ function readMessage_alive(reader: pb.Reader) {
   return { type: "alive" as const, from: "", to: "", term: 0,  };
 }
 
+function readMessage_snapshotOffer(reader: pb.Reader) {
+  let $id: SnapshotOffer["id"] = "";
+  let $bytes: SnapshotOffer["bytes"] = 0;
+  let $index: SnapshotOffer["index"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 16: {
+        $bytes = reader.uint64("bytes");
+        break;
+      }
+      case 24: {
+        $index = reader.uint64("index");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type: "snapshotOffer" as const, from: "", to: "", term: 0, id: $id, bytes: $bytes, index: $index };
+}
+
+function readMessage_snapshotAnswer(reader: pb.Reader) {
+  let $id: SnapshotAnswer["id"] = "";
+  let $verdict: SnapshotAnswer["verdict"] = "accepted";
+  let $reason: SnapshotAnswer["reason"] = "";
+  let $receivedBytes: SnapshotAnswer["receivedBytes"] = 0;
+  let $commit: SnapshotAnswer["commit"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 16: {
+        $verdict = readSnapshotVerdict(reader);
+        break;
+      }
+      case 26: {
+        $reason = reader.string();
+        break;
+      }
+      case 32: {
+        $receivedBytes = reader.uint64("receivedBytes");
+        break;
+      }
+      case 40: {
+        $commit = reader.uint64("commit");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type: "snapshotAnswer" as const, from: "", to: "", term: 0, id: $id, verdict: $verdict, reason: $reason, receivedBytes: $receivedBytes, commit: $commit };
+}
+
+function readMessage_keepLog(reader: pb.Reader) {
+  let $member: KeepLog["member"] = "";
+  let $index: KeepLog["index"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $member = reader.string();
+        break;
+      }
+      case 16: {
+        $index = reader.uint64("index");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "keepLog" as const, from: "", to: "", term: 0, member: $member, index: $index };
+}
+
 /** Leader to follower: appends entries to the log. */
 export interface Append {
   /** The index of the entry before `entries`. */
@@ -2045,7 +2158,183 @@ export function writeReadIndexReply(writer: pb.Writer, message: ReadIndexReply):
   }
 }
 
-/** Leader to follower, delivered once the snapshot's file has been received and verified. */
+/**
+ * The sender of a snapshot to its receiver, regularly, from before the file is made until the file
+ * is installed.
+ */
+export interface SnapshotOffer {
+  /** A random id of the file. */
+  readonly id: string;
+  /** The size of the file; an estimate until the file is made. */
+  readonly bytes: number;
+  /** The file has the log at least up to this index. Absent until the sender begins to make it. */
+  readonly index?: number | undefined;
+}
+
+export function readSnapshotOffer(reader: pb.Reader): SnapshotOffer {
+  let $id: SnapshotOffer["id"] = "";
+  let $bytes: SnapshotOffer["bytes"] = 0;
+  let $index: SnapshotOffer["index"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 16: {
+        $bytes = reader.uint64("bytes");
+        break;
+      }
+      case 24: {
+        $index = reader.uint64("index");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { id: $id, bytes: $bytes, index: $index };
+}
+
+export function writeSnapshotOffer(writer: pb.Writer, message: SnapshotOffer): void {
+  if (message.id !== "") {
+    writer.string(1, message.id);
+  }
+  if (message.bytes !== 0) {
+    writer.uint64(2, message.bytes);
+  }
+  if (message.index !== undefined) {
+    writer.uint64(3, message.index);
+  }
+}
+
+/** The receiver of a snapshot to its sender. */
+export interface SnapshotAnswer {
+  /** The id in the offer. */
+  readonly id: string;
+  /** Whether the receiver takes the snapshot. */
+  readonly verdict: SnapshotVerdict;
+  /** Why the receiver doesn't take the snapshot, for the operator. */
+  readonly reason: string;
+  /** How much of the file the receiver has. */
+  readonly receivedBytes: number;
+  /** The receiver's commit index, which shows whether the receiver still needs a snapshot. */
+  readonly commit: number;
+}
+
+export function readSnapshotAnswer(reader: pb.Reader): SnapshotAnswer {
+  let $id: SnapshotAnswer["id"] = "";
+  let $verdict: SnapshotAnswer["verdict"] = "accepted";
+  let $reason: SnapshotAnswer["reason"] = "";
+  let $receivedBytes: SnapshotAnswer["receivedBytes"] = 0;
+  let $commit: SnapshotAnswer["commit"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 16: {
+        $verdict = readSnapshotVerdict(reader);
+        break;
+      }
+      case 26: {
+        $reason = reader.string();
+        break;
+      }
+      case 32: {
+        $receivedBytes = reader.uint64("receivedBytes");
+        break;
+      }
+      case 40: {
+        $commit = reader.uint64("commit");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { id: $id, verdict: $verdict, reason: $reason, receivedBytes: $receivedBytes, commit: $commit };
+}
+
+export function writeSnapshotAnswer(writer: pb.Writer, message: SnapshotAnswer): void {
+  if (message.id !== "") {
+    writer.string(1, message.id);
+  }
+  if (message.verdict !== "accepted") {
+    writer.int64(2, numberOfSnapshotVerdict(message.verdict));
+  }
+  if (message.reason !== "") {
+    writer.string(3, message.reason);
+  }
+  if (message.receivedBytes !== 0) {
+    writer.uint64(4, message.receivedBytes);
+  }
+  if (message.commit !== 0) {
+    writer.uint64(5, message.commit);
+  }
+}
+
+/** What the receiver of a snapshot says to an offer. */
+export type SnapshotVerdict = "accepted" | "refused" | "otherSender" | "unusable";
+
+export function readSnapshotVerdict(reader: pb.Reader): SnapshotVerdict {
+  const number = reader.int64();
+  if (number === 0) return "accepted";
+  if (number === 1) return "refused";
+  if (number === 2) return "otherSender";
+  if (number === 3) return "unusable";
+  throw reader.malformed(`unknown snapshotverdict ${number}`);
+}
+
+export function numberOfSnapshotVerdict(name: SnapshotVerdict): number {
+  if (name === "accepted") return 0;
+  if (name === "refused") return 1;
+  if (name === "otherSender") return 2;
+  if (name === "unusable") return 3;
+  throw new RangeError(`Unknown snapshotverdict: ${name}`);
+}
+
+/**
+ * The leader, or the sender of a snapshot, to the other members, regularly. Any of these members
+ * may lead by the time that the snapshot has arrived.
+ */
+export interface KeepLog {
+  /** The member that gets the snapshot. */
+  readonly member: string;
+  /** The member needs the entries after this index. */
+  readonly index: number;
+}
+
+export function readKeepLog(reader: pb.Reader): KeepLog {
+  let $member: KeepLog["member"] = "";
+  let $index: KeepLog["index"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $member = reader.string();
+        break;
+      }
+      case 16: {
+        $index = reader.uint64("index");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { member: $member, index: $index };
+}
+
+export function writeKeepLog(writer: pb.Writer, message: KeepLog): void {
+  if (message.member !== "") {
+    writer.string(1, message.member);
+  }
+  if (message.index !== 0) {
+    writer.uint64(2, message.index);
+  }
+}
+
+/**
+ * Delivered once the snapshot's file has been received and verified. Its sender may no longer lead.
+ */
 export interface Snapshot {
   /** The state in the file. */
   readonly meta: SnapshotMeta;
@@ -3295,7 +3584,7 @@ export function writeConfiguration(writer: pb.Writer, message: Configuration): v
 }
 
 /** A message of the node that sends a snapshot. */
-export type SnapshotChunk = { readonly type: "header" } & SnapshotHeader | { readonly type: "data" } & SnapshotData | { readonly type: "end" } & SnapshotEnd;
+export type SnapshotChunk = { readonly type: "header" } & SnapshotHeader | { readonly type: "data" } & SnapshotData;
 
 export function readSnapshotChunk(reader: pb.Reader): SnapshotChunk {
   let $content: pb.Mutable<SnapshotChunk> | null = null;
@@ -3313,13 +3602,7 @@ export function readSnapshotChunk(reader: pb.Reader): SnapshotChunk {
         reader.leave(outer);
         break;
       }
-      case 26: {
-        const outer = reader.enter();
-        $content = readSnapshotChunk_end(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
   if ($content === null) throw reader.malformed("SnapshotChunk is empty, or has an unknown content");
@@ -3340,12 +3623,6 @@ export function writeSnapshotChunk(writer: pb.Writer, message: SnapshotChunk): v
       writer.close(opened);
       break;
     }
-    case "end": {
-      const opened = writer.open(3, message.sha256.length + 2);
-      writeSnapshotEnd(writer, message);
-      writer.close(opened);
-      break;
-    }
   }
 }
 
@@ -3354,6 +3631,7 @@ function readSnapshotChunk_header(reader: pb.Reader) {
   let $group: SnapshotHeader["group"] = "";
   let $message: SnapshotHeader["message"] | null = null;
   let $bytes: SnapshotHeader["bytes"] = 0;
+  let $id: SnapshotHeader["id"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3376,17 +3654,22 @@ function readSnapshotChunk_header(reader: pb.Reader) {
         $bytes = reader.uint64("bytes");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        $id = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
   $hello ??= reader.absent(readHello);
   $message ??= reader.absent(readMessage);
-  return { type: "header" as const, hello: $hello, group: $group, message: $message, bytes: $bytes };
+  return { type: "header" as const, hello: $hello, group: $group, message: $message, bytes: $bytes, id: $id };
 }
 
 function readSnapshotChunk_data(reader: pb.Reader) {
   let $offset: SnapshotData["offset"] = 0;
   let $data: SnapshotData["data"] = pb.NO_BYTES;
+  let $checksum: SnapshotData["checksum"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3397,24 +3680,14 @@ function readSnapshotChunk_data(reader: pb.Reader) {
         $data = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "data" as const, offset: $offset, data: $data };
-}
-
-function readSnapshotChunk_end(reader: pb.Reader) {
-  let $sha256: SnapshotEnd["sha256"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $sha256 = reader.bytes();
+      case 24: {
+        $checksum = reader.uint64("checksum");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "end" as const, sha256: $sha256 };
+  return { type: "data" as const, offset: $offset, data: $data, checksum: $checksum };
 }
 
 /** A part of a snapshot. */
@@ -3423,11 +3696,14 @@ export interface SnapshotData {
   readonly offset: number;
   /** The next bytes. */
   readonly data: Uint8Array;
+  /** The CRC-32 of `data`. */
+  readonly checksum: number;
 }
 
 export function readSnapshotData(reader: pb.Reader): SnapshotData {
   let $offset: SnapshotData["offset"] = 0;
   let $data: SnapshotData["data"] = pb.NO_BYTES;
+  let $checksum: SnapshotData["checksum"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3438,10 +3714,14 @@ export function readSnapshotData(reader: pb.Reader): SnapshotData {
         $data = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $checksum = reader.uint64("checksum");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { offset: $offset, data: $data };
+  return { offset: $offset, data: $data, checksum: $checksum };
 }
 
 export function writeSnapshotData(writer: pb.Writer, message: SnapshotData): void {
@@ -3451,31 +3731,8 @@ export function writeSnapshotData(writer: pb.Writer, message: SnapshotData): voi
   if (message.data.length !== 0) {
     writer.bytes(2, message.data);
   }
-}
-
-/** Follows the last part of a snapshot. */
-export interface SnapshotEnd {
-  /** The hash of the whole snapshot, 32 bytes. */
-  readonly sha256: Uint8Array;
-}
-
-export function readSnapshotEnd(reader: pb.Reader): SnapshotEnd {
-  let $sha256: SnapshotEnd["sha256"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $sha256 = reader.bytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { sha256: $sha256 };
-}
-
-export function writeSnapshotEnd(writer: pb.Writer, message: SnapshotEnd): void {
-  if (message.sha256.length !== 0) {
-    writer.bytes(1, message.sha256);
+  if (message.checksum !== 0) {
+    writer.uint64(3, message.checksum);
   }
 }
 
@@ -3489,6 +3746,8 @@ export interface SnapshotHeader {
   readonly message: Message;
   /** The size of the snapshot. */
   readonly bytes: number;
+  /** The id of the file, as in `SnapshotOffer`. */
+  readonly id: string;
 }
 
 export function readSnapshotHeader(reader: pb.Reader): SnapshotHeader {
@@ -3496,6 +3755,7 @@ export function readSnapshotHeader(reader: pb.Reader): SnapshotHeader {
   let $group: SnapshotHeader["group"] = "";
   let $message: SnapshotHeader["message"] | null = null;
   let $bytes: SnapshotHeader["bytes"] = 0;
+  let $id: SnapshotHeader["id"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3518,12 +3778,16 @@ export function readSnapshotHeader(reader: pb.Reader): SnapshotHeader {
         $bytes = reader.uint64("bytes");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        $id = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
   $hello ??= reader.absent(readHello);
   $message ??= reader.absent(readMessage);
-  return { hello: $hello, group: $group, message: $message, bytes: $bytes };
+  return { hello: $hello, group: $group, message: $message, bytes: $bytes, id: $id };
 }
 
 export function writeSnapshotHeader(writer: pb.Writer, message: SnapshotHeader): void {
@@ -3542,6 +3806,9 @@ export function writeSnapshotHeader(writer: pb.Writer, message: SnapshotHeader):
   }
   if (message.bytes !== 0) {
     writer.uint64(4, message.bytes);
+  }
+  if (message.id !== "") {
+    writer.string(5, message.id);
   }
 }
 
@@ -3659,55 +3926,40 @@ function readSnapshotReply_welcome(reader: pb.Reader) {
 
 function readSnapshotReply_written(reader: pb.Reader) {
   let $bytes: SnapshotProgress["bytes"] = 0;
-  let $done: SnapshotProgress["done"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $bytes = reader.uint64("bytes");
         break;
       }
-      case 16: {
-        $done = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { type: "written" as const, bytes: $bytes, done: $done };
+  return { type: "written" as const, bytes: $bytes };
 }
 
 /** How far the receiver of a snapshot has come. */
 export interface SnapshotProgress {
   /** How many bytes of the snapshot are written. */
   readonly bytes: number;
-  /** Whether the snapshot is stored and its message was delivered. */
-  readonly done: boolean;
 }
 
 export function readSnapshotProgress(reader: pb.Reader): SnapshotProgress {
   let $bytes: SnapshotProgress["bytes"] = 0;
-  let $done: SnapshotProgress["done"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $bytes = reader.uint64("bytes");
         break;
       }
-      case 16: {
-        $done = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { bytes: $bytes, done: $done };
+  return { bytes: $bytes };
 }
 
 export function writeSnapshotProgress(writer: pb.Writer, message: SnapshotProgress): void {
   if (message.bytes !== 0) {
     writer.uint64(1, message.bytes);
-  }
-  if (message.done !== false) {
-    writer.boolean(2, message.done);
   }
 }

@@ -91,6 +91,7 @@ clusterTest(
       Exchange: encodeFrame({ ...hello, type: "hello" }),
       InstallSnapshot: encodeForPeer(writeSnapshotChunk, {
         type: "header",
+        id: "a",
         hello,
         group: "default",
         message,

@@ -148,10 +148,20 @@ Deno.test("reads beyond the limit fail at once, and all pending reads fail when 
 
 Deno.test("appends are ignored while a snapshot is being installed", () => {
   const { receive } = startReplica();
+  receive("3", HEARTBEAT, 2);
   const meta = { index: 2, term: 2, configuration: THREE };
   const effects = receive("3", { type: "snapshot", meta }, 2);
   assert(typesOf(effects).includes("installSnapshot"));
   assertEquals(receive("3", { ...APPEND, entries: [] }, 2), []);
+});
+
+Deno.test("the snapshot of a former leader is installed, and changes neither term nor leader", () => {
+  const { receive, replica } = startReplica();
+  receive("2", HEARTBEAT, 3);
+  const meta = { index: 2, term: 2, configuration: THREE };
+  const effects = receive("3", { type: "snapshot", meta }, 2);
+  assertEquals(typesOf(effects), ["installSnapshot"]);
+  assertEquals([replica.term, replica.leader], [3, "2"]);
 });
 
 Deno.test("a snapshot with an entry of a later term than its leader's is ignored", () => {

@@ -27,6 +27,7 @@ import type { Cluster } from "./cluster.ts";
 import { type Directory, emptyDirectory, SimFiles } from "./directory.ts";
 import { Crashed, type Phase } from "./disk.ts";
 import { SimPeers } from "./peers.ts";
+import { SimSnapshots } from "./snapshots.ts";
 import { Random } from "./random.ts";
 import { must } from "./violation.ts";
 
@@ -318,7 +319,6 @@ export class Process implements Clock {
       checkCause(text);
     };
     this.files = new SimFiles(this);
-    let peers: SimPeers;
     this.host = new NodeHost({
       config: cluster.config,
       directory: name,
@@ -345,8 +345,8 @@ export class Process implements Clock {
       randomHex: (bytes) => random.hex(bytes),
       mayReach: () => true,
       timeZones: () => BUILT_IN_ZONES,
-      connect: (options) => peers = new SimPeers(this, options),
-      snapshotsOf: (replica) => SimPeers.snapshotsOf(replica, () => peers),
+      connect: (options) => new SimPeers(this, options),
+      snapshotFilesOf: (replica) => new SimSnapshots(this, replica),
     });
   }
 

@@ -34,6 +34,10 @@ interface Link {
 /** All links. */
 export class Network {
   plan: NetworkPlan;
+  /** How long each piece of a snapshot travels. Default: a random time for each connection. */
+  snapshotPieceMs: number | undefined;
+  /** True while every snapshot arrives unusable. */
+  spoilsSnapshots = false;
   readonly #cluster: Cluster;
   readonly #clock: Clock;
   readonly #random: Random;

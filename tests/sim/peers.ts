@@ -6,21 +6,20 @@
  * @module
  */
 
-import { type DkvError, hasCode } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 import type { Network } from "../../cluster/environment.ts";
-import type {
-  HostedReplica,
-  SnapshotTransfers,
-} from "../../cluster/hosted_replica.ts";
-import { decodeFrame, encodeFrame } from "../../cluster/peer/frame.ts";
+import {
+  decodeFrame,
+  encodeFrame,
+  type SnapshotDescription,
+  type SnapshotSink,
+} from "../../cluster/peer/frame.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
 import { refusalOf, withDigest } from "../../cluster/peer/handshake.ts";
 import { nodeOfMember } from "../../cluster/peer/identity.ts";
 import type { PeersOptions } from "../../cluster/peer/peers.ts";
-import type { MemberId, Message, Term } from "../../replicate/message.ts";
-import { KeyLoader } from "../../store/index/key_loader.ts";
+import type { Message } from "../../replicate/message.ts";
 import type { Cluster } from "./cluster.ts";
-import { damageIn } from "./disk.ts";
 import type { Process } from "./machine.ts";
 import { Violation } from "./violation.ts";
 
@@ -47,8 +46,6 @@ export class SimPeers implements Network {
   readonly #refusals = new Map<string, string | null>();
   /** Nodes to which a message was dropped since the last flush. */
   readonly #dropped = new Set<string>();
-  /** Groups and members to which a snapshot is on its way. */
-  readonly #shipping = new Set<string>();
 
   constructor(process: Process, options: PeersOptions) {
     this.#process = process;
@@ -175,86 +172,24 @@ export class SimPeers implements Network {
     }
   }
 
-  // ---------------------------------------------------------------- snapshots
-
-  static snapshotsOf(
-    replica: HostedReplica,
-    peers: () => SimPeers,
-  ): SnapshotTransfers {
-    const arrived = new Map<number, Uint8Array>();
+  /** Opens a connection for a snapshot. It breaks together with the connection for messages. */
+  openSnapshot(snapshot: SnapshotDescription): SnapshotSink {
+    const nodeId = nodeOfMember(snapshot.message.to);
+    const connection = this.#outbound.get(nodeId);
+    const works = () =>
+      this.#outbound.get(nodeId) === connection &&
+      this.#reach(nodeId) === connection?.to &&
+      this.#cluster.machine(nodeId)!.takesCopies;
+    const broken = new DkvError("UNREACHABLE", "the connection was reset");
+    if (connection === undefined || !works()) throw broken;
+    const sink = connection.to.#options.snapshotSink(
+      connection.hello,
+      snapshot,
+    );
+    if (sink.offset > 0) this.#cluster.count("snapshots resumed");
     return {
-      send: (to, term) => peers().#ship(replica, { to, term }),
-      receive: ({ index }) => ({
-        write: (image) => Promise.resolve(void arrived.set(index, image)),
-        finish: () => Promise.resolve(),
-        abort: () => Promise.resolve(),
-      }),
-      discardObsolete() {},
-      install: (meta) => {
-        const image = arrived.get(meta.index)!;
-        replica.disk.installSnapshot({ path: ":memory:", image }, meta);
-        return new KeyLoader();
-      },
+      offset: sink.offset,
+      write: (bytes, done) => works() ? sink.write(bytes, done) : done(broken),
     };
-  }
-
-  #ship(replica: HostedReplica, { to, term }: { to: MemberId; term: Term }) {
-    const { group, disk } = replica;
-    const name = `${group.id} ${group.member}>${to}`;
-    if (this.#shipping.has(name)) return;
-    this.#shipping.add(name);
-    const image = disk.rows.image();
-    const { appliedIndex: index, appliedTerm } = disk.storeState;
-    const meta = {
-      index,
-      term: appliedTerm,
-      configuration: group.configuration,
-    };
-    const { elections, states } = this.#cluster.groups.get(group.id)!;
-    // Until a replica knows that it differs, nothing in dkv keeps it from spreading its data.
-    const isWrong = states.differs(group.member);
-    const { random } = this.#process.machine;
-    this.#process.after(
-      random.between(10, random.pick([400, 400, 2000])),
-      () => {
-        this.#shipping.delete(name);
-        const damage = damageIn(image);
-        if (damage !== null) replica.fail(damage);
-        if (replica.isHalted) return;
-        const message = group.snapshotMessage(to, { term, meta });
-        if (message !== null) elections.leads(message.from, message.term);
-        const ok = message !== null && !isWrong &&
-          this.#deliver({ group: group.id, message }, image);
-        this.#cluster.note(
-          this.#name,
-          "snapshot",
-          `${name} at ${index}: ${ok}`,
-        );
-        group.snapshotSent(to, { ok, index });
-      },
-    );
-  }
-
-  #deliver(
-    envelope: { group: string; message: Message & { type: "snapshot" } },
-    image: Uint8Array,
-  ): boolean {
-    const { group, message: { to: member, meta } } = envelope;
-    const { to, hello } = this.#outbound.get(nodeOfMember(member)) ?? {};
-    if (!to || !hello || to !== this.#reach(to.#name)) return false;
-    if (!to.#process.machine.takesCopies) return false;
-    const { snapshotSink, onMessages } = to.#options;
-    try {
-      snapshotSink(group, meta).write(image);
-    } catch (error) {
-      if (hasCode(error, "UNREACHABLE")) return false;
-      throw error;
-    }
-    this.#cluster.count("snapshots");
-    to.#process.after(
-      0,
-      () => onMessages(hello, { envelopes: [envelope], position: 0 }),
-    );
-    return true;
   }
 }

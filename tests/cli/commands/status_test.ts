@@ -23,6 +23,14 @@ Deno.test("status: lag is counted from the highest index", () => {
     progress: "",
     connected: false,
   }];
+  const copy = {
+    database: "a#1",
+    nodeId: "node3",
+    state: "sending",
+    bytes: 4096,
+    receivedBytes: 1024,
+    lastError: "reset",
+  };
   const status = (nodeId: string, appliedIndex: number) => ({
     nodeId,
     appliedIndex,
@@ -40,6 +48,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     weakestShard: "",
     isReplicated: false,
     diskWarning: "",
+    copies: nodeId === "node1" ? [copy] : [],
     clockWarning: "",
     messages: 0,
     timeMs: 0,
@@ -78,6 +87,7 @@ Deno.test("status: lag is counted from the highest index", () => {
       "node2  b:1      follower  6    3         2     1 kiB  1.2.3    2026f",
       "node3  c:1      waiting for another node",
       "?      d:1      unreachable",
+      "Copy of a#1 from node1 to node3: sending, 1 kiB of 4 kiB (25 %); last error: reset",
       "Schedules may run at wrong times: update tzdata to 2027a on node2",
       "The certificate expires",
     ],

@@ -1309,22 +1309,6 @@ Deno.test("group: entries that are truncated in the same turn are not acknowledg
   ]);
 });
 
-Deno.test("group: a former leader sends no snapshot", () => {
-  const { world, leader } = elected();
-  const { term } = leader.core;
-  const { applied: index, configuration } = leader.core;
-  const meta = { index, term, configuration };
-  const [from, to] = [leader.member, world.followers[0]!.member];
-  const message = { type: "snapshot", from, to, term, meta } as const;
-  assertEquals(leader.snapshotMessage(to, { term, meta }), message);
-  leader.transferLeadership(null);
-  world.tickUntil(() => leader.core.role !== "leader");
-  assertGreater(leader.core.term, term);
-  for (const asked of [term, leader.core.term]) {
-    assertEquals(leader.snapshotMessage(to, { term: asked, meta }), null);
-  }
-});
-
 Deno.test("group: the log after a snapshot is kept until the member has caught up", () => {
   const { world, leader, follower: away } = elected(
     new World({ catchUpEntries: 10 }),
@@ -1342,20 +1326,25 @@ Deno.test("group: the log after a snapshot is kept until the member has caught u
   world.dead.delete(away.member);
   world.tickUntil(() => world.snapshots.length > 0);
   const asked = leader.core.applied;
+  leader.snapshots.keepLog(away.member, asked);
   // Before the snapshot is sent, more is written than the log usually keeps.
   write(60);
   assertEquals(world.snapshots, [{ from: leader.member, to: away.member }]);
   assert(leader.core.firstIndex <= asked + 1, `${leader.core.firstIndex}`);
-  // A large snapshot may take any time.
-  world.tick(1300);
-  write(20);
-  assert(leader.core.firstIndex <= asked + 1, `${leader.core.firstIndex}`);
+  // Any other replica may be the next leader.
+  world.tick(600);
+  for (const { core } of world.followers) {
+    assert(core.firstIndex <= asked + 1, `${core.firstIndex}`);
+  }
   // A while after the transfer, the leader gives up on the member.
   world.dead.add(away.member);
-  leader.snapshotSent(away.member, { ok: true, index: asked });
+  leader.snapshots.ended(away.member, asked);
   world.tick(1300);
   write(20);
-  assertGreater(leader.core.firstIndex, asked + 1);
+  const other = world.followers.find((one) => one !== away)!;
+  for (const { core } of [leader, other]) {
+    assertGreater(core.firstIndex, asked + 1);
+  }
 });
 
 Deno.test("group: the log is limited by its size, too", () => {

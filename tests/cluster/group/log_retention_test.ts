@@ -27,7 +27,7 @@ Deno.test("log retention: keeps the log from the oldest snapshot whose member ha
   assertEquals(limit(300), 300, "c is no longer a member");
 });
 
-Deno.test("log retention: gives up on a member after a while, and on all of them when cleared", () => {
+Deno.test("log retention: gives up on a member after a while", () => {
   const retention = new LogRetention();
   const limit = (tick: number) =>
     retention.limit(200, { matchOf: () => 40, tick });
@@ -36,17 +36,14 @@ Deno.test("log retention: gives up on a member after a while, and on all of them
   retention.hold("b", { index: 100, tick: 10 });
   retention.hold("b", { index: 120, tick: 20 });
   assertEquals(limit(21), 120, "a newer snapshot replaces the older one");
-  retention.clear();
-  assertEquals(limit(21), 200);
 });
 
-Deno.test("log retention: the time limit doesn't run while the snapshot is under way", () => {
+Deno.test("log retention: a follower keeps entries while it is asked to", () => {
   const retention = new LogRetention();
-  retention.hold("slow", { index: 50, tick: 0 });
-  retention.hold("failed", { index: 45, tick: 0 });
-  retention.prolong((member) => member === "slow", 100_000);
-  assertEquals(retention.limit(200, { matchOf: () => 40, tick: 100_001 }), 50);
-  assertEquals(retention.limit(200, { matchOf: () => 40, tick: 200_000 }), 200);
+  const limit = (tick: number) => retention.limit(200, { matchOf: null, tick });
+  retention.hold("b", { index: 50, tick: 0 });
+  retention.hold("b", { index: 50, tick: 200 });
+  assertEquals([limit(500), limit(501)], [50, 200]);
 });
 
 Deno.test("log retention: the time limit doesn't run while the member catches up", () => {

@@ -101,7 +101,7 @@ checkClean(
   "peers: stop ends streams, dials and transfers at once",
   async () => {
     const gate = Promise.withResolvers<void>();
-    const sink = new TestSink({ write: gate.promise });
+    const sink = new TestSink(gate.promise);
     await using nodes = await pair({
       addresses: { away: NOWHERE },
       snapshotSink: () => sink,
@@ -113,7 +113,7 @@ checkClean(
       snapshotOf(randomBytes(1000), 100),
     );
     const failed = assertFails(sending, { code: "SHUTTING_DOWN", text: "" });
-    await until(() => sink.writing);
+    await until(() => sink.offset > 0);
     n1.peers.send("n2", "g", heartbeat(1));
     const startMs = performance.now();
     // The sender first, so that the receiver doesn't end the transfer.
@@ -122,7 +122,6 @@ checkClean(
     assertLess(performance.now() - startMs, 1000);
     await failed;
     gate.resolve();
-    await until(() => sink.end === "aborted");
     assert(!n1.peers.connected("n2"));
     n1.peers.send("n2", "g", heartbeat(2));
     await assertFails(

@@ -12,6 +12,7 @@ import {
 } from "../../../proto/generated/peer.ts";
 import { KIB, MIB } from "../../../base/limits.ts";
 import { randomBytes } from "node:crypto";
+import { crc32 } from "node:zlib";
 import { Buffer } from "node:buffer";
 import {
   assert,
@@ -27,7 +28,6 @@ import { encodeForPeer, encodeFrame } from "../../../cluster/peer/frame.ts";
 import { digestOf } from "../../../cluster/peer/identity.ts";
 import type { PeerLimits } from "../../../cluster/peer/rpc.ts";
 import { type Need, needs } from "../../harness/needs.ts";
-import { plain } from "../../harness/bytes.ts";
 import { Proxy } from "../../harness/proxy.ts";
 
 import {
@@ -36,7 +36,6 @@ import {
   bind,
   connected,
   frameOf,
-  type Gates,
   hangingSnapshot,
   hasLogged,
   heartbeat,
@@ -503,89 +502,63 @@ check(
 // ---------------------------------------------------------------- snapshots
 
 /** Two peers, of which n2 writes each snapshot to the same sink. */
-async function transfer(gates: Gates = {}, limits: Partial<PeerLimits> = {}) {
-  const sink = new TestSink(gates);
+async function transfer(
+  gate?: Promise<void>,
+  limits: Partial<PeerLimits> = {},
+) {
+  const sink = new TestSink(gate);
   const nodes = await pair({ snapshotSink: () => sink, limits });
   const send = (snapshot = snapshotOf(randomBytes(10), 10)) =>
     nodes.n1.peers.sendSnapshot("n2", snapshot);
-  /** Waits until the sink is aborted, and checks that n2 got no message. */
-  const aborted = async () => {
-    await until(() => sink.end === "aborted");
-    assertEquals(messages(nodes.n2), []);
-  };
-  return { ...nodes, sink, send, aborted };
+  return { ...nodes, sink, send };
 }
 
-check("peers: snapshots of any size arrive, each from its start", async () => {
-  const received: { snapshot: unknown; sink: TestSink }[] = [];
-  await using nodes = await pair({
-    snapshotSink(group, meta) {
-      received.push({ snapshot: { group, meta }, sink: new TestSink() });
-      return received.at(-1)!.sink;
-    },
-  });
-  const sizes = [[5 * MIB + 7, 100_001], [5 * MIB, 4 * MIB], [0, 1]] as const;
-  for (const [bytes, pieceBytes] of sizes) {
-    const content = randomBytes(bytes);
-    await nodes.n1.peers.sendSnapshot("n2", snapshotOf(content, pieceBytes));
-    const { snapshot, sink } = received.pop()!;
-    assertEquals(plain(snapshot), { group: "g", meta: SNAPSHOT.meta });
-    assertEquals(sink.end, "finished");
-    assert(content.equals(Buffer.concat(sink.written)));
-  }
-  assertEquals(
-    plain(messages(nodes.n2)),
-    sizes.map(() => ({ group: "g", message: SNAPSHOT })),
-  );
-});
-
 check(
-  "peers: until the sink has finished, a snapshot's message waits, and a second snapshot is refused",
+  "peers: a snapshot continues after the bytes that the receiver has",
   async () => {
-    const gate = Promise.withResolvers<void>();
-    await using nodes = await transfer({ finish: gate.promise });
-    const { n1, n2, sink, send } = nodes;
-    const sending = send();
-    await until(() => sink.finishing);
-    await assertFails(send(), {
-      code: "OVERLOADED",
-      text: "already being sent to n2",
-    });
-    await connected(n1, n2);
-    n1.peers.send("n2", "g", heartbeat(1));
-    await until(() => messages(n2).length === 1);
-    assertEquals(rounds(n2), [1]);
-    gate.resolve();
-    await sending;
-    assertEquals(messages(n2).length, 2);
+    const content = randomBytes(5 * MIB + 7);
+    const cases = [[0, 4 * MIB], [999, 100_001], [content.length, 1]] as const;
+    for (const [offset, pieceBytes] of cases) {
+      await using nodes = await transfer();
+      nodes.sink.offset = offset;
+      await nodes.send(snapshotOf(content, pieceBytes));
+      assert(
+        content.subarray(offset).equals(Buffer.concat(nodes.sink.written)),
+      );
+    }
   },
 );
 
 check(
-  "peers: a snapshot may take longer to load than its sender waits in silence",
+  "peers: messages pass a snapshot, and a second snapshot waits for its end",
   async () => {
     const gate = Promise.withResolvers<void>();
-    const snapshotFinishMsMax = 1200;
-    await using nodes = await transfer({ finish: gate.promise }, {
-      snapshotFinishMsMax,
-    });
-    const sending = nodes.send();
-    await until(() => nodes.sink.finishing);
-    setTimeout(gate.resolve, 1.25 * snapshotFinishMsMax);
-    await sending;
-    assertEquals(nodes.sink.end, "finished");
+    await using nodes = await transfer(gate.promise);
+    const { n1, n2, sink, send } = nodes;
+    const controller = new AbortController();
+    const sending = send({ ...hangingSnapshot(10), signal: controller.signal });
+    await until(() => sink.offset > 0);
+    await assertFails(send(), { code: "OVERLOADED", text: "sent to n2" });
+    await connected(n1, n2);
+    n1.peers.send("n2", "g", heartbeat(1));
+    await until(() => messages(n2).length === 1);
+    controller.abort();
+    await assertFails(sending, { code: "CANCELLED", text: "" });
+    gate.resolve();
+    await send();
+    assertEquals(sink.offset, 10);
   },
 );
 
 check("peers: the bytes of a snapshot in flight are limited", async () => {
   const gate = Promise.withResolvers<void>();
-  await using nodes = await transfer({ write: gate.promise });
+  await using nodes = await transfer(gate.promise);
   let read = 0;
   const sending = nodes.send(
     snapshotOf(randomBytes(8 * MIB), 256 * KIB, (bytes) => read += bytes),
   );
   // The limit, and the piece that waits until it can be sent.
-  await until(() => read === 4 * MIB + 256 * KIB && nodes.sink.writing);
+  await until(() => read === 4 * MIB + 256 * KIB && nodes.sink.offset > 0);
   await turns(100);
   assertEquals(read, 4 * MIB + 256 * KIB);
   gate.resolve();
@@ -596,14 +569,15 @@ check("peers: the bytes of a snapshot in flight are limited", async () => {
 check("peers: a snapshot whose sink or source hangs is aborted", async () => {
   for (const writtenBytes of [0, 1]) {
     const gate = Promise.withResolvers<void>();
-    const gates = writtenBytes === 0 ? { write: gate.promise } : {};
-    await using nodes = await transfer(gates, { snapshotStallMsMax: 300 });
+    if (writtenBytes > 0) gate.resolve();
+    await using nodes = await transfer(gate.promise, {
+      snapshotStallMsMax: 300,
+    });
     await assertFails(nodes.send(hangingSnapshot(10)), {
       code: "DEADLINE_EXCEEDED",
       text: writtenBytes === 0 ? "0 of 10 bytes" : "of 10 bytes",
     });
     gate.resolve();
-    await nodes.aborted();
   }
 });
 
@@ -622,9 +596,8 @@ check("peers: the sender of a snapshot learns why it has failed", async () => {
 
 check("peers: a failing sink ends the transfer", async () => {
   const write = Promise.reject(new Error("EIO"));
-  await using nodes = await transfer({ write });
+  await using nodes = await transfer(write);
   await assertFails(nodes.send(), { code: "INTERNAL", text: "EIO" });
-  await nodes.aborted();
 });
 
 check("peers: a snapshot must have the announced size", async () => {
@@ -632,23 +605,26 @@ check("peers: a snapshot must have the announced size", async () => {
     await using nodes = await transfer();
     const snapshot = { ...snapshotOf(randomBytes(10), 10), bytes };
     await assertRejects(() => nodes.send(snapshot), DkvError);
-    await nodes.aborted();
   }
 });
 
 const HEADER = {
   type: "header",
+  id: "a",
   hello: helloOf("n2"),
   group: "g",
   message: SNAPSHOT,
   bytes: 4,
 } as const;
-const DATA = { type: "data", offset: 0, data: new Uint8Array(4) } as const;
-const END = { type: "end", sha256: new Uint8Array(32) } as const;
+const DATA = {
+  type: "data",
+  offset: 0,
+  data: new Uint8Array(4),
+  checksum: crc32(new Uint8Array(4)),
+} as const;
 const FOREIGN = { ...HEADER, hello: helloOf("n2", { clusterName: "x" }) };
 const BAD_TRANSFERS: [string, SnapshotChunk[], ErrorCode][] = [
-  ["a wrong checksum", [HEADER, DATA, END], "DATA_CORRUPT"],
-  ["missing bytes", [HEADER, END], "MALFORMED"],
+  ["a wrong checksum", [HEADER, { ...DATA, checksum: 1 }], "DATA_CORRUPT"],
   ["bytes twice", [HEADER, DATA, DATA], "MALFORMED"],
   ["a gap", [HEADER, { ...DATA, offset: 1 }], "MALFORMED"],
   ["two headers", [HEADER, HEADER], "MALFORMED"],
@@ -668,7 +644,7 @@ async function receiver() {
 }
 
 check(
-  "peers: a malformed snapshot is refused, and its sink aborted",
+  "peers: a malformed snapshot is refused",
   async () => {
     await using n1 = await receiver();
     for (const [name, chunks, code] of BAD_TRANSFERS) {
@@ -678,7 +654,6 @@ check(
       }
       if (name === "an early end") call.end();
       assertEquals((await call.status).metadata.get("dkv-code"), [code], name);
-      await until(() => n1.sinks.every(({ end }) => end === "aborted"));
     }
     assertEquals(messages(n1), []);
   },
@@ -691,7 +666,6 @@ check("peers: a node's newer snapshot replaces its older one", async () => {
   await until(() => n1.sinks.length === 1);
   await using second = await rawCall(n1.port, "InstallSnapshot");
   second.write(encodeForPeer(writeSnapshotChunk, HEADER));
-  assertEquals((await first.status).metadata.get("dkv-code"), ["CANCELLED"]);
+  assertEquals((await first.status).metadata.get("dkv-code"), ["UNREACHABLE"]);
   await until(() => n1.sinks.length === 2);
-  assertEquals(n1.sinks.map(({ end }) => end), ["aborted", null]);
 });

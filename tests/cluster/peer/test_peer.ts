@@ -23,9 +23,9 @@ import {
   encodeForPeer,
   encodeFrame,
   PROTOCOL_VERSION,
+  type SnapshotSink,
 } from "../../../cluster/peer/frame.ts";
 import type { Message } from "../../../replicate/message.ts";
-import type { IncomingSnapshot } from "../../../base/files.ts";
 import type { PeersOptions } from "../../../cluster/peer/peers.ts";
 import type { PeerLimits } from "../../../cluster/peer/rpc.ts";
 import type { SnapshotSource } from "../../../cluster/peer/snapshot_transfer.ts";
@@ -266,41 +266,20 @@ export async function rawCall(
   };
 }
 
-export interface Gates {
-  readonly write?: Promise<void>;
-  readonly finish?: Promise<void>;
-}
-
-/** Keeps the bytes it receives. Each method first waits for its gate. */
-export class TestSink implements IncomingSnapshot {
+/** Keeps the bytes it receives. Each write ends when the gate has settled. */
+export class TestSink implements SnapshotSink {
   readonly written: Uint8Array[] = [];
-  writing = false;
-  finishing = false;
-  end: "finished" | "aborted" | null = null;
-  readonly #gates: Gates;
+  offset = 0;
+  readonly #gate: Promise<DkvError | null>;
 
-  constructor(gates: Gates = {}) {
-    this.#gates = gates;
-    gates.write?.catch(() => {});
+  constructor(gate = Promise.resolve()) {
+    this.#gate = gate.then(() => null, (error) => error);
   }
 
-  async write(bytes: Uint8Array): Promise<void> {
-    assertEquals(this.end, null);
-    this.writing = true;
-    await this.#gates.write;
+  write(bytes: Uint8Array, done: (error: DkvError | null) => void): void {
     this.written.push(bytes);
-  }
-
-  async finish(): Promise<void> {
-    assertEquals(this.end, null);
-    this.finishing = true;
-    await this.#gates.finish;
-    this.end = "finished";
-  }
-
-  abort(): void {
-    assertEquals(this.end, null);
-    this.end = "aborted";
+    this.offset += bytes.length;
+    this.#gate.then(done);
   }
 }
 
@@ -321,8 +300,8 @@ export function snapshotOf(
   pieceBytes: number,
   onRead: (bytes: number) => void = () => {},
 ): SnapshotSource {
-  async function* source(): AsyncGenerator<Uint8Array> {
-    for (let at = 0; at < content.length; at += pieceBytes) {
+  async function* read(offset: number): AsyncGenerator<Uint8Array> {
+    for (let at = offset; at < content.length; at += pieceBytes) {
       const piece = content.subarray(at, at + pieceBytes);
       onRead(piece.length);
       yield await Promise.resolve(piece);
@@ -331,7 +310,8 @@ export function snapshotOf(
   return {
     group: "g",
     message: SNAPSHOT,
-    source: source(),
+    id: "a",
+    read,
     bytes: content.length,
   };
 }
@@ -344,7 +324,7 @@ export function hangingSnapshot(bytes: number): SnapshotSource {
     return Promise.resolve({ done: false, value: new Uint8Array(1) });
   };
   const source = { [Symbol.asyncIterator]: () => ({ next }) };
-  return { group: "g", message: SNAPSHOT, source, bytes };
+  return { group: "g", message: SNAPSHOT, id: "a", read: () => source, bytes };
 }
 
 export function heartbeat(readRound: number): Message {
