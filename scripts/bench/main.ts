@@ -11,6 +11,7 @@ import { backup } from "./backup.ts";
 import { withCleanup } from "./cleanup.ts";
 import { compare, tls } from "./compare.ts";
 import { compaction } from "./compaction.ts";
+import { copy } from "./copy.ts";
 import { distance } from "./distance.ts";
 import { failover } from "./failover.ts";
 import { indexes } from "./indexes.ts";
@@ -33,6 +34,7 @@ const BENCHMARKS = new Map(
     growth,
     large,
     replica,
+    copy,
     compaction,
     tls,
     shards,

@@ -30,6 +30,9 @@ const RANGES = {
   megabytes: [1, 1000],
   ballast: [0, 100_000],
   puts: [1, 2048],
+  mbits: [1, 10_000],
+  reset: [1, 600],
+  transfer: [1, 600],
 } as const;
 
 /** With these options, a run doesn't measure everything. */
