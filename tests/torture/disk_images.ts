@@ -15,8 +15,9 @@
 
 import { assert } from "@std/assert";
 import { KIB, MIB } from "../../base/limits.ts";
+import type { TestCluster } from "../harness/cluster.ts";
 import { tempDir } from "../harness/needs.ts";
-import type { Random } from "../sim/random.ts";
+import { Random } from "../sim/random.ts";
 
 export const FILE_SYSTEMS = ["ext4", "xfs"] as const;
 export type FileSystem = typeof FILE_SYSTEMS[number];
@@ -29,7 +30,7 @@ const MOUNT_OPTIONS: Record<FileSystem, string> = {
 const IMAGE_BYTES = 2048 * MIB;
 const PAGE_BYTES = 4 * KIB;
 /** The most pieces into which a file is torn. Each piece is an argument of `xfs_io`. */
-const PIECES_MAX = 4096;
+const PIECES_MAX = 512;
 
 /** Runs a program, and returns its output. Throws if the program fails. */
 async function run(program: string, ...args: string[]): Promise<string> {
@@ -85,11 +86,31 @@ export class DiskImages implements AsyncDisposable {
     return `${this.#root(id)}/data`;
   }
 
+  /** Ends these nodes by a loss of power, and makes their disks ready for the next start. */
+  async interruptPower(
+    ids: readonly string[],
+    { cluster, isTorn, random }: {
+      cluster: TestCluster;
+      isTorn: boolean;
+      random: Random;
+    },
+  ): Promise<void> {
+    // The nodes stop at the same moment, and never see the errors of their file systems.
+    for (const id of ids) cluster.freeze(id);
+    await Promise.all(ids.map(async (id) => {
+      // The sizes of the files vary between runs, and must not change the later faults of a seed.
+      if (isTorn) await this.#tear(id, new Random(random.below(2 ** 30)));
+      await this.cutPower(id);
+      await cluster.kill(id);
+      await this.restorePower(id);
+    }));
+  }
+
   /**
    * Lets a random part of the unsynced pages of a frozen node reach the disk, as the kernel may at
    * any time.
    */
-  async tear(id: string, random: Random): Promise<void> {
+  async #tear(id: string, random: Random): Promise<void> {
     for await (const { name, isFile } of Deno.readDir(this.dataDir(id))) {
       if (!isFile) continue;
       const path = `${this.dataDir(id)}/${name}`;

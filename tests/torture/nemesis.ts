@@ -235,7 +235,9 @@ export class Nemesis {
 
   async #inject<Kind extends FaultKind>(kind: Kind): Promise<void> {
     try {
-      if (groupOf(kind) === "data" && !await this.#waitUntilUpToDate()) return;
+      // A cluster that is still recovering has no acknowledged writes that a power loss could hit.
+      const waits = groupOf(kind) === "data" || kind === "power loss";
+      if (waits && !await this.#waitUntilUpToDate()) return;
       await this.#faults[kind].call(this, kind);
     } catch (error) {
       if (this.#closed) return;
@@ -314,14 +316,7 @@ export class Nemesis {
     const isTorn = random.below(2) === 0;
     onFault(kind, `${victims.join(", ")}${isTorn ? ", with torn writes" : ""}`);
     await this.#affecting(victims, async () => {
-      // The nodes stop at the same moment, and never see the errors of their file systems.
-      for (const id of victims) cluster.freeze(id);
-      for (const id of victims) {
-        if (isTorn) await images.tear(id, random);
-        await images.cutPower(id);
-        await cluster.kill(id);
-        await images.restorePower(id);
-      }
+      await images.interruptPower(victims, { cluster, isTorn, random });
       await Promise.all(victims.map((id) => this.#start(id)));
     });
   }
