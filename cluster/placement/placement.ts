@@ -107,9 +107,14 @@ export function bestNode<T extends NodeLocation>(
  */
 export function chooseNodes<T extends NodeLocation>(
   nodes: readonly T[],
-  { count, cost }: { count: number; cost: (node: T) => number },
+  { count, cost, given = [] }: {
+    count: number;
+    cost: (node: T) => number;
+    /** The nodes that were chosen already. The result begins with them. */
+    given?: readonly T[];
+  },
 ): T[] {
-  const chosen: T[] = [];
+  const chosen = [...given];
   while (chosen.length < count) {
     const free = nodes.filter((node) => !chosen.includes(node));
     const best = bestNode(free, { others: chosen, cost });
@@ -122,7 +127,11 @@ export function chooseNodes<T extends NodeLocation>(
 /**
  * Returns the hosts of each group of a new database. The first host should lead. If the cluster has
  * fewer nodes than `replicas`, the groups have fewer replicas, and the balancer adds the others
- * later.
+ * later. A group has no hosts if no node is available.
+ *
+ * If too few nodes are available, nodes that are down or full get the remaining replicas. A group
+ * without these replicas would acknowledge writes, but not survive the loss of one disk, and the
+ * node of that disk could not rejoin the cluster.
  *
  * Nobody knows yet which shards will be busy, so each node gets the same number of them. Where that
  * leaves a choice, the nodes with the least to do get more.
@@ -131,24 +140,30 @@ export function placeNewGroups(
   state: ClusterState,
   { groups, replicas }: { groups: number; replicas: number },
 ): HostId[][] {
-  const { available, evenness } = new PlannedCluster(state);
+  const { available, evenness, nodes } = new PlannedCluster(state);
+  const staying = state.nodes.filter(({ isDraining }) => !isDraining).map((
+    { host },
+  ) => nodes.get(host)!);
   /**
    * How full each node is, scaled to below 1. Each new replica adds 1 to a node's cost, so the
    * fullness only decides between nodes with equally many new replicas.
    */
   const fullness = new Map<PlannedNode, number>();
-  for (const node of available) {
+  for (const node of staying) {
     const sum = evenness.fullness(node.amounts);
     fullness.set(node, sum / (1 + sum));
   }
   const members = new Map(fullness);
   const leaders = new Map(fullness);
+  const choice = {
+    count: replicas,
+    cost: (node: PlannedNode) => members.get(node)!,
+  };
   return Array.from({ length: groups }, () => {
-    const chosen = chooseNodes(available, {
-      count: replicas,
-      cost: (node) => members.get(node)!,
-    });
-    chosen.sort((a, b) => leaders.get(a)! - leaders.get(b)!);
+    const given = chooseNodes(available, choice);
+    if (given.length === 0) return [];
+    given.sort((a, b) => leaders.get(a)! - leaders.get(b)!);
+    const chosen = chooseNodes(staying, { ...choice, given });
     for (const [at, node] of chosen.entries()) {
       members.set(node, members.get(node)! + 1);
       if (at === 0) leaders.set(node, leaders.get(node)! + 1);

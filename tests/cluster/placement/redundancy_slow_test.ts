@@ -140,3 +140,19 @@ clusterTest(
     await cluster.ready(only);
   },
 );
+
+clusterTest(
+  "redundancy: a database that is created while a node is down survives a lost disk, whose node rejoins",
+  {},
+  async (cluster) => {
+    await cluster.kill("node3");
+    for (const id of cluster.running()) await tolerates(cluster, id, 0);
+    await createOrders(cluster, 3);
+    await cluster.kill("node1");
+    await Deno.remove(cluster.dataDir("node1"), { recursive: true });
+    await cluster.restart("node3");
+    cluster.launch("node1");
+    await cluster.ready("node1");
+    await assertKept(cluster);
+  },
+);
