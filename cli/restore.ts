@@ -5,8 +5,10 @@
  * @module
  */
 
+import { setTimeout as delay } from "node:timers/promises";
 import { errorOfStep, hasCode } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
+import { randomHex } from "../base/random.ts";
 import { counted, formatTime } from "../base/text.ts";
 import { Users } from "../client/users.ts";
 import type { Backup } from "../cluster/backup/backup.ts";
@@ -16,6 +18,7 @@ import {
   type GroupConnection,
   onlyDatabase,
   restoreBackup,
+  type RestoreOptions,
   revisionAfter,
 } from "../cluster/backup/restore.ts";
 import { readUser, writeRestoreStep } from "../proto/generated/entry.ts";
@@ -41,6 +44,13 @@ const PATIENT = { timeoutMs: 60_000 };
  * cluster that is already slow.
  */
 const ATTEMPT_MS = 15_000;
+/**
+ * How often and at which interval a step is repeated if a disk has no room for it. A node that is
+ * short of space first shortens its journal, after which the rest of the backup may fit.
+ */
+const SPACE_RETRIES = { count: 20, pauseMs: 250 };
+const OR_CANCEL =
+  "the command, or undo it with dkv restore --cancel and the same connection options";
 
 type Restoring = Invocation<typeof RESTORE_FLAGS>;
 
@@ -71,35 +81,8 @@ export async function restore(cli: Restoring): Promise<void> {
   ];
   for (const warning of warnings) note(`warning: ${warning}`);
 
-  const groups = backup.databases.flatMap(({ groups }) => groups);
-  const keys = groups.reduce((sum, { keys }) => sum + keys, 0);
   const revision = revisionAfter(backup, await clusterMs(cli));
-  const bar = new ProgressBar("restoring");
-  let versions: number | null = null;
-  let isCommitting = false;
-  await restoreBackup(backup, {
-    connect: (name) => connectGroup(cli, name),
-    revision,
-    enablesAuthentication,
-    async onCommit() {
-      await placeLeaders(cli, backup);
-      isCommitting = true;
-    },
-    onProgress(more) {
-      versions = (versions ?? 0) + more;
-      bar.update(versions, versions < keys ? versions / keys : null);
-    },
-  }).catch((error) => {
-    bar.end();
-    if (versions === null) throw error;
-    const state = isCommitting && hasCode(error, "OUTCOME_UNKNOWN")
-      ? "may have finished: then its data is visible, and you may have to log in. Otherwise, repeat"
-      : "is unfinished. Repeat";
-    note(
-      `dkv: the restore ${state} the command, or undo it with dkv restore --cancel and the same connection options`,
-    );
-    throw errorOfStep(error);
-  });
+  const seconds = await load(backup, { cli, revision, enablesAuthentication });
   if (enablesAuthentication) {
     note(
       "Authentication is on now, as in the backup. Log in with --user and DKV_PASSWORD",
@@ -108,11 +91,76 @@ export async function restore(cli: Restoring): Promise<void> {
   const databases = backup.databases.map(({ name }) => name);
   const time = formatTime(backup.wallTimeMs);
   const count = counted(databases.length, "database");
-  const seconds = bar.end().toFixed(1);
   await cli.print(
     { databases, time, revision, warnings },
-    `Restored ${count} as of ${time} in ${seconds} s. Revisions continue from ${revision}.`,
+    `Restored ${count} as of ${time} in ${
+      seconds.toFixed(1)
+    } s. Revisions continue from ${revision}.`,
   );
+}
+
+/** Sends a backup to the cluster, and returns the seconds that it took. A failure is undone. */
+async function load(
+  backup: Backup,
+  { cli, ...options }:
+    & { cli: Invocation }
+    & Pick<RestoreOptions, "revision" | "enablesAuthentication">,
+): Promise<number> {
+  const groups = backup.databases.flatMap(({ groups }) => groups);
+  const keys = groups.reduce((sum, { keys }) => sum + keys, 0);
+  const restored = new Set(backup.databases.map(({ name }) => name));
+  // A cluster without other databases may fill up, so that the backup of a nearly full cluster
+  // fits on machines of the same size.
+  const needsHeadroom = (await databaseNames(cli)).some((name) =>
+    !restored.has(name)
+  );
+  const id = randomHex(16);
+  const bar = new ProgressBar("restoring");
+  let versions: number | null = null;
+  let isCommitting = false;
+  await restoreBackup(backup, {
+    ...options,
+    id,
+    connect: (name) => connectGroup(cli, name, { needsHeadroom }),
+    async onCommit() {
+      await placeLeaders(cli, backup);
+      isCommitting = true;
+    },
+    onProgress(more) {
+      versions = (versions ?? 0) + more;
+      bar.update(versions, versions < keys ? versions / keys : null);
+    },
+  }).catch(async (error) => {
+    bar.end();
+    if (versions === null) throw error;
+    if (isCommitting && hasCode(error, "OUTCOME_UNKNOWN")) {
+      note(
+        `dkv: the restore may have finished: then its data is visible, and you may have to log in. Otherwise, repeat ${OR_CANCEL}`,
+      );
+    } else if (await undo(cli, id) && !restored.has(DEFAULT)) {
+      note("dkv: the restore has failed, and was undone");
+    } else note(`dkv: the restore is unfinished. Repeat ${OR_CANCEL}`);
+    throw errorOfStep(error);
+  });
+  return bar.end();
+}
+
+async function databaseNames(cli: Invocation): Promise<string[]> {
+  await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
+  return (await client.databases.list()).databases.map(({ name }) => name);
+}
+
+/** Deletes what a failed restore has loaded. Returns false if the cluster doesn't confirm that. */
+async function undo(cli: Invocation, failedId: string): Promise<boolean> {
+  try {
+    await using cluster = await connectGroup(cli, DEFAULT, {
+      timeoutMs: ATTEMPT_MS,
+    });
+    await cluster.send({ type: "cancel", failedId });
+    return true;
+  } catch {
+    return false; // The operator needs the error of the restore, not this error.
+  }
 }
 
 /**
@@ -237,17 +285,31 @@ async function planUsers(
 async function connectGroup(
   cli: Invocation,
   name: string,
+  { needsHeadroom = false, timeoutMs = PATIENT.timeoutMs } = {},
 ): Promise<GroupConnection> {
-  const client = await connect(cli, { ...PATIENT, shard: name });
+  const client = await connect(cli, { timeoutMs, shard: name });
   return {
     async send(step) {
-      const request = { step: encode(writeRestoreStep, step) };
+      const marked = step.type === "load" || step.type === "commit"
+        ? { ...step, needsHeadroom }
+        : step;
+      const request = { step: encode(writeRestoreStep, marked) };
       // A `load` step has a number, by which the store recognizes a repetition. The other steps are
       // sent as writes, whose write ids do that.
-      await client.request(KEY_VALUE_METHODS.Restore, request, {
+      const options = {
         write: step.type !== "load",
         firstAttemptMs: ATTEMPT_MS,
-      });
+      };
+      for (let retries = SPACE_RETRIES.count;; retries--) {
+        try {
+          await client.request(KEY_VALUE_METHODS.Restore, request, options);
+          return;
+        } catch (error) {
+          const mayWait = needsHeadroom && retries > 0;
+          if (!mayWait || !hasCode(error, "DISK_FULL")) throw error;
+          await delay(SPACE_RETRIES.pauseMs);
+        }
+      }
     },
     [Symbol.asyncDispose]: () => client.close(),
   };

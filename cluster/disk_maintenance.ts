@@ -48,6 +48,8 @@ const ROOM_BYTES = {
    * then drop the journal, accept writes, and soon be full again.
    */
   tight: 64 * MIB,
+  /** A restore next to databases in use leaves them this much, less its steps in flight. */
+  headroom: 32 * MIB,
   /**
    * With this much, a full disk accepts writes again. That is more than comes free by itself when
    * the writes stop, so the state doesn't change back and forth while the disk fills up.
@@ -150,6 +152,15 @@ export class DiskMaintenance {
         this.#options.files.journal.exhausted);
   }
 
+  /**
+   * True if the disk is still some way from being full. It measures anew, because a restore writes
+   * many megabytes in one tick.
+   */
+  hasHeadroom(): boolean {
+    return !this.#isFull &&
+      this.#measureRoomBytes(this.#options.replicas()) >= ROOM_BYTES.headroom;
+  }
+
   /** Call on every tick. */
   tick(): void {
     const all = this.#options.replicas();
@@ -231,13 +242,7 @@ export class DiskMaintenance {
     return this.#isFull && disk.rows.freeBytes < freeBytes;
   }
 
-  #checkSpace(all: readonly MaintainedReplica[]): void {
-    const { files, isReplicaOpening, isReplicaWaiting, logger } = this.#options;
-    // The keys of an opening replica aren't counted yet, but their space must stay reserved.
-    files.reserve.provideFor(
-      all.reduce((sum, { deletionBytes }) => sum + deletionBytes, 0),
-      { mayShrink: () => !isReplicaOpening() },
-    );
+  #measureRoomBytes(all: readonly MaintainedReplica[]): number {
     // The commits that are still to come need free space, too: with many groups, they need more
     // than the disk reserve. If they failed, the journal could drop nothing, and deleting keys
     // would free no space.
@@ -245,7 +250,17 @@ export class DiskMaintenance {
       (sum, { disk }) => sum + disk.rows.pendingBytes,
       0,
     );
-    this.#roomBytes = files.spareBytes - pendingBytes;
+    return this.#options.files.spareBytes - pendingBytes;
+  }
+
+  #checkSpace(all: readonly MaintainedReplica[]): void {
+    const { files, isReplicaOpening, isReplicaWaiting, logger } = this.#options;
+    // The keys of an opening replica aren't counted yet, but their space must stay reserved.
+    files.reserve.provideFor(
+      all.reduce((sum, { deletionBytes }) => sum + deletionBytes, 0),
+      { mayShrink: () => !isReplicaOpening() },
+    );
+    this.#roomBytes = this.#measureRoomBytes(all);
     if (this.#ticks - this.#filledTick <= SETTLE_TICKS) {
       this.#settledBytes = Math.max(0, this.#roomBytes);
     }

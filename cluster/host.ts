@@ -547,6 +547,12 @@ export class NodeHost<N extends Network = Network> {
       },
       isDiskTight: () => this.maintenance.isTight,
       isReserveLow: () => this.maintenance.isReserveLow,
+      headroomRefusal: () => {
+        if (!this.maintenance.hasHeadroom()) return "noDiskHeadroom";
+        return this.memory.hasHeadroom(this.replicas.all)
+          ? null
+          : "noMemoryHeadroom";
+      },
       refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
       usersChanged: () => this.replicas.checkPermissions(this.users),
       catalogueChanged: () => this.#splits.notice(),

@@ -128,6 +128,7 @@ export type SharedOutputs = Required<
     | "unfitReason"
     | "isDiskTight"
     | "isReserveLow"
+    | "headroomRefusal"
     | "refusalToRemove"
     | "usersChanged"
     | "catalogueChanged"

@@ -23,6 +23,8 @@ const HEAP_PART = 3 / 4;
  */
 const TIGHT_PART = 3 / 4;
 const TIGHT_ROWS_PER_KEY = 1 / 8;
+/** A restore next to databases in use stops when the indexes take this share of their limit. */
+const HEADROOM_PART = 9 / 10;
 /** About how much memory a busy node takes without any keys. */
 const RUNTIME_BYTES = 192 * MIB;
 /** Shares of the memory of the process. */
@@ -132,8 +134,7 @@ export class NodeMemory {
    */
   measure(replicas: readonly IndexedReplica[]): void {
     const wasFull = this.refusal !== null;
-    this.indexBytes = 0;
-    for (const { indexBytes } of replicas) this.indexBytes += indexBytes;
+    this.indexBytes = indexBytesOf(replicas);
     const refusal = this.#indexRefusal ?? this.#processRefusal(replicas.length);
     this.refusal = refusal;
     const { logger } = this.#options;
@@ -145,6 +146,15 @@ export class NodeMemory {
     const isTight = this.indexBytes >= TIGHT_PART * this.indexBytesMax;
     const rowsPerKey = refusal !== null ? 0 : isTight ? TIGHT_ROWS_PER_KEY : 1;
     for (const replica of replicas) replica.removeRowsFrom(rowsPerKey);
+  }
+
+  /**
+   * True if the node is still some way from refusing writes. It measures anew, because a restore
+   * can fill the memory between two regular measurements.
+   */
+  hasHeadroom(replicas: readonly IndexedReplica[]): boolean {
+    return this.refusal === null &&
+      indexBytesOf(replicas) < HEADROOM_PART * this.indexBytesMax;
   }
 
   get #indexRefusal(): string | null {
@@ -171,4 +181,8 @@ export class NodeMemory {
     return `The process takes ${rss} bytes of memory on this node, at most ${refusedBytes} of its ` +
       `${bytesMax}. Delete keys, leases or databases, or give the node more memory`;
   }
+}
+
+function indexBytesOf(replicas: readonly IndexedReplica[]): number {
+  return replicas.reduce((sum, { indexBytes }) => sum + indexBytes, 0);
 }

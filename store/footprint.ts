@@ -108,6 +108,8 @@ export type Access =
     readonly action: string;
     /** True if the action adds to the state, so that a full disk refuses it. */
     readonly grows?: boolean;
+    /** True if the action must stop before it fills a disk or the memory of any node. */
+    readonly needsHeadroom?: boolean;
   };
 
 /** Names a message that the store has handed to a listener. See FinishRequest in kvstore.proto. */

@@ -147,7 +147,8 @@ export class Restore {
       case "commit":
         return this.#commit(step);
       case "cancel":
-        this.#discard(() => true);
+        if (step.failedId === undefined) this.#discard(() => true);
+        else this.#undo(step.failedId);
         return DONE;
     }
   }
@@ -204,6 +205,20 @@ export class Restore {
     if (this.isLoading && matches(this.state?.id)) {
       this.#finish(this.#clear("", 0));
     }
+  }
+
+  /**
+   * Frees the space of a restore that has failed, and keeps what its repetition needs. Roles keep
+   * their permissions. And `default` stays hidden: otherwise, the programs that wait for its data
+   * would go on with an empty database.
+   */
+  #undo(id: string): void {
+    const { catalogue } = this.#store;
+    for (const { name, isRestoring, restoreId } of catalogue.databases()) {
+      if (!isRestoring || restoreId !== id) continue;
+      catalogue.apply({ type: "deleteDatabase", name });
+    }
+    if (this.isLoading && this.state?.id === id) this.#clear("", 0);
   }
 
   /**

@@ -38,6 +38,8 @@ export interface GroupConnection extends AsyncDisposable {
 }
 
 export interface RestoreOptions {
+  /** Tells this restore from all others, also from its repetitions. Default: a random id. */
+  readonly id?: string;
   /** Connects to a database, or to a shard such as `events#3`. */
   readonly connect: (name: string) => Promise<GroupConnection>;
   /** The revision from which all groups continue: see {@linkcode revisionAfter}. */
@@ -171,8 +173,7 @@ export async function restoreBackup(
   backup: Backup,
   options: RestoreOptions,
 ): Promise<void> {
-  const { connect, revision, onProgress } = options;
-  const id = randomHex(16);
+  const { connect, revision, onProgress, id = randomHex(16) } = options;
   const own = backup.databases.find(({ name }) => name === DEFAULT);
   const others = backup.databases.filter((database) => database !== own);
   await using cluster = await connect(DEFAULT);
@@ -228,14 +229,19 @@ const BARE_COMMIT = {
   quota: null,
 } as const;
 
+/** Visits a few shards at a time. After an error, it begins no further visit. */
 async function forEachShard<Shard>(
   shards: readonly Shard[],
   visit: (shard: Shard) => Promise<void>,
 ): Promise<void> {
-  const shared = shards.values();
+  const waiting = [...shards];
+  const errors: unknown[] = [];
   await Promise.all(Array.from({ length: GROUPS_IN_FLIGHT }, async () => {
-    for (const shard of shared) await visit(shard);
+    while (waiting.length > 0 && errors.length === 0) {
+      await visit(waiting.shift()!).catch((error) => errors.push(error));
+    }
   }));
+  if (errors.length > 0) throw errors[0];
 }
 
 /**

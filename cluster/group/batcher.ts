@@ -8,6 +8,7 @@
 
 import type { GroupBudgets } from "../../base/resources.ts";
 import { offsetText } from "../../base/text.ts";
+import type { RefusalCode } from "../../proto/generated/peer.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
@@ -46,7 +47,7 @@ export interface BatcherOptions {
   readonly syncs: Pick<Syncs, "isBrieflyBusy">;
   readonly leadership: Pick<
     Leadership,
-    "lacksSpace" | "lacksReserve" | "isHandingOver"
+    "lacksSpace" | "lacksReserve" | "headroomRefusal" | "isHandingOver"
   >;
   readonly outputs: Pick<GroupOutputs, "send" | "log">;
   /** The cluster version for the next entry. */
@@ -95,7 +96,7 @@ export class Batcher {
     const { from: to, origin } = message;
     const head = { type: "forwardRefused", from: member, to } as const;
     for (
-      const refusal of this.#forwarded.accept(message, this.#lacksSpaceFor)
+      const refusal of this.#forwarded.accept(message, this.#spaceRefusalOf)
     ) {
       outputs.send({ ...head, term, origin, ...refusal });
     }
@@ -163,23 +164,33 @@ export class Batcher {
     return true;
   }
 
-  /** If the disks are full, refuses this node's proposals that need space. Deletes still pass. */
+  /** Refuses this node's proposals for which the nodes have no room. Deletes still pass. */
   #refuseGrowth(): void {
     const { leadership, proposals } = this.#options;
-    if (!leadership.lacksSpace) return this.#listenerAllowance.renew();
+    if (!leadership.lacksSpace) {
+      this.#listenerAllowance.renew();
+      if (proposals.queued === 0 || leadership.headroomRefusal === null) return;
+    }
     for (const { id, data } of proposals.next(Infinity)) {
       const { request } = decodeCommand(data);
-      if (!this.#lacksSpaceFor(commandOf(request).footprint(request))) continue;
-      proposals.settle(id, refusalError("diskFull"));
+      const code = this.#spaceRefusalOf(commandOf(request).footprint(request));
+      if (code !== null) proposals.settle(id, refusalError(code));
     }
   }
+
+  readonly #spaceRefusalOf = (footprint: Footprint): RefusalCode | null => {
+    if (this.#lacksSpaceFor(footprint)) return "diskFull";
+    const needsHeadroom = footprint.type === "administer" &&
+      footprint.needsHeadroom;
+    return needsHeadroom ? this.#options.leadership.headroomRefusal : null;
+  };
 
   /**
    * True if the disks have no room for a write. The commit of a job may use the reserved space if
    * it adds no more than its message takes, and a listener may even start when the reserve is low,
    * so that a backlog can drain.
    */
-  readonly #lacksSpaceFor = (footprint: Footprint): boolean => {
+  #lacksSpaceFor(footprint: Footprint): boolean {
     const { leadership, store } = this.#options;
     if (!leadership.lacksSpace) return false;
     const need = spaceNeedOf(footprint);
@@ -188,5 +199,5 @@ export class Batcher {
       return !this.#listenerAllowance.admit(footprint);
     }
     return need === "free" && !paysForItsBytes(footprint, store());
-  };
+  }
 }

@@ -31,8 +31,8 @@ export interface Refusal {
   readonly code: RefusalCode;
 }
 
-/** Returns true if the disks have no room for a write with this footprint. */
-type SpaceTest = (footprint: Footprint) => boolean;
+/** Returns why the nodes have no room for a write with this footprint; null if they have. */
+type SpaceTest = (footprint: Footprint) => RefusalCode | null;
 
 /** The forwarded proposals of one term as leader. */
 export class ForwardedProposals {
@@ -61,11 +61,11 @@ export class ForwardedProposals {
 
   /**
    * Queues the proposals of a message, unless they are duplicates or it refuses them, for example
-   * because `lacksSpaceFor` says that the disks have no room for them.
+   * because `spaceRefusalOf` says that the disks have no room for them.
    */
   accept(
     message: Message & { type: "forward" },
-    lacksSpaceFor: SpaceTest,
+    spaceRefusalOf: SpaceTest,
   ): Refusal[] {
     const { origin, settledBelow } = message;
     const seen = this.#seen.get(origin) ?? { floor: 0, ids: new Set() };
@@ -80,7 +80,7 @@ export class ForwardedProposals {
       const { id, data } = proposal;
       if (id < seen.floor || seen.ids.has(id)) continue;
       seen.ids.add(id);
-      const code = this.#refusalOf(proposal, origin, lacksSpaceFor);
+      const code = this.#refusalOf(proposal, origin, spaceRefusalOf);
       if (code === null) {
         this.#queue.push(proposal);
         this.#bytes.charge(data.length);
@@ -92,7 +92,7 @@ export class ForwardedProposals {
   #refusalOf(
     { id, data }: ForwardedCommand,
     origin: number,
-    lacksSpaceFor: SpaceTest,
+    spaceRefusalOf: SpaceTest,
   ): RefusalCode | null {
     let command: Command;
     let footprint: Footprint;
@@ -104,7 +104,8 @@ export class ForwardedProposals {
       throw error;
     }
     if (command.origin !== origin || command.id !== id) return "malformed";
-    if (lacksSpaceFor(footprint)) return "diskFull";
+    const refusal = spaceRefusalOf(footprint);
+    if (refusal !== null) return refusal;
     return this.#bytes.lacking(data.length) === null ? null : "overloaded";
   }
 
@@ -146,6 +147,18 @@ export function refusalError(code: RefusalCode): DkvError {
         "DISK_FULL",
         `The leader's disk or the disks of most nodes are nearly full. ${NOTHING_CHANGED}. Deletes ` +
           "are still accepted, other writes once there is free space",
+      );
+    case "noDiskHeadroom":
+      return new DkvError(
+        "DISK_FULL",
+        "The restore would fill the disk of a node, and stop the writes of the databases in use. " +
+          "Free some space, or restore into another cluster",
+      );
+    case "noMemoryHeadroom":
+      return new DkvError(
+        "QUOTA_EXCEEDED",
+        "The restore would fill a node's memory for keys (indexBytesMax), and stop the writes of " +
+          "the databases in use. Give the nodes more memory, or restore into another cluster",
       );
     case "overloaded":
       return new DkvError(

@@ -4,6 +4,7 @@
  * @module
  */
 
+import type { RefusalCode } from "../../proto/generated/peer.ts";
 import type { GroupBudgets } from "../../base/resources.ts";
 import type { Priority, Step } from "../../base/scheduler.ts";
 import type { Settings } from "../../base/config.ts";
@@ -90,6 +91,8 @@ export interface GroupOutputs {
   isDiskTight(): boolean;
   /** True if the disk is full, and what is left of its reserved space is needed for deletes. */
   isReserveLow(): boolean;
+  /** Why a restore would soon make this node refuse the writes of other databases; else null. */
+  headroomRefusal(): RefusalCode | null;
   /** True if the disk is so full that this replica cannot even accept entries from a leader. */
   diskExhausted(): boolean;
   /**

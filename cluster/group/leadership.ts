@@ -15,6 +15,7 @@
  * @module
  */
 
+import type { RefusalCode } from "../../proto/generated/peer.ts";
 import type { Input } from "../../replicate/effect.ts";
 import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
 import { hasQuorum, isVoter } from "../../replicate/members.ts";
@@ -56,9 +57,10 @@ export interface LeadershipOptions {
   readonly settings: ApplyProgressOptions["settings"];
   readonly clock: Pick<GroupClock, "givenTicks">;
   readonly stateCheck: Pick<StateCheck, "isDiverged" | "isOutvoted">;
+  readonly store: () => { readonly isRestoring: boolean };
   readonly outputs: Pick<
     GroupOutputs,
-    "writeRefusal" | "isReserveLow" | "unfitReason"
+    "writeRefusal" | "isReserveLow" | "headroomRefusal" | "unfitReason"
   >;
   /** Queues a transfer of leadership or a campaign for the next Ready cycle. */
   readonly enqueue: (
@@ -84,6 +86,8 @@ export class Leadership {
   readonly #full = new Set<MemberId>();
   /** The voters among them that have also reported that their reserved space runs low. */
   readonly #lowOnReserve = new Set<MemberId>();
+  /** The voters that have reported that they have no headroom for a restore, with their reasons. */
+  readonly #withoutHeadroom = new Map<MemberId, RefusalCode>();
   /** The tick at which the role last changed, or at which this replica last tried a transfer. */
   #sinceTick = 0;
   /** The tick at which the role last changed, or at which this leader last had disk space. */
@@ -139,6 +143,20 @@ export class Leadership {
   }
 
   /**
+   * While the group is being restored: why the leader must refuse the steps that need headroom;
+   * null if it needn't. One running follower without headroom is reason enough, because the other
+   * databases on its node would lose a replica.
+   */
+  get headroomRefusal(): RefusalCode | null {
+    const { core, store, outputs } = this.#options;
+    if (!store().isRestoring) return null;
+    for (const [id, refusal] of this.#withoutHeadroom) {
+      if (core.progress().get(id)?.isActive) return refusal;
+    }
+    return outputs.headroomRefusal();
+  }
+
+  /**
    * True if the leader's own disk has just become full, and the other voters may be a majority with
    * room. The leader then neither appends nor refuses writes. They wait for the next leader, so
    * that programs see a pause instead of DISK_FULL.
@@ -167,18 +185,23 @@ export class Leadership {
       return { ...message, reason: isRemoved ? REMOVED : this.#reason };
     }
     if (message.type !== "heartbeatReply") return message;
-    const { core: { applied }, outputs, stateCheck } = this.#options;
-    if (this.#unfitReason() === null) return { ...message, applied };
+    const { core: { applied }, outputs, stateCheck, store } = this.#options;
+    const headroomRefusal = store().isRestoring && outputs.headroomRefusal();
+    const reply = {
+      ...message,
+      applied,
+      ...headroomRefusal && { headroomRefusal },
+    };
+    if (this.#unfitReason() === null) return reply;
     const isFull = outputs.writeRefusal() !== null;
     const canStandIn = !isFull && !stateCheck.isDiverged &&
       outputs.unfitReason() !== STOPPING;
     return {
-      ...message,
+      ...reply,
       ...isFull && { diskFull: true },
       ...canStandIn && { canStandIn },
       ...outputs.isReserveLow() && { reserveLow: true },
       unfit: true,
-      applied,
     };
   }
 
@@ -194,6 +217,9 @@ export class Leadership {
     else this.#full.delete(from);
     if (reserveLow && this.#full.has(from)) this.#lowOnReserve.add(from);
     else this.#lowOnReserve.delete(from);
+    if (message.headroomRefusal && isVoter(configuration, from)) {
+      this.#withoutHeadroom.set(from, message.headroomRefusal);
+    } else this.#withoutHeadroom.delete(from);
     // A follower that has just restarted may not know yet that its data is wrong.
     const isWrong = this.#options.stateCheck.isOutvoted(from);
     if (unfit || diskFull || isWrong) this.#fit.delete(from);
@@ -210,6 +236,7 @@ export class Leadership {
     this.#isStandIn = this.#unfitReason() !== null;
     this.#full.clear();
     this.#lowOnReserve.clear();
+    this.#withoutHeadroom.clear();
     this.#sinceTick = this.#spaceTick = this.#ticks;
   }
 

@@ -5278,6 +5278,7 @@ function readRestoreStep_load(reader: pb.Reader) {
   let $value: RestoreLoad["value"] = pb.NO_BYTES;
   const $leases: RestoreLoad["leases"][number][] = [];
   const $messages: RestoreLoad["messages"][number][] = [];
+  let $needsHeadroom: RestoreLoad["needsHeadroom"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5306,10 +5307,14 @@ function readRestoreStep_load(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        $needsHeadroom = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { type: "load" as const, id: $id, block: $block, value: $value, leases: $leases, messages: $messages };
+  return { type: "load" as const, id: $id, block: $block, value: $value, leases: $leases, messages: $messages, needsHeadroom: $needsHeadroom };
 }
 
 function readRestoreStep_addUsers(reader: pb.Reader) {
@@ -5336,6 +5341,7 @@ function readRestoreStep_commit(reader: pb.Reader) {
   const $users: RestoreCommit["users"][number][] = [];
   let $secret: RestoreCommit["secret"] = "";
   let $quota: RestoreCommit["quota"] | null = null;
+  let $needsHeadroom: RestoreCommit["needsHeadroom"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5368,19 +5374,28 @@ function readRestoreStep_commit(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $needsHeadroom = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { type: "commit" as const, id: $id, blocks: $blocks, databases: $databases, users: $users, secret: $secret, quota: $quota };
+  return { type: "commit" as const, id: $id, blocks: $blocks, databases: $databases, users: $users, secret: $secret, quota: $quota, needsHeadroom: $needsHeadroom };
 }
 
 function readRestoreStep_cancel(reader: pb.Reader) {
+  let $failedId: RestoreCancel["failedId"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      case 10: {
+        $failedId = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { type: "cancel" as const,  };
+  return { type: "cancel" as const, failedId: $failedId };
 }
 
 /** Begins a restore, and discards unfinished ones of the same databases. */
@@ -5449,6 +5464,11 @@ export interface RestoreLoad {
   readonly leases: readonly (RestoredLease)[];
   /** Messages of queues. They come after the versions, and before the leases. */
   readonly messages: readonly (MessageRow)[];
+  /**
+   * The cluster has databases in use, so the leader refuses this step while the node of any replica
+   * is close to the limit of its disk or memory.
+   */
+  readonly needsHeadroom?: boolean | undefined;
 }
 
 export function readRestoreLoad(reader: pb.Reader): RestoreLoad {
@@ -5457,6 +5477,7 @@ export function readRestoreLoad(reader: pb.Reader): RestoreLoad {
   let $value: RestoreLoad["value"] = pb.NO_BYTES;
   const $leases: RestoreLoad["leases"][number][] = [];
   const $messages: RestoreLoad["messages"][number][] = [];
+  let $needsHeadroom: RestoreLoad["needsHeadroom"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5485,10 +5506,14 @@ export function readRestoreLoad(reader: pb.Reader): RestoreLoad {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        $needsHeadroom = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { id: $id, block: $block, value: $value, leases: $leases, messages: $messages };
+  return { id: $id, block: $block, value: $value, leases: $leases, messages: $messages, needsHeadroom: $needsHeadroom };
 }
 
 export function writeRestoreLoad(writer: pb.Writer, message: RestoreLoad): void {
@@ -5510,6 +5535,9 @@ export function writeRestoreLoad(writer: pb.Writer, message: RestoreLoad): void 
     const opened = writer.open(5, element.body.length + 2 + element.note.length + 2);
     writeMessageRow(writer, element);
     writer.close(opened);
+  }
+  if (message.needsHeadroom !== undefined) {
+    writer.boolean(6, message.needsHeadroom);
   }
 }
 
@@ -5672,6 +5700,8 @@ export interface RestoreCommit {
   readonly secret: string;
   /** If present, the quota of `default`. */
   readonly quota: imported.Quota | null;
+  /** As in RestoreLoad. */
+  readonly needsHeadroom?: boolean | undefined;
 }
 
 export function readRestoreCommit(reader: pb.Reader): RestoreCommit {
@@ -5681,6 +5711,7 @@ export function readRestoreCommit(reader: pb.Reader): RestoreCommit {
   const $users: RestoreCommit["users"][number][] = [];
   let $secret: RestoreCommit["secret"] = "";
   let $quota: RestoreCommit["quota"] | null = null;
+  let $needsHeadroom: RestoreCommit["needsHeadroom"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5713,10 +5744,14 @@ export function readRestoreCommit(reader: pb.Reader): RestoreCommit {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $needsHeadroom = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { id: $id, blocks: $blocks, databases: $databases, users: $users, secret: $secret, quota: $quota };
+  return { id: $id, blocks: $blocks, databases: $databases, users: $users, secret: $secret, quota: $quota, needsHeadroom: $needsHeadroom };
 }
 
 export function writeRestoreCommit(writer: pb.Writer, message: RestoreCommit): void {
@@ -5742,22 +5777,35 @@ export function writeRestoreCommit(writer: pb.Writer, message: RestoreCommit): v
     imported.writeQuota(writer, message.quota);
     writer.close(opened);
   }
+  if (message.needsHeadroom !== undefined) {
+    writer.boolean(7, message.needsHeadroom);
+  }
 }
 
-/** Discards all unfinished restores. */
+/** Discards unfinished restores. */
 export interface RestoreCancel {
+  /** The id of a restore that has failed, and may be repeated; absent to give up all restores. */
+  readonly failedId?: string | undefined;
 }
 
 export function readRestoreCancel(reader: pb.Reader): RestoreCancel {
+  let $failedId: RestoreCancel["failedId"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      case 10: {
+        $failedId = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
     }
   }
-  return {  };
+  return { failedId: $failedId };
 }
 
-export function writeRestoreCancel(_writer: pb.Writer, _message: RestoreCancel): void {
+export function writeRestoreCancel(writer: pb.Writer, message: RestoreCancel): void {
+  if (message.failedId !== undefined) {
+    writer.latin1(1, message.failedId);
+  }
 }
 
 /**

@@ -1272,6 +1272,7 @@ function readMessage_heartbeatReply(reader: pb.Reader) {
   let $reserveLow: HeartbeatReply["reserveLow"];
   let $canStandIn: HeartbeatReply["canStandIn"];
   let $applied: HeartbeatReply["applied"];
+  let $headroomRefusal: HeartbeatReply["headroomRefusal"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1298,10 +1299,14 @@ function readMessage_heartbeatReply(reader: pb.Reader) {
         $applied = reader.uint64("applied");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8, 9]);
+      case 96: {
+        $headroomRefusal = readRefusalCode(reader);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8, 9, 12]);
     }
   }
-  return { type: "heartbeatReply" as const, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn, applied: $applied };
+  return { type: "heartbeatReply" as const, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn, applied: $applied, headroomRefusal: $headroomRefusal };
 }
 
 function readMessage_vote(reader: pb.Reader) {
@@ -1914,6 +1919,8 @@ export interface HeartbeatReply {
    * but is far from having applied it, would be a leader whose clients wait.
    */
   readonly applied?: number | undefined;
+  /** Only during a restore of the group: why the follower's node has no headroom for more data. */
+  readonly headroomRefusal?: RefusalCode | undefined;
 }
 
 export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
@@ -1923,6 +1930,7 @@ export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
   let $reserveLow: HeartbeatReply["reserveLow"];
   let $canStandIn: HeartbeatReply["canStandIn"];
   let $applied: HeartbeatReply["applied"];
+  let $headroomRefusal: HeartbeatReply["headroomRefusal"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1949,10 +1957,14 @@ export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
         $applied = reader.uint64("applied");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8, 9]);
+      case 96: {
+        $headroomRefusal = readRefusalCode(reader);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8, 9, 12]);
     }
   }
-  return { readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn, applied: $applied };
+  return { readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn, applied: $applied, headroomRefusal: $headroomRefusal };
 }
 
 export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply): void {
@@ -1973,6 +1985,9 @@ export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply):
   }
   if (message.applied !== undefined) {
     writer.uint64(9, message.applied);
+  }
+  if (message.headroomRefusal !== undefined) {
+    writer.int64(12, numberOfRefusalCode(message.headroomRefusal));
   }
 }
 
@@ -2567,13 +2582,15 @@ export function writeForwardRefused(writer: pb.Writer, message: ForwardRefused):
 }
 
 /** Why a leader refuses a proposal. */
-export type RefusalCode = "overloaded" | "diskFull" | "malformed";
+export type RefusalCode = "overloaded" | "diskFull" | "malformed" | "noDiskHeadroom" | "noMemoryHeadroom";
 
 export function readRefusalCode(reader: pb.Reader): RefusalCode {
   const number = reader.int64();
   if (number === 0) return "overloaded";
   if (number === 1) return "diskFull";
   if (number === 2) return "malformed";
+  if (number === 3) return "noDiskHeadroom";
+  if (number === 4) return "noMemoryHeadroom";
   throw reader.malformed(`unknown refusalcode ${number}`);
 }
 
@@ -2581,6 +2598,8 @@ export function numberOfRefusalCode(name: RefusalCode): number {
   if (name === "overloaded") return 0;
   if (name === "diskFull") return 1;
   if (name === "malformed") return 2;
+  if (name === "noDiskHeadroom") return 3;
+  if (name === "noMemoryHeadroom") return 4;
   throw new RangeError(`Unknown refusalcode: ${name}`);
 }
 

@@ -15,6 +15,7 @@ export const RESTORE: CommandDefinition<Restore, "done"> = {
     type: "administer",
     action: "restore a backup",
     grows: step.type !== "cancel",
+    needsHeadroom: "needsHeadroom" in step && step.needsHeadroom === true,
   }),
 
   apply({ step }, { store, at }) {

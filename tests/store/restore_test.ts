@@ -149,6 +149,26 @@ Deno.test("restore: refuses keys and databases that exist, and then creates noth
   assertEquals(outcomeOf(store, put("k")), "put");
 });
 
+Deno.test("restore: undoing a failed restore spares other restores, and leaves default hidden", () => {
+  const { store } = emptyStore();
+  run(
+    store,
+    { ...BEGIN, databases: [databaseOf("x")] },
+    { ...LOAD, value: encodeVersions([versionOf("k", 2, 0n)]) },
+    { type: "begin", id: "other", databases: [databaseOf("y")] },
+    { type: "cancel", failedId: BEGIN.id },
+  );
+  assertEquals([store.has("k"), store.restoring], [false, ["default", "y"]]);
+  run(store, { ...BEGIN, databases: [databaseOf("x")] }, {
+    ...COMMIT,
+    databases: ["x"],
+  });
+  run(store, { type: "cancel", failedId: BEGIN.id });
+  assertEquals([store.catalogue.database("x")?.name, store.restoring], ["x", [
+    "y",
+  ]]);
+});
+
 Deno.test("restore: commits only with all blocks, leases and databases", () => {
   const { store } = emptyStore();
   const leases = [{ lease: 7n, ttlMs: 9, remainingMs: 5 }];

@@ -152,3 +152,29 @@ smallDisksTest(
     );
   },
 );
+
+smallDisksTest(
+  "full disk: a restore next to a live database is undone before it fills the disk",
+  { nodes: 1, diskBytes: 300 * MIB },
+  async (cluster, disks) => {
+    await using kv = await connect(cluster.addresses, {
+      timeoutMs: TIMEOUT_MS,
+    });
+    for (let at = 0; at < 120; at++) {
+      await kv.put(`${at}`, randomBytes(MIB / 2));
+    }
+    const file = cluster.path("backup.dkv");
+    assertEquals((await runOn(cluster, "backup", file)).code, 0);
+    const restore = (name: string) =>
+      runOn(cluster, "restore", file, "--database=default", `--as=${name}`);
+    disks.addBallast("node1", 100 * MIB);
+    let copies = 0;
+    let result;
+    while ((result = await restore(`copy${copies}`)).code === 0) copies++;
+    assertGreater(copies, 0, result.err);
+    assertStringIncludes(result.err, "DISK_FULL");
+    await kv.put("live", "1");
+    const { restoring } = await kv.databases.list();
+    assertEquals([timesFull(cluster), restoring], [0, undefined]);
+  },
+);

@@ -27,7 +27,7 @@ function accepted(command: Command): number {
     origin,
     settledBelow: 0,
     commands: [{ id, data: encodeCommand(command) }],
-  }, () => false);
+  }, () => null);
   return forwarded.size;
 }
 

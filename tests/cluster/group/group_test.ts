@@ -55,6 +55,7 @@ class World {
   readonly clock = new TestClock();
   readonly full = new Set<MemberId>();
   readonly lowOnReserve = new Set<MemberId>();
+  readonly withoutHeadroom = new Set<MemberId>();
   /** Members that do not run. */
   readonly dead = new Set<MemberId>();
   /** Every message that was sent. */
@@ -122,6 +123,8 @@ class World {
           },
           isDiskTight: () => this.full.has(member),
           isReserveLow: () => this.lowOnReserve.has(member),
+          headroomRefusal: () =>
+            this.withoutHeadroom.has(member) ? "noDiskHeadroom" : null,
         },
       }),
     ]));
@@ -574,6 +577,36 @@ Deno.test("group: the leader refuses writes if the disks of most voters are full
   world.full.delete(follower.member);
   world.tick(10);
   assertEquals(outcomes(), ["done", "done"]);
+});
+
+Deno.test("group: one running follower without headroom stops a restore that needs headroom", () => {
+  const { world, leader, follower, other } = elected();
+  world.propose(leader, {
+    type: "restore",
+    step: { type: "begin", id: "a", revision: 100, databases: [] },
+  });
+  const outcomes = (needsHeadroom: boolean) => {
+    const content = { value: new Uint8Array(), leases: [], messages: [] };
+    const step = {
+      type: "load",
+      id: "a",
+      block: 0,
+      ...content,
+      needsHeadroom,
+    } as const;
+    const calls = [leader, follower].map((node) =>
+      world.propose(node, { type: "restore", step })
+    );
+    world.tick(10);
+    return calls.map(({ outcome }) => outcome);
+  };
+  world.withoutHeadroom.add(other.member);
+  world.tick(20);
+  assertEquals(outcomes(true), ["DISK_FULL", "DISK_FULL"]);
+  assertEquals(outcomes(false), ["done", "done"]);
+  world.dead.add(other.member);
+  world.tick(100);
+  assertEquals(outcomes(true), ["done", "done"]);
 });
 
 Deno.test("group: when most reserves run low, the leader refuses to retry jobs, but still drops them", () => {

@@ -95,6 +95,7 @@ export function testOutputs(
     writeRefusal: () => null,
     isDiskTight: () => false,
     isReserveLow: () => false,
+    headroomRefusal: () => null,
     diskExhausted: () => false,
     unfitReason: () => null,
     refusalToRemove: () => null,
