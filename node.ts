@@ -69,7 +69,10 @@ import type { CertificatePaths } from "./base/tls/certificate_files.ts";
 import { NodeCertificate } from "./base/tls/node_certificate.ts";
 import { PeerCredentials } from "./base/tls/peer_credentials.ts";
 import { DEFAULT } from "./store/catalogue.ts";
-import { AdminService } from "./service/admin_service.ts";
+import {
+  AdminService,
+  type AdminServiceOptions,
+} from "./service/admin_service.ts";
 import { Audit } from "./service/audit.ts";
 
 // `mod.ts` imports these functions from here, and only when a program starts a node. So a program
@@ -695,20 +698,7 @@ function openServices(
     isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
     audit: new Audit((text, fields) => logger.info(text, fields)),
   };
-  const admin = new AdminService(host.group, {
-    ...shared,
-    nodes: config.nodes,
-    mayReach,
-    healthOf: (group) => host.redundancy.healthOf(group),
-    // A voting replica on this node is more up to date than the last report of its leader.
-    contentsOf: (id) =>
-      host.replicas.votesIn(id)
-        ? host.replicas.get(id)!.group.store.contents
-        : host.balancing.contentsOf(id),
-    state: () => host.balancing.state,
-    splitAdviceOn: (id) => host.balancing.splitAdviceOn(id),
-    finalize: () => host.version.finalize(),
-  });
+  const admin = adminOf(host, { ...shared, nodes: config.nodes });
   const readQueue = new ReadQueue(resources);
   const requestBuckets = new RequestBuckets({ nowMs: () => performance.now() });
   const router = new DatabaseRouter({
@@ -750,6 +740,30 @@ function openServices(
     },
   });
   return { admin, router };
+}
+
+/** Connects the administration service to the parts of a node. */
+function adminOf(
+  host: NodeHost,
+  options: Pick<
+    AdminServiceOptions,
+    "settings" | "isExposed" | "audit" | "nodes"
+  >,
+): AdminService {
+  return new AdminService(host.group, {
+    ...options,
+    mayReach,
+    healthOf: (group) => host.redundancy.healthOf(group),
+    // A voting replica on this node is more up to date than the last report of its leader.
+    contentsOf: (id) =>
+      host.replicas.votesIn(id)
+        ? host.replicas.get(id)!.group.store.contents
+        : host.balancing.contentsOf(id),
+    state: () => host.balancing.state,
+    hasDiskHeadroom: () => host.maintenance.hasHeadroom(),
+    splitAdviceOn: (id) => host.balancing.splitAdviceOn(id),
+    finalize: () => host.version.finalize(),
+  });
 }
 
 /** Connects the service for backups to the parts of a node. */

@@ -232,9 +232,15 @@ export class Replicas {
     return Boolean(this.#slots.get(id)?.damage);
   }
 
-  /** True while replicas wait for space on the disk. */
+  /**
+   * True while replicas wait for space on the disk. The replicas of an unfinished restore don't
+   * count: the node would refuse the writes of the databases in use because of them.
+   */
   get lacksSpace(): boolean {
-    return this.#withoutSpace.size > 0;
+    return this.#withoutSpace.values().some((id) => {
+      const name = this.#catalogue.group(id)?.database;
+      return name !== undefined && !this.#catalogue.database(name)?.isRestoring;
+    });
   }
 
   /** Takes a message from a node, if that node may send the message. */
@@ -615,7 +621,7 @@ export class Replicas {
       yield;
     }
     this.#isReconciling = false;
-    if (!isComplete || this.lacksSpace) return;
+    if (!isComplete || this.#withoutSpace.size > 0) return;
     this.#epoch = epoch;
     const { journal } = this.#files;
     for (const id of journal.unopened) {

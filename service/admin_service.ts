@@ -62,6 +62,7 @@ import type { Request } from "../store/command.ts";
 import type { Access, Footprint } from "../store/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
+import { refusalError } from "../cluster/group/forwarded_proposals.ts";
 import type { WriteWaiter } from "../cluster/group/proposals.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
 import type { Store } from "../store.ts";
@@ -106,6 +107,8 @@ export interface AdminServiceOptions
   /** Whether a shard should be split. Absent in tests without a node. */
   readonly splitAdviceOn?: (group: string) => SplitAdvice | null;
   readonly audit: Audit;
+  /** False if this node's disk has no room for a new replica. Absent in tests without a node. */
+  readonly hasDiskHeadroom?: () => boolean;
   /** Raises the cluster version, or throws UPGRADE_REQUIRED. Absent in tests without a node. */
   readonly finalize?: () => void;
   /** All nodes and groups, as far as this node knows. */
@@ -641,6 +644,7 @@ export class AdminService {
         await this.admit(footprint, options);
       }
       if (step.type !== "begin") return await this.#write(request, options);
+      if (step.databases.length > 0) this.#checkRoomForRestore();
       await this.#writePlanned(() => {
         const databases = this.#placeRestored(step.databases);
         return { ...request, step: { ...step, databases } };
@@ -652,6 +656,17 @@ export class AdminService {
       options,
       run,
     );
+  }
+
+  /**
+   * Refuses a restore whose replicas couldn't even be created, and which would wait for them until
+   * its timeout. If another restore is unfinished, replacing that restore may free the space.
+   */
+  #checkRoomForRestore(): void {
+    if (this.#group.store.restoring.length > 0) return;
+    if (this.#options.hasDiskHeadroom?.() === false) {
+      throw refusalError("noDiskHeadroom");
+    }
   }
 
   /** Places databases with equally many replicas together, so that they spread over the nodes. */

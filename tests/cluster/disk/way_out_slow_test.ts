@@ -173,6 +173,9 @@ smallDisksTest(
     while ((result = await restore(`copy${copies}`)).code === 0) copies++;
     assertGreater(copies, 0, result.err);
     assertStringIncludes(result.err, "DISK_FULL");
+    // Now the disk lacks the room even for an empty replica.
+    disks.addBallast("node1", 20 * MIB);
+    assertStringIncludes((await restore("last")).err, "DISK_FULL");
     await kv.put("live", "1");
     const { restoring } = await kv.databases.list();
     assertEquals([timesFull(cluster), restoring], [0, undefined]);
