@@ -41,7 +41,7 @@ export interface SnapshotsOptions {
   readonly files: {
     readonly path: string;
     readonly workers: SnapshotWorkers;
-    readonly obsolete: Pick<ObsoleteFiles, "removeDatabase">;
+    readonly obsolete: Pick<ObsoleteFiles, "removeDatabase" | "readersEnded">;
   };
   readonly scheduler: Scheduler;
   readonly sendSnapshot: Peers["sendSnapshot"];
@@ -117,6 +117,10 @@ class ReceivedFile implements IncomingFile {
         const text = `The snapshot is unusable: ${error.message}`;
         throw new DkvError("MALFORMED", text);
       });
+      // SQLite finds the write-ahead log by its name. A worker that has opened the replica's old
+      // file could read that file with the log of the new file, and would report damage.
+      const { disk, files } = this.#options;
+      await files.obsolete.readersEnded(disk.path);
     }, done);
   }
 

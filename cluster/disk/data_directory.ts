@@ -254,6 +254,8 @@ export class DataDirectory implements ReplicaFiles {
         }
         done(null);
       });
+      // A verification that waits for its turn counts as a reader, too.
+      this.obsolete.keepFor(storage.path, this.#verified);
       return;
     }
     try {

@@ -65,6 +65,13 @@ export class ObsoleteFiles {
     reading.then(() => this.#readers.delete(reading));
   }
 
+  /** Resolves when the threads that now read a SQLite file, or its write-ahead log, have ended. */
+  async readersEnded(path: string): Promise<void> {
+    const readers = [...this.#readers]
+      .filter(([, database]) => path.startsWith(database));
+    await Promise.all(readers.map(([reading]) => reading));
+  }
+
   /** Deletes a SQLite file that is closed, with the files that SQLite keeps next to it. */
   removeDatabase(path: string): void {
     for (const suffix of ["", "-wal", "-shm", "-journal"]) {
@@ -104,9 +111,7 @@ export class ObsoleteFiles {
       // For example, an operator may have made a hard link to keep the file.
       if (nlink !== 0) return;
       this.#heldBytes += size;
-      const readers = [...this.#readers]
-        .filter(([, database]) => path.startsWith(database));
-      await Promise.all(readers.map(([reading]) => reading));
+      await this.readersEnded(path);
       const freeing = this.#queue.then(() =>
         this.#shorten(file, { bytes: size, directory: dirname(path) })
       );
