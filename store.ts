@@ -21,7 +21,7 @@ import { type Half, measureHalves } from "./store/halves.ts";
 import type { Contents } from "./store/index/key_census.ts";
 import { VERSION_OVERHEAD_BYTES } from "./store/block_meta.ts";
 import type { KeyIndex } from "./store/index/key_index.ts";
-import { KeyLoader } from "./store/index/key_loader.ts";
+import { KeyLoader } from "./store/key_loader.ts";
 import { KeyHistory } from "./store/key_history.ts";
 import { Keys } from "./store/keys.ts";
 import { Leases } from "./store/leases.ts";

@@ -23,7 +23,7 @@ import {
   type GroupPlacement,
   type PlacedReplica,
 } from "../store/catalogue.ts";
-import type { KeyLoader } from "../store/index/key_loader.ts";
+import type { KeyLoader } from "../store/key_loader.ts";
 import type { StepLimits } from "../store/pace.ts";
 import type { Handover } from "../store/rows.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";

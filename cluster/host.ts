@@ -14,7 +14,7 @@ import { TokenBucket } from "../base/token_bucket.ts";
 import type { Hello, Messages } from "../proto/generated/peer.ts";
 import type { MemberId } from "../replicate/message.ts";
 import { DEFAULT } from "../store/catalogue.ts";
-import type { KeyLoader } from "../store/index/key_loader.ts";
+import type { KeyLoader } from "../store/key_loader.ts";
 import { Balancing } from "./balancing.ts";
 import type { MemberData } from "./bootstrap.ts";
 import { ClockWarning } from "./clock_warning.ts";

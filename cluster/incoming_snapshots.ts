@@ -16,7 +16,7 @@ import type {
   SnapshotMeta,
 } from "../replicate/message.ts";
 import type { ReplicaStatus } from "../replicate/status.ts";
-import type { KeyLoader } from "../store/index/key_loader.ts";
+import type { KeyLoader } from "../store/key_loader.ts";
 import type { Group } from "./group/group.ts";
 import {
   ABANDON_TICKS,

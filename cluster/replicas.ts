@@ -40,7 +40,7 @@ import {
   type GroupPlacement,
   type PlacedReplica,
 } from "../store/catalogue.ts";
-import { KeyLoader } from "../store/index/key_loader.ts";
+import { KeyLoader } from "../store/key_loader.ts";
 import {
   isRejoined,
   type MemberIdentity,

@@ -9,7 +9,7 @@
 import type { Cancel } from "../base/clock.ts";
 import type { DkvError } from "../base/errors.ts";
 import type { SnapshotMeta } from "../replicate/message.ts";
-import type { KeyLoader } from "../store/index/key_loader.ts";
+import type { KeyLoader } from "../store/key_loader.ts";
 import type { SnapshotDescription } from "./peer/frame.ts";
 
 /** Gets the error of an operation, or null after a success. */

@@ -11,7 +11,7 @@ import { LIMITS } from "../base/limits.ts";
 import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
-import { KeyLoader } from "../store/index/key_loader.ts";
+import { KeyLoader } from "../store/key_loader.ts";
 import { translateError, translateErrors } from "./disk/errors.ts";
 import type { ObsoleteFiles } from "./disk/obsolete_files.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";

@@ -23,7 +23,7 @@ import { simpleConfiguration } from "../replicate/members.ts";
 import type { Entry, Index } from "../replicate/message.ts";
 import { Store } from "../store.ts";
 import type { GroupId } from "../store/catalogue.ts";
-import { KeyLoader } from "../store/index/key_loader.ts";
+import { KeyLoader } from "../store/key_loader.ts";
 import { childState } from "../store/ownership.ts";
 import { STEP_LIMITS, type StepLimits } from "../store/pace.ts";
 import type { StoreState } from "../store/rows.ts";

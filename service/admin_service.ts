@@ -54,7 +54,7 @@ import {
   type SplitAdvice,
 } from "../cluster/placement/split_advice.ts";
 import { recentSplitError } from "../store/catalogue_splits.ts";
-import { printable } from "../store/operations/validate.ts";
+import { printable } from "../store/validate.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
 import type { KeyRange } from "../store/range.ts";
 import type { Privileges } from "../store/privileges.ts";

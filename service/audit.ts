@@ -12,7 +12,7 @@ import { type Caller, isUnverified } from "../store/caller.ts";
 import type { PlainUserChange } from "./passwords.ts";
 import { fromName } from "./names.ts";
 import type { CallOptions } from "./admission.ts";
-import { printable } from "../store/operations/validate.ts";
+import { printable } from "../store/validate.ts";
 
 const LOGGED_FAILURES = { perSecond: 1, burst: 60 };
 /** The fields of a change of the users that may appear in the log. Others may be secret. */

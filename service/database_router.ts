@@ -31,7 +31,7 @@ import { layoutOfDatabase } from "../store/catalogue_splits.ts";
 import { idOfDatabase, refusalOfDatabaseId } from "./database_id.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
-import { printable } from "../store/operations/validate.ts";
+import { printable } from "../store/validate.ts";
 import type { CallLimits } from "../base/call.ts";
 
 /** How often a request checks whether its replica has opened. */

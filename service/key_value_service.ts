@@ -23,7 +23,7 @@ import {
   type ResultFor,
 } from "../store/operations/table.ts";
 import { checkTimeZones } from "../store/operations/queue.ts";
-import { checkWrite, printable } from "../store/operations/validate.ts";
+import { checkWrite, printable } from "../store/validate.ts";
 import type { Settings } from "../base/config.ts";
 import type { TimeZones } from "../base/time_zone.ts";
 import { LIMITS } from "../base/limits.ts";

@@ -41,11 +41,7 @@ import {
 import { checkQuery } from "../store/operations/query.ts";
 import { checkRangeOperation } from "../store/operations/range.ts";
 import { commandOf } from "../store/operations/table.ts";
-import {
-  checkCount,
-  checkKey,
-  checkRevision,
-} from "../store/operations/validate.ts";
+import { checkCount, checkKey, checkRevision } from "../store/validate.ts";
 import {
   isOneKey,
   type Key,

@@ -13,7 +13,7 @@ import type { MemberId } from "../replicate/message.ts";
 import type { ReplicaStatus } from "../replicate/status.ts";
 import type { Store } from "../store.ts";
 import type { Request } from "../store/command.ts";
-import { printable } from "../store/operations/validate.ts";
+import { printable } from "../store/validate.ts";
 import type { Admission, CallOptions } from "./admission.ts";
 import type { Audit } from "./audit.ts";
 import { waitAt } from "./gate.ts";

@@ -15,7 +15,7 @@ import type { Compare, QueriedRange } from "../proto/generated/kvstore.ts";
 import type { Access } from "./footprint.ts";
 import type { KeyRecord } from "./index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
-import { checkCount, checkKey, checkRevision } from "./operations/validate.ts";
+import { checkCount, checkKey, checkRevision } from "./validate.ts";
 import type { Pace } from "./pace.ts";
 import { recordsAccess } from "./reads/index_query.ts";
 import { keyAfter, type KeyRange, type StoredEntry } from "./range.ts";

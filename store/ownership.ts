@@ -29,7 +29,7 @@ import {
   someOf,
 } from "./footprint.ts";
 import { type Leases, unknownLease } from "./leases.ts";
-import { printable } from "./operations/validate.ts";
+import { printable } from "./validate.ts";
 import { isOneKey, type Key, type KeyRange } from "./range.ts";
 import { errorOfResult, type ErrorResult, errorResult } from "./result.ts";
 import type { PastSplit, ShardState, StoreState } from "./rows.ts";

@@ -28,7 +28,7 @@ import type { Histogram } from "../../base/metrics.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
-import { KeyLoader } from "../../store/index/key_loader.ts";
+import { KeyLoader } from "../../store/key_loader.ts";
 import { CheckpointThread } from "./checkpointer.ts";
 import { NodeDamageError, translateError, translateErrors } from "./errors.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";

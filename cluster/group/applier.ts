@@ -17,7 +17,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import type { Input } from "../../replicate/effect.ts";
 import type { Entry, SnapshotMeta, Term } from "../../replicate/message.ts";
 import { type AppliedResult, Store } from "../../store.ts";
-import type { KeyLoader } from "../../store/index/key_loader.ts";
+import type { KeyLoader } from "../../store/key_loader.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import { STEP_LIMITS, type StepLimits } from "../../store/pace.ts";
 import { Watchers } from "../../store/watch.ts";

@@ -22,7 +22,7 @@ import type {
   Message,
   SnapshotMeta,
 } from "../../replicate/message.ts";
-import type { KeyLoader } from "../../store/index/key_loader.ts";
+import type { KeyLoader } from "../../store/key_loader.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import type { StepLimits } from "../../store/pace.ts";
 import type { Handover } from "../../store/rows.ts";

@@ -9,7 +9,7 @@ import type { KV_METHODS, RangeRequest } from "../../proto/generated/etcd.ts";
 import type { DeleteOperation, TransactRequest } from "../../store/command.ts";
 import type { CallOptions } from "../admission.ts";
 import type { ReadOptions } from "../read_service.ts";
-import { checkLease } from "../../store/operations/validate.ts";
+import { checkLease } from "../../store/validate.ts";
 import type { EncodedResponse } from "../server/call.ts";
 import {
   isPlainGet,

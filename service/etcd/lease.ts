@@ -17,7 +17,7 @@ import { EtcdError } from "./errors.ts";
 import type { EtcdHandlers } from "./handler.ts";
 import { encodeList } from "./large_responses.ts";
 import type { LeaseInfo } from "../../store.ts";
-import { checkLease } from "../../store/operations/validate.ts";
+import { checkLease } from "../../store/validate.ts";
 
 const SECOND_MS = 1000;
 const INSPECT_DATA = { type: "inspectData" } as const;

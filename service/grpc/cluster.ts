@@ -12,7 +12,7 @@ import {
 } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { isName, LIMITS } from "../../base/limits.ts";
-import { printable } from "../../store/operations/validate.ts";
+import { printable } from "../../store/validate.ts";
 import type { CallOptions } from "../admission.ts";
 import { encode, NO_BYTES, Reader } from "../../base/protobuf.ts";
 import {

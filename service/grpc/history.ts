@@ -17,7 +17,7 @@ import { DkvError } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
-import { checkRevision, printable } from "../../store/operations/validate.ts";
+import { checkRevision, printable } from "../../store/validate.ts";
 import {
   encodeCommand,
   type Request,

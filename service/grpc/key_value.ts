@@ -38,7 +38,7 @@ import { serveWatch, serveWatchKeys } from "./watch.ts";
 import { browse, findLocks, rangeBelow } from "../../store/reads/browse.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
 import type { LeaseInfo } from "../../store.ts";
-import { checkKey, checkLease } from "../../store/operations/validate.ts";
+import { checkKey, checkLease } from "../../store/validate.ts";
 import type { Key } from "../../store/range.ts";
 
 export const METHODS = {

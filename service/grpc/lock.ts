@@ -17,7 +17,7 @@ import type {
   LockRequest,
   LockResponse,
 } from "../../proto/generated/kvstore.ts";
-import { checkLease, printable } from "../../store/operations/validate.ts";
+import { checkLease, printable } from "../../store/validate.ts";
 import { enter, waitUntilFirst } from "../locks.ts";
 import {
   type Context,

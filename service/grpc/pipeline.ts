@@ -57,7 +57,7 @@ import {
   type ReceivedRequest,
 } from "./pipeline_codec.ts";
 import type { OperationType } from "../server/call_statistics.ts";
-import { checkKey, checkRevision } from "../../store/operations/validate.ts";
+import { checkKey, checkRevision } from "../../store/validate.ts";
 import { type BatchedRead, readAccess } from "../../cluster/group/read_gate.ts";
 import { checkQuery } from "../../store/operations/query.ts";
 import { recordsAccess } from "../../store/reads/index_query.ts";

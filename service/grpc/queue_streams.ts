@@ -12,7 +12,7 @@ import type { Views } from "../../cluster/group/views.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { readQueue } from "../../store/operations/queue.ts";
-import { printable } from "../../store/operations/validate.ts";
+import { printable } from "../../store/validate.ts";
 import {
   baseOf,
   KIND,

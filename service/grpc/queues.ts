@@ -15,7 +15,7 @@ import {
   checkQueue,
   readQueue,
 } from "../../store/operations/queue.ts";
-import { checkCount } from "../../store/operations/validate.ts";
+import { checkCount } from "../../store/validate.ts";
 import { headAtCursor } from "../../store/queues/head.ts";
 import type { Key } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";

@@ -20,7 +20,7 @@ import type { WriteId } from "../../proto/generated/kvstore.ts";
 import type { KeyRange } from "../../store/range.ts";
 import { accessesOf, rangeOfAccess } from "../../store/footprint.ts";
 import { commandOf } from "../../store/operations/table.ts";
-import { printable } from "../../store/operations/validate.ts";
+import { printable } from "../../store/validate.ts";
 import { SEQUENCE_MAX } from "../../store/sessions.ts";
 import type { ServerCall } from "../server/server_call.ts";
 

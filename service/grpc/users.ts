@@ -17,7 +17,7 @@ import { fromName, toName } from "../names.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
 import type { AdminService } from "../admin_service.ts";
 import { checkRange } from "./requests.ts";
-import { printable } from "../../store/operations/validate.ts";
+import { printable } from "../../store/validate.ts";
 
 const CHANGE_USERS = { type: "administer", action: "change users" } as const;
 /** As in etcd, this end of a permission's range means that the range has no upper bound. */

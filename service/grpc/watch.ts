@@ -21,7 +21,7 @@ import {
   checkCount,
   checkRevision,
   checkTarget,
-} from "../../store/operations/validate.ts";
+} from "../../store/validate.ts";
 import { targetOf } from "../../store/range.ts";
 import { checkRange } from "./requests.ts";
 import { API_VERSION_HEADER } from "../../proto/formats/api_version.ts";

@@ -34,7 +34,7 @@ import { type Key, rangeOf } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 import { ENQUEUE } from "./queue.ts";
-import { checkCount, checkKey, printable } from "./validate.ts";
+import { checkCount, checkKey, printable } from "../validate.ts";
 
 /** The value and the expiry that a key of Deno KV has after the mutations so far. */
 interface PendingValue {

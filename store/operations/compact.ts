@@ -12,7 +12,7 @@ import type { Mvcc } from "../mvcc.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import { EMPTY_STATE } from "../rows.ts";
 import type { CommandDefinition } from "./definition.ts";
-import { checkRevision } from "./validate.ts";
+import { checkRevision } from "../validate.ts";
 
 /** Marks a compaction in the digest. Leases, users and the catalogue use other numbers. */
 const DIGEST_KIND = 4;

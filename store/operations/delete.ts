@@ -15,7 +15,7 @@ import {
   withDeferred,
 } from "../result.ts";
 import type { OperationDefinition, PreparedChange } from "./definition.ts";
-import { checkTarget, refuseWriteId } from "./validate.ts";
+import { checkTarget, refuseWriteId } from "../validate.ts";
 
 export const DELETE: OperationDefinition<DeleteRequest> = {
   check(request) {

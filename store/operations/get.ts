@@ -8,7 +8,7 @@ import type { GetRequest } from "../../proto/generated/kvstore.ts";
 import { scanOf } from "../footprint.ts";
 import { rangeOf } from "../range.ts";
 import { defineRead, type OperationDefinition } from "./definition.ts";
-import { checkKey, refuseReadOptions } from "./validate.ts";
+import { checkKey, refuseReadOptions } from "../validate.ts";
 
 export const GET: OperationDefinition<GetRequest> = defineRead({
   check(request) {

@@ -6,7 +6,7 @@
 
 import type { KeepAliveRequest } from "../../proto/generated/kvstore.ts";
 import type { CommandDefinition } from "./definition.ts";
-import { checkLease } from "./validate.ts";
+import { checkLease } from "../validate.ts";
 
 export const KEEP_ALIVE: CommandDefinition<KeepAliveRequest, "lease"> = {
   result: "lease",

@@ -6,7 +6,7 @@
 
 import type { ListRequest } from "../../proto/generated/kvstore.ts";
 import { defineRead, type OperationDefinition } from "./definition.ts";
-import { checkCount, refuseReadOptions } from "./validate.ts";
+import { checkCount, refuseReadOptions } from "../validate.ts";
 
 export const LIST: OperationDefinition<ListRequest> = defineRead({
   check(request) {

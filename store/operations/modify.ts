@@ -38,7 +38,7 @@ import type { KeyWrite } from "../keys.ts";
 import { rangeOf } from "../range.ts";
 import { type ErrorResult, errorResult, withDeferred } from "../result.ts";
 import type { OperationDefinition } from "./definition.ts";
-import { checkKey, checkTtl } from "./validate.ts";
+import { checkKey, checkTtl } from "../validate.ts";
 
 const UINT64_BYTES = 8;
 /** How much of a key or value is quoted in an error message. */

@@ -9,7 +9,7 @@ import { withPrevious } from "../footprint.ts";
 import { rangeOf } from "../range.ts";
 import { withDeferred } from "../result.ts";
 import type { OperationDefinition } from "./definition.ts";
-import { checkKey, checkTtl, refuseWriteId } from "./validate.ts";
+import { checkKey, checkTtl, refuseWriteId } from "../validate.ts";
 
 export const PUT: OperationDefinition<PutRequest> = {
   check(request) {

@@ -9,7 +9,7 @@ import type { QueryRequest } from "../../proto/generated/kvstore.ts";
 import { queryIndex, recordsAccess } from "../reads/index_query.ts";
 import { errorResult, resultBytes } from "../result.ts";
 import type { OperationDefinition } from "./definition.ts";
-import { checkCount, checkRevision, refuseReadOptions } from "./validate.ts";
+import { checkCount, checkRevision, refuseReadOptions } from "../validate.ts";
 
 /** Checks a query that isn't part of a transaction. Its values are checked when it runs. */
 export function checkQuery({ limit, revision }: QueryRequest): void {

@@ -28,7 +28,7 @@ import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
 import { isSteps } from "../pace.ts";
 import { GRANT } from "./grant.ts";
-import { checkCount, checkLease, printable } from "./validate.ts";
+import { checkCount, checkLease, printable } from "../validate.ts";
 
 type QueueAccess = Extract<Access, { type: "useQueue" }>;
 

@@ -6,7 +6,7 @@
 
 import type { RangeOperation } from "../range.ts";
 import { defineRead, type OperationDefinition } from "./definition.ts";
-import { checkCount, checkRevision } from "./validate.ts";
+import { checkCount, checkRevision } from "../validate.ts";
 
 export const RANGE: OperationDefinition<RangeOperation> = defineRead({
   check: checkRangeOperation,

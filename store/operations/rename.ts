@@ -9,7 +9,7 @@ import type { RenameRequest } from "../../proto/generated/kvstore.ts";
 import { rangeOf } from "../range.ts";
 import { errorResult } from "../result.ts";
 import type { OperationDefinition } from "./definition.ts";
-import { checkKey, printable } from "./validate.ts";
+import { checkKey, printable } from "../validate.ts";
 
 export const RENAME: OperationDefinition<RenameRequest> = {
   check({ from, to }) {

@@ -8,7 +8,7 @@ import type { Revoke } from "../../proto/generated/entry.ts";
 import { unknownLease } from "../leases.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
-import { checkLease } from "./validate.ts";
+import { checkLease } from "../validate.ts";
 
 export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
   result: "revoked",

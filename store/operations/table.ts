@@ -50,7 +50,7 @@ import { defineRevert } from "./revert.ts";
 import { REVOKE } from "./revoke.ts";
 import { SPLIT, TRIM_SHARD } from "./split.ts";
 import { atRevision, defineTransact } from "./transact.ts";
-import { printable } from "./validate.ts";
+import { printable } from "../validate.ts";
 
 /** The operations that a transaction can contain. */
 const OPERATIONS: {

@@ -25,7 +25,7 @@ import { isSteps, type Pace } from "../pace.ts";
 import { isUnchanged } from "../reads/index_query.ts";
 import type { OperationResult } from "../result.ts";
 import type { OperationDefinition, PreparedChange } from "./definition.ts";
-import { refuseWriteId } from "./validate.ts";
+import { refuseWriteId } from "../validate.ts";
 
 /**
  * Finds the definition of an operation. It is a parameter, because the table of operations imports

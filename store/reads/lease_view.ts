@@ -11,7 +11,7 @@ import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import type { LeaseInfo, Store } from "../../store.ts";
 import type { Access } from "../footprint.ts";
 import { isQueueKey } from "../queues/keys.ts";
-import { printable } from "../operations/validate.ts";
+import { printable } from "../validate.ts";
 import type { Key } from "../range.ts";
 import { KEYS_PER_STEP } from "./range_read.ts";
 

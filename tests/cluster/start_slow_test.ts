@@ -4,7 +4,7 @@ import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
 import { Logger } from "../../base/log.ts";
 import { connect } from "../../client/client.ts";
-import { KeyLoader } from "../../store/index/key_loader.ts";
+import { KeyLoader } from "../../store/key_loader.ts";
 import { eventually } from "../harness/cluster.ts";
 import { needs, NODE_NEEDS, tempDir } from "../harness/needs.ts";
 import { freeAddresses } from "../harness/ports.ts";

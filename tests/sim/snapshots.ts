@@ -20,7 +20,7 @@ import type {
   SnapshotFiles,
 } from "../../cluster/snapshot_files.ts";
 import type { SnapshotMeta } from "../../replicate/message.ts";
-import { KeyLoader } from "../../store/index/key_loader.ts";
+import { KeyLoader } from "../../store/key_loader.ts";
 import { damageIn } from "./disk.ts";
 import type { Process } from "./machine.ts";
 

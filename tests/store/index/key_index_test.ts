@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { AssertionError } from "../../../base/errors.ts";
 import type { KeyRange } from "../../../store/range.ts";
 import { KeyIndex } from "../../../store/index/key_index.ts";
-import { KeyLoader } from "../../../store/index/key_loader.ts";
+import { KeyLoader } from "../../../store/key_loader.ts";
 import type { VisitOptions } from "../../../store/index/key_order.ts";
 import type { Rows, ScannedVersion } from "../../../store/rows.ts";
 import { latin1, runs } from "../arbitrary.ts";

@@ -7,7 +7,7 @@
 
 import { NO_BYTES } from "../../../base/protobuf.ts";
 import { Digest } from "../../../store/digest.ts";
-import { KeyLoader } from "../../../store/index/key_loader.ts";
+import { KeyLoader } from "../../../store/key_loader.ts";
 import { EMPTY_HEAD, type Head } from "../../../store/queues/head.ts";
 import { MessageIndex } from "../../../store/queues/message_index.ts";
 import { EMPTY_STATE } from "../../../store/rows.ts";

@@ -4,14 +4,14 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
-import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
-import { BOOKKEEPING, isBookkeeping } from "../../proto/formats/bookkeeping.ts";
-import { isLockKey } from "../../proto/formats/lock_key.ts";
-import type { WriteId } from "../../proto/generated/kvstore.ts";
-import { findIn, type Footprint, rangeOfAccess } from "../footprint.ts";
-import type { Key, Target } from "../range.ts";
+import { DkvError } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
+import { BOOKKEEPING, isBookkeeping } from "../proto/formats/bookkeeping.ts";
+import { isLockKey } from "../proto/formats/lock_key.ts";
+import type { WriteId } from "../proto/generated/kvstore.ts";
+import { findIn, type Footprint, rangeOfAccess } from "./footprint.ts";
+import type { Key, Target } from "./range.ts";
 
 export function checkKey(key: Key): void {
   if (key.length === 0) throw new DkvError("KEY_EMPTY", "The key is empty");

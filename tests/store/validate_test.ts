@@ -1,17 +1,17 @@
 import { assertStringIncludes, assertThrows } from "@std/assert";
-import { DkvError } from "../../../base/errors.ts";
-import { LIMITS } from "../../../base/limits.ts";
-import { checkRequest } from "../../../store/operations/table.ts";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { checkRequest } from "../../store/operations/table.ts";
 import {
   decodeCommandBatch,
   encodeCommand,
   encodeCommandBatch,
   type Request,
   type TransactRequest,
-} from "../../../store/command.ts";
-import type { Operation } from "../../../proto/generated/kvstore.ts";
-import { ANONYMOUS } from "../../../store/caller.ts";
-import { atomic, get, put, transact } from "../requests.ts";
+} from "../../store/command.ts";
+import type { Operation } from "../../proto/generated/kvstore.ts";
+import { ANONYMOUS } from "../../store/caller.ts";
+import { atomic, get, put, transact } from "./requests.ts";
 
 const OPTIONS = { transactionOperationsMax: 128 };
 

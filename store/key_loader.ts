@@ -6,15 +6,12 @@
  * @module
  */
 
-import {
-  leaseOfDeadline,
-  renewedPosition,
-} from "../../proto/formats/deadline.ts";
-import { KeyIndex } from "./key_index.ts";
-import { LeaseIndex } from "../leases.ts";
-import { MessageHeads } from "../queues/message_heads.ts";
-import { newRenewalIndex } from "../renewals.ts";
-import type { MessageRows, Rows } from "../rows.ts";
+import { leaseOfDeadline, renewedPosition } from "../proto/formats/deadline.ts";
+import { KeyIndex } from "./index/key_index.ts";
+import { LeaseIndex } from "./leases.ts";
+import { MessageHeads } from "./queues/message_heads.ts";
+import { newRenewalIndex } from "./renewals.ts";
+import type { MessageRows, Rows } from "./rows.ts";
 
 /** How many versions one step loads. That takes about a millisecond. */
 const STEP_VERSIONS = 2048;
