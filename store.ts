@@ -18,9 +18,9 @@ import { stepBefore } from "./store/eras.ts";
 import { EventHistory } from "./store/event_history.ts";
 import type { Footprint } from "./store/footprint.ts";
 import { type Half, measureHalves } from "./store/halves.ts";
-import type { Contents } from "./store/index/key_census.ts";
+import type { Contents } from "./store/key_index/key_census.ts";
 import { VERSION_OVERHEAD_BYTES } from "./store/block_meta.ts";
-import type { KeyIndex } from "./store/index/key_index.ts";
+import type { KeyIndex } from "./store/key_index/key_index.ts";
 import { KeyLoader } from "./store/key_loader.ts";
 import { KeyHistory } from "./store/key_history.ts";
 import { Keys } from "./store/keys.ts";
@@ -52,10 +52,10 @@ import { Renewals } from "./store/renewals.ts";
 import { replacedError, Restore, restoringError } from "./store/restore.ts";
 import type { ErrorResult, Result } from "./store/result.ts";
 import type { LeaseRow, Rows, StoreState } from "./store/rows.ts";
-import { type GrowthOf, predictGrowth } from "./store/secondary/growth.ts";
-import { IndexReader } from "./store/secondary/index_reader.ts";
-import { loadIndexes } from "./store/secondary/indexes.ts";
-import type { IndexWork } from "./store/secondary/lifecycle.ts";
+import { type GrowthOf, predictGrowth } from "./store/indexes/growth.ts";
+import { IndexReader } from "./store/indexes/index_reader.ts";
+import { loadIndexes } from "./store/indexes/indexes.ts";
+import type { IndexWork } from "./store/indexes/lifecycle.ts";
 import { Sessions } from "./store/sessions.ts";
 import {
   findLargestShardKey,

@@ -26,7 +26,7 @@ import {
 } from "../cluster/backup/request.ts";
 import { copyBackup, saveBackup, type Saved } from "../cluster/backup/save.ts";
 import { CLUSTER_METHODS } from "../proto/generated/kvstore_client.ts";
-import type { Contents } from "../store/index/key_census.ts";
+import type { Contents } from "../store/key_index/key_census.ts";
 import { connect } from "./connection.ts";
 import { CommandError } from "./exit.ts";
 import { isPipe, streamOf } from "./input.ts";

@@ -26,7 +26,7 @@ import {
   type HostId,
   isMoving,
 } from "../store/catalogue.ts";
-import type { Contents } from "../store/index/key_census.ts";
+import type { Contents } from "../store/key_index/key_census.ts";
 import { loadsOf, trafficOf } from "./placement/load.ts";
 import { hostsAt } from "./placement/placement.ts";
 import {

@@ -20,7 +20,7 @@ import type {
   Term,
 } from "../replicate/message.ts";
 import type { GroupId, HostId } from "../store/catalogue.ts";
-import type { Contents } from "../store/index/key_census.ts";
+import type { Contents } from "../store/key_index/key_census.ts";
 import type { LargestShardKey } from "../store/shard_key_sizes.ts";
 import type { Redundancy, ReplicaReport } from "./placement/redundancy.ts";
 import { loadsOf, type Traffic, trafficOf } from "./placement/load.ts";

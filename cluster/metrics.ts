@@ -18,7 +18,7 @@ import type { DiskTimes } from "./disk/data_directory.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import { DEFAULT, type GroupId } from "../store/catalogue.ts";
-import { addContents } from "../store/index/key_census.ts";
+import { addContents } from "../store/key_index/key_census.ts";
 import { type LedKeys, writeQueueMetrics } from "./queue_metrics.ts";
 import type { ReplicaSummary } from "./replica_summary.ts";
 

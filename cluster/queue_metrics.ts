@@ -11,7 +11,7 @@ import {
   queuePartsOf,
 } from "../proto/formats/queue_path.ts";
 import type { QueueStatus } from "../proto/generated/kvstore.ts";
-import type { Contents } from "../store/index/key_census.ts";
+import type { Contents } from "../store/key_index/key_census.ts";
 import type { QueueReader } from "../store/queues/reader.ts";
 
 /** Clients choose the names of queues, so the number of series needs a limit. */

@@ -14,7 +14,7 @@ import type {
   Term,
 } from "../replicate/message.ts";
 import type { GroupId } from "../store/catalogue.ts";
-import type { Contents } from "../store/index/key_census.ts";
+import type { Contents } from "../store/key_index/key_census.ts";
 import type { Group } from "./group/group.ts";
 
 export interface ReplicaSummary {

@@ -22,7 +22,7 @@ import {
   type GroupPlacement,
 } from "../store/catalogue.ts";
 import { groupToCut, hasCut } from "../store/catalogue_splits.ts";
-import { addContents, type Contents } from "../store/index/key_census.ts";
+import { addContents, type Contents } from "../store/key_index/key_census.ts";
 import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
 import type {
   ChangeDatabasesRequest,

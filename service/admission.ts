@@ -20,7 +20,7 @@ import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
 import { rangeOf } from "../store/range.ts";
 import { type ErrorResult, errorResult, type Result } from "../store/result.ts";
-import { quoteKey } from "../store/secondary/entries.ts";
+import { quoteKey } from "../store/indexes/entries.ts";
 import type { Store } from "../store.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";
 import type { CallLimits } from "../base/call.ts";

@@ -29,7 +29,7 @@ import {
 } from "../store/queues/balance.ts";
 import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
 import { isOneKey } from "../store/range.ts";
-import type { GrowthOf } from "../store/secondary/growth.ts";
+import type { GrowthOf } from "../store/indexes/growth.ts";
 import type { ShardState, StoreState } from "../store/rows.ts";
 import { INITIAL_WIDTH } from "../proto/formats/shard_layout.ts";
 import { type Ownership, widthOf } from "../store/ownership.ts";

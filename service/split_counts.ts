@@ -13,7 +13,7 @@ import type {
   Database,
   GroupPlacement,
 } from "../store/catalogue.ts";
-import type { Contents } from "../store/index/key_census.ts";
+import type { Contents } from "../store/key_index/key_census.ts";
 
 /** With the default settings, the leader of every shard reports its counts within this time. */
 const WAIT_MS_MAX = 2500;

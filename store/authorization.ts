@@ -26,7 +26,7 @@ import type { Privileges } from "./privileges.ts";
 import type { Leases } from "./leases.ts";
 import { type Key, overlap, rangeOf } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
-import { INDEX_KEYS, prefixRange } from "./secondary/layout.ts";
+import { INDEX_KEYS, prefixRange } from "./indexes/layout.ts";
 
 /** The accesses that touch no keys, leases or history, and so are allowed during a restore. */
 const WITHOUT_DATA: ReadonlySet<Access["type"]> = new Set([

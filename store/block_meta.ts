@@ -11,7 +11,7 @@
  */
 
 import { Reader, Writer } from "../base/protobuf.ts";
-import { KeyView } from "./index/key_arena.ts";
+import { KeyView } from "./key_index/key_arena.ts";
 import type { VersionRow, VersionView } from "./rows.ts";
 
 /**

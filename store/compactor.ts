@@ -8,8 +8,8 @@
 
 import { assert } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
-import type { KeyIndex } from "./index/key_index.ts";
-import { PositionQueue } from "./index/position_queue.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
+import { PositionQueue } from "./key_index/position_queue.ts";
 import type { Ownership } from "./ownership.ts";
 import { type DeletedSpan, spanOf, summarize } from "./removed_deletes.ts";
 import type { Renewals } from "./renewals.ts";

@@ -13,7 +13,7 @@ import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import { positionsOf } from "../proto/formats/index_entry.ts";
 import type { Compare, QueriedRange } from "../proto/generated/kvstore.ts";
 import type { Access } from "./footprint.ts";
-import type { KeyRecord } from "./index/key_index.ts";
+import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { checkCount, checkKey, checkRevision } from "./validate.ts";
 import type { Pace } from "./pace.ts";

@@ -6,7 +6,7 @@
  */
 
 import { NO_BYTES } from "../base/protobuf.ts";
-import type { KeyIndex } from "./index/key_index.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
 import type { KeyHistory } from "./key_history.ts";
 import { compactedError, type Mvcc, type WatchEvent } from "./mvcc.ts";
 import type { KeyFilter } from "./ownership.ts";

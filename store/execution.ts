@@ -56,9 +56,9 @@ import {
   type OperationResult,
   sumBytes,
 } from "./result.ts";
-import type { IndexReader } from "./secondary/index_reader.ts";
-import type { IndexUpkeep } from "./secondary/upkeep.ts";
-import { WriteCheck } from "./secondary/write_check.ts";
+import type { IndexReader } from "./indexes/index_reader.ts";
+import type { IndexUpkeep } from "./indexes/upkeep.ts";
+import { WriteCheck } from "./indexes/write_check.ts";
 
 /** The entries that were read for a {@linkcode Selection}. */
 export interface Selected {

@@ -128,7 +128,7 @@ export interface StoreAccess {
   readonly valueBytes: number;
   /**
    * The new value, or with `from` what the request appends. Quotas need it to count the entries of
-   * indexes (`secondary/growth.ts`). Absent for numbers and values of Deno KV, which have none.
+   * indexes (`indexes/growth.ts`). Absent for numbers and values of Deno KV, which have none.
    */
   readonly value?: Uint8Array | undefined;
   /** The lease that the request attaches the key to; 0n for none. */

@@ -8,19 +8,19 @@
 import type { Steps } from "../base/scheduler.ts";
 import { positionOfLatin1 } from "../proto/formats/shard_layout.ts";
 import { VERSION_OVERHEAD_BYTES } from "./block_meta.ts";
-import type { KeyIndex } from "./index/key_index.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
 import type { Ownership } from "./ownership.ts";
 import { KEYS_PER_MESSAGE } from "./queues/keys.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
 import type { Key } from "./range.ts";
 import type { Rows, StoreState } from "./rows.ts";
-import type { Definitions } from "./secondary/definitions.ts";
+import type { Definitions } from "./indexes/definitions.ts";
 import {
   definitionKey,
   entryKey,
   entryPrefixOf,
   isIndexKey,
-} from "./secondary/layout.ts";
+} from "./indexes/layout.ts";
 
 /** One step looks at this many keys, versions or queues. That takes about a millisecond. */
 const STEP_ITEMS = 1024;

@@ -6,7 +6,7 @@
  */
 
 import { deadlineOf } from "../proto/formats/deadline.ts";
-import type { KeyIndex } from "./index/key_index.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { KeyFilter } from "./ownership.ts";
 import { type Key, type KeyRange, rangeOf, type StoredEntry } from "./range.ts";

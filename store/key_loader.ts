@@ -7,7 +7,7 @@
  */
 
 import { leaseOfDeadline, renewedPosition } from "../proto/formats/deadline.ts";
-import { KeyIndex } from "./index/key_index.ts";
+import { KeyIndex } from "./key_index/key_index.ts";
 import { LeaseIndex } from "./leases.ts";
 import { MessageHeads } from "./queues/message_heads.ts";
 import { newRenewalIndex } from "./renewals.ts";

@@ -15,7 +15,7 @@ import {
   isLease,
   leaseOfDeadline,
 } from "../proto/formats/deadline.ts";
-import type { KeyRecord } from "./index/key_index.ts";
+import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
 import type { Ownership } from "./ownership.ts";
@@ -25,7 +25,7 @@ import type { Renewals } from "./renewals.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Digest } from "./digest.ts";
 import type { StoreState } from "./rows.ts";
-import type { IndexUpkeep, RecordEntries } from "./secondary/upkeep.ts";
+import type { IndexUpkeep, RecordEntries } from "./indexes/upkeep.ts";
 
 /** A new version of a key. */
 export interface KeyWrite {

@@ -13,8 +13,8 @@ import { assert, DkvError } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { isDeadline, leaseOfDeadline } from "../proto/formats/deadline.ts";
-import type { DeadlineHeap } from "./index/deadline_heap.ts";
-import type { KeyIndex, KeyRecord } from "./index/key_index.ts";
+import type { DeadlineHeap } from "./key_index/deadline_heap.ts";
+import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
 import type { KeyFilter } from "./ownership.ts";
 import type { Pace } from "./pace.ts";
 import {

@@ -6,11 +6,11 @@
  */
 
 import { INITIAL_WIDTH } from "../proto/formats/shard_layout.ts";
-import type { Contents } from "./index/key_census.ts";
-import type { KeyIndex } from "./index/key_index.ts";
+import type { Contents } from "./key_index/key_census.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
 import { type KeyFilter, type Ownership, widthOf } from "./ownership.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
-import type { IndexLifecycle } from "./secondary/lifecycle.ts";
+import type { IndexLifecycle } from "./indexes/lifecycle.ts";
 
 /** What {@linkcode contentsOf} needs from the store. */
 export interface ContentsNeeds {

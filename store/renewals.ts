@@ -13,7 +13,7 @@
 
 import sortedBtree from "sorted-btree";
 import { deadlineOf, renewalId } from "../proto/formats/deadline.ts";
-import type { KeyRecord } from "./index/key_index.ts";
+import type { KeyRecord } from "./key_index/key_index.ts";
 import type { LeaseRow, Rows } from "./rows.ts";
 import type { Digest } from "./digest.ts";
 

@@ -21,7 +21,7 @@
 import { DkvError } from "../base/errors.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import { type Catalogue, DEFAULT } from "./catalogue.ts";
-import type { KeyRecord } from "./index/key_index.ts";
+import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Renewals } from "./renewals.ts";
 import { malformedRestore, placeBlocks } from "./restore_block.ts";
 import { restoreMessage } from "./restore_messages.ts";

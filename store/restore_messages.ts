@@ -21,7 +21,7 @@ import type { MessageIndex } from "./queues/message_index.ts";
 import { malformedRestore } from "./restore_block.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { StoreState } from "./rows.ts";
-import { quoteKey } from "./secondary/entries.ts";
+import { quoteKey } from "./indexes/entries.ts";
 
 /** What loading a message needs from the store. */
 export interface MessageTarget {

@@ -12,7 +12,7 @@ import type {
 } from "../proto/generated/entry.ts";
 import type { ShardRange } from "../proto/formats/shard_layout.ts";
 import type { Key } from "./range.ts";
-import type { KeyView } from "./index/key_arena.ts";
+import type { KeyView } from "./key_index/key_arena.ts";
 import type { TimeOfDay } from "./eras.ts";
 import type { DeletedSpan } from "./removed_deletes.ts";
 

@@ -8,11 +8,11 @@
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { VERSION_OVERHEAD_BYTES } from "./block_meta.ts";
-import type { KeyIndex } from "./index/key_index.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
 import type { Ownership } from "./ownership.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
 import type { Key } from "./range.ts";
-import { isIndexKey } from "./secondary/layout.ts";
+import { isIndexKey } from "./indexes/layout.ts";
 
 /** An estimate looks at this many keys and this many queues at most, so that it stays short. */
 const SAMPLES_MAX = 1000;

@@ -30,8 +30,8 @@ import type { MessageIndex } from "./queues/message_index.ts";
 import type { Queues } from "./queues/queues.ts";
 import type { Key } from "./range.ts";
 import type { StoreState } from "./rows.ts";
-import type { Definitions } from "./secondary/definitions.ts";
-import type { IndexLifecycle } from "./secondary/lifecycle.ts";
+import type { Definitions } from "./indexes/definitions.ts";
+import type { IndexLifecycle } from "./indexes/lifecycle.ts";
 
 /** A step looks at this many keys or queues at most. */
 const VISITS_MAX = 2000;

@@ -11,7 +11,7 @@ import {
   type GroupId,
   UNLIMITED,
 } from "../../store/catalogue.ts";
-import type { Contents } from "../../store/index/key_census.ts";
+import type { Contents } from "../../store/key_index/key_census.ts";
 import type { SettingRow, VersionRow } from "../../store/rows.ts";
 import type { LeaseInfo } from "../../store.ts";
 import type { Block } from "../disk/version_block.ts";

@@ -35,7 +35,7 @@ import { readPieces } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { GroupId } from "../../store/catalogue.ts";
-import type { Contents } from "../../store/index/key_census.ts";
+import type { Contents } from "../../store/key_index/key_census.ts";
 import type { PastSplit } from "../../store/rows.ts";
 
 /**

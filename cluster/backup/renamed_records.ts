@@ -9,12 +9,12 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { isWithin, type Key } from "../../store/range.ts";
-import { quoteKey } from "../../store/secondary/entries.ts";
+import { quoteKey } from "../../store/indexes/entries.ts";
 import {
   decodeDefinition,
   describeIndex,
-} from "../../store/secondary/index_reader.ts";
-import { definitionsRange } from "../../store/secondary/layout.ts";
+} from "../../store/indexes/index_reader.ts";
+import { definitionsRange } from "../../store/indexes/layout.ts";
 import type { BackupVersion } from "./backup.ts";
 
 /** All keys that a restore renames begin with this text. */

@@ -29,7 +29,7 @@ import {
 import { type PreparedBlock, preparedBlocks } from "./prepare.ts";
 import { RenamedRecords } from "./renamed_records.ts";
 import { isWithin, type Key } from "../../store/range.ts";
-import { INDEX_KEYS } from "../../store/secondary/layout.ts";
+import { INDEX_KEYS } from "../../store/indexes/layout.ts";
 
 /** The connection to one group. */
 export interface GroupConnection extends AsyncDisposable {

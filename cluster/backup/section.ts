@@ -20,7 +20,7 @@ import {
   type Point,
   type SettingRow,
 } from "../disk/timeline_block.ts";
-import type { Contents } from "../../store/index/key_census.ts";
+import type { Contents } from "../../store/key_index/key_census.ts";
 import type { LeaseRow, StoreState } from "../../store/rows.ts";
 import { divide, settingBytes } from "./backup.ts";
 import {

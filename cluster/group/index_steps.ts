@@ -1,11 +1,11 @@
 /**
  * The leader's work for secondary indexes: it proposes the steps that build an index, and that
- * delete the entries of a dropped index (`store/secondary/lifecycle.ts`).
+ * delete the entries of a dropped index (`store/indexes/lifecycle.ts`).
  *
  * @module
  */
 
-import type { IndexWork } from "../../store/secondary/lifecycle.ts";
+import type { IndexWork } from "../../store/indexes/lifecycle.ts";
 import { StepSeries, type StepSeriesOptions } from "./step_series.ts";
 
 export interface IndexStepsOptions extends StepSeriesOptions {

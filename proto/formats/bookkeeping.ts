@@ -27,7 +27,7 @@ export const BOOKKEEPING: Key = "\xff".repeat(17);
 /** The number of bytes before the path in a bookkeeping key: the prefix and the kind. */
 export const BOOKKEEPING_HEAD_BYTES: number = BOOKKEEPING.length + 1;
 
-/** The keys of indexes have no path: no request may name them (`store/secondary/layout.ts`). */
+/** The keys of indexes have no path: no request may name them (`store/indexes/layout.ts`). */
 const KINDS = {
   indexDefinition: "d",
   indexEntry: "e",

@@ -5020,7 +5020,7 @@ export function writeScheduleTimer(writer: pb.Writer, message: ScheduleTimer): v
   }
 }
 
-/** One step of the work that indexes have left: see store/secondary/lifecycle.ts. */
+/** One step of the work that indexes have left: see store/indexes/lifecycle.ts. */
 export interface AdvanceIndexes {
 }
 
@@ -5037,7 +5037,7 @@ export function writeAdvanceIndexes(_writer: pb.Writer, _message: AdvanceIndexes
 }
 
 /**
- * The definition of an index, as the value of a key (store/secondary/layout.ts). Backups contain
+ * The definition of an index, as the value of a key (store/indexes/layout.ts). Backups contain
  * this message, so its fields must stay.
  */
 export interface StoredIndex {

@@ -1,5 +1,5 @@
 /**
- * The commands that create, build and drop secondary indexes (`store/secondary/lifecycle.ts`).
+ * The commands that create, build and drop secondary indexes (`store/indexes/lifecycle.ts`).
  *
  * @module
  */
@@ -15,8 +15,8 @@ import type {
 } from "../../proto/generated/kvstore.ts";
 import type { Access } from "../footprint.ts";
 import { errorResult } from "../result.ts";
-import { describeIndex, IndexReader } from "../secondary/index_reader.ts";
-import { prefixRange } from "../secondary/layout.ts";
+import { describeIndex, IndexReader } from "../indexes/index_reader.ts";
+import { prefixRange } from "../indexes/layout.ts";
 import type { CommandDefinition } from "./definition.ts";
 
 const encoder = new TextEncoder();

@@ -19,7 +19,7 @@ import {
   needsRoom,
 } from "../footprint.ts";
 import type { Mvcc } from "../mvcc.ts";
-import type { GrowthOf } from "../secondary/growth.ts";
+import type { GrowthOf } from "../indexes/growth.ts";
 import { KEYS_PER_MESSAGE } from "./keys.ts";
 import type { QueueReader } from "./reader.ts";
 

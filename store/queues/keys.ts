@@ -20,7 +20,7 @@
 import { type Key, prefixEnd } from "../../base/latin1.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import { bookkeepingKey, pathOf } from "../../proto/formats/bookkeeping.ts";
-import type { KeyRecord } from "../index/key_index.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { KeyRange } from "../range.ts";

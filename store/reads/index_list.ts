@@ -13,8 +13,8 @@ import type {
 } from "../../proto/generated/kvstore.ts";
 import type { Footprint } from "../footprint.ts";
 import { rangeAfter } from "../range.ts";
-import { decodeDefinition } from "../secondary/index_reader.ts";
-import { definitionsRange, namesakesRange } from "../secondary/layout.ts";
+import { decodeDefinition } from "../indexes/index_reader.ts";
+import { definitionsRange, namesakesRange } from "../indexes/layout.ts";
 import { recordsAccess } from "./index_query.ts";
 import type { View } from "./view.ts";
 

@@ -1,5 +1,5 @@
 /**
- * Reads a range of a secondary index (`store/secondary/`) in steps. The entries of an index are
+ * Reads a range of a secondary index (`store/indexes/`) in steps. The entries of an index are
  * keys without values, so a query searches only the key index in memory, and reads nothing from the
  * disk but the records that it returns.
  *
@@ -36,7 +36,7 @@ import {
   positionOfEntry,
   prefixRange,
   recordKeyOfEntry,
-} from "../secondary/layout.ts";
+} from "../indexes/layout.ts";
 import type { RangeSource } from "./range_read.ts";
 
 /** The state that a query reads. */

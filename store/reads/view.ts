@@ -30,8 +30,8 @@ import {
   type ReadPoint,
   type StoredEntry,
 } from "../range.ts";
-import type { IndexReader } from "../secondary/index_reader.ts";
-import { isIndexKey } from "../secondary/layout.ts";
+import type { IndexReader } from "../indexes/index_reader.ts";
+import { isIndexKey } from "../indexes/layout.ts";
 import type { IndexSource } from "./index_query.ts";
 import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
 import type { VisibleKeys } from "./visible_keys.ts";

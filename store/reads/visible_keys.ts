@@ -8,7 +8,7 @@
  * @module
  */
 
-import type { KeyRecord } from "../index/key_index.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
 import {
   futureError,
   type ListOptions,

@@ -39,8 +39,8 @@ import type { SimReplica } from "./replica.ts";
 import { following, must } from "./violation.ts";
 import type { Store } from "../../store.ts";
 import { QueueWorker } from "../store/queues/queue_worker.ts";
-import { answerOf } from "../store/secondary/index_model.ts";
-import { IndexWorker } from "../store/secondary/index_worker.ts";
+import { answerOf } from "../store/indexes/index_model.ts";
+import { IndexWorker } from "../store/indexes/index_worker.ts";
 import { recordsAccess } from "../../store/reads/index_query.ts";
 import {
   CURRENT,

@@ -23,7 +23,7 @@ import {
   type RegisterOutput,
 } from "./linearizable.ts";
 import type { Applied, Oracle } from "./oracle.ts";
-import type { Answer } from "../store/secondary/index_model.ts";
+import type { Answer } from "../store/indexes/index_model.ts";
 import { following, must, Violation } from "./violation.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
 

@@ -17,7 +17,7 @@ import type { AppliedResult, Store } from "../../store.ts";
 import type { Result } from "../../store/result.ts";
 import { Model } from "../store/model.ts";
 import { QueueModel } from "../store/queues/queue_model.ts";
-import { IndexModel } from "../store/secondary/index_model.ts";
+import { IndexModel } from "../store/indexes/index_model.ts";
 import { type Moment, SessionModel } from "./session_model.ts";
 import { following, must } from "./violation.ts";
 

@@ -16,7 +16,7 @@ import {
   type StoreLimits,
 } from "../../store.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
-import { KeyView } from "../../store/index/key_arena.ts";
+import { KeyView } from "../../store/key_index/key_arena.ts";
 import type {
   CatalogueRow,
   LeaseRow,

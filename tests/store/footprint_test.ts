@@ -29,9 +29,9 @@ import { checkRequest } from "../../store/operations/table.ts";
 import { baseOfKey, isQueueKey, KIND } from "../../store/queues/keys.ts";
 import { isWithin } from "../../store/range.ts";
 import type { MessagePart, SettingRow, VersionRow } from "../../store/rows.ts";
-import { STEP } from "../../store/secondary/build.ts";
-import type { Growth, GrowthOf } from "../../store/secondary/growth.ts";
-import { INDEX_KEYS, prefixRange } from "../../store/secondary/layout.ts";
+import { STEP } from "../../store/indexes/build.ts";
+import type { Growth, GrowthOf } from "../../store/indexes/growth.ts";
+import { INDEX_KEYS, prefixRange } from "../../store/indexes/layout.ts";
 import {
   catalogueChanges,
   deletions,

@@ -61,7 +61,7 @@ interface Draft {
   readonly events: ModelEvent[];
 }
 
-/** What the model asks about secondary indexes: see `secondary/index_model.ts`. */
+/** What the model asks about secondary indexes: see `indexes/index_model.ts`. */
 export interface IndexRules {
   /** True if an index can't hold this record. */
   isInvalid(record: StoredEntry): boolean;

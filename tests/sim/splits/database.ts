@@ -20,7 +20,7 @@ import {
   UNLIMITED,
 } from "../../../store/catalogue.ts";
 import { indexQuery } from "../../store/requests.ts";
-import { answerOf } from "../../store/secondary/index_model.ts";
+import { answerOf } from "../../store/indexes/index_model.ts";
 import { View } from "../../../store/reads/view.ts";
 import { listAll } from "../checks/states.ts";
 import type { Cluster } from "../cluster.ts";

@@ -18,7 +18,7 @@ import {
 } from "../../../store/range.ts";
 import { isDeadline } from "../../../proto/formats/deadline.ts";
 import { indexQuery } from "../../store/requests.ts";
-import { answerOf } from "../../store/secondary/index_model.ts";
+import { answerOf } from "../../store/indexes/index_model.ts";
 import { isSameEntry, show, textOf } from "../checks/states.ts";
 import { must } from "../violation.ts";
 import { isIn, owns } from "./keys.ts";

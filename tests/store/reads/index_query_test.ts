@@ -28,10 +28,7 @@ import { listIndexes } from "../../../store/reads/index_list.ts";
 import { queryIndex, stepsOf } from "../../../store/reads/index_query.ts";
 import { query } from "../../../store/reads/query.ts";
 import { View } from "../../../store/reads/view.ts";
-import {
-  definitionKey,
-  entriesRange,
-} from "../../../store/secondary/layout.ts";
+import { definitionKey, entriesRange } from "../../../store/indexes/layout.ts";
 import { runs } from "../arbitrary.ts";
 import { FakeRows } from "../fake_rows.ts";
 import {

@@ -3,7 +3,7 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import "../../harness/seed.ts";
-import { sortByKey } from "../../../store/index/key_sort.ts";
+import { sortByKey } from "../../../store/key_index/key_sort.ts";
 import { arenaOf } from "./collisions.ts";
 
 function assertSorts(keys: readonly string[]): void {

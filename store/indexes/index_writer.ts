@@ -7,7 +7,7 @@
 
 import { NO_BYTES } from "../../base/protobuf.ts";
 import type { Digest } from "../digest.ts";
-import type { KeyRecord } from "../index/key_index.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
 import type { Key } from "../range.ts";

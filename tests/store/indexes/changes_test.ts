@@ -7,12 +7,12 @@ import type { Index, WriteId } from "../../../proto/generated/kvstore.ts";
 import { type Result, Store } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
-import { Coverage } from "../../../store/secondary/coverage.ts";
+import { Coverage } from "../../../store/indexes/coverage.ts";
 import {
   entriesRange,
   INDEX_KEYS,
   recordKeyOfEntry,
-} from "../../../store/secondary/layout.ts";
+} from "../../../store/indexes/layout.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
 import {
   ALL,

@@ -11,7 +11,7 @@ import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { isUnindexable, parseRecord } from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
-import type { KeyRecord } from "../index/key_index.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
 import type { Key } from "../range.ts";

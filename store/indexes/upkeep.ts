@@ -14,7 +14,7 @@ import {
   parseRecord,
   type Tuple,
 } from "../../proto/formats/index_entry.ts";
-import type { KeyRecord } from "../index/key_index.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
 import type { Key } from "../range.ts";

@@ -3,8 +3,8 @@
  *
  * @module
  */
-import { hashOf } from "../../../store/index/hash_index.ts";
-import { KeyArena, KeyView } from "../../../store/index/key_arena.ts";
+import { hashOf } from "../../../store/key_index/hash_index.ts";
+import { KeyArena, KeyView } from "../../../store/key_index/key_arena.ts";
 import { Random } from "../../sim/random.ts";
 
 const view = new KeyView();

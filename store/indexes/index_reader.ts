@@ -13,7 +13,7 @@ import {
 } from "../../proto/generated/entry.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
 import { decodeRow } from "../decode_row.ts";
-import type { KeyRecord } from "../index/key_index.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key, KeyRange } from "../range.ts";
 import {

@@ -1,5 +1,5 @@
 import { assert, assertEquals } from "@std/assert";
-import { KeyOrder } from "../../../store/index/key_order.ts";
+import { KeyOrder } from "../../../store/key_index/key_order.ts";
 import { arenaOf } from "./collisions.ts";
 
 const keyOf = (id: number) => String(id).padStart(8, "0");

@@ -1,7 +1,7 @@
 import { assertEquals, assertLess, assertThrows } from "@std/assert";
 import { AssertionError } from "../../../base/errors.ts";
-import { HashIndex } from "../../../store/index/hash_index.ts";
-import { KeyArena, KeyView } from "../../../store/index/key_arena.ts";
+import { HashIndex } from "../../../store/key_index/hash_index.ts";
+import { KeyArena, KeyView } from "../../../store/key_index/key_arena.ts";
 import { collidingKeys, hashOfKey as hashOf } from "./collisions.ts";
 
 const view = new KeyView();

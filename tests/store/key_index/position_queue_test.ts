@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
-import { PositionQueue } from "../../../store/index/position_queue.ts";
+import { PositionQueue } from "../../../store/key_index/position_queue.ts";
 import { runs } from "../arbitrary.ts";
 
 Deno.test("position queue: returns the lowest positions, even if they arrive late", () => {
