@@ -15,7 +15,7 @@ import {
 } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import { Indexes } from "./indexes.ts";
-import { queuesOf } from "./recipes/queue.ts";
+import { queuesOf } from "./queues/queue.ts";
 import type { Requests } from "./requests.ts";
 
 /** How many leases, queues or indexes are removed at the same time. */

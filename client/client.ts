@@ -104,15 +104,15 @@ export {
   type SchemaIssue,
   type SchemaResult,
   type StandardSchema,
-} from "./recipes/json_schema.ts";
+} from "./views/json_schema.ts";
 export {
   DELETE_RECORD,
   type MigrateFunction,
   type MigrateOptions,
   type MigrateResult,
-} from "./recipes/json_migration.ts";
-export type { JsonChange, JsonRecord } from "./recipes/json_results.ts";
-export type { RewriteOptions } from "./recipes/json_rewrite.ts";
+} from "./views/json_migration.ts";
+export type { JsonChange, JsonRecord } from "./views/json_results.ts";
+export type { RewriteOptions } from "./views/json_rewrite.ts";
 export type {
   ListenerStatus,
   ListMessagesOptions,
@@ -121,33 +121,33 @@ export type {
   QueueStatus,
   Schedule,
   ScheduleOptions,
-} from "./recipes/queue.ts";
+} from "./queues/queue.ts";
 export type {
   ListenOptions,
   MessageHandler,
   QueueListener,
-} from "./recipes/queue_listener.ts";
+} from "./queues/queue_listener.ts";
 export type {
   MessageOptions,
   MessagePart,
   MessageState,
   QueueMessage,
   QueueTarget,
-} from "./recipes/queue_message.ts";
-export type { ResultOptions } from "./recipes/queue_result.ts";
+} from "./queues/queue_message.ts";
+export type { ResultOptions } from "./queues/queue_result.ts";
 export type {
   MessageDefaults,
   QueueConfiguration,
   QueueSettings,
   RateLimit,
   Retention,
-} from "./recipes/queue_settings.ts";
-export { GiveUpError, RetryAfterError } from "./recipes/handler_errors.ts";
+} from "./queues/queue_settings.ts";
+export { GiveUpError, RetryAfterError } from "./queues/handler_errors.ts";
 export type {
   HandlerAtomic,
   HandlerTx,
   MessageContext,
-} from "./recipes/handler_run.ts";
+} from "./queues/handler_run.ts";
 export {
   DkvError,
   type DkvErrorOptions,
@@ -226,20 +226,20 @@ export type {
   IndexValues,
   ValueAt,
   ValueRange,
-} from "./recipes/json_index_types.ts";
+} from "./views/json_index_types.ts";
 export type {
   IndexListOptions,
   JsonIndex,
   JsonReader,
   JsonTx,
   NoReadOptions,
-} from "./recipes/json_records.ts";
+} from "./views/json_records.ts";
 export type {
   JsonMirror,
   JsonOptions,
   JsonPutResult,
   JsonView,
-} from "./recipes/json_view.ts";
+} from "./views/json_view.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";
 

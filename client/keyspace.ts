@@ -19,13 +19,13 @@ import { Cache, type CacheOptions } from "./recipes/cache.ts";
 import { contestOf, WAIT_OPTIONS, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
 import { LOCAL_OPTIONS } from "./recipes/feed.ts";
-import type { IndexDeclarations } from "./recipes/json_index_types.ts";
-import { checkSchema, type StandardSchema } from "./recipes/json_schema.ts";
-import { type JsonOptions, JsonView } from "./recipes/json_view.ts";
+import type { IndexDeclarations } from "./views/json_index_types.ts";
+import { checkSchema, type StandardSchema } from "./views/json_schema.ts";
+import { type JsonOptions, JsonView } from "./views/json_view.ts";
 import { Lock, type LockOptions } from "./recipes/lock.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
-import { Queue, queuesOf } from "./recipes/queue.ts";
-import { checkQueueName } from "./recipes/queue_message.ts";
+import { Queue, queuesOf } from "./queues/queue.ts";
+import { checkQueueName } from "./queues/queue_message.ts";
 import type { Requests } from "./requests.ts";
 
 /**

@@ -49,7 +49,7 @@ import {
   MESSAGE_OPTIONS,
   type MessageOptions,
   type QueueTarget,
-} from "./recipes/queue_message.ts";
+} from "./queues/queue_message.ts";
 import type { Entry } from "./result.ts";
 
 // ------------------------------------------------------------------ options

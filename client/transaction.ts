@@ -42,7 +42,7 @@ import {
   checkQueueName,
   type MessageOptions,
   type QueueTarget,
-} from "./recipes/queue_message.ts";
+} from "./queues/queue_message.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 import type { Deadline } from "./transport/deadline.ts";

@@ -47,8 +47,8 @@ import {
   type ConnectOptions,
 } from "../transport/connect_target.ts";
 import { toBytes } from "../keys.ts";
-import type { Queue } from "../recipes/queue.ts";
-import type { QueueListener } from "../recipes/queue_listener.ts";
+import type { Queue } from "../queues/queue.ts";
+import type { QueueListener } from "../queues/queue_listener.ts";
 import type { Watch } from "../watch.ts";
 
 export { KvU64 } from "./codec.ts";

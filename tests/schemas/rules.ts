@@ -7,13 +7,13 @@
 
 import { deepStrictEqual, ok, rejects } from "node:assert/strict";
 import { toBytes } from "../../client/keys.ts";
-import { updated } from "../../client/recipes/json_rewrite.ts";
+import { updated } from "../../client/views/json_rewrite.ts";
 import {
   InvalidValueError,
   parseJson,
   type StandardSchema,
   toStored,
-} from "../../client/recipes/json_schema.ts";
+} from "../../client/views/json_schema.ts";
 
 export interface Account {
   logins: number;

@@ -924,9 +924,9 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "refusal-uses-retry",
-    test: "tests/client/recipes/queue_refusal_test.ts",
+    test: "tests/client/queues/queue_refusal_test.ts",
     what: "a job that the store refuses becomes a dead letter",
-    file: "client/recipes/refused_messages.ts",
+    file: "client/queues/refused_messages.ts",
     find: 'if (kind !== "timeout") return kind === "refusal";',
     replace: 'if (kind !== "timeout") return false;',
   },

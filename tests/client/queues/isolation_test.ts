@@ -2,7 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";
-import { isolation, runIsolated } from "../../../client/recipes/isolation.ts";
+import { isolation, runIsolated } from "../../../client/queues/isolation.ts";
 import { encode } from "../../../base/protobuf.ts";
 import { QUEUES_LISTEN } from "../../../proto/generated/kvstore_client.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";

@@ -2,7 +2,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";
-import type { MessageContext } from "../../../client/recipes/handler_run.ts";
+import type { MessageContext } from "../../../client/queues/handler_run.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
 import { type FakeCall, serveFake, stopClock } from "../fake_node.ts";

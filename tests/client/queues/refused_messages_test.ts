@@ -8,7 +8,7 @@ import { MirrorTooLargeError } from "../../../client/recipes/mirror.ts";
 import {
   failureKindOf,
   RefusedMessages,
-} from "../../../client/recipes/refused_messages.ts";
+} from "../../../client/queues/refused_messages.ts";
 import { FakeTime } from "../fake_time.ts";
 
 const errorOf = (code: ErrorCode) => new DkvError(code, "");

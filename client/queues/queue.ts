@@ -30,7 +30,11 @@ import {
 import type { Key, Value } from "../keys.ts";
 import type { Requests } from "../requests.ts";
 import type { Shard } from "../shards.ts";
-import { parseJson, type StandardSchema, toStored } from "./json_schema.ts";
+import {
+  parseJson,
+  type StandardSchema,
+  toStored,
+} from "../views/json_schema.ts";
 import {
   LISTEN_OPTIONS,
   type ListenOptions,

@@ -11,7 +11,7 @@
 
 import { DkvError, type ErrorCode, hasCode } from "../../base/errors.ts";
 import { backoffMs } from "../transport/retry.ts";
-import { MirrorTooLargeError } from "./mirror.ts";
+import { MirrorTooLargeError } from "../recipes/mirror.ts";
 
 /** Errors that say that the store has no room or is unavailable, and nothing about the call. */
 const REFUSALS: readonly ErrorCode[] = [

@@ -14,8 +14,8 @@ import {
 import { getMany } from "../batch.ts";
 import { KeyValue } from "../key_value.ts";
 import { checkTarget, isKey, KEYS, type Keys, type Target } from "../keys.ts";
-import { LOCAL_OPTIONS } from "./feed.ts";
-import { Mirror, type MirrorOptions } from "./mirror.ts";
+import { LOCAL_OPTIONS } from "../recipes/feed.ts";
+import { Mirror, type MirrorOptions } from "../recipes/mirror.ts";
 import {
   DELETE_OPTIONS,
   type DeleteOptions,

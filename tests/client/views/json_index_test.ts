@@ -4,7 +4,7 @@ import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
 import { type Client, connect, type Tx } from "../../../client/client.ts";
-import { CHECK_VALID_MS } from "../../../client/recipes/json_index.ts";
+import { CHECK_VALID_MS } from "../../../client/views/json_index.ts";
 import { Users } from "../../../client/users.ts";
 import { CommandLine } from "../../cli/command_line.ts";
 import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
