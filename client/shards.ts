@@ -299,7 +299,7 @@ export class Shards {
   /**
    * Queries the nodes until a name is outdated. A shard refuses calls from its split on, but the
    * new shard serves only a moment later. A node holds its answer until then, so one query is
-   * usually enough (`cluster/split_pauses.ts`).
+   * usually enough (`cluster/split/split_pauses.ts`).
    */
   async #learnSplit(name: ShardName, deadline: Deadline): Promise<void> {
     await this.#learnUntil(() => this.#isOutdated(name), deadline);

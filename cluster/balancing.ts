@@ -9,7 +9,7 @@
  * ```
  *
  * The leader of `default` also begins automatic splits (`placement/split_advice.ts`), and decides
- * whether a split that has begun will happen (`split_coordinator.ts`).
+ * whether a split that has begun will happen (`split/split_coordinator.ts`).
  *
  * @module
  */
@@ -50,7 +50,7 @@ import {
   type SplitSettings,
 } from "./placement/split_advice.ts";
 import { futureMembersOf } from "../replicate/members.ts";
-import { SplitCoordinator } from "./split_coordinator.ts";
+import { SplitCoordinator } from "./split/split_coordinator.ts";
 
 /** How often the balancer decides. */
 const DECIDE_TICKS = REPORT_TICKS;

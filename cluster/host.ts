@@ -52,7 +52,7 @@ import { ReadyCycles } from "./ready_cycles.ts";
 import { RemovalCheck } from "./removal_check.ts";
 import { Replicas } from "./replicas.ts";
 import { SlowDisk } from "./slow_disk.ts";
-import { Splits } from "./splits.ts";
+import { Splits } from "./split/splits.ts";
 import { removed } from "./start_decision.ts";
 import type { StatusFacts } from "./status.ts";
 import { Ticker } from "./ticker.ts";

@@ -144,7 +144,7 @@ export interface ReplicaLinks {
   readonly outputs: SharedOutputs;
   /** Runs the Ready cycles: `wake` includes a replica in the next cycle. */
   readonly cycles: { wake(replica: HostedReplica): void };
-  /** What makes new shards from the replicas of shards that split; see `child_files.ts`. */
+  /** What makes new shards from the replicas of shards that split; see `split/child_files.ts`. */
   readonly children: () => {
     hasChild(parent: HostedReplica, handover: Handover): boolean;
     standbyIndex(parent: HostedReplica): Index;

@@ -81,7 +81,7 @@ export interface ReplicasOptions {
   readonly founding: Pick<HostedReplicaOptions, "clusterId" | "tokenSecret">;
   /** Starts a replica whose file is open and whose keys are loaded. */
   readonly start: (options: HostedReplicaOptions) => HostedReplica;
-  /** Supplies the files of the shards that splits create; see `child_files.ts`. */
+  /** Supplies the files of the shards that splits create; see `split/child_files.ts`. */
   readonly children: {
     /** True if the node must wait for the file of a new replica, and not create an empty file. */
     isAwaited(placement: GroupPlacement): boolean;

@@ -1,6 +1,6 @@
 /**
  * Measures what the two shards would hold if a shard were split at a cut. Each of these _halves_
- * gets a part of the quota, which must have room for it (`cluster/split_quota.ts`).
+ * gets a part of the quota, which must have room for it (`cluster/split/split_quota.ts`).
  *
  * @module
  */

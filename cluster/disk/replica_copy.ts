@@ -1,6 +1,6 @@
 /**
  * A copy of a replica's SQLite file, which can become the file of a new replica on the same node.
- * That is how a split makes the new shard (`../standby.ts`).
+ * That is how a split makes the new shard (`../split/standby.ts`).
  *
  * @module
  */

@@ -106,24 +106,24 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "empty-child-too-early",
-    test: "tests/cluster/splits_test.ts",
+    test: "tests/cluster/split/splits_test.ts",
     what: "a node starts a new shard empty, although it could copy the data",
-    file: "cluster/child_files.ts",
+    file: "cluster/split/child_files.ts",
     find: "if (parent === undefined) return false;",
     replace: "if (id) return false;",
   },
   {
     name: "early-vote-request-lost",
-    test: "tests/cluster/splits_test.ts",
+    test: "tests/cluster/split/splits_test.ts",
     what:
       "a founder forgets a request for its vote in a shard that it opens later",
-    file: "cluster/splits.ts",
+    file: "cluster/split/splits.ts",
     find: "if (!isFounder || replicas.get(group) !== undefined) return;",
     replace: "if (isFounder || replicas) return;",
   },
   {
     name: "split-commit-held-back",
-    test: "tests/cluster/splits_test.ts",
+    test: "tests/cluster/split/splits_test.ts",
     what:
       "followers learn only from the next heartbeat that a split is committed",
     file: "cluster/group/applier.ts",
@@ -132,7 +132,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "trim-before-finish",
-    test: "tests/cluster/splits_test.ts",
+    test: "tests/cluster/split/splits_test.ts",
     what: "a shard deletes keys before a majority has the new shard",
     file: "cluster/group/trim_steps.ts",
     find: "return mustWait ? null :",
@@ -140,7 +140,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "log-dropped-in-split",
-    test: "tests/cluster/splits_test.ts",
+    test: "tests/cluster/split/splits_test.ts",
     what: "a shard drops the entries after an unfinished split",
     file: "cluster/group/housekeeping.ts",
     find: "Math.min(outputs.standbyIndex(), this.#unfinishedSplitIndex)",
@@ -1158,7 +1158,7 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--splits --only crash --clients 3 --watches 2",
     what:
       "a replica goes past the split entry before its node has the new shard",
-    file: "cluster/child_files.ts",
+    file: "cluster/split/child_files.ts",
     find:
       "return list.created.has(group) || !this.#ownFounder(group, founders);",
     replace: "return Boolean(list && group);",

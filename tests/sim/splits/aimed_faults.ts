@@ -18,7 +18,7 @@ import type { SimReplica } from "../replica.ts";
 /** Of 1,000 steps, how many a fault follows on the first node that takes the step. */
 const FAULTS_PER_MILLE = 200;
 
-/** How far a node has come in a split, in the order of `cluster/splits.ts`. */
+/** How far a node has come in a split, in the order of `cluster/split/splits.ts`. */
 type Step =
   | "begun"
   | "decided"

@@ -1,17 +1,17 @@
 /** What the leader of `default` decides about splits, from the catalogue and the nodes' reports. */
 
 import { assertEquals, assertMatch } from "@std/assert";
-import { SETTINGS } from "../../base/config.ts";
-import { Logger } from "../../base/log.ts";
-import { Balancing } from "../../cluster/balancing.ts";
-import { type GroupLoad, REPORT_TICKS } from "../../cluster/load_reports.ts";
-import { trafficOf } from "../../cluster/placement/load.ts";
+import { SETTINGS } from "../../../base/config.ts";
+import { Logger } from "../../../base/log.ts";
+import { Balancing } from "../../../cluster/balancing.ts";
+import { type GroupLoad, REPORT_TICKS } from "../../../cluster/load_reports.ts";
+import { trafficOf } from "../../../cluster/placement/load.ts";
 import type {
   CatalogueChange,
   SplitStep,
-} from "../../proto/generated/entry.ts";
-import { Catalogue, UNLIMITED } from "../../store/catalogue.ts";
-import { emptyBase, TEST_LIMITS } from "../store/fake_rows.ts";
+} from "../../../proto/generated/entry.ts";
+import { Catalogue, UNLIMITED } from "../../../store/catalogue.ts";
+import { emptyBase, TEST_LIMITS } from "../../store/fake_rows.ts";
 
 const HOSTS = ["n1", "n2", "n3"];
 const TICK_MS = 50;

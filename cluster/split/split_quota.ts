@@ -6,12 +6,12 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import { KIB } from "../base/limits.ts";
-import { rangeOfShard, shareOf } from "../proto/formats/shard_layout.ts";
-import type { Database } from "../store/catalogue.ts";
-import { layoutOfDatabase } from "../store/catalogue_splits.ts";
-import type { Half } from "../store/halves.ts";
+import { DkvError } from "../../base/errors.ts";
+import { KIB } from "../../base/limits.ts";
+import { rangeOfShard, shareOf } from "../../proto/formats/shard_layout.ts";
+import type { Database } from "../../store/catalogue.ts";
+import { layoutOfDatabase } from "../../store/catalogue_splits.ts";
+import type { Half } from "../../store/halves.ts";
 
 /** After a split, each shard may use at most this much of its part of a quota. */
 const USED_PERCENT_MAX = 90;

@@ -18,20 +18,24 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import { LIMITS } from "../base/limits.ts";
-import type { Scheduler } from "../base/scheduler.ts";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { Scheduler } from "../../base/scheduler.ts";
 import type {
   CatalogueChange,
   SplitStep,
   Splitting,
-} from "../proto/generated/entry.ts";
-import type { MemberId, Message } from "../replicate/message.ts";
-import type { CatalogueReader, GroupId, HostId } from "../store/catalogue.ts";
-import { hasQuotaToDivide } from "../store/catalogue_splits.ts";
+} from "../../proto/generated/entry.ts";
+import type { MemberId, Message } from "../../replicate/message.ts";
+import type {
+  CatalogueReader,
+  GroupId,
+  HostId,
+} from "../../store/catalogue.ts";
+import { hasQuotaToDivide } from "../../store/catalogue_splits.ts";
 import { ChildFiles, type ChildFilesOptions } from "./child_files.ts";
-import type { HostedReplica } from "./hosted_replica.ts";
-import { nodeOfMember } from "./peer/identity.ts";
+import type { HostedReplica } from "../hosted_replica.ts";
+import { nodeOfMember } from "../peer/identity.ts";
 import { SplitPauses } from "./split_pauses.ts";
 import { refusalOfQuota } from "./split_quota.ts";
 

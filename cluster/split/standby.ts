@@ -14,23 +14,23 @@
  * @module
  */
 
-import { assert, DkvError, hasCode } from "../base/errors.ts";
-import { LIMITS, MIB } from "../base/limits.ts";
-import type { Logger } from "../base/log.ts";
-import type { Priority, Scheduler, Step, Steps } from "../base/scheduler.ts";
-import { entryBytes } from "../replicate/log.ts";
-import { simpleConfiguration } from "../replicate/members.ts";
-import type { Entry, Index } from "../replicate/message.ts";
-import { Store } from "../store.ts";
-import type { GroupId } from "../store/catalogue.ts";
-import { KeyLoader } from "../store/key_loader.ts";
-import { childState } from "../store/ownership.ts";
-import { STEP_LIMITS, type StepLimits } from "../store/pace.ts";
-import type { StoreState } from "../store/rows.ts";
-import { toAppliedEntry } from "./disk/applied_entry.ts";
-import type { ReplicaFiles } from "./disk/data_directory.ts";
-import type { ReplicaCopy } from "./disk/replica_copy.ts";
-import type { HostedReplica } from "./hosted_replica.ts";
+import { assert, DkvError, hasCode } from "../../base/errors.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
+import type { Logger } from "../../base/log.ts";
+import type { Priority, Scheduler, Step, Steps } from "../../base/scheduler.ts";
+import { entryBytes } from "../../replicate/log.ts";
+import { simpleConfiguration } from "../../replicate/members.ts";
+import type { Entry, Index } from "../../replicate/message.ts";
+import { Store } from "../../store.ts";
+import type { GroupId } from "../../store/catalogue.ts";
+import { KeyLoader } from "../../store/key_loader.ts";
+import { childState } from "../../store/ownership.ts";
+import { STEP_LIMITS, type StepLimits } from "../../store/pace.ts";
+import type { StoreState } from "../../store/rows.ts";
+import { toAppliedEntry } from "../disk/applied_entry.ts";
+import type { ReplicaFiles } from "../disk/data_directory.ts";
+import type { ReplicaCopy } from "../disk/replica_copy.ts";
+import type { HostedReplica } from "../hosted_replica.ts";
 import type { SplitSizes } from "./split_quota.ts";
 
 /** One step applies entries of about this size together. */

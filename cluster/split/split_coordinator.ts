@@ -10,10 +10,14 @@ import type {
   CatalogueChange,
   SplitStep,
   Splitting,
-} from "../proto/generated/entry.ts";
-import type { CatalogueReader, GroupId, HostId } from "../store/catalogue.ts";
-import { isMajorityOfFounders } from "../store/catalogue_splits.ts";
-import { nodeOfMember } from "./peer/identity.ts";
+} from "../../proto/generated/entry.ts";
+import type {
+  CatalogueReader,
+  GroupId,
+  HostId,
+} from "../../store/catalogue.ts";
+import { isMajorityOfFounders } from "../../store/catalogue_splits.ts";
+import { nodeOfMember } from "../peer/identity.ts";
 
 /**
  * How long a majority that is ready waits for the other running founders. A founder that isn't

@@ -13,22 +13,22 @@
  * @module
  */
 
-import type { Logger } from "../base/log.ts";
-import type { Scheduler } from "../base/scheduler.ts";
-import type { Index } from "../replicate/message.ts";
+import type { Logger } from "../../base/log.ts";
+import type { Scheduler } from "../../base/scheduler.ts";
+import type { Index } from "../../replicate/message.ts";
 import {
   type CatalogueReader,
   epochOf,
   type GroupId,
   type GroupPlacement,
   type PlacedReplica,
-} from "../store/catalogue.ts";
-import type { KeyLoader } from "../store/key_loader.ts";
-import type { StepLimits } from "../store/pace.ts";
-import type { Handover } from "../store/rows.ts";
-import type { ReplicaFiles } from "./disk/data_directory.ts";
-import type { HostedReplica } from "./hosted_replica.ts";
-import type { ReplicaList } from "./replica_list.ts";
+} from "../../store/catalogue.ts";
+import type { KeyLoader } from "../../store/key_loader.ts";
+import type { StepLimits } from "../../store/pace.ts";
+import type { Handover } from "../../store/rows.ts";
+import type { ReplicaFiles } from "../disk/data_directory.ts";
+import type { HostedReplica } from "../hosted_replica.ts";
+import type { ReplicaList } from "../replica_list.ts";
 import { Standby } from "./standby.ts";
 
 /** After a copy has failed, the next attempt waits for this many ticks. */
