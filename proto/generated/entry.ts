@@ -5037,8 +5037,8 @@ export function writeAdvanceIndexes(_writer: pb.Writer, _message: AdvanceIndexes
 }
 
 /**
- * The definition of an index, as the value of a key (store/indexes/layout.ts). Backups contain
- * this message, so its fields must stay.
+ * The definition of an index, as the value of a key (store/indexes/layout.ts). Backups contain this
+ * message, so its fields must stay.
  */
 export interface StoredIndex {
   /** As the client has sent it. */
