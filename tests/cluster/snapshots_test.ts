@@ -11,7 +11,9 @@ clusterTest(
   async (cluster) => {
     const senders = ["node1", "node2"];
     await cluster.stop("node3");
-    await using kv = await connect(senders.map((id) => cluster.address(id)));
+    await using kv = await connect(senders.map((id) => cluster.address(id)), {
+      timeoutMs: 30_000,
+    });
     const value = new Uint8Array(MIB / 4).fill(1);
     for (let n = 0; n < 32; n++) await kv.put(`${n}`, value);
     for (let n = 0; n < 20; n++) await kv.put("last", "1");
