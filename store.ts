@@ -17,7 +17,6 @@ import { Digest } from "./store/digest.ts";
 import { stepBefore } from "./store/eras.ts";
 import { EventHistory } from "./store/event_history.ts";
 import type { Footprint } from "./store/footprint.ts";
-import { type Half, measureHalves } from "./store/halves.ts";
 import type { Contents } from "./store/key_index/key_census.ts";
 import { VERSION_OVERHEAD_BYTES } from "./store/block_meta.ts";
 import type { KeyIndex } from "./store/key_index/key_index.ts";
@@ -204,7 +203,6 @@ export class Store {
     };
     const keys = new Keys(parts);
     const queues = new Queues({ ...parts, keys });
-    const deletionBytes = () => this.deletionBytes;
     this.#parts = {
       ...parts,
       keys,
@@ -214,7 +212,7 @@ export class Store {
       queues,
       restore: new Restore(parts),
       splitting: new Splitting(parts),
-      trimming: new Trimming({ ...parts, keys, queues, deletionBytes }),
+      trimming: new Trimming({ ...parts, keys, queues }),
     };
     assert(
       this.isRestoring || this.#leases.missing === 0,
@@ -340,11 +338,6 @@ export class Store {
   /** Estimates from a sample which shard key has the most data; undefined if it can't tell. */
   largestShardKey(): LargestShardKey | undefined {
     return findLargestShardKey({ ...this.#parts, index: this.#index });
-  }
-
-  /** Measures, in steps, what the two shards would hold after a split of this shard at `cut`. */
-  measureHalves(cut: number): Steps<readonly [Half, Half]> {
-    return measureHalves({ ...this.#parts, index: this.#index }, cut);
   }
 
   /** What a quota of keys counts: all keys, and the messages of queues as the keys they equal. */

@@ -27,9 +27,9 @@ import { Endpoints } from "./transport/endpoints.ts";
 import { toRange } from "./keys.ts";
 
 /**
- * What the clients of a database may use together. A limit that is absent or 0 doesn't apply. The
- * shards of a database divide `bytes` and `keys`: a shard that has used up its part refuses writes,
- * even if other shards have room.
+ * What the clients of a database may use together. A limit that is absent or 0 doesn't apply.
+ * `bytes` and `keys` apply to each shard: a full shard refuses writes even if other shards have
+ * room, and a split raises what the database may hold in total.
  */
 export interface Quota {
   /** The size of one copy of the data on disk, with the old versions in its history. */
@@ -228,8 +228,7 @@ export class Databases {
    *
    * @throws {DkvError} DATABASE_NOT_FOUND; DATABASE_INVALID if the database isn't sharded, already
    *   has more shards, or has no such shard; DATABASE_LIMIT; DISK_FULL, OVERLOADED or NO_LEADER if
-   *   the shard's nodes lack disk space, memory or a majority; QUOTA_EXCEEDED if a new shard would
-   *   use more than 90 % of its part of the quota of keys or bytes; DATABASE_REPLACED if the
+   *   the shard's nodes lack disk space, memory or a majority; DATABASE_REPLACED if the
    *   database is deleted and created again meanwhile.
    */
   async split(name: string, options: SplitOptions): Promise<void> {
@@ -256,8 +255,8 @@ export class Databases {
 
   /**
    * Lets the cluster split the shards of a database that stay too large or too busy, until it has
-   * `shardsMax` shards. With 0, which is the default, the cluster only advises splits. The same
-   * holds while the database has a quota of keys or bytes, which a split would divide.
+   * `shardsMax` shards. With 0, which is the default, the cluster only advises splits. Each new
+   * shard gets the whole {@linkcode Quota}.
    *
    * @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_LIMIT; DATABASE_INVALID if it isn't sharded.
    */

@@ -1,7 +1,7 @@
 /**
  * Keeps a database within its quota. Each node checks what its own clients send, with the data that
  * it has applied and their writes in flight. So writes through several nodes at once can exceed the
- * quota. A shard's part of the keys and bytes is proportional to the width of its hash range. The
+ * quota. The limits of keys and bytes apply to each shard, and count all that the shard stores. The
  * shards on one node share the rate of requests. The memory for the keys of all databases is a
  * quota, too. The entries of secondary indexes count as keys.
  *
@@ -30,17 +30,11 @@ import {
 import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
 import { isOneKey } from "../store/range.ts";
 import type { GrowthOf } from "../store/indexes/growth.ts";
-import type { ShardState, StoreState } from "../store/rows.ts";
-import { INITIAL_WIDTH } from "../proto/formats/shard_layout.ts";
-import { type Ownership, widthOf } from "../store/ownership.ts";
 import type { Store } from "../store.ts";
 import { RequestBuckets } from "./request_buckets.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
-
-/** The disk space that each byte of a delete may take, because pages aren't quite full. */
-const TRIMMED_FACTOR = 1.25;
 
 const ALARM =
   "An administrator has raised the alarm NOSPACE. End it with: etcdctl alarm disarm";
@@ -53,10 +47,6 @@ export interface QuotaCheckOptions {
   >;
   readonly store: () =>
     & Pick<Store, "has" | "valueBytesOf" | "quotaKeys">
-    & {
-      readonly ownership: Pick<Ownership, "shard">;
-      readonly state: Pick<StoreState, "physicalRevision" | "physicalPosition">;
-    }
     & BalanceNeeds;
   /** The size of the data on disk. */
   readonly bytes: () => number;
@@ -74,20 +64,11 @@ export class QuotaCheck {
   readonly #requestBuckets: RequestBuckets;
   /** How many reads of clients this replica has counted since its start. */
   reads = 0;
-  /** This shard's part of the database's quota, by the catalogue of `#epoch`. 0 is unlimited. */
+  /** The database's quota, by the catalogue of `#epoch`. 0 is unlimited. */
   #limits: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
   #hasAlarm = false;
   #epoch = -1;
-  /** The state of the shard from which `#limits` were computed; null without shards. */
-  #shard: ShardState | null = null;
-  /** True while the disk may have rows of keys that a split has given to another shard. */
-  #hasForeignRows = false;
-  /**
-   * The size of the data when this node noticed the shard's last split. It leaves out the rows that
-   * record the deletion of the other shard's keys, because the limit grows by those separately.
-   */
-  #splitBytes = 0;
-  #foreignRowsCheckedMs = -Infinity;
+  #isSharded = false;
   #bytes = 0;
   /** The keys and the bytes that the writes in flight may add, which the store doesn't have yet. */
   #pendingKeys = 0;
@@ -173,65 +154,15 @@ export class QuotaCheck {
   #update(): void {
     const { database: name, catalogue } = this.#options;
     const { epoch } = catalogue();
-    const { shard } = this.#options.store().ownership;
-    if (shard !== this.#shard) {
-      const isSameSplit = this.#hasForeignRows &&
-        shard?.shardsMin === this.#shard?.shardsMin;
-      this.#hasForeignRows = shard !== null && this.#findsForeignRows(shard);
-      if (this.#hasForeignRows && !isSameSplit) {
-        const bytes = this.#options.bytes() - trimmedBytesOf(shard!);
-        this.#splitBytes = Math.max(0, bytes);
-      }
-    } else if (this.#haveForeignRowsEnded()) this.#hasForeignRows = false;
-    else if (epoch === this.#epoch) return;
+    if (epoch === this.#epoch) return;
     this.#epoch = epoch;
-    this.#shard = shard;
     this.#hasAlarm = catalogue().alarms().length > 0;
     const database = catalogue().database(name);
     if (database === null) return;
-    const { quota } = database;
-    // After a split, a shard keeps its larger part as long as it holds the other shard's data.
-    // With half the quota and all the data, it would refuse valid writes.
-    const part = (total: number, holdsForeignData = false) => {
-      if (shard === null) return total;
-      const width = holdsForeignData ? shard.heldWidth : widthOf(shard.range);
-      return Math.ceil(total * (width / INITIAL_WIDTH) / shard.range.base);
-    };
+    const { quota, isSharded } = database;
+    this.#limits = quota;
+    this.#isSharded = isSharded;
     this.#requests = this.#requestBuckets.of(name, quota.requestsPerSecond);
-    let bytes = part(quota.bytes);
-    if (bytes > 0 && this.#hasForeignRows) {
-      // The other shard's rows stay until the history is compacted, which can take hours. Add room
-      // for their deletes, and for the other shard's share of the size at the split. So the two
-      // shards divide the room that was left. With more, they could exceed the quota together.
-      const foreignShare = 1 - widthOf(shard!.range) / shard!.heldWidth;
-      const foreignBytes = Math.ceil(foreignShare * this.#splitBytes);
-      bytes = Math.min(bytes + foreignBytes, part(quota.bytes, true)) +
-        trimmedBytesOf(shard!);
-    }
-    this.#limits = {
-      bytes,
-      keys: part(quota.keys, shard?.trimCursor !== null),
-      requestsPerSecond: quota.requestsPerSecond,
-    };
-  }
-
-  /** True until the foreign keys are deleted, and a compaction has removed their versions. */
-  #findsForeignRows({ trimCursor, trimmedRevision }: ShardState): boolean {
-    if (trimCursor !== null) return true;
-    if (trimmedRevision === 0) return false;
-    const { physicalRevision, physicalPosition } = this.#options.store().state;
-    return physicalRevision < trimmedRevision || physicalPosition !== 0;
-  }
-
-  /** Looks only now and then, because the store copies its state for each look. */
-  #haveForeignRowsEnded(): boolean {
-    if (!this.#hasForeignRows || this.#limits.bytes === 0) return false;
-    const nowMs = this.#nowMs();
-    if (nowMs - this.#foreignRowsCheckedMs < MEASURE_MS) return false;
-    this.#foreignRowsCheckedMs = nowMs;
-    if (this.#findsForeignRows(this.#shard!)) return false;
-    this.#measuredMs = -Infinity; // The last measurement may include the removed rows.
-    return true;
   }
 
   /** Throws if a write would add to the data of a node that has no memory left. */
@@ -322,9 +253,9 @@ export class QuotaCheck {
     throw this.#noRoom(more, limit);
   }
 
-  /** The error for an exceeded limit of keys or bytes. After splits, the shards' limits differ. */
+  /** The error for an exceeded limit of keys or bytes. */
   #noRoom(more: string, limit: number): DkvError {
-    const where = this.#shard === null ? "" : " in this shard";
+    const where = this.#isSharded ? " in each shard" : "";
     return this.#exceeded(`no room for ${more}, at most ${limit}${where}`);
   }
 
@@ -337,11 +268,6 @@ export class QuotaCheck {
     const text = `Database ${database} has reached its quota: ${what}`;
     return new DkvError("QUOTA_EXCEEDED", text);
   }
-}
-
-/** The disk space that may be taken by the deletes of the keys that a shard has given away. */
-function trimmedBytesOf({ trimmedBytes = 0 }: ShardState): number {
-  return Math.ceil(TRIMMED_FACTOR * trimmedBytes);
 }
 
 /**

@@ -78,11 +78,6 @@ export function shardFieldsOf(
   };
 }
 
-/** True if the database has a quota of keys or bytes, which a split divides between two shards. */
-export function hasQuotaToDivide({ quota }: Pick<Database, "quota">): boolean {
-  return quota.keys > 0 || quota.bytes > 0;
-}
-
 /** True if the group is the parent or the child of the database's running split. */
 export function isInSplit({ splitting }: Database, group: string): boolean {
   return splitting?.parent === group || splitting?.split.group === group;

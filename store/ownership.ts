@@ -106,7 +106,6 @@ export class Ownership {
       handover: null,
       trimCursor: null,
       trimmedRevision: 0,
-      heldWidth: widthOf(initial.range),
     };
   }
 

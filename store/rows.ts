@@ -299,13 +299,6 @@ export interface ShardState {
    * count towards the length of the history. Default: 0.
    */
   readonly trimRevisions?: number;
-  /** The width of the hash range whose rows the shard may still hold. Quotas depend on it. */
-  readonly heldWidth: number;
-  /**
-   * About how many bytes the deletes of trimming have added to the history, since the shard last
-   * held no rows of other shards. Quotas don't count these bytes. Default: 0.
-   */
-  readonly trimmedBytes?: number;
 }
 
 /** A split in which a shard gave the hash positions from `cut` to `end` to a new shard. */

@@ -10,7 +10,7 @@
 import type { Mutable } from "../base/protobuf.ts";
 import type { Split } from "../proto/generated/entry.ts";
 import type { Digest } from "./digest.ts";
-import { type Ownership, widthOf } from "./ownership.ts";
+import type { Ownership } from "./ownership.ts";
 import type { StoreState } from "./rows.ts";
 
 /** Marks a split in the digest (`digest.ts`). */
@@ -70,8 +70,6 @@ export class Splitting {
       trimCursor: "",
       trimmedRevision,
       trimRevisions: hasForeignRows ? old.trimRevisions ?? 0 : 0,
-      heldWidth: hasForeignRows ? old.heldWidth : widthOf(range),
-      trimmedBytes: hasForeignRows ? old.trimmedBytes ?? 0 : 0,
     };
     digest.number(DIGEST_KIND);
     digest.number(child);

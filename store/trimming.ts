@@ -49,8 +49,6 @@ const DIGEST_KIND = 61;
 export interface TrimmingNeeds {
   readonly state: Mutable<Pick<StoreState, "shard">>;
   readonly digest: Digest;
-  /** About how many bytes a delete of all keys would write. */
-  readonly deletionBytes: () => number;
   readonly ownership: Pick<Ownership, "shard" | "currentFilter">;
   readonly mvcc: Pick<Mvcc, "revision" | "visit">;
   readonly keys: Pick<Keys, "pace" | "delete">;
@@ -77,7 +75,7 @@ export class Trimming {
   restored(): void {
     const { state, ownership: { shard } } = this.#store;
     if (shard === null || widthOf(shard.range) === INITIAL_WIDTH) return;
-    state.shard = { ...shard, trimCursor: "", heldWidth: INITIAL_WIDTH };
+    state.shard = { ...shard, trimCursor: "" };
   }
 
   /**
@@ -85,12 +83,11 @@ export class Trimming {
    * step, because a step ends the handover to the new shard, which may not exist yet.
    */
   *advance(shardsMin: number): Steps<void> {
-    const { state, digest, mvcc, ownership, deletionBytes } = this.#store;
+    const { state, digest, mvcc, ownership } = this.#store;
     const { shard, currentFilter: isOwned } = ownership;
     if (isOwned === null || shard?.shardsMin !== shardsMin) return;
     const cursor = shard.trimCursor!;
     const revisionBefore = mvcc.revision;
-    const bytesBefore = deletionBytes();
     const trimCursor = cursor === ""
       ? yield* this.#trimIndexes(isOwned)
       : cursor.startsWith(PHASE.queues)
@@ -101,15 +98,12 @@ export class Trimming {
       : shard.trimmedRevision;
     const trimRevisions = (shard.trimRevisions ?? 0) + mvcc.revision -
       revisionBefore;
-    const trimmedBytes = (shard.trimmedBytes ?? 0) + bytesBefore -
-      deletionBytes();
     state.shard = {
       ...shard,
       handover: null,
       trimCursor,
       trimmedRevision,
       trimRevisions,
-      trimmedBytes,
     };
     digest.number(DIGEST_KIND);
     digest.text(trimCursor ?? "end");
@@ -122,7 +116,6 @@ export class Trimming {
       .find(({ index }) => !isOwned(index.prefix));
     if (foreign !== undefined) yield* indexLifecycle.drop(foreign);
     else if (!indexLifecycle.hasDiscarded) return PHASE.queues;
-    // The entries count in the quota, which shrinks to the shard's own part when trimming ends.
     else yield* indexLifecycle.advance({ isFull: true });
     return "";
   }

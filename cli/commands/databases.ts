@@ -14,11 +14,6 @@ import type {
   DatabaseList,
   Quota,
 } from "../../client/client.ts";
-import {
-  layoutOf,
-  rangeOfShard,
-  shareOf,
-} from "../../proto/formats/shard_layout.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
 import { UsageError } from "../exit.ts";
@@ -46,8 +41,8 @@ const FLAGS = {
     "create: number of nodes with a copy of the data; default 3",
     { min: 1, max: 99 },
   ),
-  "max-bytes": number("create, quota: limit for the size; 0 for none"),
-  "max-keys": number("create, quota: limit for the keys; 0 for none"),
+  "max-bytes": number("create, quota: size limit of each shard; 0 for none"),
+  "max-keys": number("create, quota: key limit of each shard; 0 for none"),
   "max-requests": number(
     "create, quota: limit per second and node; 0 for none",
   ),
@@ -230,9 +225,6 @@ function troubleOf(shards: DatabaseInfo["shards"]): string | null {
 /** Lines about a database's running split, its last refused split, and the shards to split. */
 function splitNotesOf(database: DatabaseInfo): string[] {
   const { name, shards, splittingShard, splitError, shardsMax } = database;
-  const automatic = database.quota.keys > 0 || database.quota.bytes > 0
-    ? "doesn't split by itself, because a split would divide its quota"
-    : `splits by itself up to ${counted(shardsMax ?? 0, "shard")}`;
   const advice = shards.flatMap(({ splitAdvice, hotShardKey }, at) => {
     if (splitAdvice === undefined) return [];
     const key = hotShardKey === undefined ? "" : `: ${hotShardKey}`;
@@ -241,41 +233,26 @@ function splitNotesOf(database: DatabaseInfo): string[] {
   return [
     splittingShard !== undefined && `shard ${splittingShard} is being split`,
     splitError && `the last split was refused: ${splitError.message}`,
-    shardsMax && automatic,
+    shardsMax && `splits by itself up to ${counted(shardsMax, "shard")}`,
     ...advice,
   ].flatMap((line) => line ? [`${name}: ${line}`] : []);
 }
 
 /**
  * A line for each quota of a database that is nearly used up. The table alone doesn't show that:
- * each shard has only its part of the quota, and messages and index entries count towards the quota
- * of keys.
+ * the quota applies to each shard, and messages and index entries count towards the quota of keys.
  */
-function quotaWarningsOf(
-  { name, shards, cuts = [], quota }: DatabaseInfo,
-): string[] {
-  const layout = layoutOf(shards.length, cuts);
+function quotaWarningsOf({ name, shards, quota }: DatabaseInfo): string[] {
   const where = shards.length > 1 ? " in its largest shard" : "";
   const uses = [
     { unit: "bytes", limit: quota.bytes, field: "bytes" },
     { unit: "keys", limit: quota.keys, field: "quotaKeys" },
   ] as const;
   return uses.flatMap(({ unit, limit, field }) => {
-    // What the database would use if all shards were as full as each shard, for its range.
-    const projected = shards.map((shard, at) =>
-      (shard[field] ?? 0) / shareOf(rangeOfShard(layout, at))
-    );
-    const used = Math.round(Math.max(0, ...projected));
+    const used = Math.max(0, ...shards.map((shard) => shard[field] ?? 0));
     const percent = limit === 0 ? 0 : Math.floor(100 * used / limit);
     if (percent < QUOTA_WARNING_PERCENT) return [];
-    const warning =
-      `${name}: uses ${percent} % of its quota of ${unit}${where}`;
-    if (unit === "keys" || cuts.length === 0) return [warning];
-    // After a split, each half is as large as the old shard, and has extra room for that. So the
-    // percentage can be far above 100 while the database still accepts writes.
-    return [
-      `${warning}; after a split, this also counts the data of other shards, until the history is compacted`,
-    ];
+    return [`${name}: uses ${percent} % of its quota of ${unit}${where}`];
   });
 }
 

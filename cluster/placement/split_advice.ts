@@ -17,10 +17,7 @@ import {
 } from "../../proto/formats/shard_layout.ts";
 import type { SplitShard } from "../../proto/generated/kvstore.ts";
 import type { Database, GroupId } from "../../store/catalogue.ts";
-import {
-  hasQuotaToDivide,
-  layoutOfDatabase,
-} from "../../store/catalogue_splits.ts";
+import { layoutOfDatabase } from "../../store/catalogue_splits.ts";
 
 /** A split wouldn't help if one shard key has more than this share of the requests or the data. */
 const DOMINANT_PERCENT = 80;
@@ -155,14 +152,11 @@ export class SplitAdvisor {
     return worst;
   }
 
-  /**
-   * True if the operator allows another shard, and no recent attempt has failed. Only the operator
-   * may divide a quota, because a shard key that grows then reaches its limit sooner.
-   */
+  /** True if the operator allows another shard, and no recent attempt has failed. */
   #maySplit(database: Database): boolean {
     const { name, groups, cuts = [], shardsMax = 0 } = database;
     const attempt = this.#attempts.get(name);
-    return groups.length < shardsMax && !hasQuotaToDivide(database) &&
+    return groups.length < shardsMax &&
       (attempt === undefined || cuts.includes(attempt.cut));
   }
 

@@ -32,12 +32,10 @@ import type {
   GroupId,
   HostId,
 } from "../../store/catalogue.ts";
-import { hasQuotaToDivide } from "../../store/catalogue_splits.ts";
 import { ChildFiles, type ChildFilesOptions } from "./child_files.ts";
 import type { HostedReplica } from "../hosted_replica.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import { SplitPauses } from "./split_pauses.ts";
-import { refusalOfQuota } from "./split_quota.ts";
 
 export interface SplitsOptions extends Omit<ChildFilesOptions, "onProgress"> {
   /** The group `default`. */
@@ -180,8 +178,8 @@ export class Splits {
 
   /** On a founder: keeps a standby running, and tells the catalogue whether this node is ready. */
   #prepare(parent: HostedReplica, splitting: Splitting): void {
-    const { split: { group, founders, cut }, ready, isDecided } = splitting;
-    const { member: host, catalogue } = this.#options.main;
+    const { split: { group, founders }, ready, isDecided } = splitting;
+    const { member: host } = this.#options.main;
     const isFounder = founders.some((founder) => founder.host === host);
     if (!isFounder || !parent.group.isFilled) return;
     // After the decision, the split must happen, so this node tries until it has the copy.
@@ -197,20 +195,7 @@ export class Splits {
       return this.#report(parent, { group, step: "abort", host, error });
     }
     this.children.prepare(parent, group);
-    if (!standby?.hasCaughtUp) return;
-    // This check goes on after the node is ready, because the quota may change until the decision.
-    const database = catalogue.database(parent.database)!;
-    if (hasQuotaToDivide(database)) {
-      const sizes = standby.measure(cut);
-      if (sizes === null) return;
-      const shard = database.groups.indexOf(splitting.parent);
-      const excess = refusalOfQuota(database, { shard, cut, sizes });
-      if (excess !== null) {
-        const error = { code: excess.code, message: excess.message };
-        return this.#report(parent, { group, step: "abort", host, error });
-      }
-    }
-    if (!ready.includes(host)) {
+    if (standby?.hasCaughtUp && !ready.includes(host)) {
       this.#report(parent, { group, step: "ready", host });
     }
   }

@@ -31,7 +31,6 @@ import { toAppliedEntry } from "../disk/applied_entry.ts";
 import type { ReplicaFiles } from "../disk/data_directory.ts";
 import type { ReplicaCopy } from "../disk/replica_copy.ts";
 import type { HostedReplica } from "../hosted_replica.ts";
-import type { SplitSizes } from "./split_quota.ts";
 
 /** One step applies entries of about this size together. */
 const STEP_BYTES = 64 * 1024;
@@ -49,10 +48,7 @@ export interface StandbyOptions {
   readonly scheduler: Pick<Scheduler, "schedule">;
   readonly stepLimits: StepLimits | undefined;
   readonly logger: Pick<Logger, "info" | "warn">;
-  /**
-   * Called when the standby has caught up for the first time, has been measured, is at the split
-   * entry, or fails.
-   */
+  /** Called when the standby has caught up for the first time, is at the split entry, or fails. */
   readonly onProgress: () => void;
 }
 
@@ -70,8 +66,6 @@ export class Standby {
   /** True while a job applies entries. */
   #isApplying = false;
   #hasCaughtUp = false;
-  #hasBegunMeasuring = false;
-  #sizes: SplitSizes | null = null;
   #hasEnded = false;
   #failure: DkvError | null = null;
 
@@ -120,20 +114,6 @@ export class Standby {
     const handover = this.#store?.ownership.shard?.handover;
     return handover?.group === this.#options.child &&
       handover.index === this.#index;
-  }
-
-  /**
-   * What the two shards would hold after the split at `cut`; null until that is known. The first
-   * call after the standby has caught up starts a job that measures the copy.
-   */
-  measure(cut: number): SplitSizes | null {
-    const store = this.#store;
-    if (store !== null && this.#hasCaughtUp && !this.#hasBegunMeasuring) {
-      this.#hasBegunMeasuring = true;
-      const steps = this.#measure(store, cut);
-      this.#schedule(() => !steps.next().done, "bulk");
-    }
-    return this.#sizes;
   }
 
   /** Starts a job that applies the entries which the parent has applied since the last job. */
@@ -209,12 +189,6 @@ export class Standby {
     this.#index = state.appliedIndex;
     this.follow();
     return false;
-  }
-
-  *#measure(store: Store, cut: number): Steps<void> {
-    const { usedBytes } = this.#copy!.rows;
-    this.#sizes = { usedBytes, halves: yield* store.measureHalves(cut) };
-    this.#options.onProgress();
   }
 
   /** Applies the entries that the parent has applied, but none after the split entry. */

@@ -117,11 +117,6 @@ export function parentOf(layout: ShardLayout, shard: number): number | null {
   return tableOf(layout).parents[shard - layout.base] ?? null;
 }
 
-/** The part of all positions that a range has, from 0 to 1. */
-export function shareOf(range: ShardRange): number {
-  return (range.end - range.start) / (range.base * INITIAL_WIDTH);
-}
-
 /**
  * The further cuts that raise the number of shards to `shards`, in the order in which to make them;
  * none if the layout has that many. The widest ranges are divided into the most pieces, and the

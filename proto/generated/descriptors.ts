@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "62c07738aad51f68f7d3e86fb1324f8dafbc2d76df331f464ea9a953f14e1c9a";
+export const SOURCES_HASH: string = "2e26cca87d4394fa042e4ccc2590dee1b15713bb373a1bdcfe0c845583aed900";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

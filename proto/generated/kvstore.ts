@@ -13422,9 +13422,9 @@ export function writeListUsersResponseRole(writer: pb.Writer, message: ListUsers
 
 /** The limits of a database. In each field, 0 means unlimited. */
 export interface Quota {
-  /** The size of the data on disk, with its history. */
+  /** In each shard: the size of the data on disk, with its history. */
   readonly bytes: number;
-  /** The number of keys. */
+  /** In each shard: the number of keys. */
   readonly keys: number;
   /** On each node: the requests of all its clients together. */
   readonly requestsPerSecond: number;
@@ -13758,9 +13758,8 @@ export interface Shard {
    */
   readonly hotShardKey?: string | undefined;
   /**
-   * About how much of its part of the quota of keys the shard uses: its keys, the entries of its
-   * indexes, and two for each message. Absent without a quota of keys, and unless the user may read
-   * all keys.
+   * How much of the quota of keys the shard uses, with its indexes, locks and messages. Absent
+   * without a quota of keys, and unless the user may read all keys.
    */
   readonly quotaKeys?: number | undefined;
 }

@@ -124,7 +124,7 @@ function quotaAction({ name, quota }: Database): Action {
   return {
     title: `Quota of ${name}`,
     verb: "Save",
-    about: "An empty field means no limit.",
+    about: "Bytes and keys apply to each shard. An empty field means no limit.",
     questions: Object.entries(limits).map(([name, limit]) => (
       { name, kind: "number", value: String(limit || ""), isOptional: true }
     )),

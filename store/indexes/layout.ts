@@ -81,11 +81,6 @@ export function entriesRange(id: number, positions?: PositionRange): KeyRange {
   return { start: entryKey(id, start), end: entryKey(id, end) };
 }
 
-/** The start of an entry's key, which all entries of its index share. */
-export function entryPrefixOf(entry: Key): Key {
-  return entry.slice(0, ENTRIES.length + ID_BYTES);
-}
-
 export function positionOfEntry(entry: Key): string {
   return entry.slice(ENTRIES.length + ID_BYTES);
 }

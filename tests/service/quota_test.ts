@@ -16,8 +16,6 @@ import {
   put as putText,
   transact,
 } from "../store/requests.ts";
-import type { ShardState } from "../../store/rows.ts";
-import { INITIAL_WIDTH } from "../../proto/formats/shard_layout.ts";
 
 const PUT = put("new");
 const DELETE: Request = {
@@ -27,20 +25,8 @@ const DELETE: Request = {
 };
 const UNLIMITED = { bytes: 0, keys: 0, requestsPerSecond: 0 };
 
-const FIRST_OF_THREE: ShardState = {
-  range: { base: 3, start: 0, end: INITIAL_WIDTH },
-  shardsMin: 3,
-  splits: [],
-  handover: null,
-  trimCursor: null,
-  trimmedRevision: 0,
-  heldWidth: INITIAL_WIDTH,
-};
-
 class Fixture {
   quota = UNLIMITED;
-  shard: ShardState | null = null;
-  state = { physicalRevision: 0, physicalPosition: 0 };
   epoch = 1;
   nowMs = 0;
   keys = 0;
@@ -59,7 +45,7 @@ class Fixture {
         database: () => ({
           name: "orders",
           groups: ["g1"],
-          isSharded: this.shard !== null,
+          isSharded: false,
           quota: this.quota,
           replicas: 3,
         }),
@@ -67,8 +53,6 @@ class Fixture {
       store: () =>
         this.store ?? ({
           quotaKeys: this.keys,
-          ownership: { shard: this.shard },
-          state: this.state,
           has: (key) => key === "old",
           valueBytesOf: () => 0,
           queues: emptyStore().store.queues,
@@ -172,64 +156,14 @@ Deno.test("quota: the shards of a database on one node share its rate of request
   const limit = (requestsPerSecond: number) => {
     for (const shard of [busy, idle]) shard.limit({ requestsPerSecond });
   };
-  busy.shard = idle.shard = FIRST_OF_THREE;
   limit(100);
   assertEquals([served(busy, 70), served(idle, 70)], [70, 30]);
   limit(100);
-  busy.shard = { ...FIRST_OF_THREE, shardsMin: 4 };
-  assertEquals(served(busy, 1), 0, "a split doesn't refill the bucket");
+  assertEquals(served(busy, 1), 0, "a new catalogue doesn't refill the bucket");
   limit(10);
   assertEquals([served(idle, 4), served(busy, 70)], [4, 6]);
   limit(0);
   assertEquals(served(busy, 200), 200);
-});
-
-Deno.test("quota: each shard gets its part", () => {
-  const fixture = new Fixture();
-  fixture.shard = FIRST_OF_THREE;
-  fixture.limit({ keys: 10 });
-  fixture.keys = 3;
-  assertEquals(fixture.write(PUT), "ok");
-  fixture.keys = 4;
-  assertThrows(
-    () => fixture.check.checkWrite(commandOf(PUT).footprint(PUT)),
-    DkvError,
-    "no room for 1 more key, at most 4 in this shard",
-  );
-});
-
-Deno.test("quota: after a split, a shard keeps its part while it holds the other half", () => {
-  const fixture = new Fixture();
-  const range = { base: 3, start: 0, end: INITIAL_WIDTH / 2 };
-  fixture.shard = { ...FIRST_OF_THREE, range, trimCursor: "" };
-  fixture.limit({ keys: 60, bytes: 6000 });
-  fixture.keys = 15;
-  fixture.bytes = 1500;
-  // The shard had room for 500 more bytes, and each half gets 250.
-  assertEquals([fixture.write(PUT), fixture.check.bytesMax], ["ok", 1750]);
-
-  fixture.shard = { ...fixture.shard, trimCursor: null, trimmedRevision: 50 };
-  assertEquals(fixture.write(PUT), "QUOTA_EXCEEDED");
-  const bytesMaxAt = (physicalRevision: number, physicalPosition: number) => {
-    fixture.state = { physicalRevision, physicalPosition };
-    fixture.nowMs += 1000;
-    return fixture.check.bytesMax;
-  };
-  assertEquals(bytesMaxAt(49, 0), 1750);
-  assertEquals(bytesMaxAt(50, 7), 1750, "rows are still being removed");
-  assertEquals(bytesMaxAt(50, 0), 1000);
-  assertEquals(bytesMaxAt(60, 7), 1000, "a later compaction");
-});
-
-Deno.test("quota: a second split divides the room again, and counts the deletes of the first split once", () => {
-  const fixture = new Fixture();
-  fixture.limit({ bytes: 6000 });
-  const range = { base: 3, start: 0, end: INITIAL_WIDTH / 4 };
-  const trimming = { trimCursor: "", trimmedBytes: 400 };
-  fixture.shard = { ...FIRST_OF_THREE, range, ...trimming };
-  // The data has 1,200 of 2,000 bytes, and the deletes take a quarter more than their size.
-  fixture.bytes = 1200 + 500;
-  assertEquals(fixture.check.bytesMax - fixture.bytes, 800 / 4);
 });
 
 Deno.test("quota: a full Deno KV database can delete entries, and let them expire", () => {

@@ -1255,34 +1255,6 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
-    name: "quota-shrinks-early",
-    seed: 62,
-    options: "--splits --only transfer --clients 3 --watches 0",
-    what:
-      "a shard loses half of its quota while it still holds the other shard's keys",
-    file: "service/quota.ts",
-    find: "part(quota.keys, shard?.trimCursor !== null)",
-    replace: "part(quota.keys)",
-  },
-  {
-    name: "quota-stays-whole",
-    seed: 62,
-    options: "--splits --only transfer --clients 3 --watches 0",
-    what: "after a split, each of the two shards keeps the whole quota",
-    file: "service/quota.ts",
-    find: "part(quota.keys, shard?.trimCursor !== null)",
-    replace: "part(quota.keys, true)",
-  },
-  {
-    name: "halves-count-foreign-keys",
-    test: "tests/store/split_test.ts",
-    what:
-      "the keys that an earlier split has given away count against the next split",
-    file: "store/halves.ts",
-    find: "if (position < start || position >= end) return neither;",
-    replace: "",
-  },
-  {
     name: "revert-sees-foreign-keys",
     seed: 64,
     options: "--splits --only transfer --clients 3 --watches 0",
@@ -1298,8 +1270,7 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--splits --only transfer --clients 3 --watches 0",
     what: "a restored shard keeps the keys of the other shard",
     file: "store/trimming.ts",
-    find:
-      'state.shard = { ...shard, trimCursor: "", heldWidth: INITIAL_WIDTH };',
+    find: 'state.shard = { ...shard, trimCursor: "" };',
     replace: "",
   },
   {

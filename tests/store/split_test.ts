@@ -1,9 +1,8 @@
 /** What a shard accepts and refuses around a split, and what is left of it after trimming. */
 
-import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
+import { assert, assertEquals, assertThrows } from "@std/assert";
 import { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
-import { allSteps } from "../../base/scheduler.ts";
 import { CompactionPolicy } from "../../cluster/group/compaction.ts";
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
 import {
@@ -14,7 +13,6 @@ import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { EMPTY_STATE, type Result, Store } from "../../store.ts";
 import { ANONYMOUS, type Caller, TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
-import type { Half } from "../../store/halves.ts";
 import { addContents } from "../../store/key_index/key_census.ts";
 import { childState, type InitialShard } from "../../store/ownership.ts";
 import { KEYS_PER_MESSAGE } from "../../store/queues/keys.ts";
@@ -552,60 +550,6 @@ Deno.test("split: a large shard counts its own keys in steps, while the keys cha
       countedWidth: CUT,
     });
   } while (shard.trimStep());
-});
-
-Deno.test("split: the measured halves are what the shards hold after trimming, also before an earlier split is trimmed", () => {
-  const filled = () => {
-    const shard = new Shard();
-    // Half of the shard keys have bytes that aren't ASCII.
-    const users = USERS.map((user, at) => at % 2 ? `\x80\xe4${user}` : user);
-    for (const [at, user] of users.entries()) {
-      shard.apply(STALE, createIndexes(user));
-      for (let count = 0; count < 30 * at; count++) {
-        const lock = bookkeepingKey("lock", `${user}${count}`);
-        shard.apply(
-          TRUSTED,
-          put(`${user}${count}`, `{"n":${count}}`),
-          put(lock),
-        );
-      }
-      shard.apply(STALE, del(`${user}0`), enqueue(`${user}queue:jobs/`));
-    }
-    return shard;
-  };
-  const [parent, child] = [filled(), filled()];
-  const steps = parent.store.measureHalves(CUT);
-  assertEquals(steps.next().done, false);
-  const [lower, upper] = allSteps(steps);
-  for (const shard of [parent, child]) shard.apply(TRUSTED, SPLIT);
-  child.becomeChild();
-  const quarters = allSteps(parent.store.measureHalves(CUT / 2));
-  for (const shard of [parent, child]) while (shard.trimStep());
-  assertEquals(
-    [lower.keys, upper.keys, quarters[0].keys + quarters[1].keys],
-    [parent, child, parent].map(({ store }) => store.quotaKeys),
-  );
-  const percentOf = (...halves: Half[]) =>
-    Math.round(100 * halves.reduce((sum, half) => sum + half.byteShare, 0));
-  assertEquals([percentOf(lower, upper), percentOf(...quarters)], [
-    100,
-    percentOf(lower),
-  ]);
-});
-
-Deno.test("split: the bytes of a half include its old versions and its messages", () => {
-  const shard = new Shard();
-  const upperShare = () =>
-    allSteps(shard.store.measureHalves(CUT))[1].byteShare;
-  const value = "x".repeat(500);
-  for (const user of [KEPT, MOVED, MOVED, MOVED]) {
-    shard.apply(STALE, put(user, value));
-  }
-  assertEquals(upperShare().toFixed(2), "0.75");
-  for (let count = 0; count < 200; count++) {
-    shard.apply(STALE, enqueue(`${KEPT}queue:jobs/`));
-  }
-  assertLess(upperShare(), 0.5);
 });
 
 Deno.test("trimming: follows the restore of a shard with foreign keys, whose leases are bound again", () => {

@@ -6,7 +6,6 @@ import { leaderlessOf, overviewOf } from "../../../cli/commands/databases.ts";
 import { statusTable } from "../../../cli/commands/status.ts";
 import { noResponseText } from "../../../cli/connection.ts";
 import { DEFAULT_ENDPOINTS } from "../../../client/transport/addresses.ts";
-import { INITIAL_WIDTH } from "../../../proto/formats/shard_layout.ts";
 import { clusterTest, eventuallyMatches } from "../../harness/cluster.ts";
 import { runOn } from "../../harness/dkv.ts";
 import { createDatabase } from "../../harness/kinds.ts";
@@ -149,9 +148,8 @@ Deno.test("status: a node isn't drained while its last replica is being copied",
 
 Deno.test("status: names the quotas that are nearly used up", () => {
   const warnings = (
-    { sizes = [0], keys = [0], cuts = [] as number[] },
+    { sizes = [0], keys = [0] },
     quota = { bytes: 1000, keys: 100, requestsPerSecond: 0 },
-    shardsMax = 0,
   ) => {
     const shards = sizes.map((bytes, at) => ({
       group: "g1",
@@ -170,9 +168,7 @@ Deno.test("status: names the quotas that are nearly used up", () => {
       name: "shop",
       isSharded,
       quota,
-      shardsMax,
       shards,
-      cuts,
       keys: 0,
       messages: 0,
     }];
@@ -183,22 +179,14 @@ Deno.test("status: names the quotas that are nearly used up", () => {
     "shop: uses 150 % of its quota of bytes",
     "shop: uses 100 % of its quota of keys",
   ]);
-  assertEquals(warnings({ sizes: [10, 450] }), [
+  assertEquals(warnings({ sizes: [800, 900] }), [
     "shop: uses 90 % of its quota of bytes in its largest shard",
   ]);
-  assertEquals(warnings({ sizes: [0, 0], keys: [2, 50] }), [
-    "shop: uses 100 % of its quota of keys in its largest shard",
-  ]);
-  const cuts = [INITIAL_WIDTH / 2];
-  assertEquals(warnings({ sizes: [700, 700], keys: [2, 50], cuts }), [
-    "shop: uses 140 % of its quota of bytes in its largest shard; after a split, this also counts the data of other shards, until the history is compacted",
+  assertEquals(warnings({ sizes: [0, 0], keys: [2, 100] }), [
     "shop: uses 100 % of its quota of keys in its largest shard",
   ]);
   const unlimited = { bytes: 0, keys: 0, requestsPerSecond: 0 };
   assertEquals(warnings({ sizes: [1500], keys: [500] }, unlimited), []);
-  assertEquals(warnings({}, { ...unlimited, keys: 100 }, 8), [
-    "shop: doesn't split by itself, because a split would divide its quota",
-  ]);
 });
 
 clusterTest(

@@ -290,36 +290,6 @@ Deno.test("splits: a node without disk space or memory refuses a split, which ch
   }
 });
 
-Deno.test("splits: a quota that is lowered before the decision refuses a split, even under a new leader", () => {
-  using world = shardedCluster();
-  const { cluster, leader, second, third, database, until } = world;
-  const setKeys = (keys: number) => {
-    const quota = { ...UNLIMITED, keys };
-    cluster.operator.change({ type: "setQuota", name: NAME, quota });
-    until(() => database().quota.keys === keys);
-  };
-  until(() => replicaOn(leader, "g1")!.store.quotaKeys >= 4);
-  cluster.splitDatabase!.stopClients();
-  // The decision waits for a node that is running, but whose copy never ends.
-  third.process!.files!.copy = () => {};
-  const child = world.begin();
-  until(() => database().splitting!.ready.length === 2);
-  const next = replicaOn(second, "g1")!;
-  replicaOn(leader, "g1")!.transferLeadership(next.member);
-  until(() => next.core.role === "leader");
-  setKeys(1);
-  world.awaitEnd();
-  const { code } = database().splitError!;
-  assertEquals([code, database().groups], ["QUOTA_EXCEEDED", ["g1"]]);
-  assert(!hasSplit(leader, child));
-  third.crash("it is restarted", 10);
-  setKeys(1_000_000);
-  until(() => third.isReady);
-  world.begin();
-  world.awaitEnd();
-  assertEquals(database().splitError, undefined);
-});
-
 Deno.test("splits: a replica whose disk fills up after the decision waits at the split entry", () => {
   using world = shardedCluster({ catchUpEntries: 10_000 });
   const { cluster, leader, second, third, until } = world;

@@ -190,20 +190,14 @@ Deno.test("splits: a shard that stays busy is advised to split, and splits by it
   assertEquals([reason(), leader.events.splitting], ["busy", undefined]);
 });
 
-Deno.test("splits: a database with a quota of keys or bytes gets advice, but never splits by itself", () => {
+Deno.test("splits: a database with a quota splits by itself, too", () => {
   const leader = new Leader();
   leader.allow(4);
   leader.load = LARGE;
-  const splitsWith = (limit: Partial<typeof UNLIMITED>) => {
-    const quota = { ...UNLIMITED, ...limit };
-    leader.changeCatalogue({ type: "setQuota", name: "events", quota });
-    leader.run(4);
-    assertEquals(leader.balancing.splitAdviceOn("g1")?.reason, "large");
-    return leader.events.splitting !== undefined;
-  };
-  assertEquals(splitsWith({ keys: 2 ** 40 }), false);
-  assertEquals(splitsWith({ bytes: 2 ** 40 }), false);
-  assertEquals(splitsWith({ requestsPerSecond: 100 }), true);
+  const quota = { ...UNLIMITED, keys: 1000, bytes: 2 ** 40 };
+  leader.changeCatalogue({ type: "setQuota", name: "events", quota });
+  leader.run(4);
+  assertEquals(leader.events.splitting?.parent, "g1");
 });
 
 Deno.test("splits: few requests with large values make a shard busy", () => {

@@ -354,8 +354,7 @@ export const KINDS: Readonly<Record<string, Kind>> = {
 
   "Quotas": {
     create: ({ kv, database }) =>
-      // The limit of bytes is huge, because a split leaves a shard only a tiny part of the quota.
-      kv.databases.setQuota(database, { bytes: 2 ** 50, keys: 1000 }),
+      kv.databases.setQuota(database, { bytes: 2 ** 30, keys: 1000 }),
     observe: async (place) => (await settingsOf(place)).quota,
     notice: /its quota/,
   },

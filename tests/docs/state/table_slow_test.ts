@@ -233,9 +233,9 @@ async function status({ place, before }: Sample): Promise<Cell> {
 }
 
 /** Sets a quota with room for one more key in each shard, unless the state uses that room. */
-async function quota({ place, before, kind }: Sample): Promise<Cell> {
+async function quota({ place, before }: Sample): Promise<Cell> {
   const { kv, database } = place;
-  const keys = (before.count + 1) * (kind.shards ?? 1);
+  const keys = before.count + 1;
   await kv.databases.setQuota(database, { keys });
   try {
     await kv.put("probe", "");

@@ -16,7 +16,6 @@ import {
   rangeOfShard,
   shardCountOf,
   type ShardLayout,
-  shareOf,
   successorsOf,
 } from "../../../proto/formats/shard_layout.ts";
 
@@ -30,8 +29,8 @@ function grow(layout: ShardLayout, shards: number): ShardLayout {
 function sharesOf(layout: ShardLayout): number[] {
   return Array.from(
     { length: shardCountOf(layout) },
-    (_, shard) => shareOf(rangeOfShard(layout, shard)),
-  );
+    (_, shard) => rangeOfShard(layout, shard),
+  ).map(({ base, start, end }) => (end - start) / (base * INITIAL_WIDTH));
 }
 
 Deno.test("shard layout: a split moves keys only from the parent to the child", () => {

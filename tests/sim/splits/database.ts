@@ -13,12 +13,7 @@ import {
   rangeOfShard,
   type ShardLayout,
 } from "../../../proto/formats/shard_layout.ts";
-import type { Quota } from "../../../proto/generated/kvstore.ts";
-import {
-  type Database,
-  type GroupId,
-  UNLIMITED,
-} from "../../../store/catalogue.ts";
+import type { Database, GroupId } from "../../../store/catalogue.ts";
 import { indexQuery } from "../../store/requests.ts";
 import { answerOf } from "../../store/indexes/index_model.ts";
 import { View } from "../../../store/reads/view.ts";
@@ -53,13 +48,10 @@ export class SplitDatabase implements Directory {
   readonly clients: readonly SplitClient[];
   readonly #cluster: Cluster;
   readonly #model: DatabaseModel;
-  readonly #quotas: Quotas;
   readonly #backups: SplitBackups;
   readonly #aimedFaults: AimedFaults;
   readonly #random: Random;
   readonly #watches = new Set<ShardWatch>();
-  /** The quota that the operator sets as soon as a split is decided. */
-  #laterQuota: Quota | null = null;
 
   /** Starts the clients and the operator. Call {@linkcode follow} next. */
   constructor({ name, groups, cuts = [] }: Database, cluster: Cluster) {
@@ -72,7 +64,7 @@ export class SplitDatabase implements Directory {
       () => this.shards[0]!.group.leaseTimes,
       (what) => cluster.count(`splits: ${what}`),
     );
-    const quotas = this.#quotas = new Quotas(cluster, model);
+    const quotas = new Quotas(cluster);
     this.#backups = new SplitBackups(cluster, this, model);
     this.#aimedFaults = new AimedFaults(cluster, this.id);
     this.clients = Array.from(
@@ -108,8 +100,9 @@ export class SplitDatabase implements Directory {
           : { initial: { range, shardsMin: placement.shardsMin! } },
       );
       const members = placement.founders.map((founder) => founder.id);
-      const afterCycle = (replica: SimReplica) =>
-        this.#afterCycle(replica, this.shards[number]!);
+      const afterCycle = (replica: SimReplica) => {
+        if (!this.isDeleted) this.#aimedFaults.afterCycle(replica);
+      };
       const shard = { oracle, parent: parent?.group, afterCycle };
       const group = new SimGroup({ id, members, shard }, cluster);
       this.shards.push({ group, oracle });
@@ -117,23 +110,6 @@ export class SplitDatabase implements Directory {
       if (parent) cluster.count("splits");
       else this.#watch(currentName({ ...layout, cuts: [] }, number));
     }
-  }
-
-  #afterCycle(replica: SimReplica, shard: Shard): void {
-    if (this.isDeleted) return;
-    this.#quotas.afterCycle(replica, shard);
-    this.#changeQuotaAfterDecision();
-    this.#aimedFaults.afterCycle(replica);
-  }
-
-  #changeQuotaAfterDecision(): void {
-    const { catalogue, operator, clock, isHealed } = this.#cluster;
-    const quota = this.#laterQuota;
-    if (quota === null || isHealed) return;
-    if (!catalogue!.database(this.name)?.splitting?.isDecided) return;
-    this.#laterQuota = null;
-    const change = { type: "setQuota", name: this.name, quota } as const;
-    clock.after(0, () => operator.change(change));
   }
 
   #watch(name: ShardWatch["name"]): void {
@@ -170,14 +146,7 @@ export class SplitDatabase implements Directory {
       const cut = position + random.pick([0, 1, 1000]);
       const { oracle } = this.shards[ownerOf(shardKey, this.layout)]!;
       const quota = drawQuota(random, oracle);
-      // A tight quota refuses most splits, so it usually comes only after the decision.
-      const setQuota = (quota: Quota) =>
-        cluster.operator.change({ type: "setQuota", name: this.name, quota });
-      if (random.chance(250)) setQuota(quota);
-      else {
-        setQuota(UNLIMITED);
-        this.#laterQuota = quota;
-      }
+      cluster.operator.change({ type: "setQuota", name: this.name, quota });
       const change = { type: "beginSplit", name: this.name, cut } as const;
       cluster.note("operator", "split", cluster.operator.change(change));
       this.#splitLater();

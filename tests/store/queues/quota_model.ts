@@ -56,7 +56,7 @@ export class QuotaModel {
       groups: [DEFAULT],
       isSharded: false,
       replicas: 3,
-      quota: wholeQuota(options.quota(), options.store()),
+      quota: options.quota(),
     });
     this.#check = new QuotaCheck({
       database: DEFAULT,
@@ -169,12 +169,6 @@ export class QuotaModel {
       resultBytes + COMPLETION_BYTES_MAX <= held.bytes;
     assert(isAccepted || !isPaid, "Refused although the message pays");
   }
-}
-
-/** The quota that a database must have so that the shard with this store gets `part`. */
-function wholeQuota(part: api.Quota, { ownership }: Store): api.Quota {
-  const shards = ownership.shard?.range.base ?? 1;
-  return { ...part, keys: part.keys * shards };
 }
 
 function operationsOf(request: Request): readonly api.Operation[] {
