@@ -759,6 +759,10 @@ function adminOf(
       host.replicas.votesIn(id)
         ? host.replicas.get(id)!.group.store.contents
         : host.balancing.contentsOf(id),
+    quotaKeysOf: (id) =>
+      host.replicas.votesIn(id)
+        ? host.replicas.get(id)!.group.store.quotaKeys
+        : host.balancing.quotaKeysOf(id),
     state: () => host.balancing.state,
     hasDiskHeadroom: () => host.maintenance.hasHeadroom(),
     splitAdviceOn: (id) => host.balancing.splitAdviceOn(id),

@@ -248,6 +248,11 @@ export class Balancing {
     return { keys, messages, indexes, countedWidth };
   }
 
+  /** What a quota of keys counts in a group, by its leader's last report; 0 without a report. */
+  quotaKeysOf(group: string): number {
+    return this.#reports.get(group)?.quotaKeys ?? 0;
+  }
+
   /** Whether a shard should be split. Only the leader of `default` knows that. */
   splitAdviceOn(group: string): SplitAdvice | null {
     return this.#advisor?.adviceOn(group) ?? null;

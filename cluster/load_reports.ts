@@ -53,6 +53,8 @@ export interface ReplicaWork extends Traffic {
   /** Samples the keys and queues. Undefined if unsharded, or if the samples can't tell. */
   largestShardKey?(): LargestShardKey | undefined;
   readonly contents: Contents;
+  /** What a quota of keys counts. */
+  readonly quotaKeys: number;
   /** The newest configuration that the replica has applied. */
   readonly configuration: Configuration;
 }
@@ -168,6 +170,7 @@ export class LoadReports {
         ...isNearlyBusy && work.hotShardKey?.(),
         ...bytes > largeShardBytes && work.largestShardKey?.(),
         ...work.contents,
+        quotaKeys: work.quotaKeys,
         voters: [...voters, ...votersOutgoing],
       });
     }
@@ -181,13 +184,19 @@ export class LoadReports {
    */
   #recountSplitShards(): GroupLoad[] {
     return [...this.#options.work().values()].flatMap((work) => {
-      const { group, isLeader, contents, configuration } = work;
+      const { group, isLeader, contents, quotaKeys, configuration } = work;
       const last = this.#loads.get(group);
       if (!isLeader || contents.countedWidth === last?.countedWidth) return [];
       const voters = [...configuration.voters, ...configuration.votersOutgoing];
       const load = last ??
         { group, ...trafficOf(() => 0), bytes: work.bytes() };
-      return { ...load, ...contents, indexes: contents.indexes, voters };
+      return {
+        ...load,
+        ...contents,
+        quotaKeys,
+        indexes: contents.indexes,
+        voters,
+      };
     });
   }
 }

@@ -317,6 +317,7 @@ export class Replicas {
         hotShardKey: () => this.#observer?.hotShardKeyOf?.(replica),
         largestShardKey: () => group.store.largestShardKey(),
         contents: group.store.contents,
+        quotaKeys: group.store.quotaKeys,
         configuration: group.configuration,
       }];
     }));

@@ -23,7 +23,6 @@ import {
 } from "../store/catalogue.ts";
 import { groupToCut, hasCut } from "../store/catalogue_splits.ts";
 import { addContents, type Contents } from "../store/key_index/key_census.ts";
-import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
 import type {
   ChangeDatabasesRequest,
   CreateDatabase,
@@ -104,6 +103,8 @@ export interface AdminServiceOptions
     Pick<AdmissionOptions, "isExposed" | "settings">,
     MembershipOptions,
     GroupFacts {
+  /** The `quotaKeys` of a group's store, which the quota checks. The number may be a little old. */
+  readonly quotaKeysOf: (group: string) => number;
   /** Whether a shard should be split. Absent in tests without a node. */
   readonly splitAdviceOn?: (group: string) => SplitAdvice | null;
   readonly audit: Audit;
@@ -490,7 +491,7 @@ export class AdminService {
             health: this.#options.healthOf(group),
           }),
           ...database.quota.keys > 0 &&
-            { quotaKeys: quotaKeysOf(this.#options.contentsOf(group.id)) },
+            { quotaKeys: this.#options.quotaKeysOf(group.id) },
           ...!this.mayCount(options.caller, database.name) &&
             { bytes: 0, quotaKeys: undefined },
         })),
@@ -781,11 +782,6 @@ function checkLayout(shards: number, replicas: number): void {
     const text = `A database has 1 to ${replicasMax} replicas, not ${replicas}`;
     throw new DkvError("DATABASE_INVALID", text);
   }
-}
-
-/** What the contents of a shard count as in a quota of keys. */
-function quotaKeysOf({ keys, messages, indexes }: Contents): number {
-  return keys + KEYS_PER_MESSAGE * messages + (indexes?.entries ?? 0);
 }
 
 function shardInfo(

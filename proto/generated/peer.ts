@@ -2998,6 +2998,8 @@ export interface GroupLoad {
    * three counts cover. 0 while they are estimated.
    */
   readonly countedWidth?: number | undefined;
+  /** What a quota of keys counts in the group. */
+  readonly quotaKeys: number;
   /**
    * The shard key with the most calls in the node's samples. Absent unless the shard is nearly busy
    * enough for a split, and with too few samples.
@@ -3025,6 +3027,7 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
   let $messages: GroupLoad["messages"] = 0;
   let $indexes: GroupLoad["indexes"];
   let $countedWidth: GroupLoad["countedWidth"];
+  let $quotaKeys: GroupLoad["quotaKeys"] = 0;
   let $hotShardKey: GroupLoad["hotShardKey"];
   let $hotPercent: GroupLoad["hotPercent"];
   let $largestShardKey: GroupLoad["largestShardKey"];
@@ -3078,6 +3081,10 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         $countedWidth = reader.uint64("countedWidth");
         break;
       }
+      case 120: {
+        $quotaKeys = reader.uint64("quotaKeys");
+        break;
+      }
       case 162: {
         $hotShardKey = reader.latin1();
         break;
@@ -3094,10 +3101,10 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         $largestPercent = reader.uint64("largestPercent");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 12, 13, 14, 20, 21, 22, 23]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 12, 13, 14, 15, 20, 21, 22, 23]);
     }
   }
-  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, writtenBytes: $writtenBytes, readBytes: $readBytes, keys: $keys, messages: $messages, indexes: $indexes, countedWidth: $countedWidth, hotShardKey: $hotShardKey, hotPercent: $hotPercent, largestShardKey: $largestShardKey, largestPercent: $largestPercent };
+  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, writtenBytes: $writtenBytes, readBytes: $readBytes, keys: $keys, messages: $messages, indexes: $indexes, countedWidth: $countedWidth, quotaKeys: $quotaKeys, hotShardKey: $hotShardKey, hotPercent: $hotPercent, largestShardKey: $largestShardKey, largestPercent: $largestPercent };
 }
 
 export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
@@ -3135,6 +3142,9 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
   }
   if (message.countedWidth !== undefined) {
     writer.uint64(14, message.countedWidth);
+  }
+  if (message.quotaKeys !== 0) {
+    writer.uint64(15, message.quotaKeys);
   }
   if (message.hotShardKey !== undefined) {
     writer.latin1(20, message.hotShardKey);

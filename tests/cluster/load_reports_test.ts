@@ -12,6 +12,7 @@ Deno.test("load reports: the load of a replaced replica counts from zero", () =>
     readBytes: 0,
     bytes: () => 0,
     contents: { keys: 0, messages: 0 },
+    quotaKeys: 0,
     configuration,
   };
   let replica = { writes: 0 };

@@ -36,11 +36,22 @@ clusterTest(
     );
     await Promise.allSettled([..."cdefg"].map((key) => small.put(key, "1")));
     assertEquals(await small.count(), 2, "writes in flight count, too");
-    await eventually("the list shows the use of the quota", async () => {
-      const listed = (await databases.list()).databases
-        .find(({ name }) => name === "small");
-      return listed?.shards[0]?.quotaKeys === 2;
-    });
+
+    // The list counts what the quota counts: also settings, completed messages and locks.
+    await databases.setQuota("small", { keys: 20 });
+    const queue = small.queue("mail");
+    await queue.configure({ keep: { ageMs: 3_600_000, bytes: 10_000 } });
+    const listener = await queue.listen(() => {});
+    await queue.result(await queue.enqueue("job"));
+    await listener.stop();
+    const lock = await small.lock("door");
+    await Promise.allSettled(
+      Array.from({ length: 20 }, (_, at) => small.put(`k${at}`, "")),
+    );
+    const listed = (await databases.list()).databases
+      .find(({ name }) => name === "small");
+    assertEquals(listed?.shards[0]?.quotaKeys, 20);
+    await lock[Symbol.asyncDispose]();
 
     const value = new Uint8Array(100_000);
     await databases.setQuota("small", { bytes: 1_000_000 });

@@ -56,6 +56,7 @@ export function servicesOf(
     nodes: [],
     mayReach: () => true,
     contentsOf: () => group.store.contents,
+    quotaKeysOf: () => group.store.quotaKeys,
     healthOf: () => ({ unavailable: [], lacksMajority: false }),
   });
   return { group, service, admin };

@@ -111,7 +111,13 @@ class Leader {
   #report(): void {
     for (const { id: group, replicas } of this.catalogue.groups()) {
       const voters = replicas.map(({ id }) => id);
-      const idle = { ...trafficOf(() => 0), bytes: 0, keys: 0, messages: 0 };
+      const idle = {
+        ...trafficOf(() => 0),
+        bytes: 0,
+        keys: 0,
+        messages: 0,
+        quotaKeys: 0,
+      };
       this.balancing.receive({
         type: "load",
         from: replicas[0]!.host,
