@@ -343,6 +343,7 @@ export class HostedReplica {
     const snapshot = new OutgoingSnapshot(to, {
       group: this.group,
       disk: this.disk,
+      isDiskFull: () => links.outputs.writeRefusal() !== null,
       files: this.#snapshotFiles,
       slot: links.snapshotSlots.getOrInsert(nodeId, new Budget(1)),
       randomId: () => links.environment.randomHex(8),

@@ -55,7 +55,9 @@ export interface OutgoingSnapshotOptions {
     readonly stateCheck: { readonly isDiverged: boolean };
     readonly snapshots: Pick<SnapshotRequests, "prepare" | "keepLog" | "ended">;
   };
-  readonly disk: { readonly full: boolean; readonly rows: { bytes: number } };
+  readonly disk: { readonly rows: { bytes: number } };
+  /** True if this node refuses writes for lack of space, which it does before any write fails. */
+  readonly isDiskFull: () => boolean;
   readonly files: Pick<SnapshotFiles, "copy" | "verify">;
   /**
    * One slot that all groups share for the receiver's node. Without it, a new node would make this
@@ -177,14 +179,14 @@ export class OutgoingSnapshot {
   }
 
   #isWanted(): boolean {
-    const { group: { core, stateCheck }, disk } = this.#options;
+    const { group: { core, stateCheck }, isDiskFull } = this.#options;
     if (stateCheck.isDiverged) return false; // A snapshot would spread the wrong data.
     if (this.#attempt.index === undefined) {
       const follower = core.progress().get(this.#to);
       return follower?.state === "snapshot" && this.#silentTicks < SILENT_TICKS;
     }
     // A file for a node that may never return must not keep this node from taking writes.
-    return this.#silentTicks < (disk.full ? SILENT_TICKS : ABANDON_TICKS) &&
+    return this.#silentTicks < (isDiskFull() ? SILENT_TICKS : ABANDON_TICKS) &&
       membersOf(core.configuration).includes(this.#to);
   }
 

@@ -60,7 +60,6 @@ export function pieceOfJournal(
 /** A directory while a process uses it. */
 export class SimFiles implements ReplicaFiles {
   readonly journal: Journal;
-  readonly spareBytes = Infinity;
   readonly reserve = { provideFor() {} };
   readonly process: Process;
   readonly directory: Directory;
@@ -89,6 +88,10 @@ export class SimFiles implements ReplicaFiles {
         remove: (number) => segments.remove(number),
       },
     }));
+  }
+
+  get spareBytes(): number {
+    return this.process.machine.spareBytes;
   }
 
   /**

@@ -49,6 +49,8 @@ export class Machine {
   space: "enough" | "full" | "exhausted" = "enough";
   /** False if the disk has no room for the copy of a replica, whatever `space` says. */
   takesCopies = true;
+  /** The free space that the node measures. Whether a write fails depends only on `space`. */
+  spareBytes = Infinity;
 
   constructor(name: string, cluster: Cluster) {
     this.cluster = cluster;

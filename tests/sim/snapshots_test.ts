@@ -165,6 +165,17 @@ Deno.test("snapshots: no file is made for a node without room", () => {
   assertEquals(scene.finish(), { files: 1, pieces: PIECES });
 });
 
+Deno.test("snapshots: a sender that refuses writes for lack of space removes its file for a dead receiver", () => {
+  using scene = new Scene();
+  scene.awaitPieces(2);
+  scene.receiver.crash("killed", 3_600_000);
+  scene.runFor(11_000);
+  assertEquals(scene.count("snapshots removed"), 0);
+  scene.leader.spareBytes = 1_000_000;
+  scene.runFor(1000);
+  assertEquals(scene.count("snapshots removed"), 1);
+});
+
 Deno.test("snapshots: the pauses after failures grow", () => {
   using scene = new Scene({ pieceMs: 1 });
   scene.cluster.network.spoilsSnapshots = true;
