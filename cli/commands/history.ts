@@ -279,9 +279,13 @@ async function forEachShard(
   const key = isWide ? undefined : await keyInOneShard(client, target);
   // The cluster's time is read only once, so that an age such as `10m` means the same moment in all
   // shards.
-  const { timeMs: nowMs } = await client.status();
+  const { timeMs: nowMs, shards } = await client.status();
+  // Reaching all shards can take seconds, so their newest revisions may be later than the start of
+  // the command. A single group needs no clock: the time 0 means its newest revision.
+  const { until: untilMs = isWide && shards > 0 ? nowMs : 0 } = cli.flags;
+  const selection = { cli, range: { start, end }, nowMs, untilMs };
   const planned = await mapShards(cli, async (shard, visit) => {
-    const period = await periodIn(shard, { cli, range: { start, end }, nowMs });
+    const period = await periodIn(shard, selection);
     if (period === null) return [];
     return [{
       ...visit,
@@ -298,13 +302,14 @@ async function forEachShard(
 /** The period that the flags select in one shard; null if `--last` finds no change. */
 async function periodIn(
   shard: Client,
-  { cli, range, nowMs }: {
+  { cli, range, nowMs, untilMs }: {
     cli: Invocation<typeof PERIOD_FLAGS>;
     range: Range;
     nowMs: number;
+    untilMs: number;
   },
 ): Promise<Period | null> {
-  const { at: atMs, until: untilMs = 0, revision } = cli.flags;
+  const { at: atMs, revision } = cli.flags;
   const fromRevision = atMs === undefined
     ? revision
     : await locate(shard, unixMsOf(atMs, nowMs));

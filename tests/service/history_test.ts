@@ -712,3 +712,32 @@ clusterTest(
     );
   },
 );
+
+clusterTest(
+  "history: a revert leaves alone what is written before it has reached each shard",
+  ONE_NODE,
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await admin.databases.create("shop", { shards: 2 });
+    await using kv = await connect(cluster.addresses, {
+      database: "shop",
+      timeoutMs: 30_000,
+    });
+    const carts = Array.from({ length: 20 }, (_, n) => `u${n}/cart`);
+    await Promise.all(carts.map((key) => kv.put(key, "old")));
+    const moment = await momentOf(kv);
+    await kv.delete({ prefix: "" });
+
+    const orders = carts.map((key) => key.replace("cart", "order"));
+    let writes: Promise<unknown> | undefined;
+    await using proxy = new Proxy(cluster.address("node1"));
+    proxy.before("forward", async (chunk) => {
+      if (!new TextDecoder().decode(chunk).includes("History/Locate")) return;
+      await (writes ??= Promise.all(orders.map((key) => kv.put(key, "new"))));
+    });
+    const env = { DKV_ENDPOINTS: proxy.address, DKV_DATABASE: "shop" };
+    const [{ reverted }] = await new CommandLine(cluster, { env })
+      .json(`revert --prefix u --at ${moment} --timeout 30s`);
+    assertEquals([reverted, await kv.count()], [20, 40]);
+  },
+);
