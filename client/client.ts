@@ -42,7 +42,6 @@ import {
   parseTarget,
   TLS_OPTIONS,
 } from "./transport/connect_target.ts";
-import { giveInTurn, resultsTakeTurns } from "./transport/busy_handlers.ts";
 import { Connections } from "./transport/connections.ts";
 import type { CallLimits } from "./transport/channel.ts";
 import { clearDatabase } from "./clear.ts";
@@ -601,9 +600,6 @@ export class Client extends Keyspace implements AsyncDisposable {
     const writes = connections.finish();
     if (writes !== null) await writes;
     connections.close();
-    // While handlers of queues run, results wait in line for their callers. A program that exits
-    // right after closing would never see the results and errors that are still in that line.
-    if (resultsTakeTurns()) await new Promise<void>(giveInTurn);
   }
 
   /** Calls {@linkcode Client.close}, for `await using`. */

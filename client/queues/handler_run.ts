@@ -26,7 +26,6 @@ import {
 } from "../operation.ts";
 import type { Requests } from "../requests.ts";
 import { transaction, type Tx } from "../transaction.ts";
-import { renewLateLeases } from "../transport/busy_handlers.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { failureKindOf } from "./refused_messages.ts";
 
@@ -296,7 +295,6 @@ export class HandlerRun {
         `The handler of the message ${change.id} has ${reason}. ${NOTHING_CHANGED}`;
       throw new DkvError("MESSAGE_NOT_HELD", text);
     }
-    renewLateLeases();
     const completes = change.type === "finish";
     const sent = this.#send(change, commit);
     // A job that is done must not fail, and run again, because its last progress was lost.

@@ -20,11 +20,11 @@ import { LIMITS } from "../../base/limits.ts";
 import { after } from "../../base/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import type { Owner } from "../owner.ts";
-import { listenerLeases, TURN_MS_MAX } from "../transport/busy_handlers.ts";
 import type { CallLimits } from "../transport/channel.ts";
 import { closedError } from "../transport/connections.ts";
 import { callOf, type Endpoint } from "../transport/endpoints.ts";
 import { errorOf } from "../transport/messages.ts";
+import { TURN_MS_MAX } from "./turn_budget.ts";
 
 /** How often the lease is renewed within the listener's `leaseTtlMs`. */
 const RENEWALS_PER_TTL = 4;
@@ -67,8 +67,6 @@ export class ListenerLease {
   #confirmedMs: number;
   /** When the latest renewal began, which may still wait for a node or for its answer. */
   #sentMs: number;
-  /** When `renewIfLate` has last sent a renewal. */
-  #rushedMs = -Infinity;
   /** When the event loop was last found to have been blocked. */
   #blockedMs = -Infinity;
   /** When the lease comes into doubt. Renewals and outages move this time forward. */
@@ -87,14 +85,8 @@ export class ListenerLease {
     this.#intervalMs = options.leaseTtlMs / RENEWALS_PER_TTL;
     this.#confirmedMs = this.#sentMs = options.sentMs;
     owner.endpoints.connections.dependents.add(this.#dependent);
-    listenerLeases.add(this);
     this.#doubtAt(options.sentMs + grantedTtlMs(options.leaseTtlMs));
     this.#scheduleRenewal();
-  }
-
-  /** True while the latest renewal has no answer. */
-  get isUnconfirmed(): boolean {
-    return this.#confirmedMs < Math.max(this.#sentMs, this.#rushedMs);
   }
 
   /**
@@ -105,19 +97,6 @@ export class ListenerLease {
   allowsStart(nowMs: number): boolean {
     return this.doubt === null && !this.#isRenewalLate(nowMs) &&
       this.#confirmedMs >= this.#blockedMs;
-  }
-
-  /** Sends a renewal at once if the event loop is blocked, so that the timer's is overdue. */
-  renewIfLate(nowMs: number): void {
-    const { current } = this.#owner.endpoints;
-    const isDue = this.#isRenewalLate(nowMs) &&
-      nowMs > this.#rushedMs + this.#intervalMs;
-    if (!isDue || current === null) return;
-    this.#rushedMs = nowMs;
-    // With a timeout, the call could end before its answer is read, when the event loop is free
-    // again. If the lease has ended, the next renewal of the timer finds that out.
-    this.#renewAt(current, { signal: this.#closed.signal })
-      .catch(() => {});
   }
 
   /** From now on, outages count like any other silence, and a lease in doubt is lost. */
@@ -132,7 +111,6 @@ export class ListenerLease {
     clearTimeout(this.#renewalTimer);
     clearTimeout(this.#doubtTimer);
     this.#owner.endpoints.connections.dependents.delete(this.#dependent);
-    listenerLeases.delete(this);
   }
 
   #isRenewalLate(nowMs: number): boolean {

@@ -18,7 +18,6 @@ import { QUEUES_GET_MESSAGE } from "../../proto/generated/kvstore_client.ts";
 import type { Key } from "../keys.ts";
 import { randomLeaseId } from "../lease.ts";
 import type { Requests } from "../requests.ts";
-import { handlers, renewLateLeases } from "../transport/busy_handlers.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { GiveUpError, RetryAfterError } from "./handler_errors.ts";
 import { HandlerRun, type MessageContext } from "./handler_run.ts";
@@ -197,15 +196,12 @@ export class ListenerSession {
     };
     let thrown: { error: unknown } | null = null;
     held.run = run;
-    handlers.running++;
     try {
       await (tracing?.process({ ...delivered, queue }, execute) ?? execute());
     } catch (error) {
       thrown = { error };
       if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
     }
-    handlers.running--;
-    renewLateLeases();
     const finish: Finish = {
       type: "finish",
       queue,

@@ -69,8 +69,9 @@ export interface ListenOptions {
   readonly prefetch?: number;
   /**
    * For how many milliseconds the listener keeps its messages if it is cut off, or if a handler
-   * blocks the event loop. At most a third of this time later, other listeners get the messages, as
-   * they do after a crash. An outage of the store doesn't count. Default: 10,000; at least 1000.
+   * blocks the event loop. What handlers compute after an `await` can add up to one such block. At
+   * most a third of this time later, other listeners get the messages, as they do after a crash. An
+   * outage of the store doesn't count. Default: 10,000; at least 1000.
    */
   readonly leaseTtlMs?: number;
   /**

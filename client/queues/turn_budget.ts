@@ -3,14 +3,16 @@
  * handler right after another, so a thousand handlers that compute for 20 ms each would block the
  * program for 20 seconds. No lease would be renewed in that time, and no finished job reported.
  *
- * All listeners of a program share one budget, because they share the event loop. For handlers
- * that are running already, see `transport/busy_handlers.ts`.
+ * All listeners of a program share one budget, because they share the event loop. Only the starts
+ * of handlers are spaced out: handlers that resume together after an `await` block as one.
  *
  * @module
  */
 
-import { TURN_MS_MAX } from "../transport/busy_handlers.ts";
 import { nextTurn } from "../transport/runtime.ts";
+
+/** After handlers have had the event loop for this time, no further handler starts in that turn. */
+export const TURN_MS_MAX = 50;
 
 /** When the first handler of this turn started, by `performance.now()`; null before that. */
 let firstStartMs: number | null = null;

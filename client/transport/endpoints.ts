@@ -31,11 +31,6 @@ import {
   CLUSTER_STATUS,
   USERS_LOG_IN,
 } from "../../proto/generated/kvstore_client.ts";
-import {
-  giveInTurn,
-  renewLateLeases,
-  resultsTakeTurns,
-} from "./busy_handlers.ts";
 import { withCaller } from "./caller.ts";
 import {
   type CallHandlers,
@@ -457,7 +452,6 @@ export class Endpoints {
     const { timeoutMs: totalMs = this.connections.timeoutMs } = options;
     const { firstAttemptMs = ATTEMPT_MS } = options;
     if (this.connections.isClosing && !options.hasTurn) throw closedError();
-    renewLateLeases();
     const deadlineMs = performance.now() + totalMs;
     const leftMs = () => Math.max(1, deadlineMs - performance.now());
     let maybeApplied = false;
@@ -515,8 +509,6 @@ export class Endpoints {
         : withCaller(explain(error));
       if (maybeApplied) this.session.giveUp();
       throw finalError(reason, { maybeApplied });
-    } finally {
-      if (resultsTakeTurns()) await new Promise<void>(giveInTurn);
     }
   }
 

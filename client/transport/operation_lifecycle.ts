@@ -10,11 +10,6 @@
 import { assert, DkvError } from "../../base/errors.ts";
 import type { CallOptions } from "../arguments.ts";
 import type { FullTarget, Key } from "../keys.ts";
-import {
-  giveInTurn,
-  renewLateLeases,
-  resultsTakeTurns,
-} from "./busy_handlers.ts";
 import { blockerOf, CallOrder, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import {
@@ -111,7 +106,6 @@ export class OperationLifecycle {
     operation: Request,
     options: SubmitOptions<unknown, unknown>,
   ): Promise<unknown> {
-    renewLateLeases();
     return new Promise((resolve, reject) => {
       options.signal?.throwIfAborted();
       const { waitingBytes } = this.#client;
@@ -170,9 +164,7 @@ export class OperationLifecycle {
   succeed(pending: PendingOperation, response: Response): void {
     pending.follows = pending.earlier = null;
     const { resolve } = this.#settle(pending);
-    const result = pending.convert(response);
-    if (resultsTakeTurns()) giveInTurn(resolve.bind(null, result));
-    else resolve(result);
+    resolve(pending.convert(response));
   }
 
   /** Gives the caller an error, which becomes OUTCOME_UNKNOWN for a write that may take effect. */
@@ -186,8 +178,7 @@ export class OperationLifecycle {
     }
     const reason = this.#giveUp(pending, error);
     const { resolve } = this.#settle(pending);
-    if (resultsTakeTurns()) giveInTurn(() => resolve(rejected(reason)));
-    else resolve(rejected(reason));
+    resolve(rejected(reason));
   }
 
   /**

@@ -24,15 +24,6 @@ function block(): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 310);
 }
 
-/** Returns a function whose promise resolves when the function has been called `count` times. */
-function barrier(count: number): () => Promise<void> {
-  const { promise, resolve } = Promise.withResolvers<void>();
-  return () => {
-    if (--count === 0) resolve();
-    return promise;
-  };
-}
-
 /** A node that hands some messages to every listener, and records the listeners' requests. */
 class FakeQueue {
   /** The ids in each transaction that completes messages, whether it is accepted or not. */
@@ -121,61 +112,6 @@ needs(
 
 needs(
   NODE_NEEDS,
-  "listener: handlers that resume together and block renew the lease as each of them commits",
-  async () => {
-    const queue = new FakeQueue(["first", "second"]);
-    using node = await serveFake(queue.serve);
-    await using kv = await connect(node.address, { timeoutMs: 60_000 });
-    const together = Promise.withResolvers<void>();
-    let before = 0;
-    const listener = await kv.queue("mail").listen(async ({ id }, context) => {
-      before = queue.renewals;
-      if (id === "second") together.resolve();
-      await together.promise;
-      block();
-      await context.complete();
-    }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
-    await eventually("the finishes", () => queue.completed.length >= 2);
-    await listener.stop();
-    // The timer alone would send a single renewal, after both handlers.
-    assert(queue.renewals - before >= 2);
-  },
-  OPTIONS,
-);
-
-needs(
-  NODE_NEEDS,
-  "listener: the lease is renewed between handlers that resume from one response, or make calls",
-  async () => {
-    const queue = new FakeQueue(["first", "second"]);
-    using node = await serveFake(queue.serve);
-    await using kv = await connect(node.address, { timeoutMs: 60_000 });
-    const call = () => kv.atomic().put("key", "value").commit();
-    const [started, resumed] = [barrier(2), barrier(2)];
-    let before: number | undefined;
-    const listener = await kv.queue("mail").listen(async () => {
-      await started();
-      await call();
-      before ??= queue.renewals;
-      block();
-      await resumed();
-      block();
-      await call();
-    }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
-    await eventually("the finishes", () => queue.completed.length >= 2);
-    await listener.stop();
-    // The timer sends one renewal after a block, however many handlers have caused the block. So
-    // without help, it would send two in all.
-    await eventually(
-      "a renewal for each block",
-      () => queue.renewals - before! >= 4,
-    );
-  },
-  OPTIONS,
-);
-
-needs(
-  NODE_NEEDS,
   "listener: after a silence, only the handler that has seen its signal aborted runs again",
   async () => {
     const queue = new FakeQueue(["deaf", "attentive"]);
@@ -193,31 +129,6 @@ needs(
     }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
     await eventually("the finishes", () => queue.completed.length === 2);
     assertEquals(runs, ["deaf", "attentive", "attentive"]);
-  },
-  OPTIONS,
-);
-
-needs(
-  NODE_NEEDS,
-  "listener: while several handlers run, a client still settles its writes before it has closed",
-  async () => {
-    const queue = new FakeQueue(["first", "second"]);
-    using node = await serveFake(queue.serve);
-    await using kv = await connect(node.address);
-    const [started, released] = [barrier(3), barrier(3)];
-    await using _ = await kv.queue("mail").listen(async () => {
-      await started();
-      await released();
-    }, { concurrency: 2 });
-    await started();
-    const other = await connect(node.address);
-    const events: string[] = [];
-    const write = other.atomic().put("key", "value").commit()
-      .then(() => events.push("written"));
-    await other.close();
-    events.push("closed");
-    await Promise.all([write, released()]);
-    assertEquals(events, ["written", "closed"]);
   },
   OPTIONS,
 );
