@@ -111,16 +111,13 @@ export class Writer {
   /** Where the next byte goes. */
   #at = 0;
   readonly #lengthBytesMin: number;
-  /** True if codecs must write each value to the field in which older releases look for it. */
-  readonly usesOldFields: boolean;
 
   /**
    * `lengthBytesMin` is the least number of bytes in which the length of a nested message is
    * written; shorter lengths are padded. With 3, every length up to 2 MiB fits, so
    * {@linkcode Writer.close} never has to move such a body, however deeply it is nested.
    */
-  constructor({ lengthBytesMin = 1, usesOldFields = false } = {}) {
-    this.usesOldFields = usesOldFields;
+  constructor({ lengthBytesMin = 1 } = {}) {
     this.#lengthBytesMin = lengthBytesMin;
   }
 

@@ -86,11 +86,6 @@ export interface ScanOptions extends ListOptions {
    * caller that skips entries, and so can't pass a `limit`.
    */
   readonly expected?: number;
-  /**
-   * Count only the keys without the byte 0xff, which leaves out old index entries. See
-   * `CountRequest` in `proto/kvstore.proto`.
-   */
-  readonly isTextOnly?: boolean;
 }
 
 /** @internal */

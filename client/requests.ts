@@ -428,9 +428,9 @@ export class Requests {
   }
 
   async count(options: ScanOptions): Promise<number> {
-    const { revision = 0, serializable = false, isTextOnly } = options;
+    const { revision = 0, serializable = false } = options;
     const range = this.prefix.range(listedKeys(options));
-    const request = { range, revision, serializable, isTextOnly };
+    const request = { range, revision, serializable };
     const call = { ...options, read: { serializable } };
     const responses = await this.across(
       range,

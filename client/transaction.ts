@@ -28,7 +28,7 @@ import {
   type Keys,
   type Value,
 } from "./keys.ts";
-import { listedKeys, type ListOptions, type ScanOptions } from "./list.ts";
+import { listedKeys, type ListOptions } from "./list.ts";
 import {
   type Compare,
   EXPIRY,
@@ -115,17 +115,11 @@ export class Tx {
     const { limit = Infinity, ...others } = options;
     let left = limit;
     if (left <= 0) return;
-    for await (const entry of this.scan({ ...others, expected: left })) {
-      yield entry;
-      if (--left <= 0) return;
-    }
-  }
-
-  /** Like `list`, but it neither checks its options nor applies a limit. @internal */
-  async *scan(options: ScanOptions): AsyncGenerator<Entry> {
     const range = this.#prefix.range(listedKeys(options));
-    for await (const entry of this.run.list(range, options)) {
+    const scan = { ...others, expected: left };
+    for await (const entry of this.run.list(range, scan)) {
       yield this.#stripped(entry);
+      if (--left <= 0) return;
     }
   }
 

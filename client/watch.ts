@@ -157,7 +157,7 @@ export class Watch<Item = Change>
   readonly #partOptions: Omit<ShardWatchOptions, "onReady">;
   /** False if the keys can be in different shards, and so have no common revisions. */
   readonly #isInOneShard: boolean;
-  readonly #convert: (change: Change) => Item | Promise<Item> | null;
+  readonly #convert: (change: Change) => Item | Promise<Item>;
   readonly #signal: AbortSignal | undefined;
   /** The parts that may have a change, in the order of arrival. */
   readonly #ready = new Set<ShardWatch>();
@@ -174,8 +174,7 @@ export class Watch<Item = Change>
   #ended: { error: unknown } | null = null;
 
   /**
-   * `convert` makes the item that the program gets for a change, or returns null to skip the
-   * change. If it rejects, the watch ends.
+   * `convert` makes the item that the program gets for a change. If it rejects, the watch ends.
    *
    * @internal
    */
@@ -184,7 +183,7 @@ export class Watch<Item = Change>
     options: WatchOptions & Pick<ListOptions, "prefix" | "range"> & {
       key?: Key;
     },
-    convert: (change: Change) => Item | Promise<Item> | null,
+    convert: (change: Change) => Item | Promise<Item>,
   ) {
     checkKeys(options, WATCH_OPTIONS);
     const { key, from = "", signal } = options;
@@ -270,7 +269,6 @@ export class Watch<Item = Change>
         return { done: false, value: await item };
       }
       if (item) return { done: false, value: item };
-      if (change) continue;
       if (this.#ended !== null) {
         const { error } = this.#ended;
         this.#ended = { error: undefined }; // An iterator throws only once.

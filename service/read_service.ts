@@ -362,14 +362,8 @@ export class ReadService {
     });
   }
 
-  /**
-   * Counts the keys of a range. With `isTextOnly`, it leaves out the keys that contain the byte
-   * 0xff, which no text in UTF-8 does.
-   */
-  async count(
-    range: KeyRange,
-    options: ReadOptions & { isTextOnly?: boolean | undefined },
-  ): Promise<number> {
+  /** Counts the keys of a range. */
+  async count(range: KeyRange, options: ReadOptions): Promise<number> {
     const { revision = 0 } = options;
     checkRevision(revision);
     const operation = readOf(range, {
@@ -381,14 +375,7 @@ export class ReadService {
     const empty = await this.respond([operation], {
       ...options,
       *layout(at, ranges) {
-        if (!options.isTextOnly) {
-          ({ count } = yield* ranges.select({ operation, at }));
-          return [];
-        }
-        for (const page of ranges.pages({ operation, at })) {
-          count += page.filter(({ key }) => !key.includes("\xff")).length;
-          yield;
-        }
+        ({ count } = yield* ranges.select({ operation, at }));
         return [];
       },
     });

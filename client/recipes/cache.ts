@@ -246,7 +246,7 @@ export class Cache implements Disposable {
     const abandon = () => void this.#abandon(name, slot);
     const result = write.then(() => {
       const { createRevision, revision: modRevision, version } = put.response!;
-      // An older node doesn't send the create revision.
+      // The field is optional, and without the field the entry would be incomplete.
       if (createRevision === undefined) return abandon();
       const keyBytes = fromLatin1(name);
       const entry = new Entry({

@@ -9,7 +9,6 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
-import { toLatin1 } from "../../base/latin1.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -24,7 +23,6 @@ import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
 import { compareAndWrite } from "../update.ts";
 import { differences } from "./json_difference.ts";
-import { isRecord, ofRecords, OLD_INDEX_BYTE } from "./json_keys.ts";
 import {
   copyOfValue,
   type OldRecord,
@@ -132,11 +130,10 @@ export async function migrate<Old>(
       cursor,
       limit: Math.min(left, BATCH_KEYS_MAX),
     });
-    const records = entries.filter(isRecord);
     // Plans the whole batch before its first write. If `change` throws, the last cursor therefore
     // still separates the migrated records from the others.
     const plans: Plan[] = [];
-    for (const entry of records) plans.push(await planFor(entry, job));
+    for (const entry of entries) plans.push(await planFor(entry, job));
     const results = await Promise.allSettled(
       plans.map((plan) => carryOut(requests, { plan, job })),
     );
@@ -145,11 +142,10 @@ export async function migrate<Old>(
       const plan = result.value;
       counts[plan.outcome]++;
       if (plan.outcome === "failed" && failures.length < FAILURES_MAX) {
-        failures.push({ key: records[i]!.key, error: plan.error });
+        failures.push({ key: entries[i]!.key, error: plan.error });
       }
     }
-    left -= records.length;
-    if (isLast) await deleteOldIndexKeys(requests, job);
+    left -= entries.length;
     cursor = isLast ? null : toBase64Url(entries.at(-1)!.keyBytes);
     await options.onProgress?.({ ...counts, failures: [...failures], cursor });
   } while (cursor !== null && left > 0);
@@ -163,7 +159,7 @@ async function readBatch(
 ): Promise<{ entries: Entry[]; isLast: boolean }> {
   signal?.throwIfAborted();
   const range = cursor ? { start: keyAfter(keyOfCursor(cursor)) } : {};
-  const scan = ofRecords({ range, limit: limit + 1, timeoutMs, signal });
+  const scan = { range, limit: limit + 1, timeoutMs, signal };
   const entries: Entry[] = [];
   let bytes = 0;
   for await (const entry of requests.list(scan)) {
@@ -178,7 +174,7 @@ async function readBatch(
 
 /** @throws what `change` throws for a valid record, which is a fault of the program. */
 async function planFor<Old>(entry: Entry, job: Job<Old>): Promise<Plan> {
-  const { key, modRevision } = entry, text = entry.text();
+  const { key, keyBytes, modRevision } = entry, text = entry.text();
   let old: OldRecord;
   let value: unknown;
   try {
@@ -198,9 +194,9 @@ async function planFor<Old>(entry: Entry, job: Job<Old>): Promise<Plan> {
   }
   if (value === DELETE_RECORD) {
     const write: Transaction = {
-      compares: [{ key, modRevision }],
-      then: [{ type: "delete", key }],
-      else: [{ type: "get", key }],
+      compares: [{ key: keyBytes, modRevision }],
+      then: [{ type: "delete", key: keyBytes }],
+      else: [{ type: "get", key: keyBytes }],
     };
     return { outcome: "deleted", write };
   }
@@ -212,7 +208,7 @@ async function planFor<Old>(entry: Entry, job: Job<Old>): Promise<Plan> {
     if (differences(old.stored, decode(key, next.text)).length === 0) {
       return { outcome: "unchanged" };
     }
-    const write = compareAndWrite(key, { old: entry, value: next.text });
+    const write = compareAndWrite(keyBytes, { old: entry, value: next.text });
     return { outcome: "rewritten", write };
   } catch (error) {
     return { outcome: "failed", error };
@@ -254,28 +250,3 @@ const REFUSALS_OF_A_VALUE = [
   "VALUE_TOO_LARGE",
   "REQUEST_TOO_LARGE",
 ] as const;
-
-/**
- * Earlier versions of the client kept the entries of indexes as keys after the view's prefix: the
- * byte 0xff, the name of a field, the bytes 0 and 1, a letter for the type of the field's value,
- * and that value. This deletes the keys of that form, and leaves other binary keys alone.
- */
-async function deleteOldIndexKeys(
-  requests: Requests,
-  { timeoutMs }: CallOptions,
-): Promise<void> {
-  for (let start: Uint8Array = Uint8Array.of(OLD_INDEX_BYTE);;) {
-    const scan = { range: { start }, keysOnly: true, limit: 1000, timeoutMs };
-    const keys: Uint8Array[] = [];
-    for await (const { keyBytes } of requests.list(scan)) keys.push(keyBytes);
-    if (keys.length === 0) return;
-    await Promise.all(
-      keys.filter((key) => OLD_INDEX_KEY.test(toLatin1(key)))
-        .map((key) => requests.run({ type: "delete", key, timeoutMs })),
-    );
-    start = keyAfter(keys.at(-1)!);
-  }
-}
-
-// deno-lint-ignore no-control-regex
-const OLD_INDEX_KEY = /^\xff.*\x00\x01[bns]/s;

@@ -5,7 +5,6 @@
  * @module
  */
 
-import type { Range } from "../../proto/generated/kvstore_client.ts";
 import {
   type CallOptions,
   checkArgument,
@@ -14,14 +13,13 @@ import {
   type Kinds,
 } from "../arguments.ts";
 import { cursorOf } from "../indexes.ts";
-import { KEYS } from "../keys.ts";
+import { checkKeys, KEYS } from "../keys.ts";
 import {
   type ListOptions,
   type Page,
   page,
   PAGE_LIMIT,
   type PageOptions,
-  type ScanOptions,
 } from "../list.ts";
 import {
   EXPIRY,
@@ -47,7 +45,6 @@ import {
   TxIndexSource,
   type UncheckedQuery,
 } from "./json_query.ts";
-import { isRecord, ofRecords } from "./json_keys.ts";
 import { type JsonRecord, toRecord } from "./json_results.ts";
 import {
   REWRITE_OPTIONS,
@@ -129,8 +126,8 @@ export interface Source {
     keys: readonly string[],
     options: GetOptions,
   ): Promise<(Entry | null)[]>;
-  list(options: ScanOptions): AsyncIterable<Entry>;
-  count(options: ScanOptions): Promise<number>;
+  list(options: ListOptions): AsyncIterable<Entry>;
+  count(options: ListOptions): Promise<number>;
   readonly indexes: IndexSource;
   /** Missing in a transaction, whose own deadline limits all its steps. */
   deadline?(limits: CallOptions): Deadline;
@@ -142,8 +139,6 @@ const FILTER = { equals: "any", range: "object" } as const;
 const LIST = { limit: "number", reverse: "boolean" } as const;
 const PAGE = { ...LIST, limit: "count", cursor: "cursor" } as const;
 const PUT = { ...EXPIRY, keepTtl: "boolean" } as const;
-
-type Scan = Omit<PageOptions, "range"> & { range: Range };
 
 /**
  * Reads JSON values of one type. A read returns what is stored, and the schema's defaults for
@@ -209,22 +204,21 @@ export class JsonReader<
   list(
     options?: Omit<ListOptions, "keysOnly"> & Read,
   ): AsyncGenerator<JsonRecord<Output>, void, undefined> {
-    return this.#list(this.#ofRecords(LIST, options));
+    return this.#list(this.#checked(LIST, options));
   }
 
   /** Returns a page of keys and values, like `Client.page`. */
   async page(
     options?: Omit<PageOptions, "keysOnly"> & Read,
   ): Promise<Page<JsonRecord<Output>>> {
-    return await this.#page(this.#ofRecords(PAGE, options));
+    return await this.#page(this.#checked(PAGE, options));
   }
 
   /** Counts the records in a `prefix` or `range`. */
   async count(
     options?: Pick<ListOptions, "prefix" | "range"> & Read,
   ): Promise<number> {
-    const keys = this.#ofRecords({}, options);
-    return await this.#source.count({ ...keys, isTextOnly: true });
+    return await this.#source.count(this.#checked({}, options));
   }
 
   /**
@@ -295,35 +289,26 @@ export class JsonReader<
     return { entries, cursor: null };
   }
 
-  #ofRecords(kinds: Kinds, options: PageOptions = {}): Scan {
-    checkOptions(options, { ...KEYS, ...kinds, ...this.#readKinds });
-    return ofRecords(options);
+  #checked(kinds: Kinds, options: PageOptions = {}): PageOptions {
+    checkKeys(options, { ...KEYS, ...kinds, ...this.#readKinds });
+    return { ...options };
   }
 
   async *#list(
-    scan: Scan,
+    scan: PageOptions,
   ): AsyncGenerator<JsonRecord<Output>, void, undefined> {
-    for await (const record of this.#records(scan)) {
+    for await (const record of this.#source.list(scan)) {
       yield await this.#parse(record, scan);
     }
   }
 
-  async #page(scan: Scan): Promise<Page<JsonRecord<Output>>> {
-    const { entries, cursor } = await page((part) => this.#records(part), scan);
+  async #page(scan: PageOptions): Promise<Page<JsonRecord<Output>>> {
+    const { entries, cursor } = await page(
+      (part) => this.#source.list(part),
+      scan,
+    );
     const records = entries.map((record) => this.#parse(record, scan));
     return { entries: await Promise.all(records), cursor };
-  }
-
-  /** Lists the records of a range. Other keys in the range don't count towards `limit`. */
-  async *#records({ limit: left = Infinity, ...options }: Scan) {
-    if (left <= 0) return;
-    for await (
-      const entry of this.#source.list({ ...options, expected: left })
-    ) {
-      if (!isRecord(entry)) continue;
-      yield entry;
-      if (--left <= 0) return;
-    }
   }
 
   async #parse(entry: Entry, limits: GetOptions): Promise<JsonRecord<Output>> {
@@ -368,14 +353,8 @@ export class JsonTx<Input, Output = Input, Declared = never>
     const source: Source = {
       get: (key) => tx.get(key),
       getMany: (keys) => tx.getMany(keys),
-      list: (options) => tx.scan(options),
-      async count({ range = {}, isTextOnly }) {
-        let count = 0;
-        for await (const entry of tx.scan({ range, keysOnly: true })) {
-          if (!isTextOnly || isRecord(entry)) count++;
-        }
-        return count;
-      },
+      list: (options) => tx.list(options),
+      count: (keys) => tx.count(keys),
       indexes: new TxIndexSource(tx, definition.indexes),
     };
     super(source, definition, { isInTransaction: true });

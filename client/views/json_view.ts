@@ -13,11 +13,10 @@ import {
 } from "../arguments.ts";
 import { getMany } from "../batch.ts";
 import { KeyValue } from "../key_value.ts";
-import { checkTarget, isKey, KEYS, type Keys, type Target } from "../keys.ts";
+import type { Keys, Target } from "../keys.ts";
 import { LOCAL_OPTIONS } from "../recipes/feed.ts";
 import { Mirror, type MirrorOptions } from "../recipes/mirror.ts";
 import {
-  DELETE_OPTIONS,
   type DeleteOptions,
   type DeleteResult,
   EXPIRY,
@@ -35,7 +34,6 @@ import { Watch, type WatchOptions } from "../watch.ts";
 import { type DeclaredIndexes, declareIndexes } from "./json_index.ts";
 import type { CheckedIndexes } from "./json_index_types.ts";
 import { ClientIndexSource } from "./json_query.ts";
-import { isRecord, ofRecords } from "./json_keys.ts";
 import {
   type Definition,
   JsonReader,
@@ -301,11 +299,7 @@ export class JsonView<Input, Output = Input, Declared = never>
     target: string | readonly string[] | Keys,
     options: DeleteOptions = {},
   ): Promise<DeleteResult> {
-    checkOptions(options, DELETE_OPTIONS);
-    const isKeys = !isKey(target) && !("length" in target);
-    if (isKeys) checkOptions(target, KEYS);
-    if (isKeys) checkTarget(target);
-    return await this.keys.delete(isKeys ? ofRecords(target) : target, options);
+    return await this.keys.delete(target, options);
   }
 
   /** Sets or removes the TTL of a record, like `Client.expire`. */
@@ -327,10 +321,8 @@ export class JsonView<Input, Output = Input, Declared = never>
     const { schema } = this.#definition;
     return new Watch(
       this.#requests,
-      "key" in options
-        ? options
-        : ofRecords<WatchOptions & Partial<Keys>>(options),
-      (change) => isRecord(change) ? toJsonChange(change, schema) : null,
+      options,
+      (change) => toJsonChange(change, schema),
     );
   }
 
@@ -348,7 +340,7 @@ export class JsonView<Input, Output = Input, Declared = never>
         const entry = mirror.get(key);
         return entry && parse(entry).value;
       },
-      list: () => mirror.list().filter(isRecord).map(parse),
+      list: () => mirror.list().map(parse),
       close: () => mirror.close(),
       [Symbol.dispose]: () => mirror.close(),
     };

@@ -14,8 +14,7 @@
  *
  * These ids are too large for JavaScript's numbers, so some generated clients would throw on them.
  * The messages of dkv's own API therefore have a field `expires_at_ms` next to `lease`, and their
- * codecs convert between the two fields and the one id. Only client libraries from before that
- * field still get the id in `lease`: see `service/server/old_library.ts`.
+ * codecs convert between the two fields and the one id.
  *
  * @see docs/decisions.md#keys-expire-by-the-clocks-of-a-majority
  * @module

@@ -548,7 +548,7 @@ export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
     writer.latin1(2, message.value);
   }
   if (message.lease !== undefined) {
-    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
+    if (deadline.isDeadline(message.lease)) {
       writer.int64(7, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(3, message.lease);
@@ -807,11 +807,6 @@ export interface CountRequest {
   readonly revision?: number | undefined;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly serializable?: boolean | undefined;
-  /**
-   * Leave out the keys with the byte 0xff, which no text has, such as the entries of the client's
-   * indexes. The node then visits every key of the range.
-   */
-  readonly isTextOnly?: boolean | undefined;
 }
 
 export function writeCountRequest(writer: pb.Writer, message: CountRequest): void {
@@ -825,9 +820,6 @@ export function writeCountRequest(writer: pb.Writer, message: CountRequest): voi
   }
   if (message.serializable !== undefined) {
     writer.boolean(3, message.serializable);
-  }
-  if (message.isTextOnly !== undefined) {
-    writer.boolean(4, message.isTextOnly);
   }
 }
 
@@ -979,7 +971,7 @@ export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): v
     writer.latin1(4, message.operand);
   }
   if (message.lease !== undefined) {
-    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
+    if (deadline.isDeadline(message.lease)) {
       writer.int64(8, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(5, message.lease);

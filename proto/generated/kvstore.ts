@@ -1068,7 +1068,7 @@ export function writeEntry(writer: pb.Writer, message: Entry): void {
     writer.int64(5, message.version);
   }
   if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
+    if (deadline.isDeadline(message.lease)) {
       writer.int64(7, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(6, message.lease);
@@ -1192,7 +1192,7 @@ export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
     writer.bytes(2, message.value);
   }
   if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
+    if (deadline.isDeadline(message.lease)) {
       writer.int64(7, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(3, message.lease);
@@ -1671,18 +1671,12 @@ export interface CountRequest {
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly serializable: boolean;
-  /**
-   * Leave out the keys with the byte 0xff, which no text has, such as the entries of the client's
-   * indexes. The node then visits every key of the range.
-   */
-  readonly isTextOnly?: boolean | undefined;
 }
 
 export function readCountRequest(reader: pb.Reader): CountRequest {
   let $range: CountRequest["range"] | null = null;
   let $revision: CountRequest["revision"] = 0;
   let $serializable: CountRequest["serializable"] = false;
-  let $isTextOnly: CountRequest["isTextOnly"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1699,15 +1693,11 @@ export function readCountRequest(reader: pb.Reader): CountRequest {
         $serializable = reader.bool();
         break;
       }
-      case 32: {
-        $isTextOnly = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
   $range ??= reader.absent(readRange);
-  return { range: $range, revision: $revision, serializable: $serializable, isTextOnly: $isTextOnly };
+  return { range: $range, revision: $revision, serializable: $serializable };
 }
 
 export function writeCountRequest(writer: pb.Writer, message: CountRequest): void {
@@ -1721,9 +1711,6 @@ export function writeCountRequest(writer: pb.Writer, message: CountRequest): voi
   }
   if (message.serializable !== false) {
     writer.boolean(3, message.serializable);
-  }
-  if (message.isTextOnly !== undefined) {
-    writer.boolean(4, message.isTextOnly);
   }
 }
 
@@ -2066,7 +2053,7 @@ export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): v
     writer.bytes(4, message.operand);
   }
   if (message.lease !== undefined) {
-    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
+    if (deadline.isDeadline(message.lease)) {
       writer.int64(8, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(5, message.lease);
@@ -6648,7 +6635,7 @@ export function writeTimeToLiveResponse(writer: pb.Writer, message: TimeToLiveRe
     writer.close(opened);
   }
   if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
+    if (deadline.isDeadline(message.lease)) {
       writer.int64(6, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(2, message.lease);
@@ -7082,7 +7069,7 @@ export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {
     writer.boolean(5, message.isEstimate);
   }
   if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease) && !writer.usesOldFields) {
+    if (deadline.isDeadline(message.lease)) {
       writer.int64(7, deadline.deadlineOf(message.lease));
     } else {
       writer.bigint(6, message.lease);

@@ -246,16 +246,13 @@ function writeProperty(property: Property, source: Source): string[] {
   return [`if (${isPresent}) {`, ...write(property, source), "}"];
 }
 
-/**
- * Writes an id that encodes a deadline as `expires_at_ms`, if the message has that field and the
- * receiver knows it.
- */
+/** Writes an id that encodes a deadline as `expires_at_ms`, if the message has that field. */
 function writeLease(lease: protobuf.Field, source: Source): string[] {
   const { schema, value } = source;
   const expiry = schema.expiryOf(lease.parent as protobuf.Type);
   if (expiry === null) return writeValue(lease, source);
   return [
-    `if (deadline.isDeadline(${value}) && !writer.usesOldFields) {`,
+    `if (deadline.isDeadline(${value})) {`,
     ...writeValue(expiry, { schema, value: `deadline.deadlineOf(${value})` }),
     "} else {",
     ...writeValue(lease, source),

@@ -51,8 +51,6 @@ export const METHODS = {
  * memory.
  */
 const pageWriter = new Writer();
-/** For the client libraries that look for TTLs in `lease` (`service/server/old_library.ts`). */
-const oldPageWriter = new Writer({ usesOldFields: true });
 
 export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
   Put: (request, { service }, options) =>
@@ -71,12 +69,10 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
   /** Sends pages at the pace of the client, so that only one page is in memory. */
   async *List(request, { service, header }, options) {
     checkRange(request.range);
-    const { isOldLibrary } = options.reader.info;
-    const writer = isOldLibrary ? oldPageWriter : pageWriter;
     for await (const page of service.reads.list({ ...options, ...request })) {
-      writer.reset(sumBytes(page.entries));
-      writeListResponse(writer, { header: header(), ...page });
-      yield { encoded: sendOnlyOnce(writer.finish()) };
+      pageWriter.reset(sumBytes(page.entries));
+      writeListResponse(pageWriter, { header: header(), ...page });
+      yield { encoded: sendOnlyOnce(pageWriter.finish()) };
     }
   },
 

@@ -40,8 +40,6 @@ import {
   sessionOf,
   toAtomicWrite,
 } from "./requests.ts";
-import { refuseOldOperation } from "./old_client.ts";
-import { API_VERSION_HEADER } from "../../proto/formats/api_version.ts";
 import { DkvError } from "../../base/errors.ts";
 import {
   expectResult,
@@ -206,8 +204,6 @@ class PipelineStream {
   #resultBytes = 0;
   /** Reads that can run, and wait until the client has read earlier results. */
   #reads: PendingRead[] = [];
-  /** False if the client may be the library of dkv 0.2.0. */
-  readonly #statesVersion: boolean;
   #isFlushScheduled = false;
   #isEnding = false;
   #hasFailed = false;
@@ -219,7 +215,6 @@ class PipelineStream {
   ) {
     this.caller = caller;
     this.#call = call;
-    this.#statesVersion = call.header(API_VERSION_HEADER) !== undefined;
     this.#context = context;
     this.#databaseId = call.header(DATABASE_ID_HEADER);
     this.#resources = context.service.readQueue.resources;
@@ -369,7 +364,6 @@ class PipelineStream {
     if (operation === null) {
       throw new DkvError("MALFORMED", `The operation ${id} is empty`);
     }
-    if (!this.#statesVersion) refuseOldOperation(operation);
     const { type } = operation;
     const isRead = type === "get" || type === "query";
     if (isRead && received.after === 0) {

@@ -11,9 +11,7 @@ import { DkvError } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
 import { type EncodedResponse, InvalidRequest } from "../server/call.ts";
 import type { Served } from "../server/handler.ts";
-import { encodeForOldLibrary } from "../server/old_library.ts";
 import { requestReader } from "../server/request_reader.ts";
-import type { CallInfo } from "../server/server_call.ts";
 
 /**
  * Parses `.proto` files and returns their services. `files` has their texts, including the texts of
@@ -56,14 +54,9 @@ export function addService(
       requestStream: kind === "duplex",
       responseStream: kind !== "unary",
       requestDeserialize: limit(name, decode),
-      responseSerialize: (
-        response: object | EncodedResponse,
-        info?: CallInfo,
-      ) =>
+      responseSerialize: (response: object | EncodedResponse) =>
         "encoded" in response
           ? response.encoded
-          : info?.isOldLibrary
-          ? encodeForOldLibrary(writeResponse, response as never)
           : encode(writeResponse, response as never),
     };
     // The casts are needed because the types describe the server of grpc-js. dkv's server differs:

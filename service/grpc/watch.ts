@@ -24,8 +24,6 @@ import {
 } from "../../store/validate.ts";
 import { targetOf } from "../../store/range.ts";
 import { checkRange } from "./requests.ts";
-import { API_VERSION_HEADER } from "../../proto/formats/api_version.ts";
-import { refuseOldWatch } from "./old_client.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { WatchEvent } from "../../store.ts";
 import type { Caller } from "../../store/caller.ts";
@@ -83,14 +81,11 @@ class WatchStream {
   readonly #watches = new Map<WatchId, StreamWatch>();
   readonly #caller: Caller;
   readonly #begin: () => () => void;
-  /** False if the client may be the library of dkv 0.2.0. */
-  readonly #statesVersion: boolean;
   /** Ends the call. Null as long as the client can create further watches. */
   #onLastWatchEnded: ((cause: DkvError | null) => void) | null = null;
 
   constructor(call: Call, context: Context, caller: Caller) {
     this.#begin = limitInFlight(call);
-    this.#statesVersion = call.header(API_VERSION_HEADER) !== undefined;
     this.#caller = caller;
     this.#context = context;
     this.#writer = new ResponseWriter(
@@ -126,7 +121,6 @@ class WatchStream {
     checkRevision(fromRevision);
     checkCount("number of events to skip", request.skipEvents);
     const range = checkRange(targetOf(request));
-    if (!this.#statesVersion) refuseOldWatch(range);
     const caller = this.#caller;
     const access = { type: "read", range } as const;
     const options = { caller, timeoutMs: null };

@@ -16,7 +16,6 @@ import {
 } from "../../proto/formats/api_version.ts";
 import { HEARTBEATS_HEADER } from "../../proto/formats/heartbeat.ts";
 import { CLUSTER_HEADER, DATABASE_HEADER, tokenOf } from "./call.ts";
-import { isOldLibrary } from "./old_library.ts";
 import { PROXIED_USER } from "./proxy.ts";
 import { type CallInfo, refusal, type ServerMethod } from "./server_call.ts";
 
@@ -83,7 +82,6 @@ export function callInfoOf(
     timeout: headerOf(headers, "grpc-timeout"),
     wantsHeartbeats: path.startsWith(OWN_API) &&
       headerOf(headers, HEARTBEATS_HEADER) === "1",
-    isOldLibrary: isOldLibrary(headers),
     credentials: {
       token: hasToken ? tokenOf(headers) : undefined,
       ...subject,

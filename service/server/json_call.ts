@@ -42,11 +42,6 @@ import {
   type ServerCallOptions,
 } from "./server_call.ts";
 import { WebTextDecoder } from "./web_text.ts";
-import {
-  namesWebLibrary,
-  NODE_USER_AGENT,
-  USER_AGENT_HEADER,
-} from "./old_library.ts";
 
 /** The bytes of the body that are split in one step. */
 const STEP_BYTES = 16 * 1024;
@@ -60,15 +55,13 @@ const decoder = new TextDecoder();
  */
 export function callHeadersOf(
   { header }: HttpRequest,
-  { method: { parent, name }, browser }: JsonMethod,
+  { method: { parent, name } }: JsonMethod,
 ): Headers {
-  const mayBeOldLibrary = browser !== undefined && !namesWebLibrary(header);
   const metadata = (name: string) =>
     header(`grpc-metadata-${name}`) ?? header(name);
   return Object.entries({
     ":path": `/${parent?.fullName.slice(1)}/${name}`,
     "grpc-timeout": header("grpc-timeout"),
-    [USER_AGENT_HEADER]: mayBeOldLibrary ? null : NODE_USER_AGENT,
     [REQUIRE_LEADER_HEADER]: metadata(REQUIRE_LEADER_HEADER),
     [DATABASE_HEADER]: metadata(DATABASE_HEADER),
     [DATABASE_ID_HEADER]: metadata(DATABASE_ID_HEADER),

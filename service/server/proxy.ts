@@ -37,7 +37,6 @@ import type { CallInfo, ServerCall } from "./server_call.ts";
 import { Upstream, type UpstreamCall } from "./upstream.ts";
 import { joinBytes, lengthOf } from "../../base/bytes.ts";
 import type { HttpRequest, HttpResponse } from "./http_routes.ts";
-import { NODE_USER_AGENT, USER_AGENT_HEADER } from "./old_library.ts";
 
 /**
  * The methods that can be passed on: they are about the store, so any replica can serve them.
@@ -493,7 +492,6 @@ function grpcHeadersOf(
   return headersOf(target, [
     ["content-type", "application/grpc"],
     ["grpc-timeout", info.timeout],
-    [USER_AGENT_HEADER, info.isOldLibrary ? null : NODE_USER_AGENT],
     [DATABASE_HEADER, info.database],
     [TOKEN_HEADER, target.renewToken?.() ?? token],
     ...COPIED_HEADERS.map((name) =>

@@ -48,7 +48,7 @@ export interface MethodDefinition {
   readonly requestStream: boolean;
   readonly responseStream: boolean;
   requestDeserialize(bytes: Buffer): unknown;
-  responseSerialize(response: unknown, info?: CallInfo): Uint8Array;
+  responseSerialize(response: unknown): Uint8Array;
 }
 
 /** A method that the server offers. */
@@ -76,8 +76,6 @@ export interface CallInfo {
   readonly timeout: string | undefined;
   /** True if the client has asked for heartbeats (`proto/formats/heartbeat.ts`). */
   readonly wantsHeartbeats: boolean;
-  /** True if the client looks for TTLs in the field `lease` (`old_library.ts`). */
-  readonly isOldLibrary: boolean;
   readonly credentials: Credentials;
   /** The name in the header `dkv-database`. */
   readonly database: string | undefined;
@@ -446,7 +444,7 @@ export class ServerCall extends EventEmitter
     const respond: grpc.sendUnaryData<unknown> = (error, value) => {
       if (error) return this.#fail(error);
       // Unlike with grpc-js, a codec may return pieces or a stream.
-      const message = definition.responseSerialize(value, this.info) as
+      const message = definition.responseSerialize(value) as
         | Uint8Array
         | Encoded;
       if ("next" in message) return void this.#sendStream(message);
@@ -554,8 +552,7 @@ export class ServerCall extends EventEmitter
   /** Sends a message. False if the client is behind: then "drain" follows once it has caught up. */
   write(message: unknown): boolean {
     if (this.#isDone) return false;
-    const { info } = this;
-    this.#send(info.method.definition.responseSerialize(message, info));
+    this.#send(this.info.method.definition.responseSerialize(message));
     return !this.writableNeedDrain;
   }
 

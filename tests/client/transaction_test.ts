@@ -11,7 +11,6 @@ import {
   assertThrows,
 } from "@std/assert";
 import { z } from "zod";
-import { fromLatin1 } from "../../base/latin1.ts";
 import { type Client, connect, type Tx } from "../../client/client.ts";
 import { toRange } from "../../client/keys.ts";
 import { Users } from "../../client/users.ts";
@@ -186,30 +185,6 @@ clientSteps("transactions", {
       await refuses("limit", (options) => tx.count(options));
     });
   },
-
-  "a view leaves out the index entries that earlier releases have written":
-    async (kv) => {
-      const all = kv.json("user/", User);
-      await using watch = all.watch();
-      await watch.started();
-      await all.put("a/1", { email: "a" });
-      for (const key of ["user/a/\xffemail", "user/\xffemail"]) {
-        await kv.put(fromLatin1(key), "1");
-      }
-      await all.put("b", { email: "b" });
-      using mirror = await all.mirror();
-      const { entries, cursor } = await all.page({ limit: 2 });
-      const lists = [
-        await keysOf(all.list({ limit: 2 })),
-        await kv.transaction((tx) => keysOf(all.in(tx).list({ limit: 2 }))),
-        entries.map(({ key }) => key),
-        mirror.list().map(({ key }) => key),
-        [(await watch.next()).value?.key, (await watch.next()).value?.key],
-      ];
-      for (const keys of lists) assertEquals(keys, ["a/1", "b"]);
-      const counted = await kv.transaction((tx) => all.in(tx).count());
-      assertEquals([await all.count(), counted, cursor], [2, 2, null]);
-    },
 
   "contended transactions take few attempts, and have one deadline": async (
     kv,

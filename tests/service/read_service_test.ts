@@ -133,11 +133,6 @@ const READS: Record<string, Read> = {
     limit: 2,
   }),
   "count": either("KeyValue.Count", { range }, countsThree),
-  "count of text": either(
-    "KeyValue.Count",
-    { range, isTextOnly: true },
-    countsThree,
-  ),
   "browse": either("KeyValue.Browse", { prefix: range.start }),
   "size of a folder": either(
     "KeyValue.Browse",

@@ -232,13 +232,12 @@ clientSteps("values", {
     assertEquals([rewritten, refusals], [1, [["A", true]]]);
   },
 
-  "migrate removes the index keys of earlier clients, and no other binary keys":
-    async (kv) => {
-      await kv.put(fromLatin1("user/\xffemail\0\x01sann\0\x01"), "old entry");
-      await kv.put(fromLatin1("user/\xff\x01"), "binary");
-      await kv.json("user/", User).migrate();
-      assertEquals(await storedTexts(kv), ["binary"]);
-    },
+  "every key below the prefix is a record, also a binary key": async (kv) => {
+    await kv.put(fromLatin1("user/\xff\x01"), "1");
+    const view = kv.json("user/", z.number());
+    await view.migrate((value) => value + 1);
+    assertEquals([await view.count(), await storedTexts(kv)], [1, ["2"]]);
+  },
 
   "a queue stores the output of its schema, also of an asynchronous one":
     async (kv) => {

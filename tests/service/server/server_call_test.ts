@@ -54,7 +54,6 @@ class Fixture {
       encoding: undefined,
       timeout: undefined,
       wantsHeartbeats: true,
-      isOldLibrary: false,
       credentials: { token: undefined, ...NOBODY },
       database: undefined,
       bytes: 0,
