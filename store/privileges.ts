@@ -124,7 +124,9 @@ export class Privileges {
 /** The ranges of some permissions, sorted. Ranges that overlap or touch are merged. */
 function merge(permissions: readonly Permission[]): KeyRange[] {
   const ranges = permissions.map(({ key, rangeEnd }) => ({
-    start: key,
+    // etcd grants all keys as the range from "\0" on, and dkv's own API asks for them from "" on.
+    // No key is empty, so both ranges have the same keys.
+    start: key === "\0" ? "" : key,
     end: rangeEnd === ""
       ? key + "\0"
       : rangeEnd === NO_UPPER_BOUND
