@@ -21,11 +21,12 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
   Alarm: alarm,
 
   /**
-   * Needs the role root, as in etcd 3.5.30. Monitoring calls it all the time, so it isn't audited.
+   * Any login will do, as in etcd 3.5.16 and 3.7.1. etcd 3.5.30 demands the role root, which later
+   * releases have taken back (etcd-io/etcd#21811).
    */
   async Status(_request, context, options) {
     const { service, admin, memberId, space } = context;
-    await admin.authorize("read the status", options);
+    await admin.admit({ type: "look" }, { ...options, serializable: true });
     const { commitIndex, appliedIndex, isLearner } = service.status;
     const { bytes, usedBytes } = space.sizeOf(service.groupId);
     const errors = alarmsOf(context).map(({ memberID, alarm, cause }) => {

@@ -158,6 +158,11 @@ comparisonTest(
     const [expected = [], actual = []] = await Promise.all(
       addresses.map(outcomesAt),
     );
+    // etcd 3.5.30 refuses this call. dkv follows the releases before and after it.
+    const status = expected.findIndex((one) =>
+      /^app, .* Maintenance.Status/.test(one)
+    );
+    expected[status] = expected[status]!.replace(/: .*/, ": ok");
     assertEquals(
       actual.filter((one) => !expected.includes(one)),
       expected.filter((one) => !actual.includes(one)),
