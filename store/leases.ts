@@ -23,7 +23,7 @@ import type { GrantRequest } from "../proto/generated/kvstore.ts";
 import type { LogPosition } from "./command.ts";
 import type { LeaseRow, Rows } from "./rows.ts";
 import type { Digest } from "./digest.ts";
-import { LeaseMap } from "./lease_map.ts";
+import { SegmentedMap } from "./segmented_map.ts";
 import type { StoreLimits } from "./limits.ts";
 
 /**
@@ -75,7 +75,7 @@ export function unknownLease(lease: bigint): ErrorResult {
 
 /** The leases in memory. It writes no rows, so it can be loaded before there is a store. */
 export class LeaseIndex {
-  readonly byId = new LeaseMap<Lease>();
+  readonly byId = new SegmentedMap<bigint, Lease>();
   /** The same leases, sorted by deadline. */
   readonly byDeadline = new BTree<Lease, undefined>(
     undefined,
@@ -85,11 +85,11 @@ export class LeaseIndex {
    * The "orphans": keys whose lease doesn't exist yet, by the id of that lease. A restore loads all
    * keys before their leases. A lease's only key is stored without a set, to save memory.
    */
-  readonly orphans = new LeaseMap<KeySet | Key>();
+  readonly orphans = new SegmentedMap<bigint, KeySet | Key>();
 
   addOrphan(key: Key, lease: bigint): void {
     const others = this.orphans.get(lease);
-    if (others === undefined) return this.orphans.set(lease, key);
+    if (others === undefined) return void this.orphans.set(lease, key);
     const keys = toKeySet(others);
     keys.set(key, undefined);
     this.orphans.set(lease, keys);

@@ -18,7 +18,7 @@ import {
   timerMsOf,
 } from "./head.ts";
 import { QueueIndex } from "./queue_index.ts";
-import { ReusableKeyMap } from "./reusable_key_map.ts";
+import { SegmentedMap } from "../segmented_map.ts";
 
 /** About how much memory the index of a queue takes, besides its messages and its name. */
 const QUEUE_OVERHEAD_BYTES = 2700;
@@ -41,7 +41,7 @@ interface Wake {
 
 export class MessageHeads {
   readonly totals: MessageTotals = { unfinished: 0, completed: 0, bytes: 0 };
-  #queues = new ReusableKeyMap<QueueIndex>();
+  readonly #queues = new SegmentedMap<string, QueueIndex>();
   readonly #names = newSortedSet<Key>(compareTexts);
   /** The delayed and the completed messages, by the Unix time of their next change. */
   readonly #timers = newSortedSet<Head>(ORDER.timer);
@@ -138,7 +138,7 @@ export class MessageHeads {
   /** Removes all messages and queues. */
   clear(): void {
     Object.assign(this.totals, { unfinished: 0, completed: 0, bytes: 0 });
-    this.#queues = new ReusableKeyMap();
+    this.#queues.clear();
     this.#names.clear();
     this.#timers.clear();
     this.#timeouts.clear();

@@ -27,7 +27,7 @@ import {
   type SortedSet,
 } from "./head.ts";
 import { ListenerLoads } from "./listener_loads.ts";
-import { ReusableKeyMap } from "./reusable_key_map.ts";
+import { SegmentedMap } from "../segmented_map.ts";
 
 const NO_HEADS: ReadonlySet<Head> = new Set();
 
@@ -38,8 +38,8 @@ export class QueueIndex {
   readonly state: Mutable<QueueState>;
   /** The queue's listeners, sorted by how busy they are. */
   readonly listeners: ListenerLoads = new ListenerLoads(this);
-  readonly #byId = new ReusableKeyMap<Head>();
-  readonly #successors = new ReusableKeyMap<Head>();
+  readonly #byId = new SegmentedMap<string, Head>();
+  readonly #successors = new SegmentedMap<string, Head>();
   /** The messages in each state. `ready` lacks the suspects, and `completed` the bare ids. */
   readonly #byState: Record<MessageState, SortedSet<Head>> = {
     ready: newSortedSet<Head>(ORDER.ready),
@@ -60,7 +60,7 @@ export class QueueIndex {
   /** The names of the listeners that hold a message with `isAlone`. Each holds at most one. */
   readonly #isolating = new Set<string>();
   /** For each NAME, the number of unfinished messages with an id of the form NAME@…. */
-  readonly #occurrences = new ReusableKeyMap<number>();
+  readonly #occurrences = new SegmentedMap<string, number>();
   #keptBytes = 0;
   #unfinishedBytes = 0;
 

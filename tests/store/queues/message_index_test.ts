@@ -4,7 +4,7 @@ import "../../harness/seed.ts";
 import type { MessageHead } from "../../../proto/generated/entry.ts";
 import type { Head, MessageState } from "../../../store/queues/head.ts";
 import type { QueueIndex } from "../../../store/queues/queue_index.ts";
-import { ReusableKeyMap } from "../../../store/queues/reusable_key_map.ts";
+
 import { IndexedQueues } from "./indexed_queues.ts";
 
 type SortKey = (head: MessageHead) => (number | string | boolean)[];
@@ -223,26 +223,4 @@ Deno.test("message_index: the digest shows a different holder, state or body", (
   assertNotEquals(digestAfter({}, 1), digestAfter({}));
   assertNotEquals(digestAfter({ state: "dead" }), digestAfter({}));
   assertNotEquals(digestAfter({ holder: "x" }), digestAfter({ holder: "y" }));
-});
-
-Deno.test("reusable_key_map: behaves like a Map", () => {
-  const keys = fc.array(fc.nat(30).map(String), { minLength: 200 });
-  fc.assert(
-    fc.property(keys, fc.nat(40), (keys, firstEntriesMax) => {
-      const [map, model] = [
-        new ReusableKeyMap<number>(firstEntriesMax),
-        new Map<string, number>(),
-      ];
-      for (const [at, key] of keys.entries()) {
-        assertEquals(map.get(key), model.get(key));
-        if (at % 3 > 0 && model.delete(key)) map.delete(key);
-        else {
-          assertEquals(map.set(key, at), !model.has(key));
-          model.set(key, at);
-        }
-        assertEquals(map.size, model.size);
-      }
-    }),
-    { numRuns: 50 },
-  );
 });
