@@ -105,13 +105,6 @@ export const DEFAULT = "default";
 export const UNLIMITED: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
 
 const DONE: Result = { type: "done" };
-/** Numbers that tell the kinds of changes apart in the digest (`digest.ts`). */
-const DIGEST_KIND = {
-  database: 9,
-  group: 10,
-  drainingNode: 11,
-  alarm: 20,
-} as const;
 /**
  * The fields of a group that isn't moving: no replica is leaving (`former`) or joining
  * (`incoming`).
@@ -688,12 +681,12 @@ export class Catalogue {
 
   #put(row: CatalogueRow): void {
     this.#store.rows.putSetting(row);
-    this.#store.digest.row(DIGEST_KIND[row.kind], row);
+    this.#store.digest.row(row.kind, row);
   }
 
   #remove(kind: CatalogueRow["kind"], name: string): void {
     this.#store.rows.removeSetting({ kind, name });
-    this.#store.digest.row(DIGEST_KIND[kind], { name });
+    this.#store.digest.row(kind, { name });
   }
 }
 

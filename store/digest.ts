@@ -15,6 +15,37 @@ import { crc32 } from "node:zlib";
 const HIGH_MASK = (1 << 21) - 1;
 const TWO_32 = 2 ** 32;
 
+/** The numbers that tell the kinds of changes apart. Keep them distinct, and never change one. */
+const TAGS = {
+  leaseGrant: 1,
+  leaseRenewal: 2,
+  leaseEnd: 3,
+  compaction: 4,
+  clusterId: 5,
+  user: 6,
+  role: 7,
+  tokenSecret: 8,
+  database: 9,
+  group: 10,
+  drainingNode: 11,
+  alarm: 12,
+  restoreBegin: 20,
+  restoreLoad: 21,
+  restoreEnd: 22,
+  ttlRenewal: 30,
+  messageHead: 40,
+  messageBody: 41,
+  messageNote: 42,
+  messageRemoval: 43,
+  queueState: 44,
+  queueRemoval: 45,
+  queuesCleared: 46,
+  split: 60,
+  trimStep: 61,
+} as const;
+
+type Tag = keyof typeof TAGS;
+
 /** Mixes 32-bit words into two halves, like MurmurHash3. */
 export class Digest {
   #low: number;
@@ -34,6 +65,11 @@ export class Digest {
   seal(): number {
     this.#high &= HIGH_MASK;
     return this.#high * TWO_32 + (this.#low >>> 0);
+  }
+
+  /** Begins a change of this kind. */
+  tag(kind: Tag): void {
+    this.#word(TAGS[kind]);
   }
 
   /** Adds a safe integer. */
@@ -73,8 +109,8 @@ export class Digest {
   }
 
   /** Adds a change of a user, a role, a database or a group. Without `data`, its row is removed. */
-  row(kind: number, { name, data }: { name: string; data?: Uint8Array }): void {
-    this.number(kind);
+  row(kind: Tag, { name, data }: { name: string; data?: Uint8Array }): void {
+    this.tag(kind);
     this.text(name);
     this.number(data === undefined ? 0 : 1);
     if (data !== undefined) this.bytes(data);

@@ -56,8 +56,6 @@ function compareDeadlines(a: Lease, b: Lease): number {
     (a.lease < b.lease ? -1 : a.lease > b.lease ? 1 : 0);
 }
 
-/** Numbers that tell the kinds of changes apart in the digest (`digest.ts`). */
-const DIGEST_KIND = { grant: 1, renew: 2, end: 3 } as const;
 /**
  * The size of the lease ids that the store chooses. Larger ids don't fit into JavaScript's numbers,
  * and some generated clients throw on them.
@@ -263,7 +261,7 @@ export class Leases {
     if (old === undefined) return unknownLease(lease);
     const { ttlMs } = old;
     this.#renew(old, timeMs + ttlMs);
-    this.#store.digest.number(DIGEST_KIND.renew);
+    this.#store.digest.tag("leaseRenewal");
     this.#store.digest.bigint(lease);
     return { type: "lease", lease, ttlMs };
   }
@@ -275,7 +273,7 @@ export class Leases {
     this.#index.byId.delete(lease);
     this.#index.byDeadline.delete(old);
     this.#store.rows.removeLease(lease);
-    this.#store.digest.number(DIGEST_KIND.end);
+    this.#store.digest.tag("leaseEnd");
     this.#store.digest.bigint(lease);
   }
 
@@ -330,7 +328,7 @@ export class Leases {
   #add(row: LeaseRow, keys?: KeySet): void {
     this.#index.insert(row, keys);
     this.#store.rows.putLease(row);
-    this.#store.digest.number(DIGEST_KIND.grant);
+    this.#store.digest.tag("leaseGrant");
     this.#store.digest.bigint(row.lease);
     this.#store.digest.number(row.ttlMs);
   }

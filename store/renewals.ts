@@ -22,9 +22,6 @@ import type { Digest } from "./digest.ts";
  */
 const BTree = sortedBtree.default;
 
-/** Marks renewals in the digest. */
-const DIGEST_KIND = 30;
-
 /** The renewed deadlines, by the position of their version. */
 export type RenewalIndex = InstanceType<typeof BTree<number, number>>;
 
@@ -52,7 +49,7 @@ export class Renewals {
     const deadlineMs = deadlineOf(lease);
     this.#index.set(position, deadlineMs);
     this.#store.rows.putLease(rowOf([position, deadlineMs]));
-    this.#store.digest.number(DIGEST_KIND);
+    this.#store.digest.tag("ttlRenewal");
     this.#store.digest.number(position);
     this.#store.digest.number(deadlineMs);
   }

@@ -78,8 +78,6 @@ export interface RestoreNeeds {
  */
 const REVISION_MAX = 2 ** 51;
 const ID_BYTES_MAX = 32;
-/** Numbers that tell the restore steps apart in the digest (`digest.ts`). */
-const DIGEST_KIND = { clear: 20, load: 21, finish: 22 } as const;
 const DONE: Result = { type: "done" };
 
 /** The result of a step whose restore is no longer in progress. */
@@ -243,7 +241,7 @@ export class Restore {
     leases.clear();
     renewals.clear();
     this.#store.messageIndex.clear();
-    digest.number(DIGEST_KIND.clear);
+    digest.tag("restoreBegin");
     digest.number(revision);
     return this.#store.state.restore = {
       id,
@@ -272,7 +270,7 @@ export class Restore {
     if (step.value.length > 0 && leases.next !== undefined) {
       return malformed("keys follow leases");
     }
-    digest.number(DIGEST_KIND.load);
+    digest.tag("restoreLoad");
     digest.bytes(step.value);
     let error = this.#install(step.value, state);
     for (const row of step.messages) error ??= restoreMessage(row, this.#store);
@@ -371,7 +369,7 @@ export class Restore {
    */
   #finish(state: RestoreState): void {
     this.#store.compactor.compact(state.revision);
-    this.#store.digest.number(DIGEST_KIND.finish);
+    this.#store.digest.tag("restoreEnd");
     this.#store.state.restore = { ...state, isLoading: false };
   }
 }

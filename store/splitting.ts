@@ -13,9 +13,6 @@ import type { Digest } from "./digest.ts";
 import type { Ownership } from "./ownership.ts";
 import type { StoreState } from "./rows.ts";
 
-/** Marks a split in the digest (`digest.ts`). */
-const DIGEST_KIND = 60;
-
 /** What {@linkcode Splitting} needs from the store. */
 export interface SplittingNeeds {
   readonly state:
@@ -71,7 +68,7 @@ export class Splitting {
       trimmedRevision,
       trimRevisions: hasForeignRows ? old.trimRevisions ?? 0 : 0,
     };
-    digest.number(DIGEST_KIND);
+    digest.tag("split");
     digest.number(child);
     digest.number(cut);
   }

@@ -42,8 +42,6 @@ const DELETED_BYTES_MAX = 256 * KIB;
 /** The first character of the cursor in each phase but the first. */
 const PHASE = { queues: "q", keys: "k" } as const;
 const FIRST_LOCK = bookkeepingKey("lock", "");
-/** Marks a step in the digest (`digest.ts`). */
-const DIGEST_KIND = 61;
 
 /** What {@linkcode Trimming} needs from the store. */
 export interface TrimmingNeeds {
@@ -105,7 +103,7 @@ export class Trimming {
       trimmedRevision,
       trimRevisions,
     };
-    digest.number(DIGEST_KIND);
+    digest.tag("trimStep");
     digest.text(trimCursor ?? "end");
   }
 

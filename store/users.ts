@@ -85,8 +85,6 @@ const ADD_ERRORS = {
   Role: { empty: "ROLE_NAME_EMPTY", exists: "ROLE_EXISTS" },
 } as const;
 const ALL_ALLOWED = new Privileges("", { roles: [], permissions: null });
-/** Numbers that tell the kinds of changes apart in the digest (`digest.ts`). */
-const DIGEST_KIND = { user: 6, role: 7, secret: 8 } as const;
 
 /** What {@linkcode Users} needs from the store. */
 export interface UsersNeeds {
@@ -394,7 +392,7 @@ export class Users {
 
   #setSecret(secret: string): void {
     this.#store.state.tokenSecret = secret;
-    this.#store.digest.number(DIGEST_KIND.secret);
+    this.#store.digest.tag("tokenSecret");
     this.#store.digest.text(secret);
     this.#store.state.userRevision++;
   }
@@ -571,12 +569,12 @@ export class Users {
 
   #write(row: UserRow): void {
     this.#store.rows.putSetting(row);
-    this.#store.digest.row(DIGEST_KIND[row.kind], row);
+    this.#store.digest.row(row.kind, row);
   }
 
   #remove(kind: "user" | "role", name: string): Result {
     this.#store.rows.removeSetting({ kind, name });
-    this.#store.digest.row(DIGEST_KIND[kind], { name });
+    this.#store.digest.row(kind, { name });
     this.#store.state.userRevision++;
     return DONE;
   }

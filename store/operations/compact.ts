@@ -14,9 +14,6 @@ import { EMPTY_STATE } from "../rows.ts";
 import type { CommandDefinition } from "./definition.ts";
 import { checkRevision } from "../validate.ts";
 
-/** Marks a compaction in the digest. Leases, users and the catalogue use other numbers. */
-const DIGEST_KIND = 4;
-
 /**
  * The highest revision to which `raise` may jump. Some encodings double revisions, so the store
  * can't go beyond 2^52, and it needs room for all later changes.
@@ -37,7 +34,7 @@ export const COMPACT: CommandDefinition<CompactRequest, "done"> = {
     const error = compactionError(request, mvcc);
     if (error !== null) return error;
     compactor.compact(request.revision, { isAutomatic: request.isAutomatic });
-    digest.number(DIGEST_KIND);
+    digest.tag("compaction");
     digest.number(request.revision);
     return { type: "done" };
   },

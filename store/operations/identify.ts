@@ -8,9 +8,6 @@ import type { Identify } from "../../proto/generated/entry.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 
-/** Marks the id in the digest. Leases, users and the catalogue use other numbers. */
-const DIGEST_KIND = 5;
-
 export const IDENTIFY: CommandDefinition<Identify, "done"> = {
   result: "done",
   check() {},
@@ -27,7 +24,7 @@ export const IDENTIFY: CommandDefinition<Identify, "done"> = {
       );
     }
     state.clusterId = clusterId;
-    digest.number(DIGEST_KIND);
+    digest.tag("clusterId");
     digest.text(clusterId);
     return { type: "done" };
   },

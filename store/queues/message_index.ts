@@ -31,16 +31,6 @@ import { QueueIndex } from "./queue_index.ts";
 
 export { type Head, QueueIndex };
 
-/** Numbers that tell the kinds of changes apart in the digest (`digest.ts`). */
-const DIGEST_KIND = {
-  head: 40,
-  body: 41,
-  note: 42,
-  remove: 43,
-  queue: 44,
-  close: 45,
-  clear: 46,
-} as const;
 /** Stands for each state in the digest. */
 const STATE_CODE: Record<MessageState, number> = {
   ready: 0,
@@ -127,7 +117,7 @@ export class MessageIndex {
     this.#heads.fileWake(queue);
     this.#rows.putQueue(queue.queue, () => encode(writeQueueState, state));
     const digest = this.#digest;
-    digest.number(DIGEST_KIND.queue);
+    digest.tag("queueState");
     digest.text(queue.queue);
     digest.number(state.enqueued);
     digest.number(state.completed);
@@ -153,7 +143,7 @@ export class MessageIndex {
     if (!queue.isEmpty || this.queue(queue.queue) !== queue) return;
     this.#heads.removeQueue(queue);
     this.#rows.removeQueue(queue.queue);
-    this.#digest.number(DIGEST_KIND.close);
+    this.#digest.tag("queueRemoval");
     this.#digest.text(queue.queue);
   }
 
@@ -203,13 +193,13 @@ export class MessageIndex {
 
   #writePart(number: number, part: "body" | "note", data: Uint8Array): void {
     this.#rows.putPart(number, part, data);
-    this.#digest.number(DIGEST_KIND[part]);
+    this.#digest.tag(part === "body" ? "messageBody" : "messageNote");
     this.#digest.bytes(data);
   }
 
   #digestHead(head: Head): void {
     const digest = this.#digest;
-    digest.number(DIGEST_KIND.head);
+    digest.tag("messageHead");
     digest.number(head.number);
     digest.number(
       STATE_CODE[head.state] << 3 | Number(head.hasUsedAllowance) << 2 |
@@ -234,7 +224,7 @@ export class MessageIndex {
   remove(head: Head): void {
     this.#heads.remove(head);
     this.#rows.remove(head);
-    this.#digest.number(DIGEST_KIND.remove);
+    this.#digest.tag("messageRemoval");
     this.#digest.number(head.number);
     this.#log(head.number, null, undefined, undefined);
   }
@@ -243,7 +233,7 @@ export class MessageIndex {
   clear(): void {
     this.#heads.clear();
     this.#rows.clear();
-    this.#digest.number(DIGEST_KIND.clear);
+    this.#digest.tag("queuesCleared");
   }
 
   /**
