@@ -245,9 +245,6 @@ export class Replica implements ReplicaStatus {
         return this.#transfer(input.target);
       case "campaign":
         return this.#campaign("preVote");
-      case "firstCampaign":
-        if (input.term === this.term) this.#campaign("election");
-        return;
       case "unreachable":
         return this.#leading?.unreachable(input.member);
       case "disconnected":

@@ -186,15 +186,6 @@ export type Input =
     readonly type: "campaign";
   }
   | {
-    /**
-     * Asks for votes immediately, without a pre-vote, as a new shard does to get its first leader.
-     * `term` is the term in which the group began, and has no leader. In any later term, the input
-     * does nothing, so it can't depose a leader.
-     */
-    readonly type: "firstCampaign";
-    readonly term: Term;
-  }
-  | {
     /** The connection to the member broke or its queue is full, so messages may be lost. */
     readonly type: "unreachable";
     readonly member: MemberId;

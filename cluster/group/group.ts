@@ -79,6 +79,7 @@ export class Group {
   readonly rowRemoval: RowRemoval;
   readonly stateCheck: StateCheck;
   readonly leadership: Leadership;
+  readonly earlyCampaign: GroupParts["earlyCampaign"];
   readonly quiescence: Quiescence;
   readonly snapshots: SnapshotRequests;
 
@@ -120,6 +121,7 @@ export class Group {
     this.rowRemoval = parts.housekeeping.rowRemoval;
     this.stateCheck = parts.stateCheck;
     this.leadership = parts.leadership;
+    this.earlyCampaign = parts.earlyCampaign;
     this.quiescence = parts.quiescence;
     this.snapshots = parts.snapshots;
   }
@@ -603,7 +605,7 @@ export class Group {
     } = this.#parts;
     clock.tickHandled();
     pacing.tick();
-    if (this.#parts.isEarlyCampaignDue()) this.#step({ type: "campaign" });
+    if (this.earlyCampaign.isDue) this.#step({ type: "campaign" });
     const hasLeader = this.#core.leader !== null;
     // While the next entries must wait, no lease can be renewed, just as without a leader.
     const isBlocked = applier.isPaused || applier.isStoppedAtSplit;

@@ -36,7 +36,7 @@ import type { Store } from "../../store.ts";
 import type { Request } from "../../store/command.ts";
 import { Applier } from "./applier.ts";
 import { Batcher } from "./batcher.ts";
-import { isEarlyCampaignDue } from "./early_campaign.ts";
+import { EarlyCampaign } from "./early_campaign.ts";
 import { GroupClock } from "./group_clock.ts";
 import type { GroupOptions } from "./group_options.ts";
 import { Housekeeping } from "./housekeeping.ts";
@@ -136,7 +136,7 @@ export function createParts(
     requests,
     syncs,
     leadership,
-    isEarlyCampaignDue: () => isEarlyCampaignDue(shared),
+    earlyCampaign: new EarlyCampaign(shared),
     leaderChanges: new LeaderChanges(shared),
     changes: new MembershipChanges({ ...shared, applier, firstId }),
     housekeeping,

@@ -19,7 +19,7 @@ import type { RefusalCode } from "../../proto/generated/peer.ts";
 import type { Input } from "../../replicate/effect.ts";
 import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
 import { hasQuorum, isVoter } from "../../replicate/members.ts";
-import type { MemberId, Message, Term } from "../../replicate/message.ts";
+import type { MemberId, Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import { ApplyProgress, type ApplyProgressOptions } from "./apply_progress.ts";
 import type { GroupClock } from "./group_clock.ts";
@@ -62,10 +62,8 @@ export interface LeadershipOptions {
     GroupOutputs,
     "writeRefusal" | "isReserveLow" | "headroomRefusal" | "unfitReason"
   >;
-  /** Queues a transfer of leadership or a campaign for the next Ready cycle. */
-  readonly enqueue: (
-    input: Input & { type: "transfer" | "firstCampaign" },
-  ) => void;
+  /** Queues a transfer of leadership for the next Ready cycle. */
+  readonly enqueue: (input: Input & { type: "transfer" }) => void;
 }
 
 /** Tracks which replicas are fit to lead, and starts transfers of leadership. */
@@ -297,11 +295,6 @@ export class Leadership {
   request(target: MemberId | null): void {
     this.#reason = REQUESTED;
     this.#options.enqueue({ type: "transfer", target });
-  }
-
-  /** Asks for votes at once, if this replica is still in the term in which its group began. */
-  campaignFirst(term: Term): void {
-    this.#options.enqueue({ type: "firstCampaign", term });
   }
 
   /**

@@ -244,7 +244,7 @@ export class Splits {
   /** Helps a child to its first leader, and reports when a majority has the child. */
   #finish(child: HostedReplica, parent: HostedReplica | undefined): void {
     const { main, replicas } = this.#options;
-    const { id: group, core, leadership } = child.group;
+    const { id: group, core, earlyCampaign } = child.group;
     if (core.hasCommittedInTerm) {
       return this.#report(child, { group, step: "finish" });
     }
@@ -256,7 +256,7 @@ export class Splits {
     const { splitIndex } = main.catalogue.group(group) ?? {};
     if (parent?.isLeader && core.lastIndex === splitIndex) {
       const term = core.committedTerm(splitIndex);
-      if (term === core.term) leadership.campaignFirst(term);
+      if (term === core.term) earlyCampaign.begin(term);
     }
   }
 

@@ -53,19 +53,6 @@ function typesOf(effects: Effect[]): string[] {
   return effects.map((effect) => effect.type);
 }
 
-Deno.test("the first campaign of a group skips the pre-vote, and can't depose a leader", () => {
-  const first = { type: "firstCampaign", term: 1 } as const;
-  const early = startReplica();
-  early.step(first);
-  assertEquals([early.replica.role, early.replica.term], ["candidate", 2]);
-  assertEquals(early.step(first), []);
-
-  const late = startReplica();
-  late.receive("2", HEARTBEAT, 2);
-  assertEquals(late.step(first), []);
-  assertEquals(late.replica.leader, "2");
-});
-
 Deno.test("a vote survives a crash, so no other candidate gets it in the same term", () => {
   const cluster = new TestCluster({}, () => {});
   for (const id of THREE.voters) cluster.add(id, THREE);
