@@ -57,7 +57,7 @@ import {
   recordsAccess,
   stepsOf,
 } from "../store/reads/index_query.ts";
-import { query } from "../store/reads/query.ts";
+import { query } from "../store/operations/read_only_transaction.ts";
 import type { RangeReader } from "../store/reads/range_read.ts";
 import {
   entryBytes,

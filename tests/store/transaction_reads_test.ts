@@ -1,7 +1,7 @@
 /** How much the ranges of one transaction may read, since every node reads them in one step. */
 
 import { DkvError } from "../../base/errors.ts";
-import { query } from "../../store/reads/query.ts";
+import { query } from "../../store/operations/read_only_transaction.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import type { TransactRequest } from "../../store/command.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";

@@ -8,7 +8,7 @@ import { LIMITS } from "../../../base/limits.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
-import { query } from "../../../store/reads/query.ts";
+import { query } from "../../../store/operations/read_only_transaction.ts";
 import { View } from "../../../store/reads/view.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { SEED } from "../../harness/seed.ts";

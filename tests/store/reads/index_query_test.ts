@@ -26,7 +26,7 @@ import { checkRequest } from "../../../store/operations/table.ts";
 import { STEP_LIMITS } from "../../../store/pace.ts";
 import { listIndexes } from "../../../store/reads/index_list.ts";
 import { queryIndex, stepsOf } from "../../../store/reads/index_query.ts";
-import { query } from "../../../store/reads/query.ts";
+import { query } from "../../../store/operations/read_only_transaction.ts";
 import { View } from "../../../store/reads/view.ts";
 import { definitionKey, entriesRange } from "../../../store/indexes/layout.ts";
 import { runs } from "../arbitrary.ts";

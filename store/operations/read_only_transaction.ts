@@ -12,13 +12,13 @@ import type { TransactRequest } from "../command.ts";
 import { comparedRange, isTrueFor, isTrueOfCount } from "../compare.ts";
 import { responseTooLarge, type Selected } from "../execution.ts";
 import { type Scan, scanOf, type Selection } from "../footprint.ts";
-import type { Query } from "../operations/definition.ts";
-import { operationOf } from "../operations/table.ts";
+import type { Query } from "./definition.ts";
+import { operationOf } from "./table.ts";
 import { rangeAfter, type RangeOperation, type StoredEntry } from "../range.ts";
 import { resultBytes, type ResultOf, sumBytes } from "../result.ts";
-import { isUnchanged, queryIndex } from "./index_query.ts";
-import { KEYS_PER_STEP } from "./range_read.ts";
-import type { View } from "./view.ts";
+import { isUnchanged, queryIndex } from "../reads/index_query.ts";
+import { KEYS_PER_STEP } from "../reads/range_read.ts";
+import type { View } from "../reads/view.ts";
 
 const BYTES_PER_STEP = 1024 * 1024;
 
