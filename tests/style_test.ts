@@ -101,6 +101,12 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
   "mod.ts": ["client", "node.ts"],
 };
 
+/** Subfolders, lowest first. Each may import only the subfolders before it. */
+const LAYERS: Readonly<Record<string, readonly string[]>> = {
+  store: ["key_index", "indexes", "queues", "reads", "operations"],
+  client: ["transport", "recipes", "views", "queues", "denokv", "adapters"],
+};
+
 /** Every area may import these areas. */
 const SHARED_AREAS: readonly string[] = ["base", "proto"];
 
@@ -359,6 +365,23 @@ needs(["read"], "style: modules import only what their area may", () => {
       if (!allowed.includes(area)) {
         wrong.push(`${module.path} imports ${target}`);
       }
+    }
+  }
+  assertEquals(wrong, []);
+});
+
+needs(["read"], "style: subfolders import in one direction", () => {
+  const wrong: string[] = [];
+  for (const [folder, layers] of Object.entries(LAYERS)) {
+    const layerOf = (path: string) =>
+      layers.findIndex((layer) => path.startsWith(`${folder}/${layer}/`));
+    for (const { path, text } of modules()) {
+      if (!new RegExp(`^${folder}/.*/`).test(path)) continue;
+      if (layerOf(path) < 0) wrong.push(`${path} is in no layer`);
+      const upward = importsOf(path, text).filter((target) =>
+        layerOf(target) > layerOf(path)
+      );
+      wrong.push(...upward.map((target) => `${path} imports ${target}`));
     }
   }
   assertEquals(wrong, []);
