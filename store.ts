@@ -23,6 +23,7 @@ import type { KeyIndex } from "./store/key_index/key_index.ts";
 import { KeyLoader } from "./store/key_loader.ts";
 import { KeyHistory } from "./store/key_history.ts";
 import { Keys } from "./store/keys.ts";
+import { kindsOf } from "./store/kinds.ts";
 import { Leases } from "./store/leases.ts";
 import { Mvcc, type WatchEvent } from "./store/mvcc.ts";
 import { commandOf } from "./store/operations/table.ts";
@@ -37,7 +38,6 @@ import {
   unplannedTimers,
 } from "./store/queues/schedules.ts";
 import { QueueReader } from "./store/queues/reader.ts";
-import { KEYS_PER_MESSAGE } from "./store/queues/keys.ts";
 import { MessageIndex } from "./store/queues/message_index.ts";
 import { Queues } from "./store/queues/queues.ts";
 import {
@@ -203,6 +203,7 @@ export class Store {
     };
     const keys = new Keys(parts);
     const queues = new Queues({ ...parts, keys });
+    const kinds = kindsOf({ ...parts, keys, queues, visible });
     this.#parts = {
       ...parts,
       keys,
@@ -210,9 +211,10 @@ export class Store {
       indexReader: this.indexes,
       sessions: new Sessions(parts),
       queues,
-      restore: new Restore(parts),
+      kinds,
+      restore: new Restore({ ...parts, kinds }),
       splitting: new Splitting(parts),
-      trimming: new Trimming({ ...parts, keys, queues }),
+      trimming: new Trimming({ ...parts, kinds }),
     };
     assert(
       this.isRestoring || this.#leases.missing === 0,
@@ -342,8 +344,7 @@ export class Store {
 
   /** What a quota of keys counts: all keys, and the messages of queues as the keys they equal. */
   get quotaKeys(): number {
-    const { unfinished, completed } = this.#parts.messageIndex.totals;
-    return this.#visible.size + KEYS_PER_MESSAGE * unfinished + completed;
+    return this.#parts.kinds.reduce((sum, kind) => sum + kind.quotaKeys(), 0);
   }
 
   /** About how much memory keys, their history and messages take. It differs between replicas. */
@@ -650,17 +651,23 @@ export class Store {
   }
 
   /** The Unix time at which the next key expires or a queue's timer is due; Infinity if never. */
-  get nextKeyDeadlineMs(): number {
+  get dueWallMs(): number {
     if (this.isRestoring) return Infinity;
-    const { nextDueMs } = this.#parts.messageIndex;
-    return Math.min(this.#visible.firstDeadlineMs, nextDueMs);
+    let dueMs = Infinity;
+    for (const kind of this.#parts.kinds) {
+      dueMs = Math.min(dueMs, kind.dueWallMs());
+    }
+    return dueMs;
   }
 
-  /** The log time at which the next delivery of a message times out; null if none does. */
-  get nextTimeoutMs(): number | null {
-    if (this.isRestoring) return null;
-    return this.#parts.messageIndex.firstTimedOut(Infinity)?.timeoutAtMs ??
-      null;
+  /** The log time at which the next lease expires or a delivery times out; Infinity if never. */
+  get dueLogMs(): number {
+    if (this.isRestoring) return Infinity;
+    let dueMs = Infinity;
+    for (const kind of this.#parts.kinds) {
+      dueMs = Math.min(dueMs, kind.dueLogMs());
+    }
+    return dueMs;
   }
 
   /** At most `countMax` of the keys that have expired at a Unix time and aren't deleted yet. */

@@ -23,6 +23,7 @@ import type { IndexLifecycle } from "./indexes/lifecycle.ts";
 import type { IndexUpkeep } from "./indexes/upkeep.ts";
 import type { Sessions } from "./sessions.ts";
 import type { Splitting } from "./splitting.ts";
+import type { StateKind } from "./state_kind.ts";
 import type { Trimming } from "./trimming.ts";
 import type { Users } from "./users.ts";
 import type { StoreLimits } from "./limits.ts";
@@ -56,6 +57,7 @@ export interface StoreParts extends StoreBase {
   readonly sessions: Sessions;
   readonly users: Users;
   readonly catalogue: Catalogue;
+  readonly kinds: readonly StateKind[];
   readonly restore: Restore;
   readonly ownership: Ownership;
   readonly splitting: Splitting;

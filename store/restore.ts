@@ -22,7 +22,7 @@ import { DkvError } from "../base/errors.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import { type Catalogue, DEFAULT } from "./catalogue.ts";
 import type { KeyRecord } from "./key_index/key_index.ts";
-import type { Renewals } from "./renewals.ts";
+import type { StateKind } from "./state_kind.ts";
 import { malformedRestore, placeBlocks } from "./restore_block.ts";
 import { restoreMessage } from "./restore_messages.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
@@ -53,18 +53,18 @@ export interface RestoreNeeds {
     & Pick<StoreState, "appliedIndex">;
   readonly mvcc: Pick<
     Mvcc,
-    "revision" | "compactRevision" | "nextPosition" | "size" | "clear" | "load"
+    "revision" | "compactRevision" | "nextPosition" | "size" | "load"
   >;
   readonly messageIndex: Pick<
     MessageIndex,
-    "totals" | "queue" | "add" | "nextSequence" | "clear"
+    "totals" | "queue" | "add" | "nextSequence"
   >;
-  readonly compactor: Pick<Compactor, "compact" | "clear">;
+  readonly compactor: Pick<Compactor, "compact">;
   readonly leases: Pick<
     Leases,
-    "next" | "missing" | "clear" | "moveOrphan" | "restore"
+    "next" | "missing" | "moveOrphan" | "restore"
   >;
-  readonly renewals: Pick<Renewals, "clear">;
+  readonly kinds: readonly StateKind[];
   readonly users: Pick<Users, "apply" | "restore" | "databaseDeleted">;
   readonly catalogue: Pick<
     Catalogue,
@@ -225,7 +225,7 @@ export class Restore {
    * backup.
    */
   #clear(id: string, revisionMin: number): RestoreState {
-    const { rows, mvcc, compactor, leases, renewals, digest } = this.#store;
+    const { rows, mvcc, kinds, digest } = this.#store;
     const revision = Math.max(revisionMin, mvcc.revision + 1);
     // Programs may connect to a new cluster before it is restored. They have seen no data that the
     // restore replaces, so they can go on.
@@ -236,11 +236,7 @@ export class Restore {
       ? this.#store.state.appliedIndex + 1
       : this.state?.replacedIndex ?? 0;
     rows.clearKeys();
-    mvcc.clear(revision);
-    compactor.clear();
-    leases.clear();
-    renewals.clear();
-    this.#store.messageIndex.clear();
+    for (const kind of kinds) kind.clear(revision);
     digest.tag("restoreBegin");
     digest.number(revision);
     return this.#store.state.restore = {

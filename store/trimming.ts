@@ -3,60 +3,30 @@
  * module deletes that "foreign" state.
  *
  * The leader proposes one bounded step after the other (`cluster/group/trim_steps.ts`). The
- * cursor in the store's state says where the next step begins:
- *
- * ```text
- *   ""          drop the foreign indexes, so that no entry outlives its record
- *   "q" NAME    remove the foreign queues from this name on
- *   "k" KEY     delete the foreign keys from this key on: first data, then locks
- * ```
- *
- * Foreign leases just expire, because nobody can renew them.
+ * cursor in the store's state says where the next step begins. It is empty at first, and then has
+ * one digit for the kind of state (`kinds.ts`), followed by that kind's own cursor.
  *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
  * @module
  */
 
-import { KIB } from "../base/limits.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
-import { bookkeepingKey, isBookkeeping } from "../proto/formats/bookkeeping.ts";
 import { INITIAL_WIDTH } from "../proto/formats/shard_layout.ts";
 import type { Digest } from "./digest.ts";
-import type { Keys } from "./keys.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { type KeyFilter, type Ownership, widthOf } from "./ownership.ts";
-import type { MessageIndex } from "./queues/message_index.ts";
-import type { Queues } from "./queues/queues.ts";
 import type { Key } from "./range.ts";
 import type { StoreState } from "./rows.ts";
-import type { Definitions } from "./indexes/definitions.ts";
-import type { IndexLifecycle } from "./indexes/lifecycle.ts";
-
-/** A step looks at this many keys or queues at most. */
-const VISITS_MAX = 2000;
-/** A step ends when it has deleted this many keys or messages, or keys of this total size. */
-const DELETES_MAX = 500;
-const DELETED_BYTES_MAX = 256 * KIB;
-
-/** The first character of the cursor in each phase but the first. */
-const PHASE = { queues: "q", keys: "k" } as const;
-const FIRST_LOCK = bookkeepingKey("lock", "");
+import type { StateKind } from "./state_kind.ts";
 
 /** What {@linkcode Trimming} needs from the store. */
 export interface TrimmingNeeds {
   readonly state: Mutable<Pick<StoreState, "shard">>;
   readonly digest: Digest;
   readonly ownership: Pick<Ownership, "shard" | "currentFilter">;
-  readonly mvcc: Pick<Mvcc, "revision" | "visit">;
-  readonly keys: Pick<Keys, "pace" | "delete">;
-  readonly queues: Pick<Queues, "discard">;
-  readonly messageIndex: Pick<MessageIndex, "names">;
-  readonly indexDefinitions: Pick<Definitions, "all">;
-  readonly indexLifecycle: Pick<
-    IndexLifecycle,
-    "drop" | "advance" | "hasDiscarded"
-  >;
+  readonly mvcc: Pick<Mvcc, "revision">;
+  readonly kinds: readonly StateKind[];
 }
 
 export class Trimming {
@@ -84,13 +54,8 @@ export class Trimming {
     const { state, digest, mvcc, ownership } = this.#store;
     const { shard, currentFilter: isOwned } = ownership;
     if (isOwned === null || shard?.shardsMin !== shardsMin) return;
-    const cursor = shard.trimCursor!;
     const revisionBefore = mvcc.revision;
-    const trimCursor = cursor === ""
-      ? yield* this.#trimIndexes(isOwned)
-      : cursor.startsWith(PHASE.queues)
-      ? yield* this.#trimQueues(cursor.slice(1), isOwned)
-      : yield* this.#trimKeys(cursor.slice(1), isOwned);
+    const trimCursor = yield* this.#trim(isOwned, shard.trimCursor!);
     const trimmedRevision = trimCursor === null
       ? mvcc.revision
       : shard.trimmedRevision;
@@ -107,58 +72,12 @@ export class Trimming {
     digest.text(trimCursor ?? "end");
   }
 
-  /** Drops a foreign index, or deletes entries of a dropped index. Returns the next cursor. */
-  *#trimIndexes(isOwned: KeyFilter): Steps<Key> {
-    const { indexDefinitions, indexLifecycle } = this.#store;
-    const foreign = indexDefinitions.all()
-      .find(({ index }) => !isOwned(index.prefix));
-    if (foreign !== undefined) yield* indexLifecycle.drop(foreign);
-    else if (!indexLifecycle.hasDiscarded) return PHASE.queues;
-    else yield* indexLifecycle.advance({ isFull: true });
-    return "";
-  }
-
-  /** Removes foreign queues from the name `start` on. Returns the next cursor. */
-  *#trimQueues(start: Key, isOwned: KeyFilter): Steps<Key> {
-    const { messageIndex, queues, keys: { pace } } = this.#store;
-    let visited = 0;
-    let deleted = 0;
-    for (const name of messageIndex.names(start)) {
-      if (++visited > VISITS_MAX) return PHASE.queues + name;
-      if (isOwned(name)) continue;
-      for (let count = 1; count > 0; deleted += count) {
-        if (deleted >= DELETES_MAX) return PHASE.queues + name;
-        while (!pace.take()) yield;
-        count = queues.discard(name);
-        pace.spend(count);
-      }
-    }
-    return PHASE.keys;
-  }
-
-  /** Deletes foreign keys from `start` on. Returns the next cursor; null after the last key. */
-  *#trimKeys(start: Key, isOwned: KeyFilter): Steps<Key | null> {
-    const { mvcc, keys } = this.#store;
-    const foreign: Key[] = [];
-    let visited = 0;
-    let bytes = 0;
-    // A range without an end stops at the end of the data, or at the end of the locks.
-    let next = isBookkeeping(start) ? null : FIRST_LOCK;
-    mvcc.visit({ start, end: null }, ({ key }) => {
-      const isOver = ++visited > VISITS_MAX || foreign.length === DELETES_MAX ||
-        bytes >= DELETED_BYTES_MAX;
-      if (isOver) next = key;
-      else if (!isOwned(key)) {
-        foreign.push(key);
-        bytes += key.length;
-      }
-      return !isOver;
-    });
-    const revision = mvcc.revision + 1;
-    for (const key of foreign) {
-      while (!keys.pace.take()) yield;
-      keys.delete(key, revision);
-    }
-    return next === null ? null : PHASE.keys + next;
+  /** Lets the kind at the cursor make a step. Returns the next cursor, or null at the end. */
+  *#trim(isOwned: KeyFilter, cursor: Key): Steps<Key | null> {
+    const phases = this.#store.kinds.flatMap(({ trim }) => trim ?? []);
+    const phase = Number(cursor[0] ?? 0);
+    const next = yield* phases[phase]!(isOwned, cursor.slice(1));
+    if (next !== null) return `${phase}${next}`;
+    return phase + 1 < phases.length ? `${phase + 1}` : null;
   }
 }

@@ -38,7 +38,7 @@ export interface GroupClockOptions {
     Store,
     | "timeMs"
     | "wallTimeMs"
-    | "nextKeyDeadlineMs"
+    | "dueWallMs"
     | "nextLeaseDeadlineMs"
     | "hasExpired"
     | "leaseInfo"
@@ -148,9 +148,9 @@ export class GroupClock {
    */
   hasExpired(keys?: readonly (Key | KeyRange)[]): boolean {
     const store = this.#options.store();
-    if (store.nextKeyDeadlineMs === Infinity) return false;
+    if (store.dueWallMs === Infinity) return false;
     const { wallMs } = this;
-    return store.nextKeyDeadlineMs <= wallMs &&
+    return store.dueWallMs <= wallMs &&
       (keys === undefined || store.hasExpired(keys, wallMs));
   }
 

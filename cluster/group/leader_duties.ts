@@ -41,8 +41,7 @@ export interface LeaderDutiesOptions {
     | "revision"
     | "compactRevision"
     | "isRestoring"
-    | "nextLeaseDeadlineMs"
-    | "nextTimeoutMs"
+    | "dueLogMs"
   >;
   readonly timeline: Timeline;
   readonly clock: Pick<
@@ -131,8 +130,7 @@ export class LeaderDuties {
   get #isLogTimeDue(): boolean {
     const { logClock, settings: { historyMs } } = this.#options;
     const store = this.#options.store();
-    return logClock.isEntryDue(store.nextLeaseDeadlineMs) ||
-      logClock.isEntryDue(store.nextTimeoutMs) ||
+    return logClock.isEntryDue(store.dueLogMs) ||
       logClock.isEntryDueForHistory(historyMs) && hasHistory(store);
   }
 

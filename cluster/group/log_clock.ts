@@ -64,10 +64,10 @@ export class LogClock {
   /**
    * True if the leader must append an entry just to record the log time: a lease has run out, or
    * leases exist and the last entry is a second old. `deadlineMs` is when the next lease expires,
-   * or null without leases.
+   * or Infinity without leases.
    */
-  isEntryDue(deadlineMs: number | null): boolean {
-    if (deadlineMs === null) return false;
+  isEntryDue(deadlineMs: number): boolean {
+    if (deadlineMs === Infinity) return false;
     /** How long ago the newest entry was written. */
     const idleMs = this.#timeMs - this.#writtenMs;
     return deadlineMs <= this.#timeMs && idleMs > 0 ||

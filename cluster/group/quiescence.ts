@@ -50,7 +50,7 @@ export interface QuiescenceOptions {
     | "lastIndex"
     | "progress"
   >;
-  readonly store: () => { readonly nextLeaseDeadlineMs: number | null };
+  readonly store: () => { readonly dueLogMs: number };
   /** The writes of this node's clients that have no result yet. */
   readonly proposals: { readonly size: number };
   /** The reads of this node's clients that have no result yet. */
@@ -141,7 +141,7 @@ export class Quiescence {
       id === member || !configuration.voters.includes(id) ||
       stateCheck.hasCompared(id, lastIndex);
     return !isJoint(configuration) && this.#hasNothingPending &&
-      store().nextLeaseDeadlineMs === null &&
+      store().dueLogMs === Infinity &&
       [...core.progress()].every(([id, { isActive, match }]) =>
         !isActive || match === lastIndex && isCompared(id)
       );

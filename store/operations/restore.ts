@@ -19,12 +19,11 @@ export const RESTORE: CommandDefinition<Restore, "done"> = {
   }),
 
   apply({ step }, { store, at }) {
-    const { restore, queues, indexLifecycle, trimming } = store;
+    const { restore, kinds, trimming } = store;
     const wasLoading = restore.isLoading;
     const result = restore.apply(step, at.timeMs);
-    indexLifecycle.load({ isRestoring: restore.isLoading });
     if (wasLoading && !restore.isLoading) {
-      queues.restored();
+      for (const kind of kinds) kind.restored();
       trimming.restored();
     }
     return result;

@@ -46,7 +46,7 @@ function readAll(store: Store) {
     ) => [store.get(key, 0), store.has(key), store.leaseOfKey(key)]),
     visited,
     expired,
-    nextDeadlineMs: store.nextKeyDeadlineMs,
+    nextDeadlineMs: store.dueWallMs,
   };
 }
 

@@ -44,13 +44,13 @@ Deno.test("log clock: stands still without a leader", () => {
 Deno.test("log clock: an entry is due when a lease expires, and every second while there are leases", () => {
   const time = clock(1000);
   time.tick({ hasLeader: true });
-  const isDue = (deadlineMs: number | null) => time.isEntryDue(deadlineMs);
+  const isDue = (deadlineMs: number) => time.isEntryDue(deadlineMs);
   const now = 1000 + TICK_MS;
-  assertEquals([now, now + 1, null].map(isDue), [true, false, false]);
+  assertEquals([now, now + 1, Infinity].map(isDue), [true, false, false]);
   time.wrote(now);
   assertEquals(isDue(now), false, "the last entry has this time");
   for (let ms = 0; ms < 1000; ms += TICK_MS) time.tick({ hasLeader: true });
-  assertEquals([Infinity, null].map(isDue), [true, false]);
+  assertEquals([now + 9000, Infinity].map(isDue), [true, false]);
 });
 
 Deno.test("log clock: follows the entries when they arrive, not when they are applied", () => {

@@ -31,7 +31,7 @@ Deno.test("idle listeners: a listener that has stayed leaves them their share of
   const { store, loads } = burstAfterLeave({ isIdle: true });
   assertEquals([loads(), store.queues.hasReady(queue)], [[1], true]);
   applyEntry(store, [listen(3n, { wasWoken: true })], NOW_MS + 50);
-  assertEquals([loads(), store.nextKeyDeadlineMs], [[1, 1], NOW_MS + 200]);
+  assertEquals([loads(), store.dueWallMs], [[1, 1], NOW_MS + 200]);
   applyEntry(store, [], NOW_MS + 200);
   assertEquals(loads(), [5, 5]);
 });

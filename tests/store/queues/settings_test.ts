@@ -90,12 +90,12 @@ Deno.test("settings: a rate limit outlasts a restart, and asks for a log entry w
   applyEntry(first, requests, NOW_MS);
   const store = Store.load(rows, first.state, TEST_LIMITS);
   applyEntry(store, [send({})], NOW_MS + 999);
-  assertEquals([running(store), store.nextKeyDeadlineMs], [2, NOW_MS + 1000]);
+  assertEquals([running(store), store.dueWallMs], [2, NOW_MS + 1000]);
   applyEntry(store, [], NOW_MS + 1000);
   assertEquals(running(store), 4);
   const removal = configure({ rateLimit: { count: 0, perMs: 0 } });
   applyEntry(store, [removal], NOW_MS + 1000);
-  assertEquals([running(store), store.nextKeyDeadlineMs], [6, Infinity]);
+  assertEquals([running(store), store.dueWallMs], [6, Infinity]);
 });
 
 Deno.test("settings: many due messages and a lowered `keep` are spread over several log entries", () => {
@@ -106,7 +106,7 @@ Deno.test("settings: many due messages and a lowered `keep` are spread over seve
   /** Applies the entries that a leader would propose at a time, and counts them. */
   const catchUp = (nowMs: number) => {
     let entries = 0;
-    for (; store.nextKeyDeadlineMs <= nowMs; entries++) {
+    for (; store.dueWallMs <= nowMs; entries++) {
       applyEntry(store, [], nowMs);
     }
     return entries;

@@ -1,0 +1,143 @@
+/**
+ * The list of the kinds of state in a database. Locks, schedules and the entries of indexes are
+ * reserved keys, so they count, expire and are cleared with the other keys.
+ *
+ * @module
+ */
+
+import { KIB } from "../base/limits.ts";
+import { bookkeepingKey, isBookkeeping } from "../proto/formats/bookkeeping.ts";
+import type { StoreParts } from "./parts.ts";
+import { KEYS_PER_MESSAGE } from "./queues/keys.ts";
+import type { Key } from "./range.ts";
+import type { VisibleKeys } from "./reads/visible_keys.ts";
+import type { Renewals } from "./renewals.ts";
+import type { StateKind } from "./state_kind.ts";
+
+/** A step of trimming looks at this many keys or queues at most. */
+const VISITS_MAX = 2000;
+/** A step ends when it has deleted this many keys or messages, or keys of this total size. */
+const DELETES_MAX = 500;
+const DELETED_BYTES_MAX = 256 * KIB;
+const FIRST_LOCK = bookkeepingKey("lock", "");
+
+type IndexParts = Pick<StoreParts, "indexDefinitions" | "indexLifecycle">;
+type QueueParts = Pick<StoreParts, "messageIndex" | "queues" | "keys">;
+type LeaseParts = Pick<StoreParts, "leases">;
+interface KeyParts extends Pick<StoreParts, "mvcc" | "keys" | "compactor"> {
+  readonly visible: Pick<VisibleKeys, "size" | "firstDeadlineMs">;
+  readonly renewals: Pick<Renewals, "clear">;
+}
+
+/** The order matters: no entry of an index may outlive its record. */
+export function kindsOf(
+  parts: IndexParts & QueueParts & KeyParts & LeaseParts,
+): readonly StateKind[] {
+  return [indexKind(parts), queueKind(parts), keyKind(parts), leaseKind(parts)];
+}
+
+function indexKind(
+  { indexDefinitions, indexLifecycle }: IndexParts,
+): StateKind {
+  return {
+    quotaKeys: () => 0,
+    dueLogMs: () => Infinity,
+    dueWallMs: () => Infinity,
+    /** Drops a foreign index, or deletes entries of a dropped index. */
+    *trim(isOwned) {
+      const foreign = indexDefinitions.all()
+        .find(({ index }) => !isOwned(index.prefix));
+      if (foreign !== undefined) yield* indexLifecycle.drop(foreign);
+      else if (!indexLifecycle.hasDiscarded) return null;
+      else yield* indexLifecycle.advance({ isFull: true });
+      return "";
+    },
+    clear: () => indexLifecycle.load({ isRestoring: true }),
+    restored: () => indexLifecycle.load({ isRestoring: false }),
+  };
+}
+
+function queueKind(
+  { messageIndex, queues, keys: { pace } }: QueueParts,
+): StateKind {
+  return {
+    quotaKeys() {
+      const { unfinished, completed } = messageIndex.totals;
+      return KEYS_PER_MESSAGE * unfinished + completed;
+    },
+    dueLogMs: () =>
+      messageIndex.firstTimedOut(Infinity)?.timeoutAtMs ?? Infinity,
+    dueWallMs: () => messageIndex.nextDueMs,
+    /** Removes foreign queues from the name `start` on. */
+    *trim(isOwned, start) {
+      let visited = 0;
+      let deleted = 0;
+      for (const name of messageIndex.names(start)) {
+        if (++visited > VISITS_MAX) return name;
+        if (isOwned(name)) continue;
+        for (let count = 1; count > 0; deleted += count) {
+          if (deleted >= DELETES_MAX) return name;
+          while (!pace.take()) yield;
+          count = queues.discard(name);
+          pace.spend(count);
+        }
+      }
+      return null;
+    },
+    clear: () => messageIndex.clear(),
+    restored: () => queues.restored(),
+  };
+}
+
+function keyKind(
+  { mvcc, keys, visible, compactor, renewals }: KeyParts,
+): StateKind {
+  return {
+    quotaKeys: () => visible.size,
+    dueLogMs: () => Infinity,
+    dueWallMs: () => visible.firstDeadlineMs,
+    /** Deletes foreign keys from `start` on: first data, then locks. */
+    *trim(isOwned, start) {
+      const foreign: Key[] = [];
+      let visited = 0;
+      let bytes = 0;
+      // A range without an end stops at the end of the data, or at the end of the locks.
+      let next = isBookkeeping(start) ? null : FIRST_LOCK;
+      mvcc.visit({ start, end: null }, ({ key }) => {
+        const isOver = ++visited > VISITS_MAX ||
+          foreign.length === DELETES_MAX ||
+          bytes >= DELETED_BYTES_MAX;
+        if (isOver) next = key;
+        else if (!isOwned(key)) {
+          foreign.push(key);
+          bytes += key.length;
+        }
+        return !isOver;
+      });
+      const revision = mvcc.revision + 1;
+      for (const key of foreign) {
+        while (!keys.pace.take()) yield;
+        keys.delete(key, revision);
+      }
+      return next;
+    },
+    clear(revision) {
+      mvcc.clear(revision);
+      compactor.clear();
+      renewals.clear();
+    },
+    restored() {},
+  };
+}
+
+function leaseKind({ leases }: LeaseParts): StateKind {
+  return {
+    quotaKeys: () => 0,
+    dueLogMs: () => leases.next?.deadlineMs ?? Infinity,
+    dueWallMs: () => Infinity,
+    // Foreign leases expire, because nobody can renew them.
+    trim: null,
+    clear: () => leases.clear(),
+    restored() {},
+  };
+}
