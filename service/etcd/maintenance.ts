@@ -37,7 +37,7 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
     if (service.leader === "") {
       errors.unshift(new EtcdError("NO_LEADER").message);
     }
-    return {
+    const status = {
       header: context.header(),
       version: ETCD_VERSION,
       // The newest data may not be in the file yet.
@@ -53,6 +53,18 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
       dbSizeQuota: service.quota.bytesMax,
       downgradeInfo: { enabled: false, targetVersion: "" },
     };
+    const { credentials } = options.reader.info;
+    if (admin.authentication.mayUse(credentials, service.database)) {
+      return status;
+    }
+    // These numbers would show how large and how busy the database of other users is.
+    const hidden = {
+      dbSize: 0,
+      dbSizeInUse: 0,
+      raftIndex: 0,
+      raftAppliedIndex: 0,
+    };
+    return { ...status, ...hidden, header: context.header(0) };
   },
 
   async Defragment(_request, { admin, space }, options) {
