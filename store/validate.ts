@@ -33,7 +33,7 @@ export function checkWrite(footprint: Footprint, bytesMax: number): void {
     if (bytes <= bytesMax) return;
     throw new DkvError(
       what === "key" ? "KEY_TOO_LARGE" : "VALUE_TOO_LARGE",
-      `The ${what} is too large: ${bytes} bytes, at most ${bytesMax}`,
+      `The ${what} is too large: ${bytes} bytes, at most ${bytesMax} (setting requestBytesMax)`,
     );
   };
   findIn(footprint, (access) => {

@@ -133,7 +133,7 @@ export class Proposals {
     if (data.length > commandBytesMax) {
       throw new DkvError(
         "REQUEST_TOO_LARGE",
-        `The write is too large: ${data.length} bytes, at most ${commandBytesMax}`,
+        `The write is too large: ${data.length} bytes, at most ${commandBytesMax} (setting requestBytesMax)`,
       );
     }
     budgets.proposalBytes.check(

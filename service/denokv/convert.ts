@@ -80,7 +80,7 @@ export function toReads(
   { database, limits }: Scope,
 ): RangeOperation[] {
   const { ranges } = kv.readSnapshotRead(requestReader(body, "Request"));
-  checkCount("ranges", ranges.length, limits.rangesMax);
+  checkCount("ranges", ranges.length, { limits, name: "rangesMax" });
   let entries = 0;
   const reads = ranges.map(({ start, end, limit, reverse }) => {
     if (limit <= 0) {
@@ -88,14 +88,18 @@ export function toReads(
     }
     entries += limit;
     const bytes = Math.max(start.length, end.length);
-    checkCount("bytes in the bound of a range", bytes, BOUND_BYTES_MAX);
+    if (bytes > BOUND_BYTES_MAX) {
+      refuse(
+        `Too many bytes in the bound of a range: ${bytes}, at most ${BOUND_BYTES_MAX}`,
+      );
+    }
     const range = {
       start: entryKey(database, start),
       end: entryKey(database, end),
     };
     return readOf(range, { limit, sortOrder: reverse ? "descend" : "none" });
   });
-  checkCount("entries in one read", entries, limits.entriesMax);
+  checkCount("entries in one read", entries, { limits, name: "entriesMax" });
   return reads;
 }
 
@@ -109,7 +113,7 @@ export function toWatchedKeys(
   { database, limits }: Scope,
 ): Key[] {
   const { keys } = kv.readWatch(requestReader(body, "Request"));
-  checkCount("watched keys", keys.length, limits.watchedKeysMax);
+  checkCount("watched keys", keys.length, { limits, name: "watchedKeysMax" });
   keys.forEach(checkKey);
   return keys.map(({ key }) => entryKey(database, key));
 }
@@ -125,8 +129,8 @@ export function toAtomicWrite(
   if (enqueues.length > 0) {
     refuse("Queues are not supported: enqueue() is refused", 422);
   }
-  checkCount("checks", checks.length, limits.checksMax);
-  checkCount("mutations", mutations.length, limits.mutationsMax);
+  checkCount("checks", checks.length, { limits, name: "checksMax" });
+  checkCount("mutations", mutations.length, { limits, name: "mutationsMax" });
   let bytes = 0;
   for (const check of checks) {
     checkKey(check);
@@ -150,7 +154,7 @@ export function toAtomicWrite(
   }
   if (bytes > limits.payloadBytesMax) {
     refuse(
-      `A write has ${bytes} bytes, at most ${limits.payloadBytesMax}`,
+      `A write has ${bytes} bytes, ${atMost(limits, "payloadBytesMax")}`,
       413,
     );
   }
@@ -183,15 +187,16 @@ function toMutation(mutation: kv.Mutation, limits: DenoKvLimits): Mutation {
 
 function toValue(
   { value }: kv.Mutation,
-  { valueBytesMax }: DenoKvLimits,
+  limits: DenoKvLimits,
 ): DenoKvValue {
   if (value === null) refuse("A mutation has no value");
   const { data, encoding } = value;
   if (typeof encoding === "number" || encoding === "unspecified") {
     refuse(`Unknown value encoding ${kv.numberOfEncoding(encoding)}`);
   }
-  if (data.length > valueBytesMax) {
-    refuse(`A value has ${data.length} bytes, at most ${valueBytesMax}`, 413);
+  if (data.length > limits.valueBytesMax) {
+    const limit = atMost(limits, "valueBytesMax");
+    refuse(`A value has ${data.length} bytes, ${limit}`, 413);
   }
   if (encoding === "u64" && data.length !== U64_BYTES) {
     refuse(`A KvU64 has ${data.length} bytes, not 8`);
@@ -207,8 +212,18 @@ export function fromEntry(entry: StoredEntry, database: string): kv.Entry {
   return { key, value: data, encoding, versionstamp };
 }
 
-function checkCount(what: string, count: number, max: number): void {
-  if (count > max) refuse(`Too many ${what}: ${count}, at most ${max}`);
+function checkCount(
+  what: string,
+  count: number,
+  { limits, name }: { limits: DenoKvLimits; name: keyof DenoKvLimits },
+): void {
+  if (count <= limits[name]) return;
+  refuse(`Too many ${what}: ${count}, ${atMost(limits, name)}`);
+}
+
+/** A limit for the message of an error, with the setting that raises the limit. */
+function atMost(limits: DenoKvLimits, name: keyof DenoKvLimits): string {
+  return `at most ${limits[name]} (setting kvConnect.limits.${name})`;
 }
 
 function checkKey({ key }: { key: Key }): void {

@@ -21,7 +21,7 @@ export function withSizeLimits(
   requestBytesMax: number,
 ): Decode {
   const messageBytesMax = requestBytesMax + OVERHEAD_BYTES;
-  const decodeChecked = checked(name, decode, messageBytesMax);
+  const decodeChecked = checked(name, decode, { bytesMax: messageBytesMax });
   return (bytes) => {
     const request = decodeChecked(bytes);
     const { length } = bytes;

@@ -7,6 +7,7 @@
 
 import type * as grpc from "@grpc/grpc-js";
 import protobuf from "protobufjs";
+import type { Settings } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
 import { type EncodedResponse, InvalidRequest } from "../server/call.ts";
@@ -70,17 +71,19 @@ export function addService(
 
 /**
  * A decoder that returns an {@linkcode InvalidRequest} for a request that is too large or cannot be
- * decoded, so that each API reports the error in its own way.
+ * decoded, so that each API reports the error in its own way. `setting` names the setting that
+ * raises `bytesMax`, if there is one.
  */
 export function checked(
   name: string,
   decode: Decode,
-  bytesMax: number,
+  { bytesMax, setting }: { bytesMax: number; setting?: keyof Settings },
 ): Decode {
+  const hint = setting ? ` (setting ${setting})` : "";
   return (bytes) => {
     if (bytes.length > bytesMax) {
       const text =
-        `The request is too large: ${bytes.length} bytes, at most ${bytesMax}`;
+        `The request is too large: ${bytes.length} bytes, at most ${bytesMax}${hint}`;
       return new InvalidRequest(new DkvError("REQUEST_TOO_LARGE", text));
     }
     try {

@@ -47,7 +47,8 @@ export function addReflection(server: Pick<grpc.Server, "addService">): void {
   addService(
     server,
     handlers,
-    (_, decode) => checked(name, decode, LIMITS.reflectionRequestBytesMax),
+    (_, decode) =>
+      checked(name, decode, { bytesMax: LIMITS.reflectionRequestBytesMax }),
   );
 }
 

@@ -33,9 +33,9 @@ import { USERS } from "./users.ts";
 import { webRoute } from "./web.ts";
 
 /** The methods whose requests have another limit than `requestBytesMax`. */
-const LARGER_REQUESTS: Readonly<Record<string, number>> = {
-  Pipeline: LIMITS.pipelineInFlightBytesMax,
-  Restore: LIMITS.restoreBytesMax,
+const LARGER_REQUESTS: Readonly<Record<string, { bytesMax: number }>> = {
+  Pipeline: { bytesMax: LIMITS.pipelineInFlightBytesMax },
+  Restore: { bytesMax: LIMITS.restoreBytesMax },
 };
 
 /** What the node needs from its running services. */
@@ -71,7 +71,12 @@ export function addGrpcServices(
   const wholeCluster = { ...context, inDatabase: null };
   const { requestBytesMax } = options.config.settings;
   const limit = (name: string, decode: Decode) =>
-    checked(name, decode, LARGER_REQUESTS[name] ?? requestBytesMax);
+    checked(
+      name,
+      decode,
+      LARGER_REQUESTS[name] ??
+        { bytesMax: requestBytesMax, setting: "requestBytesMax" },
+    );
   addService(server, [
     ...serve(METHODS, context, KEY_VALUE),
     ...serve(api.QUEUES_METHODS, context, QUEUES),

@@ -200,7 +200,12 @@ function checkLength(
   if (length <= max) return;
   // The client library turns each read of a transaction's function into a compare.
   const what = name === "compares" ? "reads and checks" : "operations";
-  throw tooMany(`${what} in a transaction (\`${name}\`)`, length, max);
+  const text =
+    `Too many ${what} in a transaction (\`${name}\`): ${length}, at most ${max}`;
+  throw new DkvError(
+    "TOO_MANY_OPERATIONS",
+    `${text} (setting transactionOperationsMax)`,
+  );
 }
 
 function tooMany(what: string, count: number, max: number): DkvError {
