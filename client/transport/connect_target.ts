@@ -174,7 +174,8 @@ export function defaultEndpoints(): string {
  * @throws {DkvError} CONFIG_INVALID
  */
 export function defaultTarget(): ConnectTarget {
-  const target = parseTarget(defaultEndpoints());
+  const endpoints = defaultEndpoints();
+  const target = httpTarget(endpoints) ?? parseTarget(endpoints);
   const user = target.user ?? variable("DKV_USER");
   const password = user && variable("DKV_PASSWORD");
   const database = variable("DKV_DATABASE");

@@ -281,7 +281,8 @@ function linesOf(trailers: Uint8Array): Headers {
 
 function fetchError(address: string, cause: Error): DkvError {
   if (cause instanceof DkvError) {
-    return new DkvError("MALFORMED", `${address}: ${cause.message}`);
+    // The response is unreadable, so the node may have applied the request.
+    return new DkvError("INTERNAL", `${address}: ${cause.message}`);
   }
   if (cause.name === "NotCapable") return noPermission(address, cause);
   // A browser doesn't tell a page that it has blocked a request to another origin (CORS). So the
@@ -289,5 +290,8 @@ function fetchError(address: string, cause: Error): DkvError {
   const isForeign = "document" in globalThis &&
     !address.startsWith(location.origin);
   const hint = isForeign ? `. Is ${location.origin} in httpOrigins?` : "";
-  return cannotConnect(address, { reason: cause.message + hint, cause });
+  // Node and Deno only say "fetch failed". The reason, such as a certificate, is in the `cause`.
+  const { message, code } = Object(cause.cause);
+  const reason = [cause.message, message || code].filter(Boolean).join(": ");
+  return cannotConnect(address, { reason: reason + hint, cause });
 }

@@ -355,7 +355,8 @@ class SocketCall extends ClientCall {
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       const text = `${address}: ${error.message}`;
-      return this.fail(new DkvError("MALFORMED", text));
+      // The response is unreadable, so the node may have applied the request.
+      return this.fail(new DkvError("INTERNAL", text));
     }
     this.silence.received(this.#reader.partialBytes);
     for (const message of messages) this.deliver(message);

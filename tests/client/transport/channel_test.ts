@@ -379,7 +379,7 @@ test("a compressed response is refused", async () => {
   await using server = await FakeServer.start({
     respond: (stream, to) => succeed(stream, to, [1, 0, 0, 0, 1, 0]),
   });
-  const { message } = await rejectsWith("MALFORMED", server.call());
+  const { message } = await rejectsWith("INTERNAL", server.call());
   assertMatch(message, /: The message is compressed, which is not supported$/);
 });
 

@@ -1,6 +1,6 @@
 /** What differs when the client uses `fetch`, on one real node. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertMatch } from "@std/assert";
 import { prefixOf } from "../../../base/http2/message_reader.ts";
 import { encode } from "../../../base/protobuf.ts";
 import { connect } from "../../../client/client.ts";
@@ -93,6 +93,15 @@ clientSteps("fetch", {
         .send(new Uint8Array(0))
     );
     await rejectsWith("WRONG_CLUSTER", refused);
+  },
+
+  async 'an error has the reason behind the runtime\'s "fetch failed"'() {
+    const listener = Deno.listen({ hostname: "127.0.0.1", port: 0 });
+    const url = `http://127.0.0.1:${listener.addr.port}`;
+    listener.close();
+    await using web = await connect(url, { lazy: true });
+    const { message } = await rejectsWith("UNREACHABLE", web.status(url));
+    assertMatch(message, /refused/i);
   },
 
   async "no option for TLS is ignored"(_, { addresses: [address] }) {
