@@ -97,11 +97,6 @@ const LISTEN_RETRY_MS = 500;
 const BRIEF_LOAD_MS = 1000;
 /** How often the node looks for a new certificate, and for new rules of time zones. */
 const FILES_CHECK_MS = 5000;
-/**
- * After an error with such a code, the data directory is marked as unusable, so that the node
- * doesn't run with it again.
- */
-const FINAL_CODES: readonly string[] = ["DATA_CORRUPT", "MEMBERSHIP_REFUSED"];
 
 /** Options of {@linkcode Node.start}. */
 export interface NodeOptions {
@@ -663,9 +658,7 @@ export class Node {
 
   /** Marks the data directory as unusable, if the error means that it is. */
   #retireAfter(error: unknown): void {
-    if (!(error instanceof DkvError && FINAL_CODES.includes(error.code))) {
-      return;
-    }
+    if (!hasCode(error, "DATA_CORRUPT", "MEMBERSHIP_REFUSED")) return;
     try {
       retire(this.#options.directory, error);
     } catch (reason) {

@@ -311,7 +311,7 @@ export class Store {
     return this.#parts.users;
   }
 
-  get sessions(): Pick<Sessions, "isOver" | "resultOf"> {
+  get sessions(): Pick<Sessions, "isOver" | "resultOf" | "hasRefused"> {
     return this.#parts.sessions;
   }
 

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { ERROR_TABLE, type ErrorClass } from "./error_table.ts";
 import { textOfKey } from "./latin1.ts";
 
 /** A bug in dkv, never a mistake of the caller. */
@@ -31,122 +32,9 @@ export function unreachable(value: never): never {
 
 /**
  * The codes of {@linkcode DkvError}. They are stable, so programs can depend on them.
- * `docs/errors.md` explains each code.
+ * `docs/reference/errors.md` explains each code.
  */
-export type ErrorCode = keyof typeof ERROR_ADVICE;
-
-/** What to do about each error, by its code. `docs/errors.md` contains the same phrases. */
-export const ERROR_ADVICE = {
-  KEY_EMPTY: "pass a non-empty key",
-  KEY_NOT_FOUND: "put the key first",
-  KEY_TOO_LARGE: "use shorter keys: the message shows the limit",
-  VALUE_TOO_LARGE: "split the value across several keys",
-  VALUE_INVALID: "check the stored value, and put a number there",
-  REQUEST_TOO_LARGE: "split the request into several smaller ones",
-  RANGE_INVERTED: "swap the bounds, or leave out `end`",
-  REVISION_INVALID: "pass a revision that the store returned",
-  REVISION_FUTURE: "pass a revision that this cluster returned",
-  TIME_AMBIGUOUS: "pass one of the revisions that the message names",
-  REVISION_COMPACTED:
-    "open a new watch without `from`, then read all keys again",
-  LEASE_NOT_FOUND: "stop the work that depends on it, then create a new lease",
-  MESSAGE_NOT_HELD: "nothing: another delivery has the message",
-  MESSAGE_NOT_KEPT:
-    "set the queue's `keep`, long and large enough, before you enqueue",
-  MESSAGE_FAILED: "remove the cause, then retry the dead letter",
-  LEASE_EXISTS: "pass another id, or none",
-  LEASE_INVALID: "use a value in the range that the message shows",
-  TOO_MANY_OPERATIONS:
-    "split it, or use `batch` if the operations don't depend on each other",
-  DUPLICATE_KEY: "combine both changes into one",
-  UNIQUE_VIOLATION: "choose another value, or change the other record first",
-  INDEX_NOT_FOUND: "correct the name and the fields, or create the index first",
-  INDEX_NOT_READY:
-    "wait until `dkv index list` shows the index as ready, and read a current revision",
-  INDEX_INVALID: "correct the definition or the query, as the message says",
-  INDEX_LIMIT: "drop indexes that you don't need: the message shows the limit",
-  INDEX_VALUE_INVALID:
-    "change the field that the message names, or drop the index",
-  CROSS_SHARD: "use keys with the same first part, or one operation for each",
-  WRONG_SHARD:
-    "send the call to the shard that the message names, as the client library does",
-  SEQUENCE_STALE:
-    "check whether the write was applied, and use a new number for each write",
-  SESSION_EXPIRED:
-    "send it again with a newer `since` if no earlier attempt can have been applied, as the client library does",
-  OUT_OF_ORDER:
-    "send it again after the earlier write, as the client library does",
-  MALFORMED:
-    "correct the request, or use a client and a node of the same version",
-  CANCELLED: "connect again, unless you closed the client yourself",
-  DEADLINE_EXCEEDED:
-    "retry with a longer timeout, or with fewer operations at a time",
-  OUTCOME_UNKNOWN:
-    "retry it if applying it twice does no harm, or with a check that fails if it was applied",
-  NO_LEADER: "retry; if the error persists, start the nodes that are down",
-  NOT_LEADER: "retry: the client finds the new leader",
-  SHUTTING_DOWN: "retry: the client switches to another node",
-  UNREACHABLE:
-    "check that the nodes are running and that the addresses are correct, then retry",
-  OVERLOADED: "wait until some have finished, then retry with fewer at a time",
-  DISK_FULL:
-    "free up space, or delete keys and run `dkv compact`; then writes are accepted again",
-  USER_NAME_EMPTY: "pass a non-empty name",
-  USER_EXISTS: "choose another name, or change the existing user",
-  USER_NOT_FOUND: "correct the name, or add the user first",
-  USER_LIMIT:
-    "remove users or roles that you don't need: the message shows the limit",
-  ROLE_NAME_EMPTY: "pass a non-empty name",
-  ROLE_EXISTS: "choose another name, or change the existing role",
-  ROLE_NOT_FOUND: "correct the name, or add the role first",
-  ROLE_NOT_GRANTED: "correct the name; there is nothing to revoke",
-  PERMISSION_NOT_GRANTED: "revoke the same range that was granted",
-  ROOT_USER_MISSING: "run `dkv user add root`",
-  ROOT_ROLE_MISSING: "run `dkv user grant root root`",
-  ROOT_REQUIRED: "disable authentication first",
-  AUTH_DISABLED: "run `dkv auth enable`, or connect without a user",
-  AUTH_REQUIRED:
-    "pass `user` and `password`, or `tls` with a client certificate",
-  AUTH_FAILED: "check the name and the password of the user",
-  AUTH_TOKEN_INVALID: "log in again; the client library does it by itself",
-  PERMISSION_DENIED:
-    "ask an administrator to grant the permission to a role of the user",
-  DATABASE_INVALID: "correct what the message names",
-  DATABASE_EXISTS: "choose another name, or use the existing database",
-  DATABASE_NOT_FOUND: "correct the name, or create the database first",
-  DATABASE_REPLACED:
-    "connect again, and start the work over in the new database",
-  DATABASE_LIMIT:
-    "delete databases that you don't need: the message shows the limit",
-  DATABASE_RESTORING: "wait for `dkv restore`, or run it again",
-  RESTORE_REFUSED: "restore into a new cluster, or with `--as`",
-  QUOTA_EXCEEDED:
-    "delete keys, send fewer requests, or raise the limit that the message names; for a quota: dkv database quota",
-  CONFIG_INVALID: "correct the field that the message names",
-  IDENTITY_MISMATCH:
-    "use the data directory of this node, or a new one if that was lost; keep this directory. A client must connect again",
-  WRONG_CLUSTER:
-    "check the addresses with dkv status, which names each cluster",
-  MEMBERSHIP_REFUSED:
-    "wait for the previous change to finish, or do what the message says",
-  BACKUP_INVALID: "use another backup",
-  BACKUP_INCOMPLETE: "start the missing nodes, or choose another time",
-  DATA_CORRUPT:
-    "if a majority of the nodes keeps its data, move this node's data directory away, and start it again",
-  DISK_FAILED: "check the disk and the kernel's log, and start the node again",
-  FORMAT_UNSUPPORTED:
-    "start the node with the version of dkv that wrote its data",
-  UPGRADE_REQUIRED: "upgrade all nodes, then run `dkv upgrade finalize`",
-  RUNTIME_UNSUPPORTED: "use the version that the message names",
-  INTERNAL: "report the message, and check whether the write was applied",
-};
-
-/** The codes of errors after which the operation may have had an effect. */
-const UNKNOWN_OUTCOMES: readonly ErrorCode[] = [
-  "SEQUENCE_STALE",
-  "OUTCOME_UNKNOWN",
-  "INTERNAL",
-];
+export type ErrorCode = keyof typeof ERROR_TABLE;
 
 /**
  * The record that an index has refused, as in `proto/kvstore.proto`. The keys have one code unit
@@ -165,6 +53,8 @@ export interface IndexViolation {
 export interface DkvErrorOptions extends ErrorOptions {
   /** Gives the error the properties `index`, `key` and `otherKey`. */
   readonly violation?: IndexViolation | undefined;
+  /** True if the store keeps this error as the result of the write. Default: false. */
+  readonly isStored?: boolean | undefined;
 }
 
 /**
@@ -195,11 +85,13 @@ export class DkvError extends Error {
   /** For UNIQUE_VIOLATION: the key of the record that has the value, if the caller may read it. */
   declare readonly otherKey?: string;
   readonly #violation: IndexViolation | undefined;
+  readonly #isStored: boolean;
 
   /** Creates an error. */
   constructor(code: ErrorCode, message: string, options?: DkvErrorOptions) {
     super(message, options);
     this.code = code;
+    this.#isStored = options?.isStored ?? false;
     const violation = this.#violation = options?.violation;
     if (violation === undefined) return;
     this.index = violation.index;
@@ -214,14 +106,13 @@ export class DkvError extends Error {
    * @internal
    */
   static fromResponse(
-    { code, message, violation }: {
+    { code, message, violation, isStored }: DkvErrorOptions & {
       readonly code: string;
       readonly message: string;
-      readonly violation?: IndexViolation | undefined;
     },
   ): DkvError {
     const known = isErrorCode(code) ? code : "INTERNAL";
-    return new DkvError(known, message, { violation });
+    return new DkvError(known, message, { violation, isStored });
   }
 
   /** `index`, `key` and `otherKey`, with the exact bytes of keys that aren't UTF-8. */
@@ -229,14 +120,24 @@ export class DkvError extends Error {
     return this.#violation;
   }
 
-  /** True if the operation certainly had no effect; false if its outcome is unknown. */
+  /**
+   * True if the store keeps this error as the result of the write, so that every copy of the
+   * request gets the same error.
+   *
+   * @internal
+   */
+  get isStored(): boolean {
+    return this.#isStored;
+  }
+
+  /** True if the operation certainly had no effect; false if it has had one, or may have. */
   get noEffect(): boolean {
-    return !UNKNOWN_OUTCOMES.includes(this.code);
+    return ERROR_TABLE[this.code].class !== "unknown";
   }
 
   /** What to do about this error, in a phrase such as "pass a non-empty key". */
   get advice(): string {
-    return ERROR_ADVICE[this.code];
+    return ERROR_TABLE[this.code].advice;
   }
 }
 
@@ -320,9 +221,23 @@ export function hasCode(
   return error instanceof DkvError && codes.includes(error.code);
 }
 
+/** True if this is a {@linkcode DkvError} whose code has one of the classes. */
+export function hasClass(error: unknown, ...classes: ErrorClass[]): boolean {
+  return error instanceof DkvError &&
+    classes.includes(ERROR_TABLE[error.code].class);
+}
+
+/**
+ * Why the last attempt of a call has failed, for a caller to whom it doesn't matter whether an
+ * earlier attempt has had an effect.
+ */
+export function lastFailureOf(error: unknown): unknown {
+  return error instanceof OutcomeUnknownError ? error.cause : error;
+}
+
 /** True if the text is an error code that this version of dkv knows. */
 export function isErrorCode(text: string): text is ErrorCode {
-  return Object.hasOwn(ERROR_ADVICE, text);
+  return Object.hasOwn(ERROR_TABLE, text);
 }
 
 /**

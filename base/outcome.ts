@@ -5,7 +5,42 @@
  * @module
  */
 
-import { DkvError, OutcomeUnknownError } from "./errors.ts";
+import { attemptText, DkvError, OutcomeUnknownError } from "./errors.ts";
+
+/**
+ * The error of an operation that has certainly failed, but has left something behind, such as an
+ * index whose build has failed. It has the code of its cause, and `noEffect` is false.
+ */
+export class LeftoverError extends DkvError {
+  constructor(cause: DkvError) {
+    super(cause.code, attemptText(cause), {
+      cause,
+      violation: cause.violation,
+    });
+  }
+
+  override get noEffect(): boolean {
+    return false;
+  }
+}
+
+/**
+ * Runs an operation whose steps call `noteChange` when they have changed something, or may have.
+ * From then on, an error that claims to have had no effect becomes an
+ * {@linkcode OutcomeUnknownError}. `known` says what was changed.
+ */
+export async function inSteps<T>(
+  run: (noteChange: (known: string) => void) => Promise<T>,
+): Promise<T> {
+  let changed: string | undefined;
+  try {
+    return await run((known) => changed = known);
+  } catch (error) {
+    const claimsNoEffect = error instanceof DkvError && error.noEffect;
+    if (changed === undefined || !claimsNoEffect) throw error;
+    throw new OutcomeUnknownError(error, changed);
+  }
+}
 
 /**
  * Awaits a step that follows a change. If the step fails, its error becomes an

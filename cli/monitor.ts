@@ -5,7 +5,7 @@
  * @module
  */
 
-import { DkvError, type ErrorCode, hasCode } from "../base/errors.ts";
+import { DkvError, hasClass } from "../base/errors.ts";
 import type { Client, DatabaseList, NodeStatus } from "../client/client.ts";
 import {
   hasReason,
@@ -26,14 +26,6 @@ export const STATUS_TIMEOUT_MS = 2000;
 /** A busy node takes much longer to check a password than to report its status. */
 const LOGIN_TIMEOUT_MS = 10_000;
 
-/** The errors that the state of the cluster may explain. */
-const OUTAGES: readonly ErrorCode[] = [
-  "NO_LEADER",
-  "OUTCOME_UNKNOWN",
-  "DEADLINE_EXCEEDED",
-  "UNREACHABLE",
-];
-
 /**
  * Returns a more helpful error for a failed operation, by polling all nodes once. The original
  * error comes from a single node, which knows only that it can't reach a leader. Returns the
@@ -44,7 +36,9 @@ export async function withCause(
   cli: Invocation,
 ): Promise<unknown> {
   const isOutage = error instanceof DkvError &&
-    !(error instanceof ConnectError) && OUTAGES.includes(error.code);
+    !(error instanceof ConnectError) &&
+    (hasClass(error, "unavailable", "timeout") ||
+      error.code === "OUTCOME_UNKNOWN");
   if (!isOutage) return error;
   // Ignore a failed poll: without a leader, even the login may fail.
   const rows = await pollMembers(cli).catch((): Row[] => []);
@@ -157,7 +151,7 @@ export class Monitor implements AsyncDisposable {
     this.#clusterId ??= identity.clusterId;
     const options = { ...identity, timeoutMs: this.#timeoutMs };
     return await connect(this.#addresses, options).catch((error) => {
-      if (hasCode(error, ...REFUSALS)) throw error;
+      if (hasClass(error, "denied")) throw error;
       // The error has the reason of only one node, but the table should show a reason for each
       // node. So connect lazily, which doesn't fail, and let each status call fail by itself.
       const lazily = { ...identity, lazy: true, timeoutMs: LOGIN_TIMEOUT_MS };
@@ -179,13 +173,6 @@ export class Monitor implements AsyncDisposable {
   }
 }
 
-const REFUSALS: readonly ErrorCode[] = [
-  "AUTH_REQUIRED",
-  "AUTH_FAILED",
-  "AUTH_TOKEN_INVALID",
-  "PERMISSION_DENIED",
-];
-
 /**
  * The table row of a node: its status, or why there is none. A node that is still waiting for other
  * nodes refuses with NO_LEADER, and its message says what it waits for.
@@ -201,7 +188,7 @@ async function rowOf(
     const { code, message } = error;
     if (code === "NO_LEADER") return { address, error: oneLine(message) };
     // The node responds, but refuses this user. That is an error of the whole command.
-    if (REFUSALS.includes(code)) throw error;
+    if (hasClass(error, "denied")) throw error;
     const isStalled = message.endsWith("does not respond") &&
       await acceptsConnections(address);
     return { address, error: UNREACHABLE, cause: message, isStalled };

@@ -150,11 +150,15 @@ export type {
 export {
   DkvError,
   type DkvErrorOptions,
-  ERROR_ADVICE,
   type ErrorCode,
   type IndexViolation,
   OutcomeUnknownError,
 } from "../base/errors.ts";
+export {
+  ERROR_TABLE,
+  type ErrorClass,
+  type ErrorDefinition,
+} from "../base/error_table.ts";
 export type { Change, Entry } from "./result.ts";
 export type {
   IndexCounts,

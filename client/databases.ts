@@ -20,7 +20,6 @@ import {
   checkPresent,
   type OptionKinds,
 } from "./arguments.ts";
-import { hasCode } from "../base/errors.ts";
 import { Splitter } from "./splitter.ts";
 import { Deadline } from "./transport/deadline.ts";
 import { Endpoints } from "./transport/endpoints.ts";
@@ -339,13 +338,7 @@ export class Databases {
     checkPresent(change, CHANGE);
     checkOptions(options, CALL_OPTIONS);
     const method = DATABASES_CHANGE_DATABASES;
-    await this.#endpoints.write(method, change, options).catch((error) => {
-      // After a retry, `write` reports DATABASE_NOT_FOUND as an unknown outcome, because a write of
-      // keys may have been applied before its database was deleted. Here, the error is the result
-      // of the change itself, so the outcome is known.
-      const isFinal = hasCode(error?.cause, "DATABASE_NOT_FOUND");
-      throw isFinal && !options.signal?.aborted ? error.cause : error;
-    });
+    await this.#endpoints.write(method, change, options);
   }
 }
 

@@ -6,7 +6,7 @@
 
 import { DkvError, hasCode } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
-import { afterChange } from "../base/outcome.ts";
+import { afterChange, LeftoverError } from "../base/outcome.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { delay } from "../base/timer.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
@@ -155,7 +155,7 @@ export class Indexes {
         "The index was created, but isn't known to be ready",
       );
     }
-    if (info.error !== undefined) throw info.error;
+    if (info.error !== undefined) throw new LeftoverError(info.error);
     return info;
   }
 

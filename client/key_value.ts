@@ -5,7 +5,7 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import {
   KEY_VALUE_GRANT,
@@ -600,7 +600,13 @@ export class KeyValue extends KeyReader {
       const { ttlMs, error } = await endpoint.call(call, attempt);
       if (error !== null) throw errorOf(error);
       return { ttlMs };
-    }, { ...options, write: true });
+    }, { ...options, write: true }).catch((error) => {
+      // A renewal has no stored result. But once the lease is gone, so is the effect of any copy.
+      const last = lastFailureOf(error);
+      throw hasCode(last, "LEASE_NOT_FOUND", "DATABASE_REPLACED")
+        ? last
+        : error;
+    });
   }
 
   /**

@@ -8,7 +8,7 @@ import { DkvError } from "../base/errors.ts";
 import { isBytes } from "../base/is_bytes.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { checkOptions, checkPresent, type Kinds } from "./arguments.ts";
-import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import { fromLatin1, textOfKey, toLatin1 } from "../base/latin1.ts";
 
 /** A key: text, which is stored as UTF-8, or bytes. Not empty. */
 export type Key = string | Uint8Array;
@@ -180,4 +180,9 @@ export function keyOf(name: string): Key {
 
 function isAscii(text: string): boolean {
   return !/[^ -~]/.test(text);
+}
+
+/** A key for the message of an error, from its {@linkcode nameOf}. @internal */
+export function describeKey(name: string): string {
+  return `the key ${JSON.stringify(textOfKey(name.slice(0, 200)))}`;
 }

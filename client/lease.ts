@@ -13,7 +13,7 @@
  * @module
  */
 
-import { DkvError, hasCode } from "../base/errors.ts";
+import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
 import { backoffMs } from "./transport/retry.ts";
@@ -126,7 +126,9 @@ export class Lease implements AsyncDisposable {
     try {
       await this.#keys.revoke(this.id, options);
     } catch (error) {
-      if (hasCode(error, "LEASE_NOT_FOUND", "DATABASE_REPLACED")) return;
+      if (
+        hasCode(lastFailureOf(error), "LEASE_NOT_FOUND", "DATABASE_REPLACED")
+      ) return;
       this.#isRevoked = false;
       throw error;
     }

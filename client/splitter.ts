@@ -6,6 +6,7 @@
  * @module
  */
 
+import { inSteps } from "../base/outcome.ts";
 import {
   DkvError,
   hasCode,
@@ -79,10 +80,17 @@ export class Splitter {
         `Database ${name} already has ${before} shards, more than ${shards}, and shards can't be merged`;
       throw new DkvError("DATABASE_INVALID", text);
     }
-    // Plans anew after each split, because somebody else may have split a shard, too.
-    while (shardCountOf(layout) < shards) {
-      layout = await this.#cutAt(planCuts(layout, shards)[0]!, layout);
-    }
+    await inSteps(async (noteChange) => {
+      // Plans anew after each split, because somebody else may have split a shard, too.
+      while (shardCountOf(layout) < shards) {
+        layout = await this.#cutAt(planCuts(layout, shards)[0]!, layout);
+        noteChange(
+          `Database ${name} was split into ${
+            shardCountOf(layout)
+          } of ${shards} shards`,
+        );
+      }
+    });
   }
 
   /** Splits one shard in the middle of its range. */

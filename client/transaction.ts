@@ -315,6 +315,7 @@ async function runUntilCommitted<Result>(
   deadline ??= requests.deadline(options);
   commit ??= (request, left) => root.transact(request, left);
   const contender = requests.contender(deadline);
+  let previous: TransactionRun | undefined;
   try {
     for (let conflicts = 0;; conflicts++) {
       deadline.left();
@@ -336,7 +337,8 @@ async function runUntilCommitted<Result>(
       if (done && !run.isOvertaken && await run.commit()) {
         return done.result;
       }
-      deadline.noteConflict(startMs);
+      deadline.noteConflict(startMs, run.describeConflict(previous));
+      previous = run;
       // A write that has the turn of its key must not wait for other transactions: their reads of
       // the key wait for that turn.
       if (!root.hasTurn) await contender.waitForOthers(run.contested);

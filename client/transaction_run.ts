@@ -28,6 +28,7 @@ import type {
   QueryResult,
 } from "./index_query.ts";
 import {
+  describeKey,
   type FullTarget,
   type Key,
   keyOf,
@@ -124,6 +125,8 @@ export class TransactionRun {
   #cachedBytes = 0;
   /** The whole range of each list, also if the function has seen only a part. */
   readonly #listed: Span[] = [];
+  /** Of the entries in lists and queries, the entry that was changed last. */
+  #newestListed: Entry | undefined;
   /** The part of each list that the function has seen. */
   readonly #ranges: (Span & { count: number })[] = [];
   /** The part of each query's result that the function has seen. */
@@ -167,6 +170,37 @@ export class TransactionRun {
       keys: written.filter((name) => this.#reads.has(name)),
       ranges: this.#listed.filter(isChanged),
     };
+  }
+
+  /**
+   * Names the cause of this run's conflict, for the message of an error. A failed commit doesn't
+   * tell which check has failed, so this looks for a key that has changed since the run before. If
+   * there is no such key, as after a delete in a range, it names what the run has read.
+   */
+  describeConflict(previous: TransactionRun = this): string {
+    for (const [name, modRevision] of this.#reads) {
+      const before = previous.#reads.get(name) ?? modRevision;
+      if (before !== modRevision) return describeKey(name);
+    }
+    const newest = this.#newestListed;
+    if (
+      newest && previous.#revision > 0 &&
+      newest.modRevision > previous.#revision
+    ) {
+      return describeKey(toLatin1(newest.keyBytes));
+    }
+    const [first = "its keys", ...others] = [
+      ...this.#listed.map(({ start }) =>
+        `the range from ${describeKey(start)}`
+      ),
+      ...[...this.#reads.keys()].slice(0, 2).map(describeKey),
+    ];
+    return others.length > 0 ? `${first} or other keys that it read` : first;
+  }
+
+  #noteListed(entry: Entry): void {
+    const newest = this.#newestListed?.modRevision ?? 0;
+    if (entry.modRevision > newest) this.#newestListed = entry;
   }
 
   /**
@@ -503,6 +537,7 @@ export class TransactionRun {
         if (seen.count++ === 0) this.#ranges.push(seen);
         if (options.reverse) seen.start = toLatin1(entry.keyBytes);
         else seen.end = `${toLatin1(entry.keyBytes)}\0`;
+        this.#noteListed(entry);
         yield entry;
       }
     } catch (error) {
@@ -525,6 +560,7 @@ export class TransactionRun {
       for (const [at, entry] of page.entries.entries()) {
         seen.count++;
         seen.last = page.positions[at]!;
+        this.#noteListed(entry);
         yield { entry, position: seen.last };
       }
       if (!page.more) break;

@@ -18,7 +18,7 @@
 
 import { isBytes } from "../base/is_bytes.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
-import { type Key, nameOf, toBytes, type Value } from "./keys.ts";
+import { describeKey, type Key, nameOf, toBytes, type Value } from "./keys.ts";
 import type { Operation, Transaction } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
@@ -55,8 +55,8 @@ export async function update(
         deadline.left(),
       );
       if (succeeded) return value;
-      deadline.noteConflict(startMs);
       const name = nameOf(requests.prefix.key(key));
+      deadline.noteConflict(startMs, describeKey(name));
       const hasWaited = await contender.waitForOthers({ keys: [name] });
       // The failed write has read the current entry, which saves a get unless the update has waited
       // since. That gives the loser of a conflict a head start: otherwise, another client that

@@ -18,7 +18,7 @@
 
 import type { Budget } from "../base/budget.ts";
 import type { Cancel } from "../base/clock.ts";
-import { DkvError, type ErrorCode } from "../base/errors.ts";
+import { DkvError, hasClass, hasCode } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { SnapshotAnswer } from "../proto/generated/peer.ts";
 import { membersOf } from "../replicate/members.ts";
@@ -36,13 +36,11 @@ export const ABANDON_TICKS = 72_000;
 /** The pause after a failure that wastes the file. It doubles with each further failure. */
 const PAUSE_TICKS_MIN = 40;
 const PAUSE_TICKS_MAX = 600;
-/** The errors of a connection after which the receiver still has its part of the file. */
-const LINK_FAILURES: readonly ErrorCode[] = [
-  "DATA_CORRUPT",
-  "DEADLINE_EXCEEDED",
-  "OVERLOADED",
-  "UNREACHABLE",
-];
+/** True for the errors of a connection after which the receiver still has its part of the file. */
+function isLinkFailure(error: DkvError): boolean {
+  return hasClass(error, "busy", "timeout") ||
+    hasCode(error, "UNREACHABLE", "DATA_CORRUPT");
+}
 
 export interface OutgoingSnapshotOptions {
   readonly group: {
@@ -259,7 +257,7 @@ export class OutgoingSnapshot {
       attempt.disconnect = null;
       this.#pausedUntilTick = this.#ticks + OFFER_TICKS;
       if (error === null) attempt.receivedBytes = bytes;
-      else if (LINK_FAILURES.includes(error.code)) this.#report(error.message);
+      else if (isLinkFailure(error)) this.#report(error.message);
       else this.#startOver(error.message);
     });
   }

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { DkvError, type ErrorCode } from "../base/errors.ts";
+import { DkvError, hasClass } from "../base/errors.ts";
 import { NEW_FILE, readPieces, writeAll } from "../base/files.ts";
 import { LIMITS } from "../base/limits.ts";
 import { randomHex } from "../base/random.ts";
@@ -26,12 +26,6 @@ import type {
   OutgoingFile,
   SnapshotFiles,
 } from "./snapshot_files.ts";
-
-/**
- * These errors are problems of the receiving node, not of the snapshot. Any other error while a
- * snapshot is checked is reported to the sender as an unusable snapshot.
- */
-const OWN_FAILURES: readonly ErrorCode[] = ["DISK_FULL", "SHUTTING_DOWN"];
 
 export interface SnapshotsOptions {
   readonly disk: Pick<ReplicaStorage, "path" | "installSnapshot">;
@@ -113,7 +107,8 @@ class ReceivedFile implements IncomingFile {
       // descriptor must be closed before SQLite opens the file.
       this.#file.close();
       await this.#verifyAndLoad().catch((error) => {
-        if (OWN_FAILURES.includes(error.code)) throw error;
+        // A lack of room or a shutdown is a problem of this node, not of the snapshot.
+        if (hasClass(error, "full", "unavailable")) throw error;
         const text = `The snapshot is unusable: ${error.message}`;
         throw new DkvError("MALFORMED", text);
       });

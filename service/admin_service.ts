@@ -328,7 +328,8 @@ export class AdminService {
       writeId: options.writeId ?? null,
       settle: resolve,
     });
-    const result = expectResult(await promise, "done");
+    const outcome = this.admission.reveal(await promise, options);
+    const result = expectResult(outcome, "done");
     if (result instanceof Error) throw result;
   }
 

@@ -52,7 +52,10 @@ export interface AdmissionOptions {
 /** What the admission needs from its replica. `Group` explains each member. */
 export interface AdmittingReplica {
   readonly id: string;
-  readonly store: Pick<Store, "users" | "refusalOf" | "restoredBy">;
+  readonly store: Pick<
+    Store,
+    "users" | "sessions" | "refusalOf" | "restoredBy"
+  >;
   readonly isClosed: boolean;
   readonly divergence: DkvError | null;
 }
@@ -177,15 +180,22 @@ export class Admission implements ReadAdmission {
   /**
    * The outcome of a write as its caller may see it. The error for a duplicate in a unique index
    * names the other record only if the caller may read that key. The store can't decide that,
-   * because only the replicas of `default` have the users.
+   * because only the replicas of `default` have the users. An error also says whether it is the
+   * stored result of the write: only then does it speak for other copies of the request.
    */
-  reveal(outcome: Result | Error, caller: Caller): Result | Error {
+  reveal(
+    outcome: Result | Error,
+    { caller, writeId }: Pick<CallOptions, "caller" | "writeId">,
+  ): Result | Error {
     if (outcome instanceof Error || outcome.type !== "error") return outcome;
-    if (outcome.violation?.otherKey === undefined) return outcome;
-    const { otherKey, ...violation } = outcome.violation;
+    const isStored = writeId &&
+      this.#group.store.sessions.hasRefused(writeId, outcome.code);
+    const error = isStored ? { ...outcome, isStored } : outcome;
+    if (error.violation?.otherKey === undefined) return error;
+    const { otherKey, ...violation } = error.violation;
     return this.isAllowed({ type: "read", range: rangeOf(otherKey) }, caller)
-      ? { ...outcome, message: `${outcome.message}: ${quoteKey(otherKey)}` }
-      : { ...outcome, violation };
+      ? { ...error, message: `${error.message}: ${quoteKey(otherKey)}` }
+      : { ...error, violation };
   }
 
   /** Adds to the error WRONG_SHARD where to send the call. Returns other errors as they are. */

@@ -27,7 +27,7 @@ import { checkWrite, printable } from "../store/validate.ts";
 import type { Settings } from "../base/config.ts";
 import type { TimeZones } from "../base/time_zone.ts";
 import { LIMITS } from "../base/limits.ts";
-import { attemptText, DkvError, hasCode } from "../base/errors.ts";
+import { attemptText, DkvError, hasClass, hasCode } from "../base/errors.ts";
 import {
   Admission,
   type AdmissionOptions,
@@ -301,7 +301,7 @@ export class KeyValueService {
       ResultFor<Some>
     >();
     const settle = (outcome: Result | Error) => {
-      const visible = this.admission.reveal(outcome, options.caller);
+      const visible = this.admission.reveal(outcome, options);
       const result = expectResult(visible, commandOf(request).result);
       if (result instanceof Error) reject(result);
       else resolve(result as ResultFor<Some>);
@@ -381,7 +381,7 @@ export class KeyValueService {
    */
   #earlierResult({ writeId }: WriteWaiter, refusal: unknown): Result {
     const mayBeRetry = writeId !== null && this.#group.divergence === null &&
-      (hasCode(refusal, "QUOTA_EXCEEDED") ||
+      (hasClass(refusal, "full") ||
         hasCode(refusal, "PERMISSION_DENIED"));
     const result = mayBeRetry && this.#group.store.sessions.resultOf(writeId);
     if (result) return result;

@@ -36,6 +36,8 @@ export interface ErrorResult {
   readonly message: string;
   /** Has `otherKey` whether or not the caller may read that key. */
   readonly violation?: IndexViolation | undefined;
+  /** Set by the service if the session of the write has this error as its result. */
+  readonly isStored?: boolean | undefined;
   /** See {@linkcode ForeignKeyError.position}. */
   readonly foreignPosition?: number | undefined;
 }

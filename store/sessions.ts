@@ -36,7 +36,7 @@ import {
 } from "../proto/generated/entry.ts";
 import type { WriteId } from "../proto/generated/kvstore.ts";
 import { Digest } from "./digest.ts";
-import { DkvError, isErrorCode } from "../base/errors.ts";
+import { DkvError, type ErrorCode, isErrorCode } from "../base/errors.ts";
 import { MIB } from "../base/limits.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { splitDepthOf } from "./ownership.ts";
@@ -210,6 +210,12 @@ export class Sessions {
   resultOf({ client, sequence }: WriteId): Result | null {
     const known = this.#sessions.get(client)?.results.get(sequence);
     return known === undefined ? null : this.#withValues(known);
+  }
+
+  /** True if the result of a write is an error with this code, which all its copies then get. */
+  hasRefused({ client, sequence }: WriteId, code: ErrorCode): boolean {
+    const known = this.#sessions.get(client)?.results.get(sequence);
+    return known?.type === "error" && known.code === code;
   }
 
   /**

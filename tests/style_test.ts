@@ -130,6 +130,7 @@ const PURE_AREAS: readonly string[] = [
   "store",
 ];
 const PURE_MODULES: readonly string[] = [
+  "base/error_table.ts",
   "base/errors.ts",
   "cluster/health.ts",
   "cluster/incoming_snapshots.ts",

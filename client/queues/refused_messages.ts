@@ -9,23 +9,9 @@
  * @module
  */
 
-import { DkvError, type ErrorCode, hasCode } from "../../base/errors.ts";
+import { DkvError, hasClass, hasCode } from "../../base/errors.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { MirrorTooLargeError } from "../recipes/mirror.ts";
-
-/** Errors that say that the store has no room or is unavailable, and nothing about the call. */
-const REFUSALS: readonly ErrorCode[] = [
-  "QUOTA_EXCEEDED",
-  "DISK_FULL",
-  "OVERLOADED",
-  "OUT_OF_ORDER",
-  "SESSION_EXPIRED",
-  "NO_LEADER",
-  "NOT_LEADER",
-  "SHUTTING_DOWN",
-  "UNREACHABLE",
-  "DATABASE_RESTORING",
-];
 
 /**
  * How many timeouts of one delivery are treated like refusals. A timeout may come from an outage,
@@ -68,13 +54,18 @@ export function failureKindOf(thrown: unknown): FailureKind {
   return kind;
 }
 
+/** True if the error says that the store has no room or is unavailable, and nothing of the call. */
+function isRefusal(error: DkvError): boolean {
+  return hasClass(error, "full", "busy", "unavailable");
+}
+
 function kindOfStoreError(error: DkvError): FailureKind {
   if (error instanceof MirrorTooLargeError) return "fault";
-  if (REFUSALS.includes(error.code)) return "refusal";
+  if (isRefusal(error)) return "refusal";
   if (!hasCode(error, "DEADLINE_EXCEEDED", "OUTCOME_UNKNOWN")) return "fault";
   // The causes tell how the last attempt has ended.
   for (let { cause } = error; cause instanceof DkvError; { cause } = cause) {
-    if (REFUSALS.includes(cause.code)) return "refusal";
+    if (isRefusal(cause)) return "refusal";
   }
   return "timeout";
 }

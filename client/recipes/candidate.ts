@@ -5,6 +5,7 @@
  * @module
  */
 
+import { LeftoverError } from "../../base/outcome.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { after } from "../../base/timer.ts";
@@ -75,16 +76,6 @@ const TTL_MS = 10_000;
  */
 const CALL_MS = 6000;
 
-/**
- * The error of a candidate that has given up, but couldn't revoke its lease. The call has had an
- * effect: the candidate stays in the queue, and delays the others until its lease expires.
- */
-class StillQueuedError extends DkvError {
-  override get noEffect(): boolean {
-    return false;
-  }
-}
-
 /** One candidate in the queue. */
 export interface Candidate {
   readonly contest: Contest;
@@ -130,7 +121,7 @@ export async function win(
   try {
     return await enter(contest, { ...options, signal: waiting.signal });
   } catch (error) {
-    if (error instanceof StillQueuedError && !signal?.aborted) throw error;
+    if (error instanceof LeftoverError && !signal?.aborted) throw error;
     // After an abort or a timeout, throws its reason, even if the grant of the lease has an unknown
     // outcome. Such a lease has no key in the queue, so it expires without affecting anyone.
     throw waiting.signal.aborted ? waiting.signal.reason : error;
@@ -170,7 +161,8 @@ async function enter(
     const cause = either.reason ?? error;
     const hasLeft = await revoke(lease);
     if (hasLeft || !(cause instanceof DkvError)) throw cause;
-    throw new StillQueuedError(cause.code, cause.message, { cause });
+    // The candidate may keep its place in the queue until its lease expires.
+    throw new LeftoverError(cause);
   }
   await revoke(lease);
   return null;

@@ -355,7 +355,8 @@ export function statusError(
   const code = headerOf(headers, "dkv-code");
   if (code !== undefined) {
     const violation = parseViolation(headerOf(headers, VIOLATION_TRAILER));
-    return errorOf({ code, message, violation });
+    const isStored = headerOf(headers, "dkv-stored") === "1";
+    return errorOf({ code, message, violation, isStored });
   }
   switch (status) {
     case "0":

@@ -28,6 +28,9 @@ export class Deadline {
   /** False if neither the call nor its caller has given a timeout. */
   readonly #hasTimeout: boolean;
   #lastPartMs = 0;
+  #conflicts = 0;
+  /** What the last conflict was about. */
+  #contested = "";
 
   constructor({ timeoutMs, signal }: CallOptions, defaultMs?: number) {
     this.#hasTimeout = (timeoutMs ?? defaultMs) !== undefined;
@@ -53,9 +56,12 @@ export class Deadline {
 
   /**
    * Records that a commit has failed with a conflict, which makes {@linkcode left} give up a little
-   * before the deadline. The commit began at `startMs`, by `performance.now()`.
+   * before the deadline. The commit began at `startMs`, by `performance.now()`. `contested` names
+   * what has changed, such as `the key "a"`.
    */
-  noteConflict(startMs: number): void {
+  noteConflict(startMs: number, contested: string): void {
+    this.#conflicts++;
+    this.#contested = contested;
     const { min, max } = LAST_PART;
     const commitMs = performance.now() - startMs;
     const ms = Math.min(2 * commitMs, max * this.#timeoutMs);
@@ -91,9 +97,12 @@ export class Deadline {
 
   #late(failure?: string): DkvError {
     const within = `within ${this.#timeoutMs} ms`;
+    const reason = this.#conflicts > 0
+      ? `other writes kept changing ${this.#contested} (conflicts: ${this.#conflicts})`
+      : "no node responded, or a function of the program took too long";
     const text = failure
       ? `${failure} ${within}`
-      : `The call did not end ${within}: the keys kept changing, no node responded, or a function of the program took too long`;
+      : `The call did not end ${within}: ${reason}`;
     return new DkvError("DEADLINE_EXCEEDED", text);
   }
 }

@@ -18,7 +18,7 @@
  * @module
  */
 
-import { DkvError, hasCode } from "../../base/errors.ts";
+import { DkvError, hasClass, hasCode } from "../../base/errors.ts";
 import { type ClientMethod, encode } from "../../base/protobuf.ts";
 import { delay } from "../../base/timer.ts";
 import { isLimited } from "../../proto/formats/cluster_summary.ts";
@@ -89,14 +89,6 @@ const LOGIN_MS = 5000;
  * cluster.
  */
 const OUTNUMBERED_ROUNDS_MAX = 7;
-/** The errors of a status query at an address that has no running node of the client's cluster. */
-const NODE_GONE = [
-  "UNREACHABLE",
-  "SHUTTING_DOWN",
-  "WRONG_CLUSTER",
-  "NO_LEADER",
-  "CONFIG_INVALID",
-] as const;
 
 /**
  * A method and its encoded request, for a call that expects one response. If the method has
@@ -848,7 +840,10 @@ export class Endpoints {
     const { cluster, members } = this.connections;
     const status = await cluster.admit(endpoint.address, endpoint.probe())
       .catch((error) => {
-        if (hasCode(error, ...NODE_GONE)) members.noteFailure();
+        // The address has no running node of the client's cluster.
+        const isGone = hasClass(error, "unavailable") ||
+          hasCode(error, "CONFIG_INVALID");
+        if (isGone) members.noteFailure();
         throw error;
       });
     members.learn(status);

@@ -17,8 +17,12 @@ export function responseReader(bytes: Uint8Array): Reader {
 }
 
 /** Creates the error that a node sent. */
-export function errorOf({ code, message, violation }: api.Error): DkvError {
-  if (isErrorCode(code)) return new DkvError(code, message, { violation });
+export function errorOf(
+  { code, message, violation, isStored }: api.Error,
+): DkvError {
+  if (isErrorCode(code)) {
+    return new DkvError(code, message, { violation, isStored });
+  }
   return new DkvError("INTERNAL", `${message} (unknown code ${code})`);
 }
 

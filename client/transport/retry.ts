@@ -10,9 +10,10 @@
  * @module
  */
 
+import { ERROR_TABLE, type ErrorClass } from "../../base/error_table.ts";
 import {
   DkvError,
-  type ErrorCode,
+  hasClass,
   hasCode,
   OutcomeUnknownError,
 } from "../../base/errors.ts";
@@ -34,63 +35,24 @@ const BACKOFF = {
  */
 const WRITE_ATTEMPT_MS_MIN = 300;
 
-/** The node can't serve this client now, but another node, or a new login, may help. */
-const NODE_FAILURES: readonly ErrorCode[] = [
-  "NO_LEADER",
-  "NOT_LEADER",
-  "SHUTTING_DOWN",
-  "UNREACHABLE",
-  "OUTCOME_UNKNOWN",
-  "AUTH_TOKEN_INVALID",
-  "WRONG_CLUSTER",
-];
-
-/** The node works, and may accept the same request a little later. */
-const TEMPORARY_REFUSALS: readonly ErrorCode[] = [
-  "OVERLOADED",
-  "OUT_OF_ORDER",
-  "DATABASE_RESTORING",
-];
-
 /**
- * A node sends these errors without knowing whether it has applied the write already. So if the
- * write was sent twice, they say nothing about the first copy.
+ * What a refusal of each class depends on. That tells whether another copy of the same write can
+ * have been accepted: never (`request`), only by a node with other settings (`node`), or by any
+ * node, a moment earlier or later (`state`).
  */
-const EARLY_REFUSALS: readonly ErrorCode[] = [
-  "NO_LEADER",
-  "NOT_LEADER",
-  "SHUTTING_DOWN",
-  "OVERLOADED",
-  "SESSION_EXPIRED",
-];
-
-/**
- * If one attempt of a write gets such an error, all its attempts do: either the write itself is
- * invalid, or the store remembers the error as the result of the write. So no attempt has had an
- * effect. Errors about limits and permissions don't belong here, because a node checks them before
- * the store recognizes a retry.
- */
-const FINAL_ERRORS: readonly ErrorCode[] = [
-  "KEY_EMPTY",
-  "KEY_NOT_FOUND",
-  "VALUE_INVALID",
-  "RANGE_INVERTED",
-  "REVISION_INVALID",
-  "REVISION_FUTURE",
-  "REVISION_COMPACTED",
-  "LEASE_NOT_FOUND",
-  "LEASE_EXISTS",
-  "LEASE_INVALID",
-  "DUPLICATE_KEY",
-  "WRONG_SHARD",
-  "DATABASE_EXISTS",
-  "USER_EXISTS",
-  "USER_NOT_FOUND",
-  "ROLE_EXISTS",
-  "ROLE_NOT_FOUND",
-  "ROLE_NOT_GRANTED",
-  "PERMISSION_NOT_GRANTED",
-];
+const DEPENDS_ON: Record<ErrorClass, "request" | "node" | "state"> = {
+  invalid: "request",
+  tooLarge: "node",
+  unsupported: "node",
+  precondition: "state",
+  denied: "state",
+  full: "state",
+  busy: "state",
+  unavailable: "state",
+  timeout: "state",
+  damaged: "state",
+  unknown: "state",
+};
 
 /** What is known about a call when one of its attempts has failed. */
 export interface FailedCall {
@@ -135,7 +97,7 @@ export type RetryDecision =
 export function afterFailure(error: DkvError, call: FailedCall): RetryDecision {
   const { isWrite = false, stream } = call;
   const isLost = isAttemptLost(error, call);
-  const isFinal = stream === undefined && FINAL_ERRORS.includes(error.code);
+  const isFinal = stream === undefined && refusesEveryCopy(error);
   const maybeApplied = isWrite && !isFinal &&
     (isLost || call.maybeApplied === true);
   const avoidsNode = stream !== undefined || shouldAvoidNode(error);
@@ -144,20 +106,30 @@ export function afterFailure(error: DkvError, call: FailedCall): RetryDecision {
   if (stream !== undefined) return { ...facts, type: "retry", pauseMs: 0 };
   const pauseMs = backoffMs(call.attempts, { random: call.random });
   const attemptMs = isWrite && !maybeApplied ? WRITE_ATTEMPT_MS_MIN : 0;
-  // The next attempt states a newer log index, so the store takes it for a new write. That is safe
-  // only if no earlier attempt can have been applied.
-  const mayRenew = error.code === "SESSION_EXPIRED" && !maybeApplied;
-  if ((isTransient(error) || mayRenew) && pauseMs + attemptMs < call.leftMs) {
+  // After SESSION_EXPIRED, the next attempt states a newer log index, so the store takes it for a
+  // new write. That is safe only if no earlier attempt can have been applied.
+  const mayApplyTwice = error.code === "SESSION_EXPIRED" && maybeApplied;
+  const mayRetry = isTransient(error) && !isFinal && !mayApplyTwice;
+  if (mayRetry && pauseMs + attemptMs < call.leftMs) {
     return { ...facts, type: "retry", pauseMs };
   }
   return { ...facts, type: "fail", error: finalError(error, { maybeApplied }) };
+}
+
+/** True if the error proves that no copy of the write has had an effect, or ever will. */
+function refusesEveryCopy(error: DkvError): boolean {
+  return error.noEffect && (error.isStored || dependsOn(error) === "request");
+}
+
+function dependsOn({ code }: DkvError) {
+  return DEPENDS_ON[ERROR_TABLE[code].class];
 }
 
 function isAttemptLost(error: DkvError, call: FailedCall): boolean {
   if (call.stream !== undefined) return call.stream === "broken";
   // An unreachable node may have received the attempt before the connection broke.
   return !error.noEffect || error.code === "UNREACHABLE" ||
-    call.usesFetch === true && EARLY_REFUSALS.includes(error.code);
+    call.usesFetch === true && !error.isStored && dependsOn(error) === "state";
 }
 
 /**
@@ -202,17 +174,18 @@ function lateError(cause: DkvError): DkvError {
 
 /** True if the next calls should go to another node after this error. */
 export function shouldAvoidNode(error: DkvError): boolean {
-  return NODE_FAILURES.includes(error.code);
+  // The search for another node is also what logs a client in again.
+  return hasClass(error, "unavailable") ||
+    hasCode(error, "OUTCOME_UNKNOWN", "AUTH_TOKEN_INVALID");
 }
 
 /** True if a retry, perhaps on another node, may succeed after this error. */
 export function isTransient(error: DkvError): boolean {
-  return shouldAvoidNode(error) || TEMPORARY_REFUSALS.includes(error.code);
+  return shouldAvoidNode(error) || hasClass(error, "busy");
 }
 
 /** True if a call that has used up its retries with this error may succeed if it is made again. */
 export function isOutage(error: unknown): boolean {
   return error instanceof DkvError &&
-    (isTransient(error) || error.code === "DEADLINE_EXCEEDED" ||
-      error.code === "SESSION_EXPIRED");
+    (isTransient(error) || hasClass(error, "timeout"));
 }

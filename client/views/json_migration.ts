@@ -8,7 +8,8 @@
  * @module
  */
 
-import { hasCode } from "../../base/errors.ts";
+import { inSteps } from "../../base/outcome.ts";
+import { hasClass, hasCode } from "../../base/errors.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -16,7 +17,7 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
-import { keyAfter, toBase64Url } from "../keys.ts";
+import { describeKey, keyAfter, nameOf, toBase64Url } from "../keys.ts";
 import { keyOfCursor } from "../list.ts";
 import type { Transaction } from "../operation.ts";
 import type { Requests } from "../requests.ts";
@@ -112,9 +113,30 @@ interface Job<Old> extends MigrateOptions {
 }
 
 /** See `JsonView.migrate`. `requests` has the prefix of the view. @internal */
-export async function migrate<Old>(
+export function migrate<Old>(
   requests: Requests,
   job: Job<Old>,
+): Promise<MigrateResult> {
+  return inSteps((noteChange) =>
+    migrateBatches(requests, {
+      job,
+      onWrite: () =>
+        noteChange(
+          "The migration has stopped, and may have changed some records",
+        ),
+    })
+  );
+}
+
+/** A running migration. `onWrite` is called for each write that was applied, or may have been. */
+interface Run<Old> {
+  readonly job: Job<Old>;
+  readonly onWrite: () => void;
+}
+
+async function migrateBatches<Old>(
+  requests: Requests,
+  { job, onWrite }: Run<Old>,
 ): Promise<MigrateResult> {
   const { schema: _, change, ...options } = job;
   if (change !== undefined) {
@@ -135,7 +157,7 @@ export async function migrate<Old>(
     const plans: Plan[] = [];
     for (const entry of entries) plans.push(await planFor(entry, job));
     const results = await Promise.allSettled(
-      plans.map((plan) => carryOut(requests, { plan, job })),
+      plans.map((plan) => carryOut(requests, { plan, job, onWrite })),
     );
     for (const [i, result] of results.entries()) {
       if (result.status === "rejected") throw result.reason;
@@ -222,7 +244,7 @@ async function planFor<Old>(entry: Entry, job: Job<Old>): Promise<Plan> {
  */
 async function carryOut<Old>(
   requests: Requests,
-  { plan, job }: { plan: Plan; job: Job<Old> },
+  { plan, job, onWrite }: Run<Old> & { plan: Plan },
 ): Promise<Plan> {
   const deadline = requests.deadline({ timeoutMs: job.timeoutMs });
   while ("write" in plan) {
@@ -231,22 +253,29 @@ async function carryOut<Old>(
     try {
       const { succeeded, results: [read] } = await requests
         .transact(plan.write, deadline.left());
-      if (succeeded) break;
+      if (succeeded) {
+        onWrite();
+        break;
+      }
       entry = read?.type === "get" ? read.entry : null;
     } catch (error) {
-      if (!hasCode(error, ...REFUSALS_OF_A_VALUE)) throw error;
+      if (hasClass(error, "unknown")) onWrite();
+      if (!concernsOneRecord(error)) throw error;
       return { outcome: "failed", error };
     }
-    deadline.noteConflict(startMs);
+    if (entry) {
+      deadline.noteConflict(
+        startMs,
+        describeKey(nameOf(requests.prefix.key(entry.keyBytes))),
+      );
+    }
     plan = entry ? await planFor(entry, job) : { outcome: "unchanged" };
   }
   return plan;
 }
 
-/** The errors of the store that concern one record, so that the migration can go on. */
-const REFUSALS_OF_A_VALUE = [
-  "UNIQUE_VIOLATION",
-  "INDEX_VALUE_INVALID",
-  "VALUE_TOO_LARGE",
-  "REQUEST_TOO_LARGE",
-] as const;
+/** True if the store has refused the value of one record, so that the migration can go on. */
+function concernsOneRecord(error: unknown): boolean {
+  return hasClass(error, "tooLarge") ||
+    hasCode(error, "UNIQUE_VIOLATION", "INDEX_VALUE_INVALID");
+}

@@ -2232,17 +2232,23 @@ export interface WatchCancelled {
 
 /** An error of one operation in a stream that continues. */
 export interface Error {
-  /** One of the codes in docs/errors.md. */
+  /** One of the codes in docs/reference/errors.md. */
   readonly code: string;
   readonly message: string;
   /** Set for UNIQUE_VIOLATION and INDEX_VALUE_INVALID. */
   readonly violation?: IndexViolation | undefined;
+  /**
+   * True if the store keeps this error as the result of the write's WriteId, so that every copy of
+   * the write gets it. Any other refusal says nothing about other copies.
+   */
+  readonly isStored?: boolean | undefined;
 }
 
 export function readError(reader: pb.Reader): Error {
   let $code: Error["code"] = "";
   let $message: Error["message"] = "";
   let $violation: Error["violation"];
+  let $isStored: Error["isStored"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2259,10 +2265,14 @@ export function readError(reader: pb.Reader): Error {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $isStored = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { code: $code, message: $message, violation: $violation };
+  return { code: $code, message: $message, violation: $violation, isStored: $isStored };
 }
 
 export interface ListLeasesRequest {

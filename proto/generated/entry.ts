@@ -6740,6 +6740,7 @@ function readResult_error(reader: pb.Reader) {
   let $code: imported.Error["code"] = "";
   let $message: imported.Error["message"] = "";
   let $violation: imported.Error["violation"];
+  let $isStored: imported.Error["isStored"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6756,10 +6757,14 @@ function readResult_error(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $isStored = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "error" as const, code: $code, message: $message, violation: $violation };
+  return { type: "error" as const, code: $code, message: $message, violation: $violation, isStored: $isStored };
 }
 
 function readResult_atomicWrite(reader: pb.Reader) {

@@ -4930,17 +4930,23 @@ export function writeWatchCancelled(writer: pb.Writer, message: WatchCancelled):
 
 /** An error of one operation in a stream that continues. */
 export interface Error {
-  /** One of the codes in docs/errors.md. */
+  /** One of the codes in docs/reference/errors.md. */
   readonly code: string;
   readonly message: string;
   /** Set for UNIQUE_VIOLATION and INDEX_VALUE_INVALID. */
   readonly violation?: IndexViolation | undefined;
+  /**
+   * True if the store keeps this error as the result of the write's WriteId, so that every copy of
+   * the write gets it. Any other refusal says nothing about other copies.
+   */
+  readonly isStored?: boolean | undefined;
 }
 
 export function readError(reader: pb.Reader): Error {
   let $code: Error["code"] = "";
   let $message: Error["message"] = "";
   let $violation: Error["violation"];
+  let $isStored: Error["isStored"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4957,10 +4963,14 @@ export function readError(reader: pb.Reader): Error {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $isStored = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { code: $code, message: $message, violation: $violation };
+  return { code: $code, message: $message, violation: $violation, isStored: $isStored };
 }
 
 export function writeError(writer: pb.Writer, message: Error): void {
@@ -4974,6 +4984,9 @@ export function writeError(writer: pb.Writer, message: Error): void {
     const opened = writer.open(3, message.violation.key.length + 2);
     writeIndexViolation(writer, message.violation);
     writer.close(opened);
+  }
+  if (message.isStored !== undefined) {
+    writer.boolean(4, message.isStored);
   }
 }
 
@@ -6003,6 +6016,7 @@ function readPipelineResult_error(reader: pb.Reader) {
   let $code: Error["code"] = "";
   let $message: Error["message"] = "";
   let $violation: Error["violation"];
+  let $isStored: Error["isStored"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6019,10 +6033,14 @@ function readPipelineResult_error(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $isStored = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "error" as const, code: $code, message: $message, violation: $violation };
+  return { type: "error" as const, code: $code, message: $message, violation: $violation, isStored: $isStored };
 }
 
 function readPipelineResult_put(reader: pb.Reader) {

@@ -15,7 +15,7 @@ import {
   type VNode,
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { hasCode } from "../../base/errors.ts";
+import { hasClass, hasCode } from "../../base/errors.ts";
 import type { ClientMethod } from "../../base/protobuf.ts";
 import type { Database } from "../../proto/generated/console.ts";
 import { call } from "./api.ts";
@@ -72,13 +72,7 @@ const SPLIT_RETRY_MS = 500;
  */
 export function isPassing(error: unknown): boolean {
   return error instanceof TypeError ||
-    hasCode(
-      error,
-      "NO_LEADER",
-      "UNREACHABLE",
-      "DEADLINE_EXCEEDED",
-      "WRONG_SHARD",
-    );
+    hasClass(error, "unavailable", "timeout") || hasCode(error, "WRONG_SHARD");
 }
 
 const changes = new EventTarget();

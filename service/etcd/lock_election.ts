@@ -19,7 +19,7 @@ import { isLease } from "../../proto/formats/deadline.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
-import { DkvError, type ErrorCode, hasCode } from "../../base/errors.ts";
+import { hasClass, hasCode } from "../../base/errors.ts";
 import { checkRequest } from "../../store/operations/table.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import type { EtcdContext, EtcdHandlers } from "./handler.ts";
@@ -55,15 +55,6 @@ import {
 const SESSION_TTL_MS = 60_000;
 /** How often that lease is renewed while the request waits. */
 const RENEW_MS = 20_000;
-/** After one of these errors, a waiting call doesn't fail, but pauses and tries again. */
-const TRANSIENT: readonly ErrorCode[] = [
-  "NO_LEADER",
-  "NOT_LEADER",
-  "OUTCOME_UNKNOWN",
-  "DEADLINE_EXCEEDED",
-  "OVERLOADED",
-  "REVISION_COMPACTED",
-];
 const RETRY_MS = 100;
 
 function clientOf(
@@ -255,8 +246,12 @@ async function persist<T>(
   throw new EtcdError("watchCanceled");
 }
 
+/** True if a waiting call doesn't fail after this error, but pauses and tries again. */
 function isTransient(error: unknown): boolean {
-  return error instanceof DkvError && TRANSIENT.includes(error.code);
+  // The call can't move to another node, so its client must learn that this node stops.
+  if (hasCode(error, "SHUTTING_DOWN")) return false;
+  return hasClass(error, "unavailable", "busy", "timeout") ||
+    hasCode(error, "OUTCOME_UNKNOWN", "REVISION_COMPACTED");
 }
 
 /**

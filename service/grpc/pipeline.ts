@@ -314,7 +314,7 @@ class PipelineStream {
     const isRead = (type === "get" || type === "query") && "results" in outcome;
     const visible = this.#context.service.admission.reveal(
       outcome,
-      this.caller,
+      write,
     );
     const result = expectResult(isRead && outcome.results[0] || visible, type);
     if (result instanceof Error) return this.#fail(write, result);

@@ -197,21 +197,26 @@ export class InvalidRequest {
 
 /** The gRPC status of an error, with its stable code in the trailer `dkv-code`. */
 export function toStatus(
-  { code, message, violation }: DkvError,
+  { code, message, violation, isStored }: DkvError,
 ): grpc.ServiceError {
   const status = { code: ERROR_TABLE[code].grpc, message };
-  return grpcStatus(status, code, violation && formatViolation(violation));
+  return grpcStatus(status, code, {
+    ...violation && { [VIOLATION_TRAILER]: formatViolation(violation) },
+    ...isStored && { "dkv-stored": "1" },
+  });
 }
 
-/** A gRPC status, with the trailers `dkv-code` and `dkv-violation` if their values are given. */
+/** A gRPC status, with the trailer `dkv-code` if `ownCode` is given, and the trailers `details`. */
 export function grpcStatus(
   { code, message }: { code: grpc.status; message: string },
   ownCode?: string,
-  violation?: string,
+  details: Readonly<Record<string, string>> = {},
 ): grpc.ServiceError {
   const metadata = new grpc.Metadata();
   if (ownCode !== undefined) metadata.set("dkv-code", ownCode);
-  if (violation !== undefined) metadata.set(VIOLATION_TRAILER, violation);
+  for (const [name, value] of Object.entries(details)) {
+    metadata.set(name, value);
+  }
   return Object.assign(new Error(message), {
     code,
     details: message,
@@ -221,10 +226,15 @@ export function grpcStatus(
 
 /** The status in the trailers of a response. `code` is NaN if there is none. */
 export function statusIn(trailers: Headers) {
+  const details: Record<string, string> = {};
+  for (const name of [VIOLATION_TRAILER, "dkv-stored"]) {
+    const value = headerOf(trailers, name);
+    if (value !== undefined) details[name] = value;
+  }
   return {
     code: Number(headerOf(trailers, "grpc-status")),
     message: unescape(headerOf(trailers, "grpc-message") ?? ""),
     ownCode: headerOf(trailers, "dkv-code"),
-    violation: headerOf(trailers, VIOLATION_TRAILER),
+    details,
   };
 }

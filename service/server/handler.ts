@@ -582,7 +582,14 @@ export function toError(
 
 /** An `Error` message, which reports an error inside a stream. */
 export function fromError(
-  { code, message, violation }: DkvError,
-): Pick<DkvError, "code" | "message"> & Partial<Pick<DkvError, "violation">> {
-  return violation ? { code, message, violation } : { code, message };
+  { code, message, violation, isStored }: DkvError,
+):
+  & Pick<DkvError, "code" | "message">
+  & Partial<Pick<DkvError, "violation" | "isStored">> {
+  return {
+    code,
+    message,
+    ...violation && { violation },
+    ...isStored && { isStored },
+  };
 }

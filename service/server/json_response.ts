@@ -36,7 +36,6 @@ import {
 } from "./http_routes.ts";
 import { JsonPrinter } from "./proto_json.ts";
 import { encodeWebText } from "./web_text.ts";
-import { VIOLATION_TRAILER } from "../../proto/formats/violation_trailer.ts";
 
 /** The HTTP status for each gRPC status code, as in grpc-gateway 1.16. Any other code gives 500. */
 const HTTP_STATUS: Readonly<Record<number, number>> = {
@@ -243,7 +242,7 @@ export class JsonResponse implements Responder {
 
   #finish(trailers: Headers): void {
     const { sender, stream, onEnd, browser } = this.#options;
-    const { code, message, ownCode, violation } = statusIn(trailers);
+    const { code, message, ownCode, details } = statusIn(trailers);
     const status = code === 0 || browser ? 200 : HTTP_STATUS[code] ?? 500;
     if (code !== 0) {
       if (this.#hasSentHeaders && !this.#isStream) return this.#cutOff();
@@ -263,7 +262,7 @@ export class JsonResponse implements Responder {
       ...isGzipped ? ["content-encoding", "gzip"] : [],
       ...this.#isStream ? [] : ["content-length", `${body.length}`],
       ...ownCode === undefined ? [] : ["dkv-code", ownCode],
-      ...violation === undefined ? [] : [VIOLATION_TRAILER, violation],
+      ...Object.entries(details).flat(),
     ];
     this.#send(body, { status, headers });
     sender.end(stream);

@@ -424,9 +424,9 @@ function noResponse(
 
 /** Ends a call with the status from another node. */
 function endWith(call: ServerCall, trailers: Headers): void {
-  const { code, message, ownCode, violation } = statusIn(trailers);
+  const { code, message, ownCode, details } = statusIn(trailers);
   if (code === 0) call.end();
-  else call.emit("error", grpcStatus({ code, message }, ownCode, violation));
+  else call.emit("error", grpcStatus({ code, message }, ownCode, details));
 }
 
 /**

@@ -1,6 +1,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import { DkvError, type ErrorCode, isErrorCode } from "../../base/errors.ts";
+import { isRewriting } from "../harness/golden.ts";
 import { needs, ROOT } from "../harness/needs.ts";
 
 Deno.test("errors: gRPC and HTTP statuses are valid, and agree on whether the caller is at fault", () => {
@@ -23,19 +24,57 @@ Deno.test("errors: the outcome is unknown for few codes only", () => {
   assertEquals(unknown, ["SEQUENCE_STALE", "OUTCOME_UNKNOWN", "INTERNAL"]);
 });
 
-needs(["read"], "errors: docs/errors.md explains every code", () => {
-  const rows = Deno.readTextFileSync(`${ROOT}docs/errors.md`)
-    .matchAll(/^\| `([A-Z_]+)` +\| (\S.*?) +\| (.*?) +\|$/gm).toArray();
-  const codes = rows.map(([, code]) => code);
-  assertEquals(codes.sort(), Object.keys(ERROR_TABLE).sort());
-  for (const [, code, meaning = "", advice = ""] of rows) {
-    assertEquals(advice, new DkvError(code as ErrorCode, "x").advice);
-    // Phrases that also fit after a colon: no capital letter, no period.
-    for (const phrase of [meaning, advice]) {
-      assertMatch(phrase, /^[^A-Z|].*[^.|]$/, code);
-    }
-  }
-});
+/** The names in `base/error_table.ts` that match `pattern`, each with the comment above it. */
+function commented(pattern: string): { name: string; comment: string }[] {
+  const regexp = new RegExp(
+    String.raw`/\*\*((?:(?!\*/)[^])*)\*/\s+${pattern}`,
+    "g",
+  );
+  return Deno.readTextFileSync(`${ROOT}base/error_table.ts`).matchAll(regexp)
+    .map(([, comment = "", name = ""]) => ({
+      name,
+      comment: comment.replace(/\n +\*/g, "").trim(),
+    })).toArray();
+}
+
+needs(
+  ["read"],
+  "errors: docs/reference/errors.md has every class and code",
+  () => {
+    const codes = commented("([A-Z_]+):");
+    assertEquals(
+      codes.map(({ name }) => name),
+      Object.keys(ERROR_TABLE),
+      "each code needs a comment",
+    );
+    const page = [
+      "# Error codes\n",
+      "Generated from `base/error_table.ts`. [Errors](../errors.md) explains retries",
+      "and unknown outcomes.\n",
+      "<!-- deno-fmt-ignore-start -->\n",
+      "| Code | Meaning | What to do | Class | gRPC | HTTP |",
+      "| --- | --- | --- | --- | --: | --: |",
+      ...codes.map(({ name, comment }) => {
+        const row = ERROR_TABLE[name as ErrorCode];
+        return `| \`${name}\` | ${comment} | ${row.advice} | ${row.class} | ${row.grpc} | ${row.http} |`;
+      }),
+      "\n## Classes\n",
+      "| Class | Meaning |",
+      "| --- | --- |",
+      ...commented(String.raw`\| "(\w+)"`).map(({ name, comment }) =>
+        `| ${name} | ${comment} |`
+      ),
+      "\n<!-- deno-fmt-ignore-end -->\n",
+    ].join("\n");
+    const path = `${ROOT}docs/reference/errors.md`;
+    if (isRewriting()) Deno.writeTextFileSync(path, page);
+    assertEquals(
+      Deno.readTextFileSync(path),
+      page,
+      "Run this test with REWRITE=1",
+    );
+  },
+);
 
 Deno.test("errors: isErrorCode accepts only known codes", () => {
   assertEquals(isErrorCode("KEY_EMPTY"), true);

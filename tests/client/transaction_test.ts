@@ -368,6 +368,25 @@ clientSteps("transactions", {
     }
   },
 
+  "a transaction that conflicts until its timeout names the key": async (
+    kv,
+  ) => {
+    await Promise.all(["a", "b", "c"].map((key) => kv.put(`own/${key}`, "")));
+    await Promise.all([false, true].map(async (lists) => {
+      let runs = 0;
+      const conflicting = kv.transaction(async (tx) => {
+        if (lists) await Array.fromAsync(tx.list({ prefix: "own/" }));
+        else await tx.getMany(["own/a", "own/b", "own/c"]);
+        await kv.put("own/b", "outside of the transaction");
+        tx.put("order", "");
+        // After two conflicts, the function only waits for the timeout.
+        if (++runs > 2) await new Promise(() => {});
+      }, { timeoutMs: 3000 });
+      const { message } = await rejectsWith("DEADLINE_EXCEEDED", conflicting);
+      assertMatch(message, /"own\/b"/);
+    }));
+  },
+
   "a transaction that fails changes nothing": async (kv, cluster) => {
     const { message } = await rejectsWith(
       "TOO_MANY_OPERATIONS",
@@ -376,7 +395,7 @@ clientSteps("transactions", {
         tx.put("read", "");
       }),
     );
-    assertMatch(message, /reads.*129, at most 128/);
+    assertMatch(message, /reads.*129, at most 128.*transactionOperationsMax/);
     await rejectsWith(
       "TOO_MANY_OPERATIONS",
       kv.transaction((tx) => {

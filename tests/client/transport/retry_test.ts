@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertStrictEquals } from "@std/assert";
+import { ERROR_TABLE } from "../../../base/error_table.ts";
 import {
   DkvError,
-  ERROR_ADVICE,
   type ErrorCode,
   OutcomeUnknownError,
 } from "../../../base/errors.ts";
@@ -56,8 +56,8 @@ const CASES: Record<string, [ErrorCode, FailedCall, string][]> = {
     ["SEQUENCE_STALE", WRITE, "OUTCOME_UNKNOWN, lost, maybe applied"],
   ],
   "a later error ends the doubt only if all attempts must get it": [
-    ["KEY_NOT_FOUND", RESENT, "KEY_NOT_FOUND"],
-    ["LEASE_NOT_FOUND", RESENT, "LEASE_NOT_FOUND"],
+    ["KEY_EMPTY", RESENT, "KEY_EMPTY"],
+    ["LEASE_NOT_FOUND", RESENT, "OUTCOME_UNKNOWN, maybe applied"],
     ["PERMISSION_DENIED", RESENT, "OUTCOME_UNKNOWN, maybe applied"],
     ["VALUE_TOO_LARGE", RESENT, "OUTCOME_UNKNOWN, maybe applied"],
     [
@@ -78,6 +78,12 @@ const CASES: Record<string, [ErrorCode, FailedCall, string][]> = {
       { ...WRITE, usesFetch: true },
       "pause 20, avoid, lost, maybe applied",
     ],
+    [
+      "QUOTA_EXCEEDED",
+      { ...WRITE, usesFetch: true },
+      "OUTCOME_UNKNOWN, lost, maybe applied",
+    ],
+    ["VALUE_TOO_LARGE", { ...WRITE, usesFetch: true }, "VALUE_TOO_LARGE"],
     ["KEY_EMPTY", { ...WRITE, usesFetch: true }, "KEY_EMPTY"],
   ],
   "the calls of a stream that has ended go to another node at once": [
@@ -132,7 +138,7 @@ Deno.test("retry: an unknown outcome is stated once, and without sequence number
 });
 
 Deno.test("retry: for every code, the error of a write says whether it may have been applied", () => {
-  for (const code of Object.keys(ERROR_ADVICE) as ErrorCode[]) {
+  for (const code of Object.keys(ERROR_TABLE) as ErrorCode[]) {
     for (const call of [WRITE, RESENT, { ...WRITE, usesFetch: true }]) {
       const error = new DkvError(code, "text");
       const next = afterFailure(error, { ...call, leftMs: 0 });
@@ -142,6 +148,15 @@ Deno.test("retry: for every code, the error of a write says whether it may have 
       assert(last instanceof DkvError, code);
       assertStrictEquals(code === "OUT_OF_ORDER" ? last.cause : last, error);
     }
+  }
+});
+
+Deno.test("retry: a stored refusal ends the call and all doubt, whatever its code", () => {
+  for (const code of Object.keys(ERROR_TABLE) as ErrorCode[]) {
+    const error = new DkvError(code, "text", { isStored: true });
+    const next = afterFailure(error, { ...RESENT, usesFetch: true });
+    assertEquals(next.maybeApplied, !error.noEffect, code);
+    if (error.noEffect) assertEquals(next.type, "fail", code);
   }
 });
 
