@@ -709,7 +709,7 @@ function openServices(
       database,
       users: group.id === DEFAULT ? null : host.users,
       bytes: () => storage.rows.usedBytes,
-      memoryRefusal: () => host.memory.refusal,
+      memory: host.memory,
       isDiskExhausted: () => storage.exhausted,
       readQueue,
       requestBuckets,

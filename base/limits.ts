@@ -70,6 +70,13 @@ export const LIMITS = {
   messageBytesMax: 1 * MIB,
   /** The result of a completed message. */
   messageResultBytesMax: 1 * MIB,
+  /**
+   * How far listeners and their commits may go beyond a quota of bytes, a full disk or the memory
+   * limit of a node, so that a backlog can drain.
+   */
+  listenerMarginBytes: 12 * MIB,
+  /** How far listeners and their commits may go beyond a quota of keys. */
+  listenerMarginKeys: 10_000,
   /** The progress that a listener reports for a message. */
   messageProgressBytesMax: 4 * KIB,
   /** The completed messages that a queue may be set to keep. */

@@ -16,7 +16,7 @@
  * @module
  */
 
-import { MIB } from "../base/limits.ts";
+import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
 import type { Scheduler, Steps } from "../base/scheduler.ts";
 import type { GroupId } from "../store/catalogue.ts";
@@ -60,7 +60,7 @@ const ROOM_BYTES = {
   /** Below this, the disk is full. The rest is for the writes in flight. */
   full: 4 * MIB,
   /** Below this, the reserve is low: so much of it is in use. */
-  reserveLow: -12 * MIB,
+  reserveLow: -LIMITS.listenerMarginBytes,
 } as const;
 /**
  * A full disk must have had room for this long before it accepts writes again. Space also comes

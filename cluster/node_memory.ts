@@ -86,6 +86,8 @@ export class NodeMemory {
   indexBytes = 0;
   /** Why the node refuses to add keys or versions; null if it has memory for them. */
   refusal: string | null = null;
+  /** True if even the margin for listeners and their commits is used up. */
+  isMarginUsedUp = false;
   readonly #options: NodeMemoryOptions;
   /** Tells an operator how to raise `indexBytesMax`. That depends on which limit is the lowest. */
   readonly #remedy: string;
@@ -135,8 +137,13 @@ export class NodeMemory {
   measure(replicas: readonly IndexedReplica[]): void {
     const wasFull = this.refusal !== null;
     this.indexBytes = indexBytesOf(replicas);
-    const refusal = this.#indexRefusal ?? this.#processRefusal(replicas.length);
+    const refusalWith = (marginBytes: number) =>
+      this.#indexRefusal(marginBytes) ??
+        this.#processRefusal(replicas.length, marginBytes);
+    const refusal = refusalWith(0);
     this.refusal = refusal;
+    this.isMarginUsedUp = refusal !== null &&
+      refusalWith(LIMITS.listenerMarginBytes) !== null;
     const { logger } = this.#options;
     if (refusal !== null && !wasFull) {
       logger.warn("refusing writes", { reason: refusal });
@@ -157,8 +164,8 @@ export class NodeMemory {
       indexBytesOf(replicas) < HEADROOM_PART * this.indexBytesMax;
   }
 
-  get #indexRefusal(): string | null {
-    if (this.indexBytes < this.indexBytesMax) return null;
+  #indexRefusal(marginBytes: number): string | null {
+    if (this.indexBytes < this.indexBytesMax + marginBytes) return null;
     return `The keys and their history take ${this.indexBytes} bytes of memory on this node, at most ` +
       `${this.indexBytesMax}. Delete keys and compact the history, or ${this.#remedy}`;
   }
@@ -167,7 +174,7 @@ export class NodeMemory {
    * Why the process as a whole has no memory for writes; null if it has. The limit of the indexes
    * isn't enough, because leases, sessions, watches and the caches of replicas take memory, too.
    */
-  #processRefusal(replicas: number): string | null {
+  #processRefusal(replicas: number, marginBytes: number): string | null {
     const { process } = this.#options;
     if (process === undefined) return null;
     const { bytesMax } = process;
@@ -175,7 +182,10 @@ export class NodeMemory {
     const usedBytes = Math.min(this.#collected.bytes, heapUsed + external) +
       replicas * LIMITS.groupCacheBytes;
     const refusedBytes = Math.floor(PROCESS_PARTS.refuse * bytesMax);
-    if (rss < refusedBytes || usedBytes < PROCESS_PARTS.used * bytesMax) {
+    if (
+      rss < refusedBytes + marginBytes ||
+      usedBytes < PROCESS_PARTS.used * bytesMax
+    ) {
       return null;
     }
     return `The process takes ${rss} bytes of memory on this node, at most ${refusedBytes} of its ` +

@@ -10,6 +10,8 @@
 
 import type { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import type { NodeMemory } from "../cluster/node_memory.ts";
 import { counted } from "../base/text.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../proto/generated/kvstore.ts";
@@ -17,16 +19,12 @@ import {
   type Access,
   accessesOf,
   type Footprint,
+  hasMargin,
   largestSum,
   needsRoom,
   someOf,
   type StoreAccess,
 } from "../store/footprint.ts";
-import {
-  type BalanceNeeds,
-  paysForItsBytes,
-  paysForItsKeys,
-} from "../store/queues/balance.ts";
 import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
 import { isOneKey } from "../store/range.ts";
 import type { GrowthOf } from "../store/indexes/growth.ts";
@@ -45,13 +43,14 @@ export interface QuotaCheckOptions {
     CatalogueReader,
     "epoch" | "alarms" | "database"
   >;
-  readonly store: () =>
-    & Pick<Store, "has" | "valueBytesOf" | "quotaKeys">
-    & BalanceNeeds;
+  readonly store: () => Pick<
+    Store,
+    "has" | "valueBytesOf" | "quotaKeys" | "indexGrowth"
+  >;
   /** The size of the data on disk. */
   readonly bytes: () => number;
-  /** Why the node has no memory for more keys or versions; null if it has. */
-  readonly memoryRefusal?: () => string | null;
+  /** Whether the node has memory for more keys and versions. Default: it always has. */
+  readonly memory?: Pick<NodeMemory, "refusal" | "isMarginUsedUp">;
   /** Shared by all groups of the node. Default: buckets that only this check uses. */
   readonly requestBuckets?: RequestBuckets | undefined;
   /** Default: the real time. */
@@ -102,7 +101,7 @@ export class QuotaCheck {
    */
   get isUsedUp(): boolean {
     this.#update();
-    if (this.#hasAlarm || this.#options.memoryRefusal?.()) return true;
+    if (this.#hasAlarm || this.#options.memory?.refusal) return true;
     const { bytes, keys } = this.#limits;
     return bytes > 0 && this.#measuredBytes() >= bytes ||
       keys > 0 && this.#options.store().quotaKeys + KEYS_PER_MESSAGE > keys;
@@ -122,8 +121,7 @@ export class QuotaCheck {
   /**
    * Counts a write, and reserves room for it. Returns a function to call when the write has ended,
    * or null if nothing was reserved. A write that needs no room, such as a delete, is possible even
-   * in a full database. So is the write of a job that adds no more than the job's message
-   * takes (`store/queues/balance.ts`).
+   * in a full database. Listeners may go beyond the limits, see {@linkcode hasMargin}.
    *
    * @throws {DkvError} QUOTA_EXCEEDED
    */
@@ -135,8 +133,7 @@ export class QuotaCheck {
     this.#checkMemory(footprint);
     const { bytes, keys, requestsPerSecond } = this.#limits;
     if (bytes + keys + requestsPerSecond === 0) return null;
-    if (someOf(footprint, isExempt)) return null;
-    this.#takeToken();
+    if (!someOf(footprint, isExempt)) this.#takeToken();
     if (!someOf(footprint, needsRoom)) return null;
     if (bytes + keys === 0) return null;
     const growthOf = this.#options.store().indexGrowth(footprint);
@@ -167,12 +164,10 @@ export class QuotaCheck {
 
   /** Throws if a write would add to the data of a node that has no memory left. */
   #checkMemory(footprint: Footprint): void {
-    const refusal = this.#options.memoryRefusal?.();
-    if (!refusal || !someOf(footprint, needsRoom)) return;
-    const store = this.#options.store();
-    const isPaid = paysForItsKeys(footprint, store) &&
-      paysForItsBytes(footprint, store);
-    if (!isPaid) throw new DkvError("QUOTA_EXCEEDED", refusal);
+    const { memory } = this.#options;
+    if (!memory?.refusal || !someOf(footprint, needsRoom)) return;
+    if (hasMargin(footprint) && !memory.isMarginUsedUp) return;
+    throw new DkvError("QUOTA_EXCEEDED", memory.refusal);
   }
 
   #takeToken(): void {
@@ -217,8 +212,8 @@ export class QuotaCheck {
       seen.add(start);
       return growthOf(access).net - 1;
     });
-    if (keys + messageKeys + growth <= limit) return added;
-    if (paysForItsKeys(footprint, store)) return 0;
+    const margin = hasMargin(footprint) ? LIMITS.listenerMarginKeys : 0;
+    if (keys + messageKeys + growth <= limit + margin) return added;
     const note = indexKeys > 0 ? " (indexes count, too)" : "";
     throw this.#noRoom(`${counted(added, "more key")}${note}`, limit);
   }
@@ -246,8 +241,8 @@ export class QuotaCheck {
       added += key.length + valueBytes + kept;
     }
     const bytes = this.#measuredBytes() + this.#pendingBytes;
-    if (bytes + added < limit) return added;
-    if (paysForItsBytes(footprint, store)) return added;
+    const margin = hasMargin(footprint) ? LIMITS.listenerMarginBytes : 0;
+    if (bytes + added < limit + margin) return added;
     // A write without keys, such as the grant of a lease, needs room although `added` is 0.
     const more = added === 0 ? "more bytes" : counted(added, "more byte");
     throw this.#noRoom(more, limit);
@@ -271,8 +266,8 @@ export class QuotaCheck {
 }
 
 /**
- * True for writes to which no quota applies. An administrator must be able to raise the quota, and
- * a client must be able to renew its leases, or it would lose its locks.
+ * True for writes that the limit of requests doesn't count. An administrator must be able to raise
+ * the quota, and a client must be able to renew its leases, or it would lose its locks.
  */
 function isExempt({ type }: Access): boolean {
   return type === "administer" || type === "renewLease";

@@ -108,8 +108,6 @@ export class Execution {
   readonly limits: StoreLimits;
   /** The revision that the changes will get: one above the store's revision before the command. */
   readonly revision: number;
-  /** The footprint of the whole command. */
-  readonly footprint: Footprint;
   readonly #indexReader: IndexReader;
   readonly #ownership: ExecutionNeeds["ownership"];
   readonly #deferReads: boolean;
@@ -131,9 +129,8 @@ export class Execution {
 
   constructor(
     store: ExecutionNeeds,
-    { footprint, deferReads }: { footprint: Footprint; deferReads: boolean },
+    { deferReads }: { deferReads: boolean },
   ) {
-    this.footprint = footprint;
     this.mvcc = store.mvcc;
     this.keys = store.keys;
     this.queues = store.queues;

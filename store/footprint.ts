@@ -50,33 +50,23 @@ export type Access =
     readonly type: "useQueue";
     readonly queue: Key;
     /**
-     * The most that a new message, schedule, result or setting writes; 0 if the request adds none.
-     * Besides that, a change writes only small records: for its queue, for its listener, and for
-     * each message that it moves. A new message may also get the default backoff of its queue.
+     * The most that a new message, schedule, listener, result, progress or setting writes; 0 if the
+     * request adds none. Besides that, a change writes only small records: for its queue, for its
+     * listener, and for each message that it moves. A new message may also get the default backoff
+     * of its queue.
      */
     readonly addedBytes: number;
     /** What the addition counts as in a quota of keys; absent for nothing. */
     readonly addedKeys?: number;
-    /**
-     * What the request writes only if the disk and the quota have room, such as the errors or the
-     * progress of a job.
-     */
+    /** What the request writes only if the disk and the quota have room, such as whole errors. */
     readonly optionalBytes?: number;
     /**
      * True if such changes can go on for ever without a new message, as the failures and retries of
      * a job can. The queue doesn't grow, but its history does.
      */
     readonly mayRecur?: boolean;
-    /** True if the request starts a listener. */
-    readonly startsListener?: boolean;
-    /** True if the id of the added message may stay stored after the message is completed. */
-    readonly keepsId?: boolean;
-    /** The running message that the request completes, and so removes. */
-    readonly completes?: Delivery;
-    /** A running message without which the request fails, and which goes on running. */
-    readonly holds?: Delivery;
-    /** True if the request may take running messages from their listener, but leave them stored. */
-    readonly releases?: boolean;
+    /** True if a listener starts, or acts on a message that it holds. See {@linkcode hasMargin}. */
+    readonly isByListener?: boolean;
   }
   | {
     /** Create or drop an index. That needs the permission to read and to write all its records. */
@@ -111,14 +101,6 @@ export type Access =
     /** True if the action must stop before it fills a disk or the memory of any node. */
     readonly needsHeadroom?: boolean;
   };
-
-/** Names a message that the store has handed to a listener. See FinishRequest in kvstore.proto. */
-export interface Delivery {
-  readonly queue: Key;
-  readonly lease: bigint;
-  readonly id: string;
-  readonly delivery: number;
-}
 
 /** A write that gives a key a new version, such as a put. */
 export interface StoreAccess {
@@ -262,18 +244,30 @@ export function growsStore(footprint: Footprint): boolean {
 }
 
 /**
+ * True for the start of a listener and for the commits of its jobs. These requests may exceed each
+ * limit of room by a fixed margin, `LIMITS.listenerMarginBytes` or `LIMITS.listenerMarginKeys`.
+ * Otherwise, a backlog that has taken all the room could never drain, because jobs store results.
+ */
+export function hasMargin(footprint: Footprint): boolean {
+  return someOf(footprint, isByListener);
+}
+
+function isByListener(access: Access): boolean {
+  return access.type === "useQueue" && access.isByListener === true;
+}
+
+/**
  * Which disk space a request needs:
  *
- * - `free`: it adds to the state, so a full disk refuses it, unless it also completes messages that
- *   are as large (`queues/balance.ts`).
- * - `reserved`: it adds only a little history, but any number of such requests can follow. A full
- *   disk accepts it until the rest of the reserve is needed for deletes.
+ * - `free`: it adds to the state, so a full disk refuses it.
+ * - `reserved`: it adds to the state but {@linkcode hasMargin}, or it adds a little history and can
+ *   recur. A full disk accepts it until the rest of the reserve is needed for deletes.
  * - `none`: it removes something or changes something in place, and is always accepted.
  */
 export type SpaceNeed = "free" | "reserved" | "none";
 
 export function spaceNeedOf(footprint: Footprint): SpaceNeed {
-  if (growsStore(footprint)) return "free";
+  if (growsStore(footprint)) return hasMargin(footprint) ? "reserved" : "free";
   return someOf(footprint, mayRecur) ? "reserved" : "none";
 }
 

@@ -66,7 +66,7 @@ export interface MessageContext {
     run: (tx: HandlerTx) => Result | Promise<Result>,
     options?: CallOptions,
   ) => Promise<Result>;
-  /** Stores how far the job is, in at most 4 KiB. A full disk or quota drops the progress. */
+  /** Stores how far the job is, in at most 4 KiB. */
   readonly progress: (progress: Value, options?: CallOptions) => Promise<void>;
   /**
    * Completes the message now, with a result of at most 1 MiB. The store drops the result unless

@@ -230,7 +230,8 @@ export class Queue<Input = Value, Output = Uint8Array>
   /**
    * Calls `handler` for messages until the listener is stopped, or the client closed. A message is
    * completed when its handler returns, or calls `complete`. A message that doesn't match the
-   * schema fails without a call. Resolves when the listener has started.
+   * schema fails without a call. Resolves when the listener has started, or waits for room in a
+   * full store.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED if the cluster doesn't respond within `leaseTtlMs`.
    */

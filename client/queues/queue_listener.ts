@@ -259,6 +259,8 @@ export class QueueListener implements AsyncDisposable {
         );
       } catch (error) {
         if (signal.aborted) return;
+        // A program must be able to start although the store is full. Its listener waits for room.
+        if (hasCode(error, "QUOTA_EXCEEDED", "DISK_FULL")) this.#endStart();
         this.#starting?.reject(error);
         // CANCELLED means that the client is closed.
         if (this.#starting || hasCode(error, "CANCELLED")) {
@@ -334,6 +336,10 @@ export class QueueListener implements AsyncDisposable {
       },
       onLost: (reason) => this.#lose(session, reason),
     });
+    this.#endStart();
+  }
+
+  #endStart(): void {
     this.#starting?.resolve();
     this.#starting = null;
   }

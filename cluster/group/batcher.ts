@@ -17,12 +17,10 @@ import { DEFAULT } from "../../store/catalogue.ts";
 import { decodeCommand, encodeCommandBatch } from "../../store/command.ts";
 import { type Footprint, spaceNeedOf } from "../../store/footprint.ts";
 import { commandOf } from "../../store/operations/table.ts";
-import { paysForItsBytes } from "../../store/queues/balance.ts";
 import { ForwardedProposals, refusalError } from "./forwarded_proposals.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { Leadership } from "./leadership.ts";
-import { ListenerAllowance } from "./listener_allowance.ts";
 import type { Proposals } from "./proposals.ts";
 import type { Syncs } from "./syncs.ts";
 
@@ -32,10 +30,7 @@ export interface BatcherOptions {
   readonly member: MemberId;
   readonly budgets: Pick<GroupBudgets, "forwardedBytes">;
   readonly core: Pick<ReplicaStatus, "term" | "canPropose">;
-  readonly store: () => Pick<
-    Store,
-    "clusterVersion" | "ranges" | "indexGrowth" | "queues"
-  >;
+  readonly store: () => Pick<Store, "clusterVersion">;
   readonly clock: Pick<
     GroupClock,
     "ticks" | "majorityWallMs" | "entryTimes" | "wrote"
@@ -62,7 +57,6 @@ export interface BatcherOptions {
 export class Batcher {
   readonly #options: BatcherOptions;
   readonly #forwarded: ForwardedProposals;
-  readonly #listenerAllowance = new ListenerAllowance();
   /** The cluster version in this leader's last entry; 0 before its first batch. */
   #writtenVersion = 0;
 
@@ -167,10 +161,8 @@ export class Batcher {
   /** Refuses this node's proposals for which the nodes have no room. Deletes still pass. */
   #refuseGrowth(): void {
     const { leadership, proposals } = this.#options;
-    if (!leadership.lacksSpace) {
-      this.#listenerAllowance.renew();
-      if (proposals.queued === 0 || leadership.headroomRefusal === null) return;
-    }
+    if (proposals.queued === 0) return;
+    if (!leadership.lacksSpace && leadership.headroomRefusal === null) return;
     for (const { id, data } of proposals.next(Infinity)) {
       const { request } = decodeCommand(data);
       const code = this.#spaceRefusalOf(commandOf(request).footprint(request));
@@ -185,19 +177,11 @@ export class Batcher {
     return needsHeadroom ? this.#options.leadership.headroomRefusal : null;
   };
 
-  /**
-   * True if the disks have no room for a write. The commit of a job may use the reserved space if
-   * it adds no more than its message takes, and a listener may even start when the reserve is low,
-   * so that a backlog can drain.
-   */
+  /** True if the disks lack the kind of space that a write needs. */
   #lacksSpaceFor(footprint: Footprint): boolean {
-    const { leadership, store } = this.#options;
+    const { leadership } = this.#options;
     if (!leadership.lacksSpace) return false;
     const need = spaceNeedOf(footprint);
-    if (need === "none") return false;
-    if (leadership.lacksReserve) {
-      return !this.#listenerAllowance.admit(footprint);
-    }
-    return need === "free" && !paysForItsBytes(footprint, store());
+    return need === "free" || need === "reserved" && leadership.lacksReserve;
   }
 }

@@ -14,7 +14,6 @@
  * | `index_steps.ts`        | proposes the steps that build and drop indexes, on the leader     |
  * | `trim_steps.ts`         | proposes the deletes after a split, on the leader                 |
  * | `membership_changes.ts` | brings changes of the members to the leader                       |
- * | `listener_allowance.ts` | on the leader, limits new listeners while the reserve is low      |
  * | `leadership.ts`         | hands leadership to another replica                               |
  * | `apply_progress.ts`     | on the leader, knows who is behind in applying the log            |
  * | `early_campaign.ts`     | lets a new group or a single voter skip the election timeout      |

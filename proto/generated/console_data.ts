@@ -154,15 +154,15 @@ export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageRe
  * QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or NO_LEADER, don't send `finish` with that error: it would
  * use up a retry. Go on renewing the lease, and try the job again after a pause. A listener may
  * hold a message for any time, and `stop_listening` gives it back without using up a retry. Put the
- * job's writes into the transaction of its `finish`: a used-up quota or a full disk accepts a
- * transaction that adds no more than the messages that it completes. It accepts as much in a
- * transaction with `report`, but only once for each message. An outage of the cluster doesn't count
- * against a lease. So retry KeepAlive and `finish` until they succeed, or until the store answers
- * LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a message takes no revision, and no watch
- * reports it. Every response of this service is smaller than 4 MiB, the default limit of gRPC's
- * clients. The field `queue` is always PREFIX + "queue:NAME/", with any PREFIX that doesn't contain
- * "/\0". A queue has the permissions and the shard of the keys that begin with these bytes. Times
- * are in Unix milliseconds, by the clocks of the nodes.
+ * job's writes into the transaction of its `finish`: a transaction that completes a message, or has
+ * a `report`, may go 12 MiB and 10,000 keys beyond a used-up quota or a full disk. So may Listen.
+ * An outage of the cluster doesn't count against a lease. So retry KeepAlive and `finish` until
+ * they succeed, or until the store answers LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a
+ * message takes no revision, and no watch reports it. Every response of this service is smaller
+ * than 4 MiB, the default limit of gRPC's clients. The field `queue` is always PREFIX +
+ * "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions and the
+ * shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the clocks of
+ * the nodes.
  */
 export const QUEUES_METHODS: {
   readonly ListQueues: typeof QUEUES_LIST_QUEUES;
@@ -3310,10 +3310,7 @@ export interface ReportRequest {
   readonly id?: string | undefined;
   /** As in QueueMessage. */
   readonly delivery?: number | undefined;
-  /**
-   * Replaces the progress of the message: any data, at most 4 KiB. The store drops it while the
-   * disk or the quota is full.
-   */
+  /** Replaces the progress of the message: any data, at most 4 KiB. */
   readonly progress?: string | undefined;
 }
 

@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "492d766f0cb95cf1dc7c0498acdbd65751d8f624614d14346dbbc6658299c7d7";
+export const SOURCES_HASH: string = "411b83601a767da0b3796c7c532b92e14590b9899369976d9eb8e93f83b09319";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -4156,11 +4156,6 @@ export interface MessageHead {
   readonly keptUntilMs: number;
   /** True if the message is blocked behind the running message with the same id. */
   readonly isSuccessor: boolean;
-  /**
-   * True once a handler's transaction has added data although the quota or the disks were full.
-   * That is allowed only once for each message, or one message could fill the disks.
-   */
-  readonly hasUsedAllowance: boolean;
 }
 
 export function readMessageHead(reader: pb.Reader): MessageHead {
@@ -4188,7 +4183,6 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
   let $keepIdMs: MessageHead["keepIdMs"] = 0;
   let $keptUntilMs: MessageHead["keptUntilMs"] = 0;
   let $isSuccessor: MessageHead["isSuccessor"] = false;
-  let $hasUsedAllowance: MessageHead["hasUsedAllowance"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4287,14 +4281,10 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
         $isSuccessor = reader.bool();
         break;
       }
-      case 200: {
-        $hasUsedAllowance = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24]);
     }
   }
-  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, timeoutAtMs: $timeoutAtMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, hasUsedAllowance: $hasUsedAllowance };
+  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, timeoutAtMs: $timeoutAtMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor };
 }
 
 export function writeMessageHead(writer: pb.Writer, message: MessageHead): void {
@@ -4369,9 +4359,6 @@ export function writeMessageHead(writer: pb.Writer, message: MessageHead): void 
   }
   if (message.isSuccessor !== false) {
     writer.boolean(24, message.isSuccessor);
-  }
-  if (message.hasUsedAllowance !== false) {
-    writer.boolean(25, message.hasUsedAllowance);
   }
 }
 

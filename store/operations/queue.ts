@@ -16,7 +16,7 @@ import {
 } from "../../proto/formats/queue_path.ts";
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
-import { type Access, all, type Footprint, growsStore } from "../footprint.ts";
+import { type Access, all, type Footprint } from "../footprint.ts";
 import {
   KEYS_PER_MESSAGE,
   MESSAGE_OVERHEAD_BYTES,
@@ -46,11 +46,6 @@ const NUMBER_BYTES_MAX = 9;
 /** The most bytes that the stored settings of a queue take, mainly for the default backoff. */
 const SETTINGS_BYTES_MAX = MESSAGE_OVERHEAD_BYTES +
   NUMBER_BYTES_MAX * LIMITS.messageRetriesMax;
-/**
- * While the disk or the quota is full, a listener for which its queue has no message can only start
- * if the database has fewer leases than this. Listeners would otherwise grow without a limit.
- */
-const FULL_LEASES_MAX = 1000;
 
 /**
  * The last name that has passed {@linkcode checkQueue}. Most operations name the same queue as the
@@ -153,6 +148,11 @@ function useAgain(queue: Key, optionalBytes = 0): QueueAccess {
   };
 }
 
+/** The footprint of what a listener does, which may use the margin of a full store. */
+function useAsListener(queue: Key, addedBytes: number): QueueAccess {
+  return { type: "useQueue", queue, addedBytes, isByListener: true };
+}
+
 /**
  * The most that a message writes, apart from later changes of its state. Its head and its body go
  * into their tables and into the log for backups, and its value may end up in each of
@@ -173,13 +173,12 @@ function bytesOfMessage(request: api.EnqueueRequest): number {
 
 /** The footprint of adding a message, and `moreBytes` with it. */
 function add(message: api.EnqueueRequest, moreBytes = 0): Footprint {
-  const { queue, id, keepIdMs, keysIfUndelivered } = message;
+  const { queue, keysIfUndelivered } = message;
   const change: QueueAccess = {
     type: "useQueue",
     queue,
     addedBytes: bytesOfMessage(message) + moreBytes,
     addedKeys: KEYS_PER_MESSAGE,
-    keepsId: id !== "" && keepIdMs !== 0,
   };
   if (keysIfUndelivered.length === 0) return change;
   const database = denoKvDatabaseOf(queue) ?? "";
@@ -267,16 +266,11 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
     ]);
   },
 
-  footprint(request) {
-    const { queue, id, errors, result } = request;
-    if (errors.length === 0) {
-      const addedBytes = bytesOfNote(result);
-      return { type: "useQueue", queue, addedBytes, completes: request };
-    }
+  footprint({ queue, id, errors, result }) {
+    if (errors.length === 0) return useAsListener(queue, bytesOfNote(result));
     const errorBytes = CHARACTER_BYTES_MAX * charactersOf(errors) +
       MESSAGE_OVERHEAD_BYTES * errors.length;
-    const failure = useAgain(queue, queue.length + id.length + errorBytes);
-    return { ...failure, releases: true };
+    return useAgain(queue, queue.length + id.length + errorBytes);
   },
 
   apply(request, execution) {
@@ -294,21 +288,15 @@ export const REPORT: OperationDefinition<api.ReportRequest> = {
     checkSize("progress", progress, LIMITS.messageProgressBytesMax);
   },
 
-  footprint: (request) => ({
-    type: "useQueue",
-    queue: request.queue,
-    addedBytes: 0,
-    optionalBytes: bytesOfNote(request.progress),
-    holds: request,
-  }),
+  footprint: ({ queue, progress }) =>
+    useAsListener(queue, bytesOfNote(progress)),
 
   apply(request, execution) {
-    const { listeners, writer } = execution.queues;
+    const { listeners } = execution.queues;
     if (!listeners.held(request)) return notHeld(request);
-    const usesAllowance = writer.isFull && growsStore(execution.footprint);
     return execution.changeQueues(
       { type: "report", count: 0 },
-      () => ({ count: Number(listeners.report(request, { usesAllowance })) }),
+      () => ({ count: Number(listeners.report(request)) }),
     );
   },
 };
@@ -403,7 +391,7 @@ export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
 
 export const STOP_LISTENING: OperationDefinition<api.StopListeningRequest> = {
   check: ({ queue }) => checkQueue(queue),
-  footprint: ({ queue }) => ({ ...use(queue), releases: true }),
+  footprint: ({ queue }) => use(queue),
 
   apply: (request, execution) =>
     execution.changeQueues(
@@ -489,29 +477,22 @@ export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
     checkBetween("length of a holder", holder.length, NAME_BYTES);
   },
 
-  // Listening may create a lease, but the footprint says `renewLease`. A full disk refuses
-  // `grantLease`, and then no listener could start to empty the queue.
-  footprint: ({ request: { queue, lease } }) =>
-    all({ ...useAgain(queue), startsListener: true }, readQueue(queue), {
-      type: "renewLease",
-      lease,
-    }),
+  // Listening may create a lease, but the footprint says `renewLease`: a listener that reconnects
+  // must get past the limit of requests, or it would lose its messages.
+  footprint({ request: { queue, lease, holder } }) {
+    const bytes = queue.length + CHARACTER_BYTES_MAX * holder.length +
+      MESSAGE_OVERHEAD_BYTES;
+    return all(
+      { ...useAsListener(queue, bytes), addedKeys: 1 },
+      readQueue(queue),
+      { type: "renewLease", lease },
+    );
+  },
 
   *apply(command, context) {
     const { leases, queues } = context.store;
     const { lease, ttlMs } = command.request;
     const isNew = ttlMs !== 0 && leases.get(lease) === undefined;
-    // Only a listener with a lease of its own counts towards the number of leases.
-    const hasRoom = !queues.writer.isFull ||
-      queues.listeners.isNeeded(command) ||
-      leases.size < FULL_LEASES_MAX &&
-        (leases.get(lease) === undefined || leases.keys(lease).size === 0);
-    if (!hasRoom) {
-      const text = `The disk or the quota is full, so the queue ${
-        printable(command.request.queue)
-      } gets no more listeners than it has messages`;
-      return errorResult("QUOTA_EXCEEDED", text);
-    }
     const work = isNew
       ? GRANT.apply({ lease, ttlMs }, context)
       : leases.keepAlive(lease, context.at.timeMs);

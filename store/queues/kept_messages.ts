@@ -41,7 +41,7 @@ const NO_PARTS = { body: NO_BYTES, note: NO_BYTES } as const;
 /** What {@linkcode KeptMessages} needs from the other parts of the queues. */
 export interface KeptMessagesNeeds {
   readonly index: MessageIndex;
-  readonly writer: Pick<QueueWriter, "nowMs" | "isFull">;
+  readonly writer: Pick<QueueWriter, "nowMs">;
   readonly settings: Pick<Settings, "of">;
   readonly pace: Pace;
 }
@@ -74,7 +74,7 @@ export class KeptMessages {
     const index = this.#index;
     const { keep } = this.#settings.of(queue.queue);
     if (keep === null && head.keepIdMs === 0) return index.remove(head);
-    const { nowMs, isFull } = this.#writer;
+    const { nowMs } = this.#writer;
     const completed = {
       ...NOT_RUNNING,
       state: "completed",
@@ -85,8 +85,7 @@ export class KeptMessages {
     if (keep === null) return index.update(head, completed, NO_PARTS);
     const progress = index.note(head)?.progress;
     const note = encode(writeMessageNote, { errors: [], progress, result });
-    // A full disk or quota has accepted the job's writes in exchange for the message's value.
-    index.update(head, completed, isFull ? { note, body: NO_BYTES } : { note });
+    index.update(head, completed, { note });
     // This message can never fit. `trim` would discard all older messages before reaching it.
     if (keptBytesOf(head) > keep.bytes) this.#discard(head);
   }

@@ -22,7 +22,6 @@ import type {
   ReportRequest,
   StopListeningRequest,
 } from "../../proto/generated/kvstore.ts";
-import type { Delivery } from "../footprint.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import type { QueueChanges } from "./changes.ts";
@@ -40,6 +39,9 @@ import {
 import type { ListenerLimits } from "./listener_loads.ts";
 import type { Head, MessageIndex, QueueIndex } from "./message_index.ts";
 import type { Messages, Release } from "./messages.ts";
+
+/** Names a message that the store has handed to a listener. */
+type Delivery = Pick<FinishRequest, "queue" | "lease" | "id" | "delivery">;
 
 /** What {@linkcode Listeners} needs from the other parts of the queues. */
 export interface ListenersNeeds {
@@ -74,7 +76,7 @@ function listenersOf(
  * The running message that a request names. Undefined if the listener no longer holds the message,
  * or has received it again since.
  */
-export function heldMessage(
+function heldMessage(
   queue: QueueIndex | undefined,
   { lease, id, delivery }: Delivery,
 ): Head | undefined {
@@ -124,18 +126,6 @@ export class Listeners {
       .map((name) => limitsOf(name, readListener(mvcc, base, name)!));
     this.#cache.set(queue, listeners);
     return listeners;
-  }
-
-  /** True if a listener exists already, or if its queue has more messages than listeners. */
-  isNeeded({ request }: Listen): boolean {
-    const queue = this.#index.queue(request.queue);
-    if (queue === undefined) return false;
-    const listeners = this.limits(queue);
-    const wanted = listenerOf(request.lease);
-    const messages = queue.count("ready") + queue.count("blocked") +
-      queue.count("delayed") + queue.count("running") + queue.count("dead");
-    return messages > listeners.length ||
-      listeners.some(({ name }) => name === wanted);
   }
 
   /** Adds or replaces a listener. Its lease must exist. */
@@ -233,21 +223,11 @@ export class Listeners {
     return true;
   }
 
-  /**
-   * Stores the progress of a message, if the request has any. With `usesAllowance`, it also notes
-   * that the message has paid for a transaction (`balance.ts`). False if the listener doesn't hold
-   * the message.
-   */
-  report(
-    request: ReportRequest,
-    { usesAllowance }: { usesAllowance: boolean },
-  ): boolean {
+  /** Stores the progress of a message, if any. False if the listener doesn't hold the message. */
+  report(request: ReportRequest): boolean {
     const queue = this.#index.queue(request.queue);
     const head = heldMessage(queue, request);
     if (queue === undefined || head === undefined) return false;
-    if (usesAllowance && !head.hasUsedAllowance) {
-      this.#index.update(head, { hasUsedAllowance: true });
-    }
     const { progress } = request;
     if (progress !== undefined) this.#messages.report(queue, head, progress);
     return true;

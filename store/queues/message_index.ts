@@ -202,8 +202,7 @@ export class MessageIndex {
     digest.tag("messageHead");
     digest.number(head.number);
     digest.number(
-      STATE_CODE[head.state] << 3 | Number(head.hasUsedAllowance) << 2 |
-        Number(head.isAlone) << 1 |
+      STATE_CODE[head.state] << 3 | Number(head.isAlone) << 1 |
         Number(head.isSuccessor),
     );
     digest.number(head.turn);

@@ -175,7 +175,6 @@ export class Messages {
         : 0,
       keptUntilMs: 0,
       isSuccessor: false,
-      hasUsedAllowance: false,
     };
   }
 
@@ -264,9 +263,8 @@ export class Messages {
     this.#changes.messageChanged(queue, head);
   }
 
-  /** Stores the progress of a running message, unless the disk or the quota is full. */
+  /** Stores the progress of a running message. */
   report(queue: QueueIndex, head: Head, progress: Uint8Array): void {
-    if (this.#writer.isFull) return;
     const errors = this.#index.note(head)?.errors ?? [];
     const note = encode(writeMessageNote, { errors, progress });
     this.#index.update(head, {}, { note, isTransient: true });

@@ -18,7 +18,6 @@ import {
   type StoredListener,
 } from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
-import type { Delivery } from "../footprint.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import type { Head } from "./head.ts";
@@ -28,12 +27,10 @@ import {
   firstKeys,
   KIND,
   listenerOf,
-  MESSAGE_OVERHEAD_BYTES,
   queueOf,
   rangeWith,
   readStored,
 } from "./keys.ts";
-import { heldMessage } from "./listeners.ts";
 import type { MessageIndex } from "./message_index.ts";
 import type { QueueIndex } from "./queue_index.ts";
 import { readSchedule } from "./schedules.ts";
@@ -59,14 +56,6 @@ export interface QueueReaderParts {
     MessageIndex,
     "body" | "names" | "note" | "queue" | "sequence"
   >;
-}
-
-/** A running message, as `balance.ts` weighs it. */
-export interface HeldMessage {
-  /** About how many bytes the message takes in the store. */
-  readonly bytes: number;
-  /** As in MessageHead of `proto/entry.proto`. */
-  readonly hasUsedAllowance: boolean;
 }
 
 export class QueueReader {
@@ -188,16 +177,6 @@ export class QueueReader {
     if (head === undefined) return null;
     if (head.state === "completed" && head.keptUntilMs === 0) return null;
     return this.#read(head, this.#holderOf(head));
-  }
-
-  /** Null if the listener no longer holds the message. */
-  held(delivery: Delivery): HeldMessage | null {
-    const head = heldMessage(this.#index.queue(delivery.queue), delivery);
-    if (head === undefined) return null;
-    const { queue, id, bodyBytes, orderKey, hasUsedAllowance } = head;
-    const textBytes = queue.length + id.length + orderKey.length;
-    const bytes = MESSAGE_OVERHEAD_BYTES + textBytes + bodyBytes;
-    return { bytes, hasUsedAllowance };
   }
 
   /** True if a message waits for a listener. */

@@ -86,8 +86,23 @@ Deno.test("node memory: a node refuses writes before it is killed, until memory 
     run(memory);
   }
   assertMatch(memory.refusal, new RegExp(`${process.bytesMax}`));
+  assertEquals(memory.isMarginUsedUp, false);
+  process.liveMib += LIMITS.listenerMarginBytes / MIB;
+  run(memory);
+  assertEquals(memory.isMarginUsedUp, true);
   process.liveMib -= 100;
   process.garbageMib += 100;
   for (let count = 0; count < 40; count++) run(memory);
   assertEquals(memory.refusal, null);
+});
+
+Deno.test("node memory: listeners have a margin beyond the limit of the indexes", () => {
+  const memory = memoryOf(new FakeProcess());
+  const isUsedUpBy = (excessBytes: number) => {
+    const indexBytes = memory.indexBytesMax + excessBytes;
+    memory.measure([{ indexBytes, removeRowsFrom() {} }]);
+    return memory.isMarginUsedUp;
+  };
+  const margin = LIMITS.listenerMarginBytes;
+  assertEquals([margin - 1, margin, -1].map(isUsedUpBy), [false, true, false]);
 });

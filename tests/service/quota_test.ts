@@ -1,5 +1,6 @@
 import { assertEquals, assertLessOrEqual, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { QuotaCheck } from "../../service/quota.ts";
 import { RequestBuckets } from "../../service/request_buckets.ts";
 import type { Request } from "../../store/command.ts";
@@ -12,6 +13,7 @@ import {
   applyOne,
   atomic,
   del,
+  enqueue,
   outcome,
   put as putText,
   transact,
@@ -32,6 +34,7 @@ class Fixture {
   keys = 0;
   bytes = 0;
   measured = 0;
+  readonly memory = { refusal: null as string | null, isMarginUsedUp: false };
   /** If set, the quota looks at this store instead of `keys`. */
   store: Store | null = null;
   readonly check: QuotaCheck;
@@ -55,8 +58,6 @@ class Fixture {
           quotaKeys: this.keys,
           has: (key) => key === "old",
           valueBytesOf: () => 0,
-          queues: emptyStore().store.queues,
-          ranges: { find: () => undefined },
           indexGrowth: () => () => ({ added: 0, addedBytes: 0, net: 0 }),
         }),
       bytes: () => {
@@ -64,6 +65,7 @@ class Fixture {
         return this.bytes;
       },
       nowMs: () => this.nowMs,
+      memory: this.memory,
       requestBuckets,
     });
   }
@@ -164,6 +166,41 @@ Deno.test("quota: the shards of a database on one node share its rate of request
   assertEquals([served(idle, 4), served(busy, 70)], [4, 6]);
   limit(0);
   assertEquals(served(busy, 200), 200);
+});
+
+Deno.test("quota: only listeners and their commits may use the margin of each limit, and only to its end", () => {
+  const queue = "queue:a/";
+  const held = { queue, lease: 1n, id: "a", delivery: 1 };
+  const finish = { type: "finish", ...held, errors: [] } as const;
+  const listener = { queue, lease: 1n, ttlMs: 1, concurrency: 1, holder: "" };
+  const requests: Record<string, Request> = {
+    put: PUT,
+    enqueue: transact(enqueue(queue)),
+    listen: { type: "listen", request: listener, stream: 1 },
+    step: transact({ type: "report", ...held }, PUT),
+    result: transact(finish, PUT),
+    finish: transact(finish),
+    delete: DELETE,
+  };
+  const accepted = ({ keys = 0, bytes = 0, memory = {} }) => {
+    const fixture = Object.assign(new Fixture(), { keys, bytes });
+    Object.assign(fixture.memory, memory);
+    fixture.limit({ keys: 10, bytes: 5000 });
+    return Object.keys(requests).filter((name) =>
+      fixture.write(requests[name]!) === "ok"
+    );
+  };
+  const keys = 10 + LIMITS.listenerMarginKeys;
+  const bytes = 5000 + LIMITS.listenerMarginBytes;
+  const memory = { refusal: "No memory", isMarginUsedUp: false };
+  const always = ["finish", "delete"];
+  for (const use of [{ keys: keys - 1 }, { bytes: bytes - 1000 }, { memory }]) {
+    assertEquals(accepted(use), ["listen", "step", "result", ...always]);
+  }
+  memory.isMarginUsedUp = true;
+  for (const use of [{ keys }, { bytes }, { memory }]) {
+    assertEquals(accepted(use), always);
+  }
 });
 
 Deno.test("quota: a full Deno KV database can delete entries, and let them expire", () => {

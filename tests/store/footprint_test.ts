@@ -389,10 +389,11 @@ const request = fc.oneof(
 function withHeldMessages(request: Request, store: Store): Request {
   if (request.type !== "transact") return request;
   const [held] = QUEUES.flatMap((queue) =>
-    messagesIn(store, "running", queue).flatMap(({ id, delivery }) =>
-      [1n, 2n].map((lease) => ({ queue, id, delivery, lease }))
+    [1n, 2n].flatMap((lease) =>
+      store.queues.deliveries(queue, lease, { after: 0, bytesMax: 0 }).messages
+        .map(({ id, delivery }) => ({ queue, id, delivery, lease }))
     )
-  ).filter((delivery) => store.queues.held(delivery) !== null);
+  );
   const then = request.then.map((operation) =>
     operation.type === "finish" || operation.type === "report"
       ? { ...operation, ...held }
@@ -740,31 +741,6 @@ function isCompound(request: Request): boolean {
       request.compares.length > 0 ||
       request.then.some(({ type }) => type === "transact"));
 }
-
-Deno.test("footprints: without room, listeners are limited, but a backlog gets its listeners", () => {
-  const weighed = new WeighedStore();
-  const listen = (queue: string, lease: number): Request => ({
-    type: "listen",
-    request: {
-      queue: `queue:${queue}/`,
-      lease: BigInt(lease),
-      ttlMs: 1000,
-      concurrency: 1,
-      holder: "",
-    },
-    stream: 1,
-  });
-  const accepted = (requests: Request[]) =>
-    weighed.apply(requests, true).outcomes.filter((code) => code === "ok")
-      .length;
-  const many = Array.from({ length: 1100 }, (_, at) => at + 1);
-  const job = enqueue("queue:backlog/");
-  weighed.apply([transact(job, job)], false);
-  assertEquals(accepted(many.map((at) => listen(`shared${at}`, 9999))), 1);
-  assertEquals(accepted(many.map((at) => listen(`own${at}`, at))), 999);
-  assertEquals(accepted(many.map((at) => listen("backlog", 2000 + at))), 2);
-  assertEquals(accepted([listen("own1", 1)]), 1, "A listener reconnects");
-});
 
 Deno.test("footprints: without room, a queue can be paused and resumed, but pausing creates no queue", () => {
   const weighed = new WeighedStore();

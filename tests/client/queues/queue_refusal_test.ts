@@ -2,6 +2,7 @@
 
 import { assertEquals, assertMatch } from "@std/assert";
 import { DkvError, hasCode } from "../../../base/errors.ts";
+import { LIMITS, MIB } from "../../../base/limits.ts";
 import { connect, type Queue } from "../../../client/client.ts";
 import { openKv } from "../../../client/denokv/kv.ts";
 import { eventually } from "../../harness/cluster.ts";
@@ -50,16 +51,21 @@ clientSteps("queue_refusal", {
       for (const text of "abc") {
         await queue.enqueue(text, { ...NO_RETRIES, key: "ann" });
       }
+      // The rest of the margin has room for the listener, but not for the commit of a job.
+      for (let at = MIB; at < LIMITS.listenerMarginBytes; at += MIB) {
+        await kv.put(`ballast/${at}`, new Uint8Array(MIB));
+      }
       await admin.databases.setQuota("paused", { bytes: 1000 });
       let refusals = 0;
       await using _ = await queue.listen(async (job, { atomic }) => {
         const line = job.text().padEnd(1000);
         job.value.fill(0);
-        await atomic().append("report", line).complete().commit().catch(
-          (cause) => {
-            throw new Error("The report was not saved", { cause });
-          },
-        );
+        await atomic().append("report", line).put("scan", new Uint8Array(MIB))
+          .complete().commit().catch(
+            (cause) => {
+              throw new Error("The report was not saved", { cause });
+            },
+          );
       }, { concurrency: 8, onError: () => refusals++ });
       const revisionAfter = async (count: number) => {
         await eventually(`${count} refusals`, () => refusals >= count);
@@ -69,6 +75,18 @@ clientSteps("queue_refusal", {
       await admin.databases.setQuota("paused", { bytes: 0 });
       assertEquals(await drained(queue), 0);
       assertMatch((await kv.get("report"))!.text(), /^a +b +c +$/);
+
+      // These jobs have used up the margin, so a new listener waits, too.
+      const late = kv.queue("late");
+      await late.enqueue("", NO_RETRIES);
+      await admin.databases.setQuota("paused", { bytes: 1000 });
+      const refused = Promise.withResolvers<unknown>();
+      await using _late = await late.listen(() => {}, {
+        onError: refused.resolve,
+      });
+      assertEquals(hasCode(await refused.promise, "QUOTA_EXCEEDED"), true);
+      await admin.databases.setQuota("paused", { bytes: 0 });
+      assertEquals(await drained(late), 0);
     },
 
   "a listener that stops gives its refused jobs back, without a retry": async (

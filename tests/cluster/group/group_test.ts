@@ -633,85 +633,38 @@ Deno.test("group: when most reserves run low, the leader refuses to retry jobs, 
   assertEquals(outcomes(), ["DISK_FULL", "DISK_FULL", "done", "done"]);
 });
 
-Deno.test("group: full disks accept the small result of a job, while their reserves last", () => {
+Deno.test("group: full disks accept listeners and their commits while the margin lasts, and completions always", () => {
   const { world, leader, follower } = elected();
   const queue = "queue:a/";
   const message = enqueue(queue, { value: new Uint8Array(1000) });
-  world.propose(leader, transact(message, message, message));
-  const request = {
-    queue,
-    lease: 1n,
-    ttlMs: 60_000,
-    concurrency: 3,
-    holder: "",
-  };
-  world.propose(leader, { type: "listen", request, stream: 1 });
+  world.propose(leader, transact(message, message, message, message));
   world.run();
-  const commit = (node: Group, resultBytes: number) => {
+  const outcomes = (request: () => Request) =>
+    [leader, follower].map((node) => {
+      const call = world.propose(node, request());
+      world.run();
+      return call.outcome;
+    });
+  const lease = 1n;
+  const listen = (): Request => ({
+    type: "listen",
+    request: { queue, lease, ttlMs: 60_000, concurrency: 4, holder: "" },
+    stream: 1,
+  });
+  const finish = () => {
     const { id, delivery } = messagesIn(leader.store, "running", queue)[0]!;
-    const call = world.propose(
-      node,
-      transact(
-        { type: "finish", queue, lease: 1n, id, delivery, errors: [] },
-        { ...put(id), value: new Uint8Array(resultBytes) },
-      ),
-    );
-    world.run();
-    return call.outcome;
+    return { type: "finish", queue, lease, id, delivery, errors: [] } as const;
   };
-  const commits = (
-    bytes: number,
-  ) => [commit(leader, bytes), commit(follower, bytes)];
+  const commit = () => transact(finish(), put("result"));
   for (const member of MEMBERS) world.full.add(member);
   world.tick(10);
-  assertEquals(commits(2000), ["DISK_FULL", "DISK_FULL"]);
-  assertEquals(commits(900), ["done", "done"]);
+  assertEquals(outcomes(() => transact(message)), ["DISK_FULL", "DISK_FULL"]);
+  assertEquals(outcomes(listen), ["done", "done"]);
+  assertEquals(outcomes(commit), ["done", "done"]);
   world.lowOnReserve.add(leader.member);
-  assertEquals(commits(900), ["DISK_FULL", "DISK_FULL"]);
-});
-
-Deno.test("group: with low reserves, listeners start and drain a backlog, but don't restart for ever", () => {
-  const { world, leader, follower } = elected();
-  // A start is charged by the size of its key, so a long name uses up the allowance sooner.
-  const queue = "queue:a/".padStart(LIMITS.queueBytesMax, "p");
-  world.propose(leader, transact(...Array(100).fill(enqueue(queue))));
-  world.run();
-  const setFull = (isFull: boolean) => {
-    for (const members of [world.full, world.lowOnReserve]) {
-      for (const member of MEMBERS) members[isFull ? "add" : "delete"](member);
-    }
-    world.tick(10);
-  };
-  const outcomeOf = (node: Group, request: Request) => {
-    const call = world.propose(node, request);
-    world.run();
-    return call.outcome;
-  };
-  const lease = 1n;
-  const listen = (node: Group, queue: string) =>
-    outcomeOf(node, {
-      type: "listen",
-      request: { queue, lease, ttlMs: 60_000, concurrency: 100, holder: "" },
-      stream: 1,
-    });
-  setFull(true);
-  assertEquals(listen(leader, "queue:empty/"), "done");
-  assertEquals(listen(follower, queue), "done");
-  const { id, delivery } = messagesIn(leader.store, "running", queue)[0]!;
-  const held = { queue, lease, id, delivery };
-  outcomeOf(leader, transact({ type: "finish", ...held, errors: [] }));
-  assertEquals(messagesIn(leader.store, "running", queue).length, 99);
-
-  const leave = { queue, lease, started: [], leave: true };
-  let restarts = 0;
-  do outcomeOf(leader, transact({ type: "stopListening", ...leave })); while (
-    listen(leader, queue) === "done" && ++restarts < 500
-  );
-  assertGreater(restarts, 10);
-  assertEquals(listen(follower, queue), "DISK_FULL");
-  setFull(false);
-  setFull(true);
-  assertEquals(listen(follower, queue), "done");
+  assertEquals(outcomes(listen), ["DISK_FULL", "DISK_FULL"]);
+  assertEquals(outcomes(commit), ["DISK_FULL", "DISK_FULL"]);
+  assertEquals(outcomes(() => transact(finish())), ["done", "done"]);
 });
 
 Deno.test("group: a leader with a full disk steps down, but only for a replica with space", () => {

@@ -340,13 +340,12 @@ export class MessageModel {
 
   report(message: Message, progress: Uint8Array | undefined): void {
     if (progress === undefined) return;
-    const { isFull } = this.#situation;
-    this.#situation.count(isFull ? "progress when full" : "progress");
-    if (!isFull) message.progress = progress;
+    this.#situation.count("progress");
+    message.progress = progress;
   }
 
   complete(message: Message, result: Uint8Array | undefined): void {
-    const { nowMs, isFull, settings: { keep } } = this.#situation;
+    const { nowMs, settings: { keep } } = this.#situation;
     this.totals.completedTotal++;
     if (this.#giveWay(message)) return;
     message.state = "completed";
@@ -354,11 +353,10 @@ export class MessageModel {
     message.dueMs = nowMs;
     message.result = result;
     message.errorLength = 0;
-    if (isFull) message.value = new Uint8Array(0);
     const bytes = message.value.length + (result?.length ?? 0) +
       (message.progress?.length ?? 0) + KEPT_OVERHEAD_BYTES.min;
     if (keep === null || bytes > keep.bytes) this.#discard(message);
-    else this.#situation.count(isFull ? "kept when full" : "kept");
+    else this.#situation.count("kept");
     this.#unblock(message.orderKey);
   }
 

@@ -322,12 +322,6 @@ export class QueueModel {
 
   #listen(request: api.ListenRequest, stream: number, result: Result): void {
     const { lease, concurrency, prefetch = 0 } = request;
-    // A full disk may refuse a new listener, unless some waiting message has none.
-    if (outcome(result) === "QUOTA_EXCEEDED") {
-      const ready = this.#messages.inState("ready").length;
-      assert(this.#situation.isFull && !this.#listeners.has(lease), "Refused");
-      return assert(ready <= this.#listeners.size, "A listener is needed");
-    }
     const ttlMs = this.#leases.get(lease)?.ttlMs ?? request.ttlMs;
     assertEquals(result.type, ttlMs === 0 ? "error" : "done");
     if (ttlMs === 0) return;

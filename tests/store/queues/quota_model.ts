@@ -1,13 +1,14 @@
 /**
  * Which requests of `queue_worker.ts` a node accepts at a quota. The real `QuotaCheck` decides, and
  * this model compares each decision with the rules in `docs/queues.md`: a request that adds nothing
- * is always accepted, and so is a job's transaction that adds no more than its message takes.
+ * is always accepted, and listeners and their commits have a margin.
  *
  * @module
  */
 
-import { assert, assertEquals } from "@std/assert";
+import { assertEquals } from "@std/assert";
 import { hasCode } from "../../../base/errors.ts";
+import { LIMITS } from "../../../base/limits.ts";
 import type * as api from "../../../proto/generated/kvstore.ts";
 import { QuotaCheck } from "../../../service/quota.ts";
 import type { Store } from "../../../store.ts";
@@ -15,12 +16,10 @@ import { DEFAULT, UNLIMITED } from "../../../store/catalogue.ts";
 import type { Request } from "../../../store/command.ts";
 import { commandOf } from "../../../store/operations/table.ts";
 import type { Random } from "../../sim/random.ts";
-import { KEYS_PER_MESSAGE, QUEUE } from "./queue_model.ts";
+import { KEYS_PER_MESSAGE } from "./queue_model.ts";
 
-/** The size on disk that the quota sees. A quota of this many bytes is always used up. */
-const USED_BYTES = 1;
-/** The most that a job's result and its write to the counter weigh, besides the result's data. */
-const COMPLETION_BYTES_MAX = 100;
+/** The size on disk that the quota sees. With a quota of 1 byte, the margin is used up, too. */
+const USED_BYTES = 1 + LIMITS.listenerMarginBytes;
 
 /** What the model reads, and where it counts. Each call must return the current value. */
 export interface QuotaModelOptions {
@@ -37,7 +36,7 @@ export function drawQuota(random: Random, store: Store): api.Quota {
   if (random.chance(500)) return UNLIMITED;
   return {
     ...UNLIMITED,
-    ...random.chance(700) ? { keys } : { bytes: USED_BYTES },
+    ...random.chance(700) ? { keys } : { bytes: random.pick([1, USED_BYTES]) },
   };
 }
 
@@ -89,20 +88,22 @@ export class QuotaModel {
     const { quota, store, count } = this.#options;
     const { bytes, keys } = quota();
     const operations = operationsOf(request);
-    const addedKeys = sum(operations, (operation) => this.#keysOf(operation));
+    const isListen = request.type === "listen";
+    const addedKeys = Number(isListen) +
+      sum(operations, (operation) => this.#keysOf(operation));
     const usedKeys = store().quotaKeys + this.#reservedKeys;
     const lacksKeys = keys > 0 && addedKeys > 0 && usedKeys + addedKeys > keys;
+    const lacksBytes = bytes > 0 && (isListen || operations.some(addsBytes));
+    let hasRoom = !lacksKeys && !lacksBytes;
+    if (!hasRoom && (isListen || operations.some(isByJob))) {
+      // No run has enough keys to use up their margin.
+      hasRoom = lacksKeys || bytes === USED_BYTES;
+      count(hasRoom ? "in margin" : "beyond margin");
+    } else if (!hasRoom) count(`refused for ${lacksKeys ? "keys" : "bytes"}`);
     const release = this.#decide(request);
-    const isAccepted = release !== null;
-    if (bytes > 0 && operations.some(addsBytes)) {
-      this.#checkPaysBytes(operations, { isAccepted });
-      count(isAccepted ? "paid in bytes" : "refused for bytes");
-    } else if (lacksKeys) {
-      assertEquals(isAccepted, this.#paysKeys(operations), "Paid in keys");
-      count(isAccepted ? "paid in keys" : "refused for keys");
-    } else assert(isAccepted, "Refused although the quota has room");
+    assertEquals(release !== null, hasRoom, "The quota accepts the request");
     if (release === null) return null;
-    const reservedKeys = keys > 0 && !lacksKeys ? addedKeys : 0;
+    const reservedKeys = keys > 0 ? addedKeys : 0;
     this.#reservedKeys += reservedKeys;
     return () => {
       this.#reservedKeys -= reservedKeys;
@@ -126,49 +127,6 @@ export class QuotaModel {
     if (operation.type !== "modify") return Number(addsSetting(operation));
     return Number(!this.#options.store().has(operation.key));
   }
-
-  /** True if a transaction completes a message that counts as many keys as the transaction adds. */
-  #paysKeys(operations: readonly api.Operation[]): boolean {
-    const { queues } = this.#options.store();
-    const completion = operations.find(isCompletion);
-    const held = completion && queues.held(completion);
-    if (!held) return false;
-    if (held.hasUsedAllowance && operations.some(addsMessage)) return false;
-    // A new message that leaves its id or its result behind would never make room again.
-    const leavesKey = (operation: api.Operation) =>
-      addsMessage(operation) && queues.settings(QUEUE).keep !== null ||
-      operation.type === "enqueue" && operation.id !== "" &&
-        operation.keepIdMs !== 0;
-    const addedKeys = sum(operations, (operation) => this.#keysOf(operation));
-    return addedKeys + operations.filter(leavesKey).length <= KEYS_PER_MESSAGE;
-  }
-
-  /** The exact weights are the store's matter, so only clear cases have a right decision. */
-  #checkPaysBytes(
-    operations: readonly api.Operation[],
-    { isAccepted }: { isAccepted: boolean },
-  ): void {
-    const { queues } = this.#options.store();
-    const completion = operations.find(isCompletion);
-    const payer = completion ??
-      operations.find((operation) => operation.type === "report");
-    const held = payer && queues.held(payer);
-    if (!held || !completion && held.hasUsedAllowance) {
-      return assert(!isAccepted, "Accepted although no message pays");
-    }
-    const isKept = queues.settings(QUEUE).keep !== null;
-    const resultBytes = isKept ? completion?.result?.length ?? 0 : 0;
-    const valueBytes = sum(
-      operations,
-      (operation) => operation.type === "enqueue" ? operation.value.length : 0,
-    );
-    if (resultBytes + 2 * valueBytes > held.bytes) {
-      return assert(!isAccepted, "Accepted although the message is too small");
-    }
-    const isPaid = !operations.some(addsMessage) &&
-      resultBytes + COMPLETION_BYTES_MAX <= held.bytes;
-    assert(isAccepted || !isPaid, "Refused although the message pays");
-  }
 }
 
 function operationsOf(request: Request): readonly api.Operation[] {
@@ -176,10 +134,9 @@ function operationsOf(request: Request): readonly api.Operation[] {
   return request.type === "enqueue" ? [request] : [];
 }
 
-function isCompletion(
-  operation: api.Operation,
-): operation is api.Operation & { type: "finish" } {
-  return operation.type === "finish" && operation.errors.length === 0;
+function isByJob(operation: api.Operation): boolean {
+  return operation.type === "report" ||
+    operation.type === "finish" && operation.errors.length === 0;
 }
 
 /** A schedule counts as a message. A schedule without a time is a removal. */
@@ -201,7 +158,9 @@ function addsSetting(operation: api.Operation): boolean {
 
 function addsBytes(operation: api.Operation): boolean {
   return addsMessage(operation) || addsSetting(operation) ||
-    operation.type === "modify";
+    operation.type === "modify" ||
+    operation.type === "finish" && operation.result !== undefined ||
+    operation.type === "report" && operation.progress !== undefined;
 }
 
 function sum(
