@@ -1,6 +1,6 @@
 /**
  * Runs all examples of the client library one after the other on one cluster: the `ts` blocks of
- * README.md, of three pages in docs/, and of the docstrings of what `mod.ts` exports.
+ * README.md, of some pages in docs/, and of the docstrings of what `mod.ts` exports.
  *
  * A comment after `console.log(…);` is the expected output of that line. On the pages, an example
  * that doesn't connect continues the first one of its page.
@@ -11,6 +11,7 @@ import { READABLE_VARIABLES } from "../../cli/launch/launcher.ts";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { resolved } from "../harness/imports.ts";
+import { blocksOf } from "../harness/markdown.ts";
 import { needs, ROOT } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 
@@ -21,6 +22,8 @@ const PAGES: readonly string[] = [
   "docs/transactions.md",
   "docs/errors.md",
 ];
+/** The blocks of this page are the parts of one program. */
+const TUTORIAL = "docs/tutorial.md";
 /** A lower bound, in case the search for examples breaks. */
 const EXAMPLES_MIN = 50;
 const EXAMPLE_MS_MAX = 60_000;
@@ -118,6 +121,11 @@ function redisCommands(): Example {
   return { place: "docs/redis.md:1", text: lines.join("\n") };
 }
 
+function tutorial(): Example {
+  const text = blocksOf(read(TUTORIAL), "ts").join("\n");
+  return { place: `${TUTORIAL}:1`, text };
+}
+
 function allExamples(): Example[] {
   return [
     ...PAGES.flatMap(programsOf),
@@ -156,7 +164,7 @@ function sourceOf({ place, text }: Example, cluster: TestCluster): string {
 
 clusterTest("docs: every example runs", {}, async (cluster) => {
   const program = [RUN];
-  const examples = [...allExamples(), redisCommands()];
+  const examples = [tutorial(), ...allExamples(), redisCommands()];
   for (const example of examples) {
     // The file name identifies the example in errors of the type checker.
     const file = `${example.place.replace(/\W/g, "_")}.ts`;
