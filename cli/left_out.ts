@@ -7,7 +7,7 @@
  * permissions, but must not fail a command that has done its work. So without a count, the phrase
  * is general, such as "any queues".
  *
- * @see docs/state.md
+ * @see docs/reference/state.md
  * @module
  */
 

@@ -1,6 +1,6 @@
 /**
  * The metrics of a node. Metrics that etcd also has use etcd's names, so that alert rules and
- * dashboards for etcd work. docs/monitoring.md describes the others.
+ * dashboards for etcd work. docs/reference/metrics.md describes the others.
  *
  * @module
  */

@@ -46,8 +46,8 @@ Deno.test("limits: what must fit into something else does", () => {
 const ROOT = `${import.meta.dirname}/../../`;
 const TABLES_START = "<!-- deno-fmt-ignore-start -->\n";
 
-function valueOf(name: string): string {
-  const value = LIMITS[name as keyof typeof LIMITS];
+/** A value in the unit that the name of its limit implies. */
+function withUnit(name: string, value: number): string {
   const units = name.includes("Bytes")
     ? { " MiB": MIB, " KiB": KIB, " B": 1 }
     : name.includes("Ms")
@@ -61,7 +61,7 @@ function valueOf(name: string): string {
 
 needs(
   ["read", "env"],
-  "limits: docs/limits.md has every limit with its value and comment",
+  "limits: docs/reference/limits.md has every limit with its value and comment",
   () => {
     const parts = Deno.readTextFileSync(`${ROOT}base/limits.ts`)
       .matchAll(/^ {2}(?:\/\/ -+ (.+)|\/\*\*([^]*?)\*\/\n {2}(\w+):)/gm)
@@ -74,11 +74,11 @@ needs(
     const tables = parts.map(([, title, comment = "", name = ""]) =>
       title
         ? `\n## ${title}\n\n| Name | Value | Meaning |\n| --- | --: | --- |\n`
-        : `| \`${name}\` | ${valueOf(name)} | ${
-          comment.replace(/\n +\*/g, "").trim()
-        } |\n`
+        : `| \`${name}\` | ${
+          withUnit(name, LIMITS[name as keyof typeof LIMITS])
+        } | ${comment.replace(/\n +\*/g, "").trim()} |\n`
     );
-    const path = `${ROOT}docs/limits.md`;
+    const path = `${ROOT}docs/reference/limits.md`;
     const page = Deno.readTextFileSync(path);
     const current = page.split(TABLES_START)[0] + TABLES_START +
       tables.join("") + "\n<!-- deno-fmt-ignore-end -->\n";
@@ -86,3 +86,16 @@ needs(
     else assertEquals(page, current, "Run this test with REWRITE=1");
   },
 );
+
+needs(["read"], "limits: docs/limits.md has the values of the code", () => {
+  const values = new Map<string, number>(Object.entries(LIMITS));
+  for (const [name, setting] of Object.entries(SETTINGS)) {
+    values.set(name, setting.default);
+  }
+  const rows = Deno.readTextFileSync(`${ROOT}docs/limits.md`)
+    .matchAll(/\| +(\d[^|]*) \| `(\w+)`/g).toArray();
+  assertEquals(rows.length, 12);
+  for (const [, shown, name = ""] of rows) {
+    assertEquals(shown, withUnit(name, values.get(name)!), name);
+  }
+});

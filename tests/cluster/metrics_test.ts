@@ -28,8 +28,8 @@ const USED_BY_ALERTS: readonly string[] = [
   "grpc_server_handling_seconds_bucket",
 ];
 
-function readPage(): Promise<string> {
-  const path = new URL("../../docs/monitoring.md", import.meta.url);
+function readPage(name: string): Promise<string> {
+  const path = new URL(`../../docs/${name}`, import.meta.url);
   return Deno.readTextFile(path);
 }
 
@@ -57,7 +57,7 @@ clusterTest("metrics: every node serves what the documentation lists", {
     text.matchAll(/^# TYPE (\w+) /gm),
     ([, name]) => name,
   );
-  const page = (await readPage()).split("## Metrics")[1] ?? "";
+  const page = await readPage("reference/metrics.md");
   const rows = page.split("\n").filter((line) => line.startsWith("| `"));
   const listed = rows.flatMap((row) =>
     Array.from(row.split("|")[1]!.matchAll(/`(\w+)`/g), ([, name]) => name)
@@ -81,7 +81,7 @@ clusterTest(
   "metrics: the other examples of the documentation work",
   ONE_NODE,
   async (cluster) => {
-    const page = await readPage();
+    const page = await readPage("monitoring.md");
     const [, url = "", expected] = page.match(/^\$ curl (http:\S+)\n(.*)$/m) ??
       [];
     const address = cluster.address("node1");

@@ -1,5 +1,5 @@
 /**
- * How to create and to observe each kind of state in the table of `docs/state.md`.
+ * How to create and to observe each kind of state in the table of `docs/reference/state.md`.
  *
  * @module
  */

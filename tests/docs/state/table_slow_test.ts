@@ -1,8 +1,8 @@
 /**
- * Every cell of the table in `docs/state.md` is true. Each kind of state (`kinds.ts`) gets a
- * database of its own. For each column, the test runs the commands on that database, works out what
- * the cell must say, and compares that with the page. So a row or a column that only the page has,
- * or only the test, fails as well.
+ * Every cell of the table in `docs/reference/state.md` is true. Each kind of state (`kinds.ts`)
+ * gets a database of its own. For each column, the test runs the commands on that database, works
+ * out what the cell must say, and compares that with the page. So a row or a column that only the
+ * page has, or only the test, fails as well.
  */
 
 import { assertEquals } from "@std/assert";
@@ -249,7 +249,7 @@ async function quota({ place, before }: Sample): Promise<Cell> {
 /** The cells of the table on the page, by row and column. */
 function documentedTable(): Record<string, Record<string, string>> {
   const [[, ...columns] = [], , ...rows] = Deno
-    .readTextFileSync(`${ROOT}docs/state.md`).split("\n")
+    .readTextFileSync(`${ROOT}docs/reference/state.md`).split("\n")
     .filter((line) => line.startsWith("|"))
     .map((line) => line.split("|").slice(1, -1))
     .map((cells) => cells.map((cell) => cell.trim().replaceAll("`", "")));
