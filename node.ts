@@ -2,7 +2,10 @@
  * One node of a cluster. It starts and stops its parts in order: the host of its replicas
  * (`cluster/host.ts`) and the services for clients.
  *
- * @see docs/decisions.md#a-stopping-node-serves-its-clients-to-the-end
+ * A stopping node hands over its groups, sends its clients away, and leaves Raft only when their
+ * connections are closed. Open calls must get their answers, because clients of etcd never repeat a
+ * write, and clients of Deno KV repeat it even if it was applied.
+ *
  * @module
  */
 

@@ -18,7 +18,9 @@
  *      +---------- higher term, no contact to a majority, removed -----+
  * ```
  *
- * @see docs/decisions.md#the-end-of-the-leaders-connection-starts-an-election
+ * A follower that still hears the leader ignores a campaign, so one broken link causes no election.
+ * A frozen or unplugged leader closes no connection, and is replaced only after the timeout.
+ *
  * @module
  */
 

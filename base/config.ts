@@ -2,7 +2,8 @@
  * Reads and checks the configuration file of a cluster, `config/nodes.json`. Each error is one line
  * that names the file and the field.
  *
- * @see docs/decisions.md#zod-checks-the-configuration
+ * One schema of zod gives the checks, the defaults and `config/nodes.schema.json`.
+ *
  * @module
  */
 

@@ -6,6 +6,9 @@
  *
  * A freeze concerns the whole process, so all nodes in a process share one witness.
  *
+ * A handler for SIGCONT would cost less than a thread, but would miss paused containers and virtual
+ * machines.
+ *
  * @module
  */
 

@@ -3,7 +3,6 @@
  * default, grpc-js resolves the name itself and connects to the IP address. That requires
  * permission for all ports of the name, and for IP addresses that aren't known in advance.
  *
- * @see docs/decisions.md#sockets-are-opened-by-host-name
  * @module
  */
 

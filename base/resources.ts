@@ -1,7 +1,9 @@
 /**
  * The time and memory of a node, which all its databases, shards and connections share.
  *
- * @see docs/decisions.md#limits-belong-to-the-node
+ * Limits for each group would grow with the number of groups. Only replicated state, such as
+ * sessions and leases, is limited per group, because all replicas must decide alike.
+ *
  * @module
  */
 

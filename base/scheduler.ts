@@ -10,7 +10,9 @@
  * Each priority has its own slices, so no priority starves another. A priority with a _share_, such
  * as 25%, pauses after each slice for long enough to use only that share of the time.
  *
- * @see docs/decisions.md#one-scheduler-divides-all-long-work
+ * One `setImmediate` between slices isn't enough: timers would fire while heartbeats stay unread,
+ * and a few large reads would cause elections.
+ *
  * @module
  */
 

@@ -2,7 +2,9 @@
  * Empties a database, for `Client.clear`. It uses only ordinary writes. So each step is applied
  * once, the store checks the user's permissions, and watches, caches and mirrors see the deletes.
  *
- * @see docs/decisions.md#a-database-is-emptied-with-ordinary-writes
+ * The price is that it isn't atomic. Deleting and creating the database instead would end all its
+ * clients, and is impossible for `default`.
+ *
  * @module
  */
 

@@ -16,7 +16,9 @@
  * of the nodes, and repeats the call: `rerouting.ts` does that for the operations of pipelines,
  * `owner.ts` for other calls on one shard key, and `Shards.across` for calls on all shards.
  *
- * @see docs/decisions.md#a-lazy-client-is-told-the-number-of-shards
+ * A lazy client must be told the number of shards, because `prefix`, `watch` and the order of calls
+ * need the shard of a key at once.
+ *
  * @module
  */
 

@@ -2,7 +2,10 @@
  * Transactions as functions: what the function can call, and the loop that runs it again after a
  * conflict.
  *
- * @see docs/decisions.md#transactions-as-functions-are-optimistic-and-run-in-the-client
+ * The client reads at one revision, and its commit compares what it has read. A range is unchanged
+ * if no key in it is newer and the number of keys is the same. So the store keeps no state for open
+ * transactions, but its limit on comparisons also limits the reads of a transaction that writes.
+ *
  * @module
  */
 

@@ -12,7 +12,9 @@
  * Each update has its own requests, and calls its function itself. So the function runs in the
  * async context of its caller, and only ever gets a value that the store has held.
  *
- * @see docs/decisions.md#updates-have-no-place-in-the-order-and-share-no-writes
+ * An update has no place in the order of calls. Its function may hang or call the client, so later
+ * calls could only wait for it with a timer, and the order would depend on that timer.
+ *
  * @module
  */
 

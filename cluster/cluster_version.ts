@@ -11,7 +11,6 @@
  * Leaders write the version into their log entries. A store changes its version only when it
  * applies such an entry, so all replicas change it at the same point of the log.
  *
- * @see docs/decisions.md#the-cluster-version-spreads-like-a-term
  * @module
  */
 

@@ -4,7 +4,6 @@
  * module, the space that a split, a delete or a drained queue frees in one file would be lost to
  * all other files. It removes no rows, and doesn't wake a quiescent group.
  *
- * @see docs/decisions.md#files-shrink-by-themselves
  * @module
  */
 

@@ -11,7 +11,6 @@
  * A full disk leaves a node ready. Disks of the same size fill up together, and an operator must
  * still reach a node to delete keys.
  *
- * @see docs/decisions.md#all-health-checks-wait-for-the-replicas-once
  * @module
  */
 

@@ -4,7 +4,6 @@
  * groups there are, and only while it sends that node nothing else. If a node is silent for longer
  * than the shortest election timeout, the followers of its groups campaign.
  *
- * @see docs/decisions.md#idle-groups-quiesce
  * @module
  */
 

@@ -3,7 +3,9 @@
  * Beyond either limit, the node refuses the writes of its clients that would add keys or versions.
  * It still applies the log, so it never falls behind.
  *
- * @see docs/decisions.md#a-node-watches-its-own-memory
+ * The kernel would kill the node without warning, and the other replicas with it, because they have
+ * the same data.
+ *
  * @module
  */
 

@@ -6,7 +6,9 @@
  * time of day with its monotonic clock, and ignores a sudden jump for a while. Otherwise, a clock
  * that is set forward by mistake would expire keys at once.
  *
- * @see docs/decisions.md#a-node-that-is-alone-ignores-a-jump-of-its-clock-for-a-while
+ * A jump that outlasts `clockHoldMs` is probably right: the machine has slept, or its clock was
+ * corrected. Until then, keys expire late. A clock that is wrong at the start goes unnoticed.
+ *
  * @module
  */
 

@@ -12,7 +12,8 @@
  *
  * At ✕, the leader dies. The follower's own timer wakes it, and it then runs each tick on time.
  *
- * @see docs/decisions.md#an-idle-node-runs-its-ticks-in-pairs
+ * The price is that a lease or a key ends up to one tick later on an idle node.
+ *
  * @module
  */
 

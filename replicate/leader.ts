@@ -6,7 +6,10 @@
  * Handlers only record what must be sent. {@linkcode Leader.flush} sends it at the end of a Ready
  * cycle, so that each follower gets one message for everything that happened in the Ready cycle.
  *
- * @see docs/decisions.md#followers-apply-a-large-entry-while-the-leader-does
+ * The commit index of small entries travels with the next entry. For large entries, the leader
+ * sends it at once, because a follower that starts late to apply them also acknowledges the next
+ * entry late.
+ *
  * @module
  */
 

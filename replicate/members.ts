@@ -7,7 +7,10 @@
  *   simple                                       joint                            simple
  * ```
  *
- * @see docs/decisions.md#a-membership-change-takes-effect-when-it-is-appended
+ * As in the thesis, and unlike in etcd, a configuration takes effect as soon as it is in the log.
+ * So a restarted replica knows the voters before it has applied anything. In return, a truncation
+ * of the log can remove a configuration again.
+ *
  * @module
  */
 

@@ -18,9 +18,12 @@
  *   token = base64url(NAME) . base64url(256 random bits)
  * ```
  *
- * @see docs/decisions.md#logins-need-no-log-entry
- * @see docs/decisions.md#programs-that-use-deno-kv-are-users-with-an-access-token
- * @see docs/decisions.md#kubeadms-clients-are-other-names-for-root
+ * The token of one login can't be revoked by itself. An access token ends with its user or its
+ * database, so it never opens a later database of the same name.
+ *
+ * kubeadm's clients are other names for `root`, listed in a file beside the node's CA. As users in
+ * the store, they would need a second command once the cluster runs.
+ *
  * @module
  */
 

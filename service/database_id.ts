@@ -7,7 +7,6 @@
  * The number is the database's generation, which only grows. For `default`, it is the log index of
  * the last restore that replaced data. For other databases, it is the number of the first group.
  *
- * @see docs/decisions.md#a-client-never-changes-its-database
  * @module
  */
 

@@ -13,7 +13,9 @@
  * Verdicts are remembered. So a thousand programs with the same password cost one hash, and count
  * as one guess if the password is wrong.
  *
- * @see docs/decisions.md#logins-wait-and-nodes-remember-their-verdicts
+ * The price: with a copy of a node's memory, recent passwords can be guessed at the speed of
+ * SHA-256.
+ *
  * @module
  */
 

@@ -9,7 +9,8 @@
  *   remove   the other nodes disconnect, and the process of the node exits
  * ```
  *
- * @see docs/decisions.md#any-node-accepts-membership-changes-and-the-leader-decides
+ * Addresses are part of the replicated configuration, so they survive restarts and snapshots.
+ *
  * @module
  */
 

@@ -11,7 +11,6 @@
  *
  * A client that reads slowly delays only its own reads, and large reads delay only each other.
  *
- * @see docs/decisions.md#reads-wait-while-clients-have-not-read-enough
  * @see docs/decisions.md#large-responses-are-measured-first-and-then-streamed
  * @module
  */

@@ -8,7 +8,9 @@
  * samples per second. If each second began with sampling every request, that burst would delay the
  * requests of a busy node.
  *
- * @see docs/decisions.md#the-busiest-keys-come-from-samples
+ * A sketch of all keys would cost a hash for each request, whereas a skipped request costs a
+ * decrement.
+ *
  * @module
  */
 

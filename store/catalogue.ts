@@ -26,8 +26,9 @@
  * A split adds a group to a database, in the steps that `catalogue_splits.ts` describes. A group
  * never moves and splits at the same time.
  *
+ * While `default` has no majority, the other databases work, but none can be created or moved.
+ *
  * @see docs/decisions.md#a-database-is-the-unit-of-ordering
- * @see docs/decisions.md#the-catalogue-is-part-of-the-group-default
  * @module
  */
 

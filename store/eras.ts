@@ -6,7 +6,9 @@
  * clock steps. The state counts the clock steps and sums them up. The time of day minus that sum
  * never jumps, so moments of different eras can be ordered.
  *
- * @see docs/decisions.md#the-log-records-jumps-of-the-clocks
+ * Nobody knows which of two clocks was right, and a revert to a wrong moment destroys good data. So
+ * `cluster/backup/moment.ts` uses the eras to refuse a time that could mean several revisions.
+ *
  * @module
  */
 

@@ -14,7 +14,6 @@
  * So writes are checked before reads, as in etcd, and a transaction with several errors gets the
  * same error.
  *
- * @see docs/decisions.md#a-transaction-is-validated-before-it-changes-anything
  * @module
  */
 

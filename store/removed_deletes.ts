@@ -6,7 +6,9 @@
  * The summary has a bounded size: it joins neighboring keys with a long common prefix into one
  * span. So it may report a delete for a range that had none, but it never misses a delete.
  *
- * @see docs/decisions.md#a-quiet-watch-can-start-before-an-automatic-compaction
+ * etcd's clients need this. etcd doesn't compact by default, so they resume from their last event,
+ * however old, and some never watch again after an error.
+ *
  * @module
  */
 import type { Key, KeyRange } from "./range.ts";

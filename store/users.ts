@@ -5,7 +5,9 @@
  *
  * Names and keys are latin1 strings with one code unit per byte, so that they sort like bytes.
  *
- * @see docs/decisions.md#users-and-roles-have-their-own-state
+ * Users aren't keys, because clients would see them, and every request needs them in memory. The
+ * node that receives a password hashes it, so neither the log nor a snapshot has the password.
+ *
  * @module
  */
 import { encode, type Mutable } from "../base/protobuf.ts";

@@ -27,8 +27,9 @@
  * When its shard splits, a watcher becomes late for good. It gets the changes up to the split, and
  * is then canceled with WRONG_SHARD, so that its client continues in both new shards.
  *
- * @see docs/decisions.md#watches-have-no-size-at-which-they-change-their-algorithm
- * @see docs/decisions.md#a-watch-gets-a-large-revision-in-parts
+ * Late watchers find their changes through the key index, however many keys they cover. A size at
+ * which the algorithm changed would make a slightly larger watch many times slower.
+ *
  * @module
  */
 import type { Budget } from "../base/budget.ts";

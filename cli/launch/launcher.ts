@@ -9,7 +9,9 @@
  *
  * A launcher needs `--allow-run=deno` and read access to the checkout.
  *
- * @see docs/decisions.md#each-node-gets-only-the-permissions-it-needs
+ * Permissions can't grow. So that nodes can be added without restarts, a node may by default
+ * connect to the cluster's ports on any IPv4 address; `allowedPeers` narrows that.
+ *
  * @module
  */
 

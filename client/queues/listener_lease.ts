@@ -12,6 +12,9 @@
  *      └───────────────▶ lost ◀── LEASE_NOT_FOUND ───────────┘
  * ```
  *
+ * So a listener whose connections a firewall refuses learns late that it has lost its messages. The
+ * store refuses its commits all the same.
+ *
  * @module
  */
 

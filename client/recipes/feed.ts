@@ -13,7 +13,9 @@
  *        └─ the watch failed ┘  └────────────────────────────────────────┘
  * ```
  *
- * @see docs/decisions.md#local-reads-are-bounded-in-staleness-not-linearizable
+ * Linearizable local reads would need clocks, and would make each writer wait for every holder of a
+ * copy, as in Chubby.
+ *
  * @module
  */
 

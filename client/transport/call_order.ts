@@ -18,7 +18,6 @@
  * thousands of calls on one key take only a few round trips.
  *
  * @see docs/decisions.md#the-store-keeps-the-order-of-calls-and-the-client-names-it
- * @see docs/decisions.md#only-reads-between-writes-go-through-the-log
  * @module
  */
 

@@ -3,7 +3,9 @@
  * at a majority of the client's addresses. Every call carries its id, and nodes of other clusters
  * refuse the call.
  *
- * @see docs/decisions.md#a-client-never-changes-its-cluster
+ * A restored cluster counts as another cluster. It lacks the last writes and the sessions, so a
+ * client that moved there silently would read old data, and could apply a retry twice.
+ *
  * @module
  */
 

@@ -128,8 +128,6 @@ interface WriteOptions extends RetryOptions {
 /**
  * The database that a client belongs to, shared by the endpoints of all its shards. The first node
  * that the client uses tells the id, and every later call carries it.
- *
- * @see docs/decisions.md#a-client-never-changes-its-database
  */
 export interface DatabasePin {
   id: string;

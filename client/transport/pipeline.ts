@@ -18,7 +18,9 @@
  * the operations, `send_queue.ts` holds them while they wait, `retry.ts` says what follows an
  * error, and `parallel_get.ts` saves a single get a round trip.
  *
- * @see docs/decisions.md#behind-a-proxy-a-pipeline-stream-carries-at-most-1-mib
+ * nginx limits the total size of a stream. So after a response with a `server` header, the client
+ * ends each stream before 1 MiB, and opens another.
+ *
  * @module
  */
 

@@ -5,7 +5,8 @@
  *
  * Later writes don't wait for the query, so the query may see them, as a list may.
  *
- * @see docs/decisions.md#a-query-follows-earlier-writes-but-later-writes-dont-follow-it
+ * If writes also waited for queries, all calls below a prefix would take turns, a round trip each.
+ *
  * @module
  */
 

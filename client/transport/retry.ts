@@ -6,7 +6,6 @@
  * Everything here is a pure function: the caller passes the time that is left and a random number,
  * and carries out the decision.
  *
- * @see docs/decisions.md#the-client-has-one-rule-for-retries
  * @module
  */
 

@@ -6,7 +6,9 @@
  * returns what is stored, to which the schema only adds defaults. The functions return a promise
  * only if the schema does, so that a put with a synchronous schema reaches the pipeline at once.
  *
- * @see docs/decisions.md#a-view-returns-what-it-stored
+ * A schema can't turn an output back into an input. Storing the input instead would transform it
+ * again at each update, and would show indexes other values than programs see.
+ *
  * @module
  */
 

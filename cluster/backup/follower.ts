@@ -3,7 +3,10 @@
  * second, it appends an incremental backup, called a round. Now and then, it writes a new full
  * backup, called a base, and deletes the files that the retention period no longer needs.
  *
- * @see docs/decisions.md#point-in-time-recovery-follows-the-history-not-the-log
+ * Rounds come from the history and not from Raft's log, because under load the log covers seconds,
+ * and the history an hour. Replaying them also needs no state machine of the release that wrote
+ * them.
+ *
  * @module
  */
 

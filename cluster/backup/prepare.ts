@@ -2,7 +2,10 @@
  * Packs the versions of a backup into the blocks in which replicas store them. `dkv restore` does
  * that once, so that each replica only has to verify and insert the blocks.
  *
- * @see docs/decisions.md#a-restore-installs-prepared-blocks-which-the-log-delivers
+ * The log delivers the blocks, so a restore works beside live databases, and gets replication and
+ * crash recovery from Raft. A snapshot couldn't deliver them: it replaces a whole file, but the
+ * file of `default` also has users, sessions and the catalogue, which change meanwhile.
+ *
  * @module
  */
 

@@ -2,7 +2,9 @@
  * Sends a backup to a running cluster, as the steps of `store/restore.ts`. Only a few blocks are in
  * memory at a time.
  *
- * @see docs/decisions.md#restored-revisions-continue-from-the-clock
+ * Revisions continue from the number of microseconds since 2020. With a fixed distance, such as
+ * etcd's `--bump-revision`, they would recur when a file is restored twice.
+ *
  * @module
  */
 

@@ -8,7 +8,9 @@
  * needs no copy of the file and no open transaction. Its caller only has to keep compacted rows and
  * the message log from being removed until it is done (`RowRemoval.pin`).
  *
- * @see docs/decisions.md#a-backup-streams-stored-blocks
+ * Blocks of versions are sent as they are stored, which takes no work per key. In return, a backup
+ * includes old versions, and its format includes the format of the blocks.
+ *
  * @module
  */
 

@@ -2,7 +2,9 @@
  * Reads a SQLite file of another program so that damage is an error, never the end of the data.
  * https://sqlite.org/fileformat2.html describes the file and its write-ahead log.
  *
- * @see docs/decisions.md#files-without-checksums-are-checked-by-their-structure
+ * SQLite has no checksums in the file, and often returns a part of damaged data without an error.
+ * So the structure is checked. Damage inside a value can't be found.
+ *
  * @module
  */
 

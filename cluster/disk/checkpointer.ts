@@ -11,7 +11,6 @@
  * The worker's state is a number in shared memory: the node reads it at each commit, and waits for
  * it to change when the worker has to finish first.
  *
- * @see docs/decisions.md#workers-copy-checkpoints-and-snapshots
  * @module
  */
 

@@ -29,7 +29,6 @@
  *
  * @see docs/decisions.md#the-log-is-a-journal-and-the-state-is-a-sqlite-file-that-lags-behind-it
  * @see docs/decisions.md#all-groups-of-a-node-share-one-journal
- * @see docs/decisions.md#the-journal-syncs-in-the-background-unless-the-disk-is-fast
  * @module
  */
 

@@ -12,7 +12,6 @@
  *
  * A crash leaves nothing to clean up, because the operating system frees a file without a name.
  *
- * @see docs/decisions.md#large-files-are-written-and-freed-in-steps
  * @module
  */
 

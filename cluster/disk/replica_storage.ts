@@ -13,7 +13,10 @@
  *
  * After any error, the replica must stop. It reads its files again when it restarts.
  *
- * @see docs/decisions.md#every-file-is-verified-when-it-is-opened
+ * Each file is verified when it is opened, so that damage in rows that nobody reads is found while
+ * other copies exist. A replica with a large file already runs meanwhile, because every read checks
+ * its rows.
+ *
  * @module
  */
 

@@ -8,8 +8,9 @@
  * Another program can take the released space first. So a group must be able to postpone its
  * commit; see `redo_log.ts`.
  *
- * @see docs/decisions.md#groups-share-one-reserve-and-postpone-commits
- * @see docs/decisions.md#disk-space-is-reserved-in-advance
+ * All groups share the reserve. With 4 MiB for each group, 64 empty shards would take 256 MiB, and
+ * a larger commit would still not fit.
+ *
  * @module
  */
 

@@ -1,6 +1,9 @@
 /**
  * Copies and verifies the SQLite files of a node in workers, and removes the files of snapshots.
  *
+ * `VACUUM INTO` would make smaller files, but it attaches a database, which Deno forbids without
+ * `--allow-all`.
+ *
  * @module
  */
 

@@ -7,7 +7,6 @@
  * A chunk is never overwritten, so readers get views instead of copies. When the cache is full, it
  * drops all values.
  *
- * @see docs/decisions.md#ranges-share-a-small-cache-of-values
  * @module
  */
 

@@ -12,7 +12,6 @@
  * been copied when a commit begins, so the commit that reaches the limit copies the small remainder
  * itself.
  *
- * @see docs/decisions.md#dkv-syncs-sqlites-commits-itself
  * @module
  */
 

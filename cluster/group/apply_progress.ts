@@ -9,7 +9,6 @@
  * Replicas are compared with each other, and not with the end of the log. So heavy load, or an
  * entry that takes long on every replica, makes none of them count as behind.
  *
- * @see docs/decisions.md#followers-say-whether-they-can-lead
  * @module
  */
 

@@ -7,7 +7,9 @@
  *   each replica   compactRevision ──▶ RowRemoval, a few rows per step ──▶ physicalRevision
  * ```
  *
- * @see docs/decisions.md#history-is-removed-block-by-block-oldest-first
+ * Rows are removed block by block, oldest first, once enough of them have gathered. Removing each
+ * version by itself would rewrite its block each time, and halve the speed of a cluster.
+ *
  * @module
  */
 

@@ -11,7 +11,13 @@
  * the leadership only from a leader that stops, has a full disk or has wrong data. If such a
  * replica wins an election, it is unfit.
  *
- * @see docs/decisions.md#followers-say-whether-they-can-lead
+ * A disk counts as unfit for a while after it was full. While all disks fill, each has room for
+ * seconds at a time, and the leader would otherwise change every few seconds.
+ *
+ * Beside other databases, a leader refuses the steps of a restore while a voter is near the limit
+ * of its disk or memory. A check in advance can't replace that: a backup's size says little about
+ * the space that it will take.
+ *
  * @module
  */
 

@@ -12,8 +12,11 @@
  *   follower       ├─ received, counts from 1000 ─ ─ ─ ─ ─ ─ ┤ received, counts from 1180
  * ```
  *
+ * History ages by this clock, because a wrong time of day would delete it. A restarted replica
+ * knows only the time in its last entry, so an idle leader writes an entry now and then while there
+ * is history to compact.
+ *
  * @see docs/decisions.md#leases-follow-log-time-not-clocks
- * @see docs/decisions.md#history-ages-by-log-time-which-idle-groups-write-down
  * @module
  */
 

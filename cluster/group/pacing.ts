@@ -18,7 +18,8 @@
  * and the follower that answers then takes its place. Nothing waits while a follower has clients
  * that need it.
  *
- * @see docs/decisions.md#a-busy-leader-sends-to-a-majority-first
+ * The price is that the serializable reads of the other followers are up to one pause older.
+ *
  * @module
  */
 

@@ -10,7 +10,6 @@
  *   leader     loses the connections to a majority: wakes up, and soon steps down
  * ```
  *
- * @see docs/decisions.md#idle-groups-quiesce
  * @module
  */
 

@@ -12,7 +12,6 @@
  * A schedule that was due while the quota or the disks were full is "overdue". When there is room
  * again, the leader searches all timers for overdue ones, and proposes that they occur.
  *
- * @see docs/decisions.md#the-leader-computes-the-occurrences-of-cron-expressions
  * @module
  */
 

@@ -13,7 +13,9 @@
  *   leader        hash after entry 95 ─▶ all: without such a majority by now, it is undecided
  * ```
  *
- * @see docs/decisions.md#nodes-compare-hashes-of-their-data
+ * A replica that differs from the majority serves no requests. An operator must start its repair,
+ * because it may have the only copy of a write. If no majority agrees, the leader's data is served.
+ *
  * @module
  */
 

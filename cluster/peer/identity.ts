@@ -23,7 +23,10 @@
  * doesn't protect a node that may connect to any address: an unauthenticated client can give it the
  * address of a false peer.
  *
- * @see docs/decisions.md#only-initial-members-compare-fingerprints
+ * The initial members also compare a fingerprint of the cluster's name and their ids, because with
+ * different lists they would disagree on what a majority is. The fingerprint has no addresses or
+ * settings, so that nodes can move and configuration files can grow.
+ *
  * @module
  */
 

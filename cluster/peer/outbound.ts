@@ -12,7 +12,6 @@
  * On Deno 2.9.3, a write of grpc-js completes even if the other side doesn't read. So the receiver
  * acknowledges bytes, and this class limits the bytes in flight.
  *
- * @see docs/decisions.md#nodes-limit-the-unacknowledged-bytes-between-them
  * @module
  */
 

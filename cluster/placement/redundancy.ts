@@ -12,7 +12,9 @@
  * it is based on, so it says nothing about replicas that were placed later. It is discarded when
  * the connection ends, because the node may have restarted.
  *
- * @see docs/decisions.md#no-member-leaves-if-a-group-needs-it
+ * No flag forces the removal of a member that a group needs, because an empty directory may only be
+ * a wrong `--data`. An operator deletes the lost database instead.
+ *
  * @module
  */
 

@@ -6,7 +6,6 @@
  * A PING of HTTP/2 or a second request can't do that job: a proxy answers the PING itself, and a
  * load balancer gives the second request to another node.
  *
- * @see docs/decisions.md#each-call-has-its-own-heartbeats
  * @module
  */
 

@@ -8,7 +8,9 @@
  *                             └── signals ─────────▲
  * ```
  *
- * @see docs/decisions.md#the-npm-package-runs-the-commands-for-one-key-on-node
+ * So the code of the commands for one key must run on Node 20, with the few parts of `Deno` in
+ * `deno_on_node.ts`.
+ *
  * @module
  */
 

@@ -4,7 +4,6 @@
  * first requests it, so the console needs no build step. `deno task generate` lists the modules,
  * which must not import anything of Deno or Node.
  *
- * @see docs/decisions.md#the-console-has-no-build-step
  * @module
  */
 

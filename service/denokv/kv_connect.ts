@@ -15,7 +15,6 @@
  * still unknown after a wait much longer than an election, the response is 409, and the program's
  * call throws.
  *
- * @see docs/decisions.md#an-atomic-write-of-deno-kv-has-no-write-id
  * @module
  */
 

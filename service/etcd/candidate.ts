@@ -7,7 +7,6 @@
  * call that finds the key takes it over by writing it, and the store lets a call delete the key
  * only if nobody has written it since.
  *
- * @see docs/decisions.md#a-repeated-lock-call-takes-its-key-over
  * @module
  */
 

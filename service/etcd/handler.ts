@@ -2,7 +2,9 @@
  * The common parts of the handlers of the etcd v3 API: their context, and etcd's ids of the cluster
  * and its members.
  *
- * @see docs/decisions.md#each-group-has-its-own-cluster-id-in-etcds-api
+ * Each group of each cluster has a cluster id of its own, because groups have their own terms, and
+ * Patroni rejects a term that goes back under the same id.
+ *
  * @module
  */
 

@@ -6,7 +6,8 @@
  * The node can't tell, because a proxy may never pass the cancellation on. A client that still
  * wants to unlock gets the error, and can repeat its request.
  *
- * @see docs/decisions.md#a-repeated-lock-call-takes-its-key-over
+ * No node can recognize an `Unlock` that was delayed on its way, and whose cancellation was lost.
+ *
  * @module
  */
 

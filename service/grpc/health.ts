@@ -4,7 +4,6 @@
  * The package grpc-health-check does the same, but importing it requires `--allow-sys`, which nodes
  * don't have.
  *
- * @see docs/decisions.md#dkv-implements-the-health-service-itself
  * @module
  */
 

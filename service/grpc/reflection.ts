@@ -2,7 +2,9 @@
  * The standard gRPC reflection service (`proto/reflection.proto`), with which tools such as grpcurl
  * work without the `.proto` files. It describes dkv's and etcd's APIs, and anyone may call it.
  *
- * @see docs/decisions.md#reflection-serves-the-output-of-a-real-compiler
+ * It serves descriptors that buf has compiled. `@grpc/reflection` would rename fields and drop
+ * imports, so that grpcurl would refuse a name such as `ttl_ms`.
+ *
  * @module
  */
 

@@ -3,7 +3,9 @@
  * interface of `Http2Connection`: each request is a stream, and there is one at a time. So the same
  * server serves both.
  *
- * @see docs/decisions.md#the-server-speaks-http11-itself
+ * `Deno.serve` can't replace this module: it has no limit on connections, and no timeout for slow
+ * requests.
+ *
  * @module
  */
 

@@ -10,7 +10,9 @@
  * Clients of gRPC-Web send and get the messages as they are, or in base64, so their calls skip the
  * translation.
  *
- * @see docs/decisions.md#the-gateway-translates-the-bytes-of-an-ordinary-call
+ * Libraries for protobuf's JSON mapping need a whole message in memory, but a range can have
+ * hundreds of megabytes.
+ *
  * @module
  */
 

@@ -13,7 +13,6 @@
  * - `connection_timeouts.ts`: when the client counts as dead
  * - `connection_closer.ts`: how the connection ends without losing a call
  *
- * @see docs/decisions.md#http2-windows-are-large
  * @module
  */
 

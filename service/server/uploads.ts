@@ -8,7 +8,6 @@
  * Waiting for the window costs a round trip. So after a large request, the next calls of the
  * connection begin with a wide window, until a request has to wait for memory.
  *
- * @see docs/decisions.md#requests-wait-in-the-client
  * @module
  */
 

@@ -3,7 +3,8 @@
  * client reads it. So a large response waits on the node that produces it, whose budgets count it,
  * and takes little memory here.
  *
- * @see docs/decisions.md#the-proxy-passes-responses-on-in-pieces
+ * It uses `base/http2/`, because grpc-js delivers only whole messages.
+ *
  * @module
  */
 

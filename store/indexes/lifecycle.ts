@@ -13,7 +13,9 @@
  * proposes the other steps (`cluster/group/index_steps.ts`). The progress is stored in keys, so the
  * work goes on after a restart, a snapshot or a restore.
  *
- * @see docs/decisions.md#an-index-is-built-in-steps-through-the-log
+ * Writes keep an index up to date from the first step on. But until the build has reached a record,
+ * a write can take that record's unique value, and the build then fails.
+ *
  * @module
  */
 

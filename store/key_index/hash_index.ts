@@ -15,7 +15,9 @@
  * short even when three out of four slots are taken, and a search can end at the first key that is
  * closer to its home slot than the searched key would be.
  *
- * @see docs/decisions.md#the-key-index-is-a-hash-table-and-a-sorted-list
+ * The sorted half could find keys, too, but its cache misses would take a quarter of a follower's
+ * time for a put.
+ *
  * @module
  */
 

@@ -9,7 +9,9 @@
  *          7    u s e   r / 4   2 - -   the byte plus 1, or 0 after the end of the key
  * ```
  *
- * @see docs/decisions.md#the-key-index-is-built-again-at-each-start
+ * A node builds its key index at each start, and sorts it once. A saved index would be a second
+ * copy of the state, which every commit, compaction and snapshot must keep consistent.
+ *
  * @module
  */
 

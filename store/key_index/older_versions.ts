@@ -16,7 +16,9 @@
  * as the lowest set bit of its depth says (Fenwick, "A New Data Structure for Cumulative Frequency
  * Tables", 1994). A search among n links takes O(log² n) steps.
  *
- * @see docs/decisions.md#the-older-versions-of-all-keys-form-one-queue
+ * With an array for each key instead, the garbage collector would take a fifth of a busy node's
+ * time.
+ *
  * @module
  */
 

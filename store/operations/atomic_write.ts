@@ -9,7 +9,9 @@
  * The overlay is a map in memory that collects the new values. One write may mutate a key several
  * times, but a key of the store may change only once per revision.
  *
- * @see docs/decisions.md#an-atomic-write-of-deno-kv-is-one-command
+ * dkv's own transactions can't express such a write: they have neither sums of V8's numbers nor two
+ * changes of one key.
+ *
  * @module
  */
 

@@ -21,7 +21,6 @@
  * whitespace. This way, equal numbers have equal values, and other text isn't mistaken for a
  * counter.
  *
- * @see docs/decisions.md#the-store-does-arithmetic
  * @module
  */
 import { DkvError } from "../../base/errors.ts";

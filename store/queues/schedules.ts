@@ -11,7 +11,6 @@
  * more, without a deadline, and then waits until the leader sees room and names it in
  * `planSchedules`. Retries at fixed times would use up the disk space that is reserved for deletes.
  *
- * @see docs/decisions.md#the-leader-computes-the-occurrences-of-cron-expressions
  * @module
  */
 

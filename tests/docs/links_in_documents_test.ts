@@ -78,15 +78,6 @@ needs(["read"], "documents: the index lists every page in docs/", () => {
   assertEquals(unlisted, []);
 });
 
-needs(["read"], "decisions: the index lists all but the first twelve", () => {
-  const text = read("docs/decisions.md");
-  const [, rest = ""] = text.split("\n## Index\n");
-  const [index = ""] = rest.split("\n## ");
-  const listed = Array.from(index.matchAll(/\]\(#(.+)\)/g), ([, to]) => to);
-  const headings = text.match(/^### .+$/gm) ?? [];
-  assertEquals(listed, anchorsOf(headings.slice(12).join("\n")));
-});
-
 needs(["read"], "readme: it has at most 150 lines", () => {
   const { length } = read("README.md").trimEnd().split("\n");
   assert(length <= 150, `${length} lines; move something to docs/`);
