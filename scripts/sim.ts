@@ -57,7 +57,7 @@ deno task sim mutants     introduces defects, and prints how soon the simulator 
   --seeds N               give up after N seeds; default: 1000
   --explore               the exhaustive search instead, with the mutants of the Raft core
 
-deno task sim balance     runs the balancer on a model of a large cluster: see docs/scaling.md
+deno task sim balance     runs the balancer on a model of a large cluster
   --seed N                default: random
   --nodes N               default: 100
   --groups N              default: 10000

@@ -1,5 +1,5 @@
 /**
- * Measures the figures in docs/scaling.md. CPU time, memory and syncs come from the metrics of the
+ * Measures the figures of shards in README.md. CPU time, memory and syncs come from the metrics of the
  * nodes.
  *
  * @module
