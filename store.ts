@@ -145,6 +145,11 @@ export class Store {
   readonly queues: QueueReader;
   /** Tells which keys belong to this shard. */
   readonly ownership: Ownership;
+  readonly users: UserDirectory;
+  readonly catalogue: CatalogueReader;
+  readonly sessions: Pick<Sessions, "isOver" | "resultOf" | "hasRefused">;
+  /** Tells the leader whether indexes need more steps. */
+  readonly indexWork: IndexWork;
   readonly #parts: StoreParts;
   readonly #index: KeyIndex;
   readonly #mvcc: Mvcc;
@@ -185,8 +190,8 @@ export class Store {
     this.indexes = new IndexReader(mvcc);
     const messageIndex = new MessageIndex(base, loader.messages);
     this.queues = new QueueReader({ keys: visible, index: messageIndex });
-    const users = new Users(base);
-    const catalogue = new Catalogue(base);
+    const users = this.users = new Users(base);
+    const catalogue = this.catalogue = new Catalogue(base);
     const pace = new Pace();
     const parts = {
       ...base,
@@ -216,6 +221,8 @@ export class Store {
       splitting: new Splitting(parts),
       trimming: new Trimming({ ...parts, kinds }),
     };
+    this.sessions = this.#parts.sessions;
+    this.indexWork = parts.indexLifecycle;
     assert(
       this.isRestoring || this.#leases.missing === 0,
       "Keys are attached to unknown leases",
@@ -305,18 +312,6 @@ export class Store {
    */
   hashAt(index: number): number | null {
     return this.#recentHashes.after(index);
-  }
-
-  get users(): UserDirectory {
-    return this.#parts.users;
-  }
-
-  get sessions(): Pick<Sessions, "isOver" | "resultOf" | "hasRefused"> {
-    return this.#parts.sessions;
-  }
-
-  get catalogue(): CatalogueReader {
-    return this.#parts.catalogue;
   }
 
   get metrics(): StoreMetrics {
@@ -638,11 +633,6 @@ export class Store {
    */
   get overdueScheduleRevision(): number {
     return this.#parts.queues.schedules.overdueRevision;
-  }
-
-  /** Tells the leader whether indexes need more steps. */
-  get indexWork(): IndexWork {
-    return this.#parts.indexLifecycle;
   }
 
   /** The timers of all schedules, with null after each queue. The store may change in between. */

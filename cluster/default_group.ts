@@ -68,12 +68,12 @@ export class DefaultGroup {
 
   /** The Unix time by the clocks of a majority; by this node's clock if too few are known. */
   get wallMs(): number {
-    return this.#group.wallMs;
+    return this.#group.clock.wallMs;
   }
 
   /** True while the only voter of the cluster ignores a jump of its clock. */
   get isClockHeld(): boolean {
-    return this.#group.isClockHeld;
+    return this.#group.clock.isHeld;
   }
 
   // ---------------------------------------------------------------- members
@@ -141,12 +141,12 @@ export class DefaultGroup {
    * @throws {DkvError} OVERLOADED, SHUTTING_DOWN; NO_LEADER if this replica has wrong data
    */
   read(done: ReadCallback, timeoutMs: number): void {
-    this.#group.read(done, timeoutMs);
+    this.#group.requests.read(done, timeoutMs);
   }
 
   /** Like {@linkcode read}, but the log never reports this read as a slow request. */
   probe(done: ReadCallback, timeoutMs: number): void {
-    this.#group.read(done, timeoutMs, { isProbe: true });
+    this.#group.requests.read(done, timeoutMs, { isProbe: true });
   }
 
   /**
@@ -154,12 +154,12 @@ export class DefaultGroup {
    * failure isn't reported: callers see that the catalogue is unchanged, and propose it again.
    */
   changeCatalogue(change: CatalogueChange, onEnd: () => void = () => {}): void {
-    this.#group.proposeOwn({ type: "changeCatalogue", change }, onEnd);
+    this.#group.requests.proposeOwn({ type: "changeCatalogue", change }, onEnd);
   }
 
   /** Lets a connected node join, if this node leads and the cluster expects the other node. */
   join(request: JoinRequest): void {
-    this.#group.join(request);
+    this.#group.membership.join(request);
   }
 
   /** On the leader: hands the leadership to `target`, if `target` is fit and up to date. */

@@ -258,7 +258,7 @@ export class HostedReplica {
       queues: store.queues,
       isOwned: store.ownership.currentFilter,
       contents: store.contents,
-      wallMs: this.group.wallMs,
+      wallMs: this.group.clock.wallMs,
     };
   }
 

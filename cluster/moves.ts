@@ -43,7 +43,7 @@ export interface CatalogueGroup extends Readable {
 }
 
 /** This node's replica of a group that may have to move. */
-export interface MovedGroup extends Readable {
+export interface MovedGroup {
   readonly id: GroupId;
   readonly ticks: number;
   /** The state of Raft. Its configuration may not be committed yet. */
@@ -59,8 +59,11 @@ export interface MovedGroup extends Readable {
     /** False if a member is behind in applying the log. */
     keepsUp(member: MemberId): boolean;
   };
-  /** Proposes a membership change, which may get lost. */
-  configure(change: ConfigurationChange): void;
+  readonly requests: Readable;
+  readonly membership: {
+    /** Proposes a change, which may get lost. */
+    request(change: ConfigurationChange): void;
+  };
 }
 
 export class Moves {
@@ -113,7 +116,7 @@ export class Moves {
     // Once the catalogue says that the move is complete, the former hosts delete their replicas. A
     // deposed leader may have outdated members, so a linearizable read first confirms that this
     // node still leads.
-    this.#afterRead({ group, from: group }, () => {
+    this.#afterRead({ group, from: group.requests }, () => {
       if (group.core.role !== "leader" || group.core.term !== term) return;
       this.#waiting.add(group);
       this.#main.changeCatalogue({
@@ -144,7 +147,9 @@ export class Moves {
    */
   #configure(group: MovedGroup, change: ConfigurationChange): void {
     const { term } = group.core;
-    if (this.#informedTerm.get(group) === term) return group.configure(change);
+    if (this.#informedTerm.get(group) === term) {
+      return group.membership.request(change);
+    }
     this.#afterRead(
       { group, from: this.#main },
       () => this.#informedTerm.set(group, term),

@@ -84,7 +84,7 @@ export function summaryOf(group: Group): ReplicaSummary {
     failedWrites: group.failedProposals,
     clusterId,
     clusterVersion: group.clusterVersion,
-    wallMs: group.wallMs,
+    wallMs: group.clock.wallMs,
     revision: store.revision,
     compactRevision,
     restoredRevision: restore?.id ? restore.revision : 0,

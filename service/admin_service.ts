@@ -125,8 +125,8 @@ interface AdministeredReplica {
     "state" | "users" | "catalogue" | "sessions" | "restoring"
   >;
   readonly ticks: number;
-  readonly wallMs: number;
-  propose(request: Request, waiter: WriteWaiter): void;
+  readonly clock: { readonly wallMs: number };
+  readonly requests: { propose(request: Request, waiter: WriteWaiter): void };
 }
 
 export class AdminService {
@@ -210,7 +210,7 @@ export class AdminService {
   wallMs(): number {
     const { ticks: tick } = this.#group;
     if (tick !== this.#time.tick) {
-      this.#time = { tick, wallMs: Math.floor(this.#group.wallMs) };
+      this.#time = { tick, wallMs: Math.floor(this.#group.clock.wallMs) };
     }
     return this.#time.wallMs || Date.now();
   }
@@ -322,7 +322,7 @@ export class AdminService {
     const footprint = commandOf(request).footprint(request);
     await this.admit(footprint, { ...options, serializable: true });
     const { promise, resolve } = Promise.withResolvers<Result | Error>();
-    this.#group.propose(request, {
+    this.#group.requests.propose(request, {
       ...options,
       timeoutMs,
       writeId: options.writeId ?? null,

@@ -84,10 +84,12 @@ interface ServedReplica extends ParallelReader {
   readonly watchers: Pick<Watchers, "add">;
   readonly queueSignals: Pick<QueueSignals, "subscribe">;
   readonly divergence: DkvError | null;
-  readonly lacksLeader: boolean;
-  readonly wallMs: number;
-  propose(request: Request, waiter: WriteWaiter): void;
-  endSession(client: string): void;
+  readonly clock: { readonly wallMs: number };
+  readonly requests: {
+    readonly lacksLeader: boolean;
+    propose(request: Request, waiter: WriteWaiter): void;
+    endSession(client: string): void;
+  };
   resumeWatches(): void;
   useQuota(quota: Pick<QuotaCheck, "isUsedUp">): void;
 }
@@ -248,12 +250,12 @@ export class KeyValueService {
 
   /** True if the replica has had no leader for so long that it isn't just a failover. */
   get lacksLeader(): boolean {
-    return this.#group.lacksLeader;
+    return this.#group.requests.lacksLeader;
   }
 
   /** The Unix time by which keys expire; 0 if the group has no time of day. */
   get wallMs(): number {
-    return this.#group.wallMs;
+    return this.#group.clock.wallMs;
   }
 
   /**
@@ -407,7 +409,7 @@ export class KeyValueService {
     );
     const ahead = writeId?.after && this.#waitingWrites.get(writeId.client);
     if (releaseQuota === null && bytes === 0 && !ahead) {
-      return this.#group.propose(request, waiter);
+      return this.#group.requests.propose(request, waiter);
     }
     const startMs = performance.now();
     let heldBytes = 0;
@@ -421,7 +423,7 @@ export class KeyValueService {
       const leftMs = timeoutMs && timeoutMs - (performance.now() - startMs);
       try {
         const own = { writeId, caller, timeoutMs: leftMs, deferReads, settle };
-        this.#group.propose(request, own);
+        this.#group.requests.propose(request, own);
       } catch (error) {
         settle(error as Error);
       }
@@ -500,7 +502,7 @@ export class KeyValueService {
 
   /** Ends the session of a client that has closed, so that the store forgets its results. */
   endSession(session: string): void {
-    this.#group.endSession(session);
+    this.#group.requests.endSession(session);
   }
 
   /** Loads a part of a backup into a group other than `default`: see `store/restore.ts`. */

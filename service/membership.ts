@@ -79,10 +79,12 @@ export interface ChangeLimits {
 /** What the membership needs from the replica of `default`. `Group` explains each member. */
 export interface ConfigurableReplica {
   readonly configuration: Configuration;
-  configure(
-    change: ConfigurationChange,
-    refused: (refusal: ChangeRefusal) => void,
-  ): void;
+  readonly membership: {
+    request(
+      change: ConfigurationChange,
+      refused: (refusal: ChangeRefusal) => void,
+    ): void;
+  };
 }
 
 export class Membership {
@@ -178,7 +180,7 @@ export class Membership {
       if (tick % PROPOSE_TICKS === 0 && !isJoint(configuration)) {
         changeConfiguration(configuration, change); // Throws if the change is invalid.
         pending++;
-        this.#group.configure(change, refused);
+        this.#group.membership.request(change, refused);
       }
       await new Promise((resolve) => setTimeout(resolve, this.#options.tickMs));
       if (isFinal && pending === 0) refuse(reason);

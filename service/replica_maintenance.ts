@@ -25,7 +25,7 @@ export interface MaintainedReplica {
   readonly store: Pick<Store, "state">;
   readonly rowRemoval: Pick<RowRemoval, "force">;
   readonly isClosed: boolean;
-  transferLeadership(target: MemberId | null): void;
+  readonly leadership: { request(target: MemberId | null): void };
 }
 
 export interface ReplicaMaintenanceOptions {
@@ -119,7 +119,7 @@ export class ReplicaMaintenance {
       refuse("Leadership cannot be transferred: there is no other voter");
     }
     if (target !== null && this.#group.core.leader === target) return nodeId;
-    this.#group.transferLeadership(target);
+    this.#group.leadership.request(target);
     const hasMoved = () => {
       const { leader, term } = this.#group.core;
       return leader !== null && term > before &&

@@ -58,8 +58,7 @@ type SectionRows = Pick<
   | "endBlocks"
   | "timelineAfter"
   | "versionBlocks"
-  | "messagePage"
-  | "messageLogAfter"
+  | "messages"
 >;
 
 /** The end of an earlier section. It is valid on every replica of the group. */
@@ -216,7 +215,7 @@ function* messageFrames(
 ): Generator<Frame> {
   yield describe("messagesBegin", { afterIndex, lastNumber: last });
   for (let after = 0; after < last;) {
-    const page = rows.messagePage({ after, last, bytesMax: PAGE_BYTES });
+    const page = rows.messages.page({ after, last, bytesMax: PAGE_BYTES });
     after = page.last;
     if (page.packed.length > 0) yield frameOf("messages", page.packed);
   }
@@ -232,7 +231,7 @@ function* messageLogFrames(
   { after, last }: { after: number; last: number },
 ): Generator<Frame, boolean> {
   while (after < last) {
-    const block = rows.messageLogAfter(after);
+    const block = rows.messages.logAfter(after);
     if (block === "gap") return false;
     if (block === "end") break;
     after = block.lastIndex;

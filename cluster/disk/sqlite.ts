@@ -50,7 +50,6 @@ import type { UserRow } from "../../proto/generated/entry.ts";
 import { isFull, translateError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
 import type { OnDurable } from "./journal.ts";
-import type { MessageLogBlock } from "./message_log.ts";
 import { SqliteMessageRows } from "./message_rows.ts";
 import { ObsoleteFiles } from "./obsolete_files.ts";
 import { RedoLog, type WriteStatement } from "./redo_log.ts";
@@ -296,16 +295,6 @@ export class SqliteRows implements Rows {
 
   versionBlocks(range: BlockRange): BlockPage {
     return this.#run(() => this.#versions.blocks(range));
-  }
-
-  /** An encoded MessagePage with the first messages of a range of numbers. */
-  messagePage(range: BlockRange): BlockPage {
-    return this.messages.page(range);
-  }
-
-  /** See `after` in `message_log.ts`. */
-  messageLogAfter(index: number): MessageLogBlock | "end" | "gap" {
-    return this.messages.logAfter(index);
   }
 
   timelineAfter(index: number): TimelineBlock | null {

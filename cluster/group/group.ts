@@ -27,16 +27,12 @@ import type { Effect, Input } from "../../replicate/effect.ts";
 import { describeConfiguration, membersOf } from "../../replicate/members.ts";
 import type {
   Configuration,
-  ConfigurationChange,
   MemberId,
   Message,
 } from "../../replicate/message.ts";
 import { impossibleReason } from "../../replicate/message_check.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
-import type { Request } from "../../store/command.ts";
-import type { Key, KeyRange } from "../../store/range.ts";
-import type { Result } from "../../store/result.ts";
 import type { Watchers } from "../../store/watch.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Point } from "../disk/timeline_block.ts";
@@ -55,11 +51,8 @@ import {
   type GroupParts,
   type LeaderParts,
 } from "./group_parts.ts";
-import type { ChangeRefusal, JoinRequest } from "./join.ts";
 import type { Leadership } from "./leadership.ts";
 import { sendsEntries } from "./pacing.ts";
-import type { ReadCallback } from "./pending_reads.ts";
-import type { WriteWaiter } from "./proposals.ts";
 import type { Quiescence } from "./quiescence.ts";
 import type { SnapshotRequests } from "./snapshot_requests.ts";
 import type { StateCheck } from "./state_check.ts";
@@ -74,6 +67,21 @@ export class Group {
   readonly member: MemberId;
   /** The limits for pending requests and watches, shared with the database's other shards. */
   readonly budgets: GroupBudgets;
+  /** Takes the writes and reads of this node's clients. */
+  readonly requests: Pick<
+    GroupParts["requests"],
+    | "propose"
+    | "proposeOwn"
+    | "read"
+    | "deleteExpired"
+    | "endSession"
+    | "lacksLeader"
+  >;
+  readonly membership: Pick<GroupParts["changes"], "request" | "join">;
+  readonly clock: Pick<
+    GroupParts["clock"],
+    "wallMs" | "isHeld" | "hasExpired" | "hasExpiredLease"
+  >;
   readonly watchers: Watchers;
   readonly queueSignals: QueueSignals;
   readonly rowRemoval: RowRemoval;
@@ -116,6 +124,9 @@ export class Group {
       isQuotaUsedUp: () => this.#quota?.isUsedUp ?? false,
     });
     this.budgets = parts.budgets;
+    this.requests = parts.requests;
+    this.membership = parts.changes;
+    this.clock = parts.clock;
     this.watchers = parts.applier.watchers;
     this.queueSignals = parts.applier.queueSignals;
     this.rowRemoval = parts.housekeeping.rowRemoval;
@@ -133,7 +144,7 @@ export class Group {
     return this.#core;
   }
 
-  /** The state that this replica has applied; up to date in the callback of {@linkcode read}. */
+  /** The state that this replica has applied; up to date in the callback of `requests.read`. */
   get store(): Store {
     return this.#parts.applier.store;
   }
@@ -153,26 +164,6 @@ export class Group {
     return this.#parts.logClock.timeMs;
   }
 
-  /** The Unix time by which keys expire; see `GroupClock.wallMs`. */
-  get wallMs(): number {
-    return this.#parts.clock.wallMs;
-  }
-
-  /** True while the only voter of a cluster ignores a recent jump of its own clock. */
-  get isClockHeld(): boolean {
-    return this.#parts.clock.isHeld;
-  }
-
-  /** See `GroupClock.hasExpired`. */
-  hasExpired(keys?: readonly (Key | KeyRange)[]): boolean {
-    return this.#parts.clock.hasExpired(keys);
-  }
-
-  /** See `GroupClock.hasExpiredLease`. */
-  hasExpiredLease(keys?: readonly (Key | KeyRange)[]): boolean {
-    return this.#parts.clock.hasExpiredLease(keys);
-  }
-
   /**
    * Searches the times and revisions of the applied entries for the first entry that passes a test.
    * All later entries must pass the test, too.
@@ -184,11 +175,6 @@ export class Group {
   /** The number of ticks since the start, including the ticks that wait for the next cycle. */
   get ticks(): number {
     return this.#parts.clock.givenTicks;
-  }
-
-  /** True if this replica has had no leader for longer than an ordinary election takes. */
-  get lacksLeader(): boolean {
-    return this.#parts.requests.lacksLeader;
   }
 
   /** The number of writes and reads without a result. */
@@ -317,77 +303,6 @@ export class Group {
     return this.#inbox.some((input) =>
       input.type === "message" && input.message.type === "snapshot"
     );
-  }
-
-  /** Lets a connected node join, if this replica leads and the node is expected. */
-  join(request: JoinRequest): void {
-    this.#parts.changes.join(request);
-  }
-
-  /**
-   * Sends a membership change to the leader. The message may get lost. `refused` is called if the
-   * leader refuses the change, unless this replica has sent another change since.
-   */
-  configure(
-    change: ConfigurationChange,
-    refused?: (refusal: ChangeRefusal) => void,
-  ): void {
-    this.#parts.changes.request(change, refused);
-  }
-
-  /**
-   * Transfers leadership to a voter. With null, the leader picks the voter with the longest log.
-   */
-  transferLeadership(target: MemberId | null): void {
-    this.leadership.request(target);
-  }
-
-  /**
-   * Proposes a write. `waiter` gets the result when a majority has stored the write and this
-   * replica has applied it.
-   *
-   * @throws {DkvError} REQUEST_TOO_LARGE, OVERLOADED, SHUTTING_DOWN, or {@linkcode divergence}
-   */
-  propose(request: Request, waiter: WriteWaiter): void {
-    this.#parts.requests.propose(request, waiter);
-  }
-
-  /**
-   * Proposes a command in the name of the node itself, which has every permission. `settle` also
-   * gets the errors that {@linkcode propose} throws. Without `settle`, a failure is logged.
-   */
-  proposeOwn(
-    request: Request,
-    settle?: (outcome: Result | Error) => void,
-  ): void {
-    this.#parts.requests.proposeOwn(request, settle);
-  }
-
-  /**
-   * Calls `done(null)` when this replica has applied every write that any node acknowledged before
-   * this call. Read the store inside the callback. `isProbe` is for the node's own health checks,
-   * which are never logged as slow requests.
-   *
-   * @throws {DkvError} OVERLOADED, SHUTTING_DOWN, or {@linkcode divergence}
-   */
-  read(done: ReadCallback, timeoutMs: number, { isProbe = false } = {}): void {
-    this.#parts.requests.read(done, timeoutMs, isProbe);
-  }
-
-  /**
-   * Calls `done(null)` when this replica has deleted the keys that have expired by now. The
-   * deletion goes through the log, so a key that one read found expired is gone for every later
-   * read, even on a node whose clock is behind.
-   *
-   * @throws {DkvError} OVERLOADED, SHUTTING_DOWN, or {@linkcode divergence}
-   */
-  deleteExpired(done: ReadCallback, timeoutMs: number): void {
-    this.#parts.requests.deleteExpired(done, timeoutMs);
-  }
-
-  /** Ends the session of a client that has closed. The command waits to share a log entry. */
-  endSession(client: string): void {
-    this.#parts.requests.endSession(client);
   }
 
   /** Call when a watcher that refused events can take more. */

@@ -63,7 +63,10 @@ export class MembershipChanges {
     this.#lastChange = { id: options.firstId };
   }
 
-  /** See `Group.configure`. */
+  /**
+   * Sends a membership change to the leader. The message may get lost. `refused` is called if the
+   * leader refuses the change, unless this replica has sent another change since.
+   */
   request(
     change: ConfigurationChange,
     refused: (refusal: ChangeRefusal) => void = () => {},

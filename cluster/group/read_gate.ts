@@ -37,6 +37,8 @@ import type { Expired } from "../../store/reads/view.ts";
 import { BackupView, type BackupViewSource } from "./backup_view.ts";
 import type { ReadCallback } from "./pending_reads.ts";
 import { type Permissions, type ViewedReplica, Views } from "./views.ts";
+import type { Requests } from "./requests.ts";
+import type { GroupClock } from "./group_clock.ts";
 
 /** Keys and ranges; undefined for all keys. */
 type Targets = readonly (Key | KeyRange)[] | undefined;
@@ -46,10 +48,10 @@ export interface GatedReplica extends ViewedReplica, BackupViewSource {
   readonly store: ViewedReplica["store"] & BackupViewSource["store"];
   readonly rowRemoval: BackupViewSource["rowRemoval"];
   readonly isFilled: boolean;
-  read(done: ReadCallback, timeoutMs: number): void;
-  deleteExpired(done: ReadCallback, timeoutMs: number): void;
-  hasExpired(keys?: Targets): boolean;
-  hasExpiredLease(keys?: Targets): boolean;
+  readonly requests: Pick<Requests, "read" | "deleteExpired">;
+  readonly clock:
+    & ViewedReplica["clock"]
+    & Pick<GroupClock, "hasExpired" | "hasExpiredLease">;
 }
 
 /** Decides who may read, by the users as this node knows them: see `service/admission.ts`. */
@@ -172,7 +174,7 @@ export class ReadGate {
       const access = readAccess(target);
       const mayBeUnfit = serializable &&
         (!this.#replica.isFilled || this.#options.isBehindSplit() ||
-          typeof target !== "string" && this.#replica.hasExpired());
+          typeof target !== "string" && this.#replica.clock.hasExpired());
       if (mayBeUnfit || !this.#admission.isAllowed(access, caller)) {
         const reader = { caller, timeoutMs, serializable };
         this.wait(access, reader, (error) => done([batched], error));
@@ -271,14 +273,14 @@ export class ReadGate {
     const onCurrent: ReadCallback = (error) => {
       if (error !== null || !this.#hasExpired(targets)) return done(error);
       try {
-        this.#replica.deleteExpired(done, timeoutMs);
+        this.#replica.requests.deleteExpired(done, timeoutMs);
       } catch (error) {
         done(asRefusal(error));
       }
     };
     try {
       timeoutMs = this.#admission.timeoutOf(limits);
-      this.#replica.read(onCurrent, timeoutMs);
+      this.#replica.requests.read(onCurrent, timeoutMs);
     } catch (error) {
       done(asRefusal(error));
     }
@@ -286,7 +288,8 @@ export class ReadGate {
 
   #hasExpired(targets: Targets): boolean {
     const replica = this.#replica;
-    return replica.hasExpired(targets) || replica.hasExpiredLease(targets);
+    return replica.clock.hasExpired(targets) ||
+      replica.clock.hasExpiredLease(targets);
   }
 
   // ---------------------------------------------------------------- reading
@@ -375,11 +378,11 @@ export class ReadGate {
       return hiddenUntilMs ? { untilMs: hiddenUntilMs, keys: null } : null;
     }
     const replica = this.#replica;
-    if (!serializable || !replica.hasExpired()) return null;
-    const untilMs = Math.floor(replica.wallMs);
+    if (!serializable || !replica.clock.hasExpired()) return null;
+    const untilMs = Math.floor(replica.clock.wallMs);
     const targets = targetsOf(access);
     if (targets?.every((target) => typeof target === "string")) {
-      const keys = targets.filter((key) => replica.hasExpired([key]));
+      const keys = targets.filter((key) => replica.clock.hasExpired([key]));
       return { untilMs, keys: new Set(keys) };
     }
     const max = LIMITS.expiredKeysSkippedMax;

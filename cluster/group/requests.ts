@@ -79,7 +79,12 @@ export class Requests {
     return core.leader === null && clock.ticks > this.#leaderDueTick;
   }
 
-  /** See `Group.propose`. */
+  /**
+   * Proposes a write. `waiter` gets the result when a majority has stored the write and this
+   * replica has applied it.
+   *
+   * @throws {DkvError} REQUEST_TOO_LARGE, OVERLOADED, SHUTTING_DOWN; NO_LEADER with wrong data
+   */
   propose(request: Request, waiter: WriteWaiter): void {
     const { admit, clock, outputs, proposals, settings } = this.#options;
     admit();
@@ -92,7 +97,10 @@ export class Requests {
     outputs.wake();
   }
 
-  /** See `Group.proposeOwn`. */
+  /**
+   * Proposes a command in the name of the node itself, which has every permission. `settle` also
+   * gets the errors that {@linkcode propose} throws. Without `settle`, a failure is logged.
+   */
   proposeOwn(
     request: Request,
     settle = (outcome: Result | Error): void => {
@@ -110,8 +118,14 @@ export class Requests {
     }
   }
 
-  /** See `Group.read`. */
-  read(done: ReadCallback, timeoutMs: number, isProbe: boolean): void {
+  /**
+   * Calls `done(null)` when this replica has applied every write that any node acknowledged before
+   * this call. Read the store inside the callback. `isProbe` is for the node's own health checks,
+   * which are never logged as slow requests.
+   *
+   * @throws {DkvError} OVERLOADED, SHUTTING_DOWN; NO_LEADER with wrong data
+   */
+  read(done: ReadCallback, timeoutMs: number, { isProbe = false } = {}): void {
     const { admit, clock, outputs, reads } = this.#options;
     admit();
     const read = reads.add(done, clock.deadlineTick(timeoutMs));
@@ -120,7 +134,13 @@ export class Requests {
     outputs.wake();
   }
 
-  /** See `Group.deleteExpired`. */
+  /**
+   * Calls `done(null)` when this replica has deleted the keys that have expired by now. The
+   * deletion goes through the log, so a key that one read found expired is gone for every later
+   * read, even on a node whose clock is behind.
+   *
+   * @throws {DkvError} OVERLOADED, SHUTTING_DOWN; NO_LEADER with wrong data
+   */
   deleteExpired(done: ReadCallback, timeoutMs: number): void {
     const settle = (outcome: Result | Error) => {
       if (!(outcome instanceof DkvError)) return done(null);
@@ -134,7 +154,7 @@ export class Requests {
     this.propose({ type: "endSessions", clients: [] }, options);
   }
 
-  /** See `Group.endSession`. */
+  /** Ends the session of a client that has closed. The command waits to share a log entry. */
   endSession(client: string): void {
     this.#endedSessions.add(client, this.#options.clock.ticks);
   }

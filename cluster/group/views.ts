@@ -26,8 +26,7 @@ export interface ViewedReplica {
   readonly isClosed: boolean;
   readonly divergence: DkvError | null;
   readonly logTimeMs: number;
-  readonly wallMs: number;
-  readonly isClockHeld: boolean;
+  readonly clock: { readonly wallMs: number; readonly isHeld: boolean };
   timeline(isReached: (point: Point) => boolean): Boundary;
 }
 
@@ -91,7 +90,7 @@ export class Views implements Disposable {
   }
 
   get leases(): LeaseView {
-    const options = { clocks: this.#replica, permissions: this };
+    const options = { replica: this.#replica, permissions: this };
     return new LeaseView(this.#newestStore, options);
   }
 
@@ -107,7 +106,7 @@ export class Views implements Disposable {
 
   get timeline(): TimelineView {
     const replica = this.#replica;
-    const { logTimeMs, wallMs, isClockHeld } = replica;
+    const { logTimeMs, clock: { wallMs, isHeld: isClockHeld } } = replica;
     const { state } = this.#store();
     const search = replica.timeline.bind(replica);
     return { state, logTimeMs, wallMs, isClockHeld, search };

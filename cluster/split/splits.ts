@@ -237,7 +237,8 @@ export class Splits {
     if (!standby?.hasCaughtUp && !standby?.failure) return;
     this.#once(
       `${split.group}/split`,
-      (onEnd) => parent.group.proposeOwn({ type: "split", ...split }, onEnd),
+      (onEnd) =>
+        parent.group.requests.proposeOwn({ type: "split", ...split }, onEnd),
     );
   }
 

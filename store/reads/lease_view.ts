@@ -27,7 +27,10 @@ export type LeaseSource = Pick<
 
 export interface LeaseViewOptions {
   /** Leases end by the log time, and TTLs by the Unix time. */
-  readonly clocks: { readonly logTimeMs: number; readonly wallMs: number };
+  readonly replica: {
+    readonly logTimeMs: number;
+    readonly clock: { readonly wallMs: number };
+  };
   /** The permissions of the caller. `check` throws where `isAllowed` is false. */
   readonly permissions: {
     isAllowed(access: Access): boolean;
@@ -49,15 +52,15 @@ export class LeaseView {
 
   /** Null if the lease doesn't exist, or belongs to another shard. */
   find(lease: bigint): LeaseInfo | null {
-    const { clocks } = this.#options;
+    const { replica } = this.#options;
     if (!isDeadline(lease)) {
       const store = this.#source();
       if (!store.ownership.ownsLease(lease)) return null;
-      return store.leaseInfo(lease, clocks.logTimeMs);
+      return store.leaseInfo(lease, replica.logTimeMs);
     }
     // The store keeps only the deadline of a TTL, so the remaining time is reported as the TTL's
     // length.
-    const remainingMs = Math.max(0, deadlineOf(lease) - clocks.wallMs);
+    const remainingMs = Math.max(0, deadlineOf(lease) - replica.clock.wallMs);
     return { lease, ttlMs: Math.max(1, remainingMs), remainingMs };
   }
 

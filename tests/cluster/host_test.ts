@@ -119,7 +119,7 @@ needs(
           shards: [{ hosts: [member.group.member] }],
           quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
         } as const;
-        member.group.propose({ type: "changeCatalogue", change }, {
+        member.group.requests.propose({ type: "changeCatalogue", change }, {
           caller: TRUSTED,
           timeoutMs: null,
           writeId: null,
@@ -130,7 +130,7 @@ needs(
       for (const { group } of member.replicas.all) {
         if (group === member.group) continue;
         while (group.pending.reads < LIMITS.pendingReadsMax - 1) {
-          group.read(
+          group.requests.read(
             () => {},
             1000,
           );

@@ -45,8 +45,8 @@ function leadingNode() {
     configuration,
     quiescence: { isQuiescent: false, disturb() {} },
     leadership: { prefer() {}, keepsUp: () => true },
-    configure: (change: unknown) => changes.push(change),
-    read: () => fail("only a group that has arrived is read"),
+    membership: { request: (change: unknown) => changes.push(change) },
+    requests: { read: () => fail("only a group that has arrived is read") },
   };
   const moves = new Moves({
     catalogue,

@@ -85,7 +85,7 @@ function clusterOf(nodes: number, replicas = nodes) {
     machine.crash("it is removed", NEVER_MS);
     until(() => {
       for (const { host } of machines) {
-        host?.group.configure({ remove: [machine.name] });
+        host?.group.membership.request({ remove: [machine.name] });
       }
       return !cluster.main.has(machine.name);
     });
@@ -135,7 +135,7 @@ Deno.test("replicas: a replica that needs a copy counts on no node, under any le
       group.on(c).group!.core.lastIndex + 20
   );
   c.space = "enough";
-  group.leader!.whenAvailable((leader) => leader.transferLeadership(null));
+  group.leader!.whenAvailable((leader) => leader.leadership.request(null));
   for (let ms = 0; ms < 3000; ms += 50) {
     run(50);
     assertEquals(tolerated(), [0, 0, 0]);
@@ -237,7 +237,7 @@ for (const first of ["creation", "removal"]) {
     const { name } = machines.findLast((one) => one !== main.leader!.machine)!;
     const steps = [
       () => operator.change(creation("events", [name])),
-      () => main.leader!.group!.configure({ remove: [name] }),
+      () => main.leader!.group!.membership.request({ remove: [name] }),
     ];
     for (const step of first === "creation" ? steps : steps.toReversed()) {
       step();

@@ -48,7 +48,7 @@ Deno.test("admin_service: a database is placed again if a removal overtakes its 
   const { admin, group } = startSingle({
     state() {
       const [host = "n1"] = group.configuration.learners;
-      if (host === "n2") group.configure({ remove: [host] });
+      if (host === "n2") group.membership.request({ remove: [host] });
       const node = {
         host,
         machine: host,
@@ -59,7 +59,7 @@ Deno.test("admin_service: a database is placed again if a removal overtakes its 
     },
   });
   await admin.members({ ...CALL, serializable: false });
-  group.configure({ addLearners: ["n2"] });
+  group.membership.request({ addLearners: ["n2"] });
   await admin.members({ ...CALL, serializable: false });
   assertEquals(group.configuration.learners, ["n2"]);
   const quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
@@ -80,7 +80,7 @@ Deno.test("admin_service: the reason for giving up a split goes away after an ho
   });
   const change = (change: CatalogueChange) =>
     new Promise((settle) =>
-      group.propose({ type: "changeCatalogue", change }, {
+      group.requests.propose({ type: "changeCatalogue", change }, {
         ...CALL,
         writeId: null,
         settle,

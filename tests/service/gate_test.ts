@@ -45,7 +45,7 @@ function startShard() {
   const write = (request: Request) => {
     let isSettled = false;
     const settle = () => isSettled = true;
-    group.propose(request, {
+    group.requests.propose(request, {
       caller: TRUSTED,
       timeoutMs: null,
       writeId: null,

@@ -111,7 +111,7 @@ export class Administrator {
     this.#host.clock.after(2 * TIMEOUT_MS, () => finish(null));
     replica.whenAvailable((group) => {
       try {
-        group.propose({ type: "changeUsers", change }, {
+        group.requests.propose({ type: "changeUsers", change }, {
           caller: TRUSTED,
           writeId,
           timeoutMs: TIMEOUT_MS,

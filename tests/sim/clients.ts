@@ -179,7 +179,7 @@ export class Client {
     const id = this.#id;
     const replica = this.#replica;
     if (!this.#hasLostWrites && replica.isUp) {
-      replica.whenAvailable((group) => group.endSession(id));
+      replica.whenAvailable((group) => group.requests.endSession(id));
     }
     this.#id = `${this.name}#${++this.#renewals}`;
     this.#hasLostWrites = false;
@@ -586,7 +586,7 @@ export class Client {
   #propose(replica: SimReplica, { operation, respond, fail }: Call): void {
     const releaseQuota = this.#admit(replica, operation.request!);
     try {
-      replica.group!.propose(operation.request!, {
+      replica.group!.requests.propose(operation.request!, {
         caller: this.#caller,
         writeId: operation.writeId,
         timeoutMs: this.#plan.timeoutMs,
@@ -661,7 +661,7 @@ function readAfterWait(
   { range, ofIndex }: Query,
   reader: Reader,
 ): QueryResponse {
-  const { store: { revision }, wallMs } = group!;
+  const { store: { revision }, clock: { wallMs } } = group!;
   const hidesExpired = reader.serializable && !reader.revision;
   const state = { revision, hiddenUntilMs: hidesExpired ? wallMs : 0 };
   const access = { type: "read", range } as const;

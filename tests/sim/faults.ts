@@ -182,13 +182,13 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
       const isSafe = 2 * voters.filter((one) => !main.isIntact(one)).length <
           voters.length &&
         cluster.liveGroups.every((one) => one.mayRemove(remove));
-      if (isSafe) group.configure(change);
+      if (isSafe) group.membership.request(change);
     });
     return JSON.stringify(change);
   },
   transfer({ machine, group, random }) {
     const to = random.chance(500) ? null : random.pick(group.replicas).member;
-    group.on(machine).whenAvailable((own) => own.transferLeadership(to));
+    group.on(machine).whenAvailable((own) => own.leadership.request(to));
   },
   move({ cluster: { catalogue, operator }, group: { id: group }, random }) {
     const before = catalogue?.group(group)?.replicas.map(({ host }) => host);

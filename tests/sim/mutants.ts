@@ -223,10 +223,10 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only partition,suspend",
     what: "a leader serves a linearizable read without asking a majority",
     file: "cluster/group/read_gate.ts",
-    find: "this.#replica.read(onCurrent, timeoutMs);",
+    find: "this.#replica.requests.read(onCurrent, timeoutMs);",
     replace:
       "if (this.#options.confirmingStatements().length > 0) onCurrent(null);\n" +
-      "else this.#replica.read(onCurrent, timeoutMs);",
+      "else this.#replica.requests.read(onCurrent, timeoutMs);",
   },
   {
     name: "commit-between-steps",

@@ -103,7 +103,7 @@ export class Operator {
   /** Proposes a change of the catalogue once, and describes it. */
   change(change: CatalogueChange): string {
     this.#cluster.main.leader?.whenAvailable((main) =>
-      main.proposeOwn({ type: "changeCatalogue", change }, () => {})
+      main.requests.proposeOwn({ type: "changeCatalogue", change }, () => {})
     );
     return JSON.stringify(change);
   }

@@ -85,7 +85,7 @@ class Scene {
     const next = group.members.find((one) =>
       one !== old && one.machine !== this.receiver
     )!;
-    old.whenAvailable((own) => own.transferLeadership(next.member));
+    old.whenAvailable((own) => own.leadership.request(next.member));
     this.runUntil(() => group.leader === next);
   }
 

@@ -35,7 +35,7 @@ function add(rows: SqliteRows, number: number, bodyBytes: number): MessageHead {
 function scan(rows: SqliteRows, last: number, bytesMax: number): MessageRow[] {
   const all: MessageRow[] = [];
   for (let after = 0; after < last;) {
-    const page = rows.messagePage({ after, last, bytesMax });
+    const page = rows.messages.page({ after, last, bytesMax });
     const found = readMessagePage(readerOf(page.packed)).rows;
     assert(found.length <= 1 || page.packed.length <= bytesMax);
     all.push(...found);
@@ -56,7 +56,7 @@ function endEntry(rows: SqliteRows, index: number): void {
 
 /** The indexes of the logged changes after an entry, and how the log ends. */
 function logAfter(rows: SqliteRows, index: number): (number | string)[] {
-  const block = rows.messageLogAfter(index);
+  const block = rows.messages.logAfter(index);
   if (typeof block === "string") return [block];
   const { changes } = readMessageChanges(readerOf(block.data));
   const indexes = changes.map((change) => change.index);

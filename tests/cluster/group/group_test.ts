@@ -244,7 +244,7 @@ class World {
 
   propose(group: Group, request: Request, options: CallOptions = {}): Call {
     const call: Call = { outcome: null };
-    group.propose(request, {
+    group.requests.propose(request, {
       caller: ANONYMOUS,
       writeId: options.writeId ?? null,
       timeoutMs: options.timeoutMs ?? 10_000,
@@ -260,7 +260,7 @@ class World {
 
   read(group: Group, timeoutMs = 10_000): Call {
     const call: Call = { outcome: null };
-    group.read((error) => {
+    group.requests.read((error) => {
       assertEquals(call.outcome, null, "two results");
       call.outcome = error?.code ?? "done";
     }, timeoutMs);
@@ -462,12 +462,12 @@ Deno.test("group: sessions of closed clients end with other writes, or soon", ()
   write("c1");
   assertEquals(sessions(), [1, 1, 1]);
   const { lastIndex } = leader.core;
-  follower.endSession("c1");
+  follower.requests.endSession("c1");
   world.run();
   assertEquals(leader.core.lastIndex, lastIndex);
   write("c2");
   assertEquals([sessions(), leader.core.lastIndex], [[1, 1, 1], lastIndex + 1]);
-  follower.endSession("c2");
+  follower.requests.endSession("c2");
   world.tick(30);
   assertEquals(sessions(), [0, 0, 0]);
 });
@@ -501,7 +501,7 @@ Deno.test("group: a late refusal doesn't count for a write that has gone to the 
   const refusal = world.sent.find(({ type }) => type === "forwardRefused")!;
   world.full.clear();
   world.lost = ({ type }) => type === "forward";
-  leader.transferLeadership(next.member);
+  leader.leadership.request(next.member);
   world.tickUntil(() => world.forwards().at(-1)?.to === next.member);
   follower.receive(refusal);
   next.receive(world.forwards().at(-1)!);
@@ -514,7 +514,7 @@ Deno.test("group: writes wait while a full leader hands over to a majority with 
     const { world, leader: first, follower, other } = elected();
     const leader = isJustElected ? other : first;
     // A new leader hasn't heard yet which followers have room.
-    if (isJustElected) first.transferLeadership(leader.member);
+    if (isJustElected) first.leadership.request(leader.member);
     else world.tick(100);
     world.full.add(leader.member);
     world.run();
@@ -687,7 +687,7 @@ Deno.test("group: the preferred replica leads only if it is fit, and ever later 
       world.tick();
       if (world.leader === leader) continue;
       transfers++;
-      follower.transferLeadership(leader.member);
+      follower.leadership.request(leader.member);
       world.tickUntil(() => world.leader === leader);
     }
     return transfers;
@@ -745,7 +745,7 @@ Deno.test("group: a follower that is behind in applying is the last choice as a 
 
 Deno.test("group: a replica that becomes the leader while it is behind in applying hands over", () => {
   const { world, leader, follower, other } = withBacklog(["follower", "other"]);
-  leader.transferLeadership(follower.member);
+  leader.leadership.request(follower.member);
   world.tickUntil(() => follower.core.role === "leader");
   world.tickUntil(() => follower.core.role !== "leader");
   assertEquals(other.core.role, "follower");
@@ -760,7 +760,7 @@ Deno.test("group: a leader stays if all replicas are behind in applying, or if i
   const all = [leader, follower, other];
   for (const group of all) world.stall(group);
   world.write(leader, "a");
-  leader.transferLeadership(follower.member);
+  leader.leadership.request(follower.member);
   world.tickUntil(() => follower.core.role === "leader");
   const { term } = follower.core;
   world.tick(100);
@@ -779,7 +779,7 @@ Deno.test("group: a replica that becomes the only voter waits until the old lead
   const isAlone = () => !isVoter(follower.core.configuration, leader.member);
   // The follower has the entry that removes the leader, but the leader can't commit that entry yet.
   world.lost = ({ type }) => type === "appendReply" && isAlone();
-  leader.configure({ remove: [leader.member, other.member] });
+  leader.membership.request({ remove: [leader.member, other.member] });
   world.tickUntil(isAlone);
   world.tick(2);
   assertEquals(follower.core.role, "follower");
@@ -808,11 +808,11 @@ Deno.test("group: the new leader logs why the leader has changed", () => {
       }
     }, "LEADER stopped responding"],
     [
-      ({ leader }) => leader.transferLeadership(null),
+      ({ leader }) => leader.leadership.request(null),
       handedOver("an operator asked for it"),
     ],
     [
-      ({ follower }) => follower.transferLeadership(follower.member),
+      ({ follower }) => follower.leadership.request(follower.member),
       handedOver("an operator asked for it"),
     ],
     [({ world, leader, follower }) => {
@@ -833,7 +833,7 @@ Deno.test("group: the new leader logs why the leader has changed", () => {
     ],
     [
       ({ leader }) =>
-        leader.configure({
+        leader.membership.request({
           addLearners: [],
           promote: [],
           remove: [leader.member],
@@ -977,7 +977,7 @@ Deno.test("group: leases expire in time although the leader changes", () => {
     // The leader changes every ten ticks, before it writes log time to the log.
     if (ticks % 10 === 9) {
       const before = world.leader.member;
-      world.leader.transferLeadership(null);
+      world.leader.leadership.request(null);
       world.run();
       assert(world.leader.member !== before);
     }
@@ -1027,7 +1027,10 @@ Deno.test("group: reads go on while all disks sync, and the write waits for a ma
   const write = world.write(leader, "a");
   const reads: unknown[] = [];
   for (const group of [leader, follower]) {
-    group.read((error) => reads.push(error ?? group.store.get("a", 0)), 1000);
+    group.requests.read(
+      (error) => reads.push(error ?? group.store.get("a", 0)),
+      1000,
+    );
   }
   world.run();
   assertEquals(reads, [null, null]);
@@ -1121,7 +1124,7 @@ function paced() {
   };
   const read = () => {
     const outcomes: unknown[] = [];
-    leader.read((error) => outcomes.push(error), 1000);
+    leader.requests.read((error) => outcomes.push(error), 1000);
     world.run({ announce: false });
     return outcomes;
   };
@@ -1210,7 +1213,7 @@ Deno.test("group: a follower's client doesn't wait for the end of a pause", () =
   const { world, leader, other, put } = pausing();
   put("a");
   let revision = 0;
-  other.read(() => revision = other.store.revision, 1000);
+  other.requests.read(() => revision = other.store.revision, 1000);
   world.run({ announce: false });
   assertEquals(revision, leader.store.revision);
 });
@@ -1352,7 +1355,7 @@ Deno.test("group: the log is limited by its size, too", () => {
 Deno.test("group: a refused membership change fails at once, with the reason", async () => {
   const { world, leader, follower } = elected();
   world.dead.add("n4");
-  leader.configure({ addLearners: ["n4"], hold: ["n4"] });
+  leader.membership.request({ addLearners: ["n4"], hold: ["n4"] });
   world.tick(2);
   for (const group of [leader, follower]) {
     const membership = new Membership(group, {
@@ -1379,7 +1382,10 @@ Deno.test("group: the refusal of another process's membership change is ignored"
   const refused: MemberId[] = [];
   world.lost = ({ type }) => type === "configureRefused";
   for (const replica of world.followers) {
-    replica.configure({ promote: ["n4"] }, () => refused.push(replica.member));
+    replica.membership.request(
+      { promote: ["n4"] },
+      () => refused.push(replica.member),
+    );
   }
   world.run();
   // Both followers stand for processes of one node.
@@ -1408,7 +1414,7 @@ Deno.test("group: a replica with other data than the majority notices it, and do
   const world = new World({}, ["a", "a", "b"]);
   const wrong = world.group("n3");
   const leader = world.elect();
-  if (leader !== wrong) leader.transferLeadership(wrong.member);
+  if (leader !== wrong) leader.leadership.request(wrong.member);
   world.tickUntil(() => wrong.core.role === "leader");
   world.tickUntil(() => wrong.stateCheck.verdict === "minority");
   world.tickUntil(() => wrong.core.role !== "leader");
@@ -1532,7 +1538,7 @@ Deno.test("group: a backlog is applied in steps, between which Raft goes on and 
   for (const key of "abcde") world.write(leader, key, { valueBytes: 100_000 });
   const seen: unknown[] = [];
   for (const group of world.groups.values()) {
-    group.read(
+    group.requests.read(
       (error) => seen.push(error ?? group.store.revision - revision),
       60_000,
     );
@@ -1565,12 +1571,12 @@ Deno.test("group: a replica lacks a leader only after a failover could have ende
   for (const replica of followers) replica.disconnected(member);
   const { electionTicksMin } = defaultSettings();
   const states = () =>
-    followers.map(({ core, lacksLeader }) => [core.leader, lacksLeader]);
+    followers.map(({ core, requests }) => [core.leader, requests.lacksLeader]);
   world.tick(electionTicksMin);
   assertEquals(states(), [[null, false], [null, false]]);
   world.tick(2 * electionTicksMin);
   assertEquals(states(), [[null, true], [null, true]]);
   world.lost = () => false;
   world.elect();
-  assertEquals(followers.filter(({ lacksLeader }) => lacksLeader), []);
+  assertEquals(followers.filter(({ requests }) => requests.lacksLeader), []);
 });

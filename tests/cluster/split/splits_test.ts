@@ -126,7 +126,7 @@ Deno.test("splits: a founder that opens the new shard late still votes in the fi
   const { cluster, leader, second, third, until } = world;
   const { network, clock } = cluster;
   const main = third.host!.defaultGroup;
-  cluster.main.leader!.group!.transferLeadership(main.member);
+  cluster.main.leader!.group!.leadership.request(main.member);
   until(() => main.isLeader);
   const child = world.begin();
   until(() => hasSplit(leader, child));
@@ -259,7 +259,9 @@ Deno.test("splits: the parent deletes nothing, and keeps its log, until a majori
   const endMs = cluster.clock.nowMs + 3000;
   do {
     deafen();
-    if (parent.pending.proposals === 0) parent.proposeOwn(NOTHING, () => {});
+    if (parent.pending.proposals === 0) {
+      parent.requests.proposeOwn(NOTHING, () => {});
+    }
   } while (
     cluster.clock.step(endMs) && parent.core.applied < splitIndex! + 300
   );
@@ -302,7 +304,7 @@ Deno.test("splits: a replica whose disk fills up after the decision waits at the
   const { splitIndex } = cluster.catalogue!.group(child)!;
   const parent = replicaOn(second, "g1")!;
   cluster.splitDatabase!.stopClients();
-  replicaOn(leader, "g1")!.proposeOwn(NOTHING, () => {});
+  replicaOn(leader, "g1")!.requests.proposeOwn(NOTHING, () => {});
   world.run(3000);
   assertEquals(parent.store.appliedIndex, splitIndex);
   assert(parent.core.commit > splitIndex!);
@@ -320,7 +322,7 @@ Deno.test("splits: a node whose catalogue still lists a split that was given up 
     Machine,
     Machine,
   ];
-  replicaOn(world.leader, "g1")!.transferLeadership(
+  replicaOn(world.leader, "g1")!.leadership.request(
     replicaOn(lagging, "g1")!.member,
   );
   until(() => replicaOn(lagging, "g1")!.core.hasCommittedInTerm);
@@ -338,7 +340,10 @@ Deno.test("splits: a node whose catalogue still lists a split that was given up 
   until(() => database().splitting!.isDecided);
   // An earlier leader has proposed the split entry.
   const { split } = database().splitting!;
-  replicaOn(main, "g1")!.proposeOwn({ type: "split", ...split }, () => {});
+  replicaOn(main, "g1")!.requests.proposeOwn(
+    { type: "split", ...split },
+    () => {},
+  );
   until(() => hasSplit(lagging, second));
   world.run(200);
   lagging.crash("it is restarted", 10);

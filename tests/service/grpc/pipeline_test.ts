@@ -268,7 +268,7 @@ needs(
   () => {
     const fixture = new Fixture();
     let ended = 0;
-    fixture.group.endSession = () => void ended++;
+    fixture.group.requests.endSession = () => void ended++;
     fixture.endSession();
     assertEquals(ended, 1);
     fixture.service.admission.refusalOfUnauthenticated = () =>

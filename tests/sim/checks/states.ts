@@ -160,7 +160,7 @@ function checkRefusal(group: Group): void {
   const check = "a replica that is known to differ serves no reads";
   if (group.pending.reads > 0) return;
   try {
-    group.read(
+    group.requests.read(
       (error) => must(error !== null, check, () => group.member),
       1000,
     );

@@ -66,7 +66,9 @@ function harm(machine: Machine, random: Random): void {
   machine.space = "exhausted";
   machine.takesCopies = false;
   for (let entry = 0; entry < MISSED_ENTRIES; entry++) {
-    group.leader?.whenAvailable((leader) => leader.proposeOwn(WRITE, () => {}));
+    group.leader?.whenAvailable((leader) =>
+      leader.requests.proposeOwn(WRITE, () => {})
+    );
     cluster.runFor(100);
   }
   machine.space = "enough";
@@ -101,7 +103,7 @@ function findUnwritable(cluster: Cluster): SimGroup | undefined {
           const mayWrite = own.core.role === "leader" &&
             !own.leadership.lacksSpace;
           if (!mayWrite || own.pending.proposals > 0) return;
-          own.proposeOwn(WRITE, (outcome) => {
+          own.requests.proposeOwn(WRITE, (outcome) => {
             if (!(outcome instanceof Error)) waiting.delete(group);
           });
         });

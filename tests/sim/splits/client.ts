@@ -306,7 +306,7 @@ export class SplitClient {
         ) {
           throw new DkvError("QUOTA_EXCEEDED", "the shard has no room");
         }
-        replica.group!.propose(request, {
+        replica.group!.requests.propose(request, {
           caller,
           writeId,
           timeoutMs,
