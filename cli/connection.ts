@@ -76,6 +76,7 @@ export async function connect(
     timeoutMs: cli.connecting(CLIENT_FLAGS).timeout ?? timeoutMs,
     signal: stop?.abortSignal ?? cli.shell?.running?.signal,
     lazy: options.lazy,
+    followMembers: targetOf(cli).followMembers,
   });
   const { database, user = "", lazy } = settings;
   const { certs, timeout = timeoutMs } = cli.connecting(CLIENT_FLAGS);

@@ -359,7 +359,7 @@ function endpointsOf(
     login: user === undefined ? null : { user, password: password ?? "" },
     timeoutMs,
     clusterId,
-    followMembers: options.followMembers,
+    followMembers: options.followMembers ?? target.followMembers,
   });
   const all = new Endpoints(connections, database);
   if (shards > 0) all.sharding.layout = { base: shards, cuts: [] };

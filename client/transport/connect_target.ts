@@ -100,8 +100,11 @@ export const TLS_OPTIONS = {
 } as const satisfies OptionKinds<TlsOptions>;
 
 /** Addresses, and the options that came with them. */
-export interface ConnectTarget
-  extends Pick<ConnectOptions, "user" | "password" | "database" | "clusterId"> {
+export interface ConnectTarget extends
+  Pick<
+    ConnectOptions,
+    "user" | "password" | "database" | "clusterId" | "followMembers"
+  > {
   /** True for TLS without files, or a function that reads the certificates from their files. */
   readonly tls?: true | (() => TlsOptions);
   readonly addresses: readonly string[];
@@ -128,11 +131,12 @@ export function parseTarget(
   const parts = endpoints.trim().match(URL_REGEXP)?.groups;
   if (parts === undefined) throw invalidUrl();
   const { user, password, hosts = "", database, query } = parts;
-  const { clusterId, ...paths } = Object.fromEntries(
+  const { clusterId, followMembers, ...paths } = Object.fromEntries(
     new URLSearchParams(query),
   );
   const isKnown = (name: string) => TLS_FILES.some((file) => file === name);
   if (!Object.keys(paths).every(isKnown)) throw invalidUrl();
+  if (![undefined, "true", "false"].includes(followMembers)) throw invalidUrl();
   const tls = tlsOf(paths) ?? (parts["tls"] === "s" || undefined);
   try {
     return {
@@ -142,6 +146,7 @@ export function parseTarget(
       ...password !== undefined && { password: decodeURIComponent(password) },
       ...database && { database: decodeURIComponent(database) },
       ...clusterId !== undefined && { clusterId },
+      ...followMembers && { followMembers: followMembers === "true" },
     };
   } catch {
     throw invalidUrl();

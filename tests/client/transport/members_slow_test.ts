@@ -20,10 +20,10 @@ clusterTest(
       database: "events",
     });
     await using fetching = await connect(`http://${first}`, patient);
-    await using forced = await connect(proxy.address, {
-      ...patient,
-      followMembers: true,
-    });
+    await using forced = await connect(
+      `dkv://${proxy.address}?followMembers=true`,
+      patient,
+    );
     await using proxied = await connect(proxy.address);
     await using pinned = await connect(first, { followMembers: false });
     await using watch = sharded.watch({ prefix: "a" });
