@@ -46,8 +46,8 @@ export async function clearDatabase(
       requests.shards.across(
         [shard],
         { ...options, target: ALL },
-        ({ endpoints }) =>
-          endpoints.write(KEY_VALUE_REVOKE, { lease }, options).catch(
+        ({ endpoints }, left) =>
+          endpoints.write(KEY_VALUE_REVOKE, { lease }, left).catch(
             ignoreMissing,
           ),
       ));
@@ -64,11 +64,11 @@ export async function clearDatabase(
 
 /** The leases of all shards, except for the leases of listeners, which go on listening. */
 async function listLeases(requests: Requests, options: CallOptions) {
-  const lists = await requests.across(ALL, options, async (shard) => {
+  const lists = await requests.across(ALL, options, async (shard, left) => {
     const { leases } = await shard.endpoints.call(
       KEY_VALUE_LIST_LEASES,
       {},
-      options,
+      left,
     );
     return leases.map(({ lease }) => ({ shard, lease }));
   });

@@ -231,9 +231,9 @@ export class Indexes {
     const range = this.#requests.prefix.range({ prefix: options.prefix ?? "" });
     const { hasTurn } = this.#requests;
     let refusal: unknown;
-    const lists = await this.#requests.across(range, options, (shard) =>
+    const lists = await this.#requests.across(range, options, (shard, left) =>
       // A shard refuses if it has no index for this user. Another shard may still have one.
-      listShard(shard, { ...options, prefix: range.start, hasTurn }).catch(
+      listShard(shard, { hasTurn, ...left, prefix: range.start }).catch(
         (error) => {
           if (!hasCode(error, "PERMISSION_DENIED")) throw error;
           refusal = error;

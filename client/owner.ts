@@ -7,25 +7,21 @@
 
 import type { ClientMethod } from "../base/protobuf.ts";
 import type { CallLimits } from "./transport/channel.ts";
-import { Deadline } from "./transport/deadline.ts";
 import type {
   Endpoint,
   Endpoints,
   RetryOptions,
 } from "./transport/endpoints.ts";
 
-interface Reachable {
-  readonly endpoints: Endpoints;
-}
-
-/** Finds the shard that owns one shard key. */
-export interface OwnerSearch<Shard> {
-  /** The owner, as far as the client knows. */
-  find(): Shard;
-  /** True for the error of a shard that has split. */
-  isSplit(error: unknown): boolean;
-  /** Resolves when the client knows the split that a shard has reported. */
-  followSplit(shard: Shard, deadline: Deadline): Promise<void>;
+/** The way to the shard that owns one shard key. `Shards.ownerOf` provides it. */
+export interface OwnerRoute {
+  /** The endpoints of the owner, as far as the client knows. */
+  find(): Endpoints;
+  /** Makes a call at the owner, and after a split, again at the new owner with the time left. */
+  follow<Result>(
+    options: RetryOptions,
+    call: (owner: Endpoints, left: RetryOptions) => Promise<Result>,
+  ): Promise<Result>;
 }
 
 /**
@@ -33,16 +29,16 @@ export interface OwnerSearch<Shard> {
  *
  * @internal
  */
-export class Owner<Shard extends Reachable = Reachable> {
-  readonly #search: OwnerSearch<Shard>;
+export class Owner {
+  readonly #route: OwnerRoute;
 
-  constructor(search: OwnerSearch<Shard>) {
-    this.#search = search;
+  constructor(route: OwnerRoute) {
+    this.#route = route;
   }
 
   /** The endpoints of the present owner. Don't keep them: a split replaces them. */
   get endpoints(): Endpoints {
-    return this.#search.find().endpoints;
+    return this.#route.find();
   }
 
   /** See {@linkcode Endpoints.retry}. */
@@ -50,7 +46,10 @@ export class Owner<Shard extends Reachable = Reachable> {
     attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
     options: RetryOptions,
   ): Promise<Result> {
-    return this.#follow(options, (owner, left) => owner.retry(attempt, left));
+    return this.#route.follow(
+      options,
+      (owner, left) => owner.retry(attempt, left),
+    );
   }
 
   /** See {@linkcode Endpoints.call}. The caller must not change the request until the call ends. */
@@ -59,7 +58,7 @@ export class Owner<Shard extends Reachable = Reachable> {
     request: NoInfer<Request>,
     options: RetryOptions,
   ): Promise<Response> {
-    return this.#follow(
+    return this.#route.follow(
       options,
       (owner, left) => owner.call(method, request, left),
     );
@@ -78,24 +77,6 @@ export class Owner<Shard extends Reachable = Reachable> {
       return await this.call(method, request, { ...options, write: true });
     } finally {
       connections.endWrite();
-    }
-  }
-
-  async #follow<Result>(
-    options: RetryOptions,
-    call: (owner: Endpoints, options: RetryOptions) => Promise<Result>,
-  ): Promise<Result> {
-    const { timeoutMs } = this.endpoints.connections;
-    const deadline = new Deadline(options, timeoutMs);
-    for (let left = options;;) {
-      const shard = this.#search.find();
-      try {
-        return await call(shard.endpoints, left);
-      } catch (error) {
-        if (!this.#search.isSplit(error)) throw error;
-        await this.#search.followSplit(shard, deadline);
-        left = { ...options, ...deadline.left(), hasTurn: true };
-      }
     }
   }
 }

@@ -48,7 +48,7 @@ import type { PipelineResponse } from "./transport/pipeline.ts";
 import type { Owner } from "./owner.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
-import type { Shard, Shards } from "./shards.ts";
+import type { Shard, ShardCall, Shards } from "./shards.ts";
 
 /** One operation of {@linkcode Client.batch}. */
 export type BatchOperation = Extract<
@@ -431,11 +431,12 @@ export class Requests {
     const { revision = 0, serializable = false } = options;
     const range = this.prefix.range(listedKeys(options));
     const request = { range, revision, serializable };
-    const call = { ...options, read: { serializable } };
+    const read = { serializable };
     const responses = await this.across(
       range,
       options,
-      ({ endpoints }) => endpoints.call(KEY_VALUE_COUNT, request, call),
+      ({ endpoints }, left) =>
+        endpoints.call(KEY_VALUE_COUNT, request, { ...left, read }),
     );
     return responses.reduce((sum, { count }) => sum + count, 0);
   }
@@ -447,7 +448,7 @@ export class Requests {
   across<Result>(
     target: api.Range,
     options: GetOptions,
-    call: (shard: Shard) => Promise<Result>,
+    call: ShardCall<Result>,
   ): Promise<Result[]> {
     const shards = this.shardsWith(target, options.revision);
     return this.shards.across(shards, { ...options, target }, call);

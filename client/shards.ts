@@ -14,7 +14,7 @@
  *
  * A shard that has split answers WRONG_SHARD. The client then learns the new layout from the status
  * of the nodes, and repeats the call: `rerouting.ts` does that for the operations of pipelines,
- * `owner.ts` for other calls on one shard key, and `Shards.across` for calls on all shards.
+ * and `Shards.#follow` for all single calls. A stream goes on in its `Shards.successors`.
  *
  * A lazy client must be told the number of shards, because `prefix`, `watch` and the order of calls
  * need the shard of a key at once.
@@ -42,7 +42,7 @@ import {
 import type { CallOptions } from "./arguments.ts";
 import type { ConflictQueues } from "./contenders.ts";
 import { Deadline } from "./transport/deadline.ts";
-import { Endpoints } from "./transport/endpoints.ts";
+import { Endpoints, type RetryOptions } from "./transport/endpoints.ts";
 import { type FullTarget, isKey, rangeOf, toBytes } from "./keys.ts";
 import { Owner } from "./owner.ts";
 import { Rerouting } from "./rerouting.ts";
@@ -64,6 +64,12 @@ export interface Shard {
   readonly endpoints: Endpoints;
   readonly pipeline: Pipeline;
 }
+
+/** A call in one shard. `left` has the caller's options, and after a split only the time left. */
+export type ShardCall<Result> = (
+  shard: Shard,
+  left: RetryOptions,
+) => Promise<Result>;
 
 /**
  * The shards of a client's database, and the other state that all its prefixes share. The endpoints
@@ -158,12 +164,17 @@ export class Shards {
   }
 
   /** For calls outside of the pipeline, on keys with a result of {@linkcode hashOf}. */
-  ownerOf(hash: number): Owner<Shard> {
+  ownerOf(hash: number): Owner {
     return new Owner({
-      find: () => this.#newestAt(hash),
-      isSplit: (error) => this.isSplit(error),
-      followSplit: (shard: Shard, deadline) =>
-        this.#followSplit(shard, deadline),
+      find: () => this.#newestAt(hash).endpoints,
+      follow: async (options, call) => {
+        const [result] = await this.#follow(
+          [this.#newestAt(hash)],
+          { hash, options },
+          ({ endpoints }, left) => call(endpoints, left),
+        );
+        return result!;
+      },
     });
   }
 
@@ -206,21 +217,12 @@ export class Shards {
    * Makes a call in each of the shards, and returns all results. For a shard that has split, it
    * makes the call in the successors that can have keys of `target`.
    */
-  async across<Result>(
+  across<Result>(
     shards: readonly Shard[],
-    options: CallOptions & { readonly target: FullTarget },
-    call: (shard: Shard) => Promise<Result>,
+    { target, ...options }: RetryOptions & { readonly target: FullTarget },
+    call: ShardCall<Result>,
   ): Promise<Result[]> {
-    const results = await Promise.all(shards.map(async (shard) => {
-      try {
-        return [await call(shard)];
-      } catch (error) {
-        if (!this.isSplit(error)) throw error;
-        const halves = await this.successors(shard, options.target, options);
-        return await this.across(halves, options, call);
-      }
-    }));
-    return results.flat();
+    return this.#follow(shards, { hash: this.hashOf(target), options }, call);
   }
 
   /**
@@ -247,6 +249,36 @@ export class Shards {
         : `The keys in ${describeTarget(target)}`;
       throw new DkvError("CROSS_SHARD", `${names} can be in different shards`);
     }
+  }
+
+  /**
+   * Makes a call in each of the shards. If a shard has split, the call is repeated in all shards
+   * that have replaced it, or only at the owner of `hash` if that isn't null. One timeout covers
+   * all splits.
+   */
+  #follow<Result>(
+    shards: readonly Shard[],
+    { hash, options }: { hash: number | null; options: RetryOptions },
+    call: ShardCall<Result>,
+  ): Promise<Result[]> {
+    const deadline = this.#deadline(options);
+    const callAll = async (all: readonly Shard[], left: RetryOptions) =>
+      (await Promise.all(all.map((shard) => callOne(shard, left)))).flat();
+    const callOne: ShardCall<Result[]> = async (shard, left) => {
+      try {
+        return [await call(shard, left)];
+      } catch (error) {
+        if (!this.isSplit(error)) throw error;
+      }
+      await this.#followSplit(shard, deadline);
+      const heirs = hash === null
+        ? this.#heirsOf(shard)
+        : [this.#newestAt(hash)];
+      // The call has begun, so a client that is closing must still send it.
+      const rest = { ...options, ...deadline.left(), hasTurn: true };
+      return await callAll(heirs, rest);
+    };
+    return callAll(shards, options);
   }
 
   #open(number: number): Shard {

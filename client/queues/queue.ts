@@ -534,12 +534,12 @@ export async function* queuesOf(
 ): AsyncGenerator<Queue, void, undefined> {
   checkOptions(options, CALL_OPTIONS);
   const range = requests.prefix.range({ prefix: "" });
-  const listIn = async ({ endpoints }: Shard) => {
+  const listIn = async ({ endpoints }: Shard, left: CallOptions) => {
     const paths: Uint8Array[] = [];
     let start = NO_BYTES;
     do {
       const request = { prefix: range.start, start };
-      const page = await endpoints.call(QUEUES_LIST_QUEUES, request, options);
+      const page = await endpoints.call(QUEUES_LIST_QUEUES, request, left);
       for (const { queue } of page.queues) paths.push(queue);
       start = page.next;
     } while (start.length > 0);
@@ -556,7 +556,7 @@ export async function* queuesOf(
   const lists = await requests.across(
     range,
     options,
-    (shard) => listIn(shard).catch(noteDenial),
+    (shard, left) => listIn(shard, left).catch(noteDenial),
   );
   const paths = lists.flat();
   if (denial !== undefined && paths.length === 0) throw denial;
