@@ -34,6 +34,8 @@ interface Identity {
   readonly clusterId?: string | undefined;
   readonly followMembers?: boolean | undefined;
   readonly login?: api.LogInRequest | null;
+  /** The token of an earlier login, for a client that keeps no password, such as the console. */
+  readonly token?: string;
   /**
    * The timeout for setting up a connection, and for each call that has no timeout of its own.
    * Default: 5000.
@@ -193,7 +195,7 @@ export class Connections {
     this.#connecting = {
       tls: read && latestOf(read),
       cluster: this.cluster,
-      token: "",
+      token: options.token ?? "",
       mustLogIn: login !== null,
       setupMsMax: timeoutMs,
     };
@@ -241,10 +243,11 @@ export class Connections {
 
   /**
    * Call it when a node refuses the client's token, so that the client logs in again. Does nothing
-   * and returns false if the client has just logged in: the refused call probably had the old
-   * token.
+   * and returns false if the client has no password, or has just logged in: the refused call then
+   * probably had the old token.
    */
   endLogin(): boolean {
+    if (this.#login === null) return false;
     if (performance.now() - this.#loggedInMs <= LOGIN_MS_MIN) return false;
     return this.#connecting.mustLogIn = true;
   }

@@ -1,6 +1,6 @@
 /**
  * Finds the shards in which to go on after a shard has refused a call because it has split. It
- * serves the command line and the console, which name each shard themselves.
+ * serves the command line, which names each shard itself.
  *
  * @module
  */

@@ -42,8 +42,10 @@ export const PACKAGES: Readonly<Record<string, string>> = {
 };
 
 import base_buffer_pool_ts from "../../base/buffer_pool.ts" with { type: "text" };
+import base_byte_order_ts from "../../base/byte_order.ts" with { type: "text" };
 import base_error_table_ts from "../../base/error_table.ts" with { type: "text" };
 import base_errors_ts from "../../base/errors.ts" with { type: "text" };
+import base_host_port_ts from "../../base/host_port.ts" with { type: "text" };
 import base_http2_byte_buffer_ts from "../../base/http2/byte_buffer.ts" with { type: "text" };
 import base_http2_headers_ts from "../../base/http2/headers.ts" with { type: "text" };
 import base_http2_message_reader_ts from "../../base/http2/message_reader.ts" with { type: "text" };
@@ -53,14 +55,42 @@ import base_limits_ts from "../../base/limits.ts" with { type: "text" };
 import base_outcome_ts from "../../base/outcome.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
 import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "text" };
+import base_sliding_map_ts from "../../base/sliding_map.ts" with { type: "text" };
 import base_text_ts from "../../base/text.ts" with { type: "text" };
 import base_timer_ts from "../../base/timer.ts" with { type: "text" };
+import client_arguments_ts from "../../client/arguments.ts" with { type: "text" };
+import client_deletes_ts from "../../client/deletes.ts" with { type: "text" };
+import client_keys_ts from "../../client/keys.ts" with { type: "text" };
+import client_owner_ts from "../../client/owner.ts" with { type: "text" };
+import client_rerouting_ts from "../../client/rerouting.ts" with { type: "text" };
+import client_shards_ts from "../../client/shards.ts" with { type: "text" };
 import client_splitter_ts from "../../client/splitter.ts" with { type: "text" };
+import client_transport_addresses_ts from "../../client/transport/addresses.ts" with { type: "text" };
+import client_transport_call_order_ts from "../../client/transport/call_order.ts" with { type: "text" };
+import client_transport_caller_ts from "../../client/transport/caller.ts" with { type: "text" };
 import client_transport_channel_ts from "../../client/transport/channel.ts" with { type: "text" };
+import client_transport_cluster_choice_ts from "../../client/transport/cluster_choice.ts" with { type: "text" };
+import client_transport_connections_ts from "../../client/transport/connections.ts" with { type: "text" };
+import client_transport_deadline_ts from "../../client/transport/deadline.ts" with { type: "text" };
+import client_transport_deadline_watcher_ts from "../../client/transport/deadline_watcher.ts" with { type: "text" };
+import client_transport_endpoints_ts from "../../client/transport/endpoints.ts" with { type: "text" };
 import client_transport_fetch_channel_ts from "../../client/transport/fetch_channel.ts" with { type: "text" };
+import client_transport_known_layout_ts from "../../client/transport/known_layout.ts" with { type: "text" };
+import client_transport_log_positions_ts from "../../client/transport/log_positions.ts" with { type: "text" };
+import client_transport_members_ts from "../../client/transport/members.ts" with { type: "text" };
 import client_transport_messages_ts from "../../client/transport/messages.ts" with { type: "text" };
+import client_transport_operation_lifecycle_ts from "../../client/transport/operation_lifecycle.ts" with { type: "text" };
+import client_transport_parallel_get_ts from "../../client/transport/parallel_get.ts" with { type: "text" };
+import client_transport_pending_operation_ts from "../../client/transport/pending_operation.ts" with { type: "text" };
+import client_transport_pipeline_ts from "../../client/transport/pipeline.ts" with { type: "text" };
+import client_transport_prefix_order_ts from "../../client/transport/prefix_order.ts" with { type: "text" };
+import client_transport_retry_ts from "../../client/transport/retry.ts" with { type: "text" };
+import client_transport_web_runtime_ts from "../../client/transport/web_runtime.ts" with { type: "text" };
+import client_transport_send_queue_ts from "../../client/transport/send_queue.ts" with { type: "text" };
+import client_transport_session_ts from "../../client/transport/session.ts" with { type: "text" };
 import client_transport_silence_ts from "../../client/transport/silence.ts" with { type: "text" };
 import client_transport_worker_requests_ts from "../../client/transport/worker_requests.ts" with { type: "text" };
+import client_turns_ts from "../../client/turns.ts" with { type: "text" };
 import proto_formats_api_version_ts from "../../proto/formats/api_version.ts" with { type: "text" };
 import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" with { type: "text" };
 import proto_formats_cluster_summary_ts from "../../proto/formats/cluster_summary.ts" with { type: "text" };
@@ -77,11 +107,11 @@ import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with
 import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
 import proto_formats_shard_layout_ts from "../../proto/formats/shard_layout.ts" with { type: "text" };
-import proto_formats_shard_successors_ts from "../../proto/formats/shard_successors.ts" with { type: "text" };
 import proto_formats_violation_trailer_ts from "../../proto/formats/violation_trailer.ts" with { type: "text" };
 import proto_formats_write_id_ts from "../../proto/formats/write_id.ts" with { type: "text" };
 import proto_generated_console_ts from "../../proto/generated/console.ts" with { type: "text" };
 import proto_generated_console_data_ts from "../../proto/generated/console_data.ts" with { type: "text" };
+import proto_generated_kvstore_client_ts from "../../proto/generated/kvstore_client.ts" with { type: "text" };
 import service_console_action_ts from "../../service/console/action.ts" with { type: "text" };
 import service_console_admin_ts from "../../service/console/admin.ts" with { type: "text" };
 import service_console_api_ts from "../../service/console/api.ts" with { type: "text" };
@@ -111,8 +141,10 @@ import service_console_value_ts from "../../service/console/value.ts" with { typ
 import service_console_view_ts from "../../service/console/view.ts" with { type: "text" };
 export const MODULES: Readonly<Record<string, string>> = {
   "base/buffer_pool.ts": base_buffer_pool_ts,
+  "base/byte_order.ts": base_byte_order_ts,
   "base/error_table.ts": base_error_table_ts,
   "base/errors.ts": base_errors_ts,
+  "base/host_port.ts": base_host_port_ts,
   "base/http2/byte_buffer.ts": base_http2_byte_buffer_ts,
   "base/http2/headers.ts": base_http2_headers_ts,
   "base/http2/message_reader.ts": base_http2_message_reader_ts,
@@ -122,14 +154,42 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/outcome.ts": base_outcome_ts,
   "base/protobuf.ts": base_protobuf_ts,
   "base/refused_writes.ts": base_refused_writes_ts,
+  "base/sliding_map.ts": base_sliding_map_ts,
   "base/text.ts": base_text_ts,
   "base/timer.ts": base_timer_ts,
+  "client/arguments.ts": client_arguments_ts,
+  "client/deletes.ts": client_deletes_ts,
+  "client/keys.ts": client_keys_ts,
+  "client/owner.ts": client_owner_ts,
+  "client/rerouting.ts": client_rerouting_ts,
+  "client/shards.ts": client_shards_ts,
   "client/splitter.ts": client_splitter_ts,
+  "client/transport/addresses.ts": client_transport_addresses_ts,
+  "client/transport/call_order.ts": client_transport_call_order_ts,
+  "client/transport/caller.ts": client_transport_caller_ts,
   "client/transport/channel.ts": client_transport_channel_ts,
+  "client/transport/cluster_choice.ts": client_transport_cluster_choice_ts,
+  "client/transport/connections.ts": client_transport_connections_ts,
+  "client/transport/deadline.ts": client_transport_deadline_ts,
+  "client/transport/deadline_watcher.ts": client_transport_deadline_watcher_ts,
+  "client/transport/endpoints.ts": client_transport_endpoints_ts,
   "client/transport/fetch_channel.ts": client_transport_fetch_channel_ts,
+  "client/transport/known_layout.ts": client_transport_known_layout_ts,
+  "client/transport/log_positions.ts": client_transport_log_positions_ts,
+  "client/transport/members.ts": client_transport_members_ts,
   "client/transport/messages.ts": client_transport_messages_ts,
+  "client/transport/operation_lifecycle.ts": client_transport_operation_lifecycle_ts,
+  "client/transport/parallel_get.ts": client_transport_parallel_get_ts,
+  "client/transport/pending_operation.ts": client_transport_pending_operation_ts,
+  "client/transport/pipeline.ts": client_transport_pipeline_ts,
+  "client/transport/prefix_order.ts": client_transport_prefix_order_ts,
+  "client/transport/retry.ts": client_transport_retry_ts,
+  "client/transport/runtime.ts": client_transport_web_runtime_ts,
+  "client/transport/send_queue.ts": client_transport_send_queue_ts,
+  "client/transport/session.ts": client_transport_session_ts,
   "client/transport/silence.ts": client_transport_silence_ts,
   "client/transport/worker_requests.ts": client_transport_worker_requests_ts,
+  "client/turns.ts": client_turns_ts,
   "proto/formats/api_version.ts": proto_formats_api_version_ts,
   "proto/formats/bookkeeping.ts": proto_formats_bookkeeping_ts,
   "proto/formats/cluster_summary.ts": proto_formats_cluster_summary_ts,
@@ -146,11 +206,11 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/revert.ts": proto_formats_revert_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,
   "proto/formats/shard_layout.ts": proto_formats_shard_layout_ts,
-  "proto/formats/shard_successors.ts": proto_formats_shard_successors_ts,
   "proto/formats/violation_trailer.ts": proto_formats_violation_trailer_ts,
   "proto/formats/write_id.ts": proto_formats_write_id_ts,
   "proto/generated/console.ts": proto_generated_console_ts,
   "proto/generated/console_data.ts": proto_generated_console_data_ts,
+  "proto/generated/kvstore_client.ts": proto_generated_kvstore_client_ts,
   "service/console/action.ts": service_console_action_ts,
   "service/console/admin.ts": service_console_admin_ts,
   "service/console/api.ts": service_console_api_ts,

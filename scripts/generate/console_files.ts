@@ -32,11 +32,18 @@ const ROOT = new URL("../..", import.meta.url);
 const IMPORT_REGEXP =
   /(?:^(?:import|export) (?!type )[^;"]*|\bimport\(\s*)"(\.[\w./]+\.ts)"/gm;
 
+/** The file that is served for a path. Browsers get the client's runtime for the web. */
+function sourceOf(path: string): string {
+  return path === "client/transport/runtime.ts"
+    ? "client/transport/web_runtime.ts"
+    : path;
+}
+
 /** The paths of all modules that a browser may load, from the root of the checkout. */
 function modulePaths(): string[] {
   const paths = new Set(["service/console/app.ts"]);
   for (const path of paths) {
-    const url = new URL(path, ROOT);
+    const url = new URL(sourceOf(path), ROOT);
     const text = Deno.readTextFileSync(url);
     for (const [, target = ""] of text.matchAll(IMPORT_REGEXP)) {
       paths.add(new URL(target, url).href.slice(ROOT.href.length));
@@ -49,11 +56,11 @@ export function generateConsoleFiles(): string {
   const table = (name: string, keys: readonly string[], prefix: string) => {
     const id = (key: string) => key.replace(/\W/g, "_");
     return [
-      ...keys.map((key) =>
+      ...keys.map(sourceOf).map((key) =>
         `import ${id(key)} from "${prefix}${key}" with { type: "text" };`
       ),
       `export const ${name}: Readonly<Record<string, string>> = {`,
-      ...keys.map((key) => `  "${key}": ${id(key)},`),
+      ...keys.map((key) => `  "${key}": ${id(sourceOf(key))},`),
       "};\n",
     ];
   };

@@ -1,15 +1,27 @@
 /**
- * Calls the node that served the page, through the client library's channel for `fetch`. It doesn't
- * use the rest of the library, which would double the size of the download. In messages, fields of
- * bytes have the type {@linkcode Bytes}.
+ * Calls the node that served the page, with the client library. In messages, fields of bytes have
+ * the type {@linkcode Bytes}.
+ *
+ * What a user does gets the library's retries and write ids, and follows splits. The reads of a
+ * view are sent only once, because the view must show an outage at once, and loads again by itself.
  *
  * @module
  */
 
-import { attemptText, DkvError } from "../../base/errors.ts";
+import { attemptText, DkvError, hasCode } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, encode } from "../../base/protobuf.ts";
-import { FetchChannel } from "../../client/transport/fetch_channel.ts";
+import { type Shard, Shards } from "../../client/shards.ts";
+import {
+  Connections,
+  NodeConnection,
+} from "../../client/transport/connections.ts";
+import {
+  callOf,
+  Endpoint,
+  Endpoints,
+  type RetryOptions,
+} from "../../client/transport/endpoints.ts";
 import { responseReader } from "../../client/transport/messages.ts";
 import { shardKeyOfRange } from "../../proto/formats/shard_key.ts";
 import {
@@ -19,12 +31,7 @@ import {
   ownerOf,
   parseShardName,
 } from "../../proto/formats/shard_layout.ts";
-import { successorsAfter } from "../../proto/formats/shard_successors.ts";
-import { formatWriteId } from "../../proto/formats/write_id.ts";
-import {
-  CLUSTER_METHODS,
-  type Database,
-} from "../../proto/generated/console.ts";
+import type { Database } from "../../proto/generated/console.ts";
 import type {
   Compare,
   Operation,
@@ -40,7 +47,7 @@ export interface CallOptions {
   /** For `Status` and `Activity`. Default: the node that served the page. */
   readonly nodeId?: string;
   readonly signal?: AbortSignal;
-  /** Default: the node's `requestTimeoutMs`. */
+  /** Default: {@linkcode TIMEOUT_MS}; for the reads of a view, the node's `requestTimeoutMs`. */
   readonly timeoutMs?: number;
 }
 
@@ -64,46 +71,69 @@ export const session = {
  */
 const url = new URL(".", location.href).href.slice(0, -1);
 const token = sessionStorage.getItem("token") ?? "";
-const channel = new FetchChannel(url, { connecting: { tls: null, token } });
+/** For the reads of views, which show whichever cluster and database the node has now. */
+const connection = new NodeConnection(url, { tls: null, token });
+/** The library's state for each database in which the user has done something, by name. */
+const clients = new Map<string, Shards>();
 
+/** The timeout of what a user does, with all retries. */
+const TIMEOUT_MS = 10_000;
 const WRITE_REGEXP =
   /\/(Change\w+|Delete|Transact|CreateIndexes|DropIndex|Revert|TransferLeadership)$/;
 
 /**
- * The state for write ids, by which a node recognizes a write that arrives twice. The console never
- * retries a write, but browsers and proxies do when a connection breaks. The ids also tell the
- * store which writes the console has given up, so that such a write can't replace a later write.
+ * The client for a database, or for the database of a shard. A client never changes its cluster or
+ * database, but a page stays open while they are restored or created again. So this asks the node
+ * for both ids, and replaces a client that has other ids.
  */
-const writes = {
-  client: crypto.getRandomValues(new Uint8Array(16)),
-  sequence: 0,
-  givenUp: 0,
-};
-/**
- * A write counts as finished once this many later writes have begun, so that the node can forget
- * its result. A person never has that many writes in flight.
- */
-const PENDING_WRITES_MAX = 100;
-
-/**
- * The current index of the log that a write of this method goes to. With this index in the write
- * id, the store refuses a copy that arrives after it has forgotten the console's session.
- */
-async function logIndexOf(path: string, options: CallOptions): Promise<number> {
-  let status = await call(CLUSTER_METHODS.Status, {}, options);
-  const isOfCluster = /\/Change\w+$/.test(path);
-  // A node without a replica doesn't know the index, but names a node with a replica as leader.
-  if (!isOfCluster && status.proxies && status.leader !== "") {
-    status = await call(CLUSTER_METHODS.Status, {}, {
-      ...options,
-      nodeId: status.leader,
+async function clientOf(
+  { database: name = "", signal }: CallOptions,
+): Promise<Shards> {
+  const { database } = parseShardName(name);
+  const status = await new Endpoint(connection, database)
+    .status({ timeoutMs: TIMEOUT_MS, signal }).catch(throwExplained);
+  const { clusterId, databaseId: id } = status;
+  let client = clients.get(database);
+  if (
+    client?.endpoints.pin.id !== id ||
+    client.endpoints.connections.cluster.id !== clusterId
+  ) {
+    client?.endpoints.connections.close();
+    const connections = new Connections([url], {
+      token,
+      clusterId,
+      timeoutMs: TIMEOUT_MS,
+      followMembers: false,
     });
+    const endpoints = new Endpoints(connections, database, { pin: { id } });
+    endpoints.sharding.learn(status);
+    client = new Shards(endpoints);
+    clients.set(database, client);
   }
-  return isOfCluster ? status.defaultAppliedIndex : status.appliedIndex;
+  client.endpoints.positions.learn(status);
+  return client;
+}
+
+/** The shard with a name from {@linkcode shardsOf}. */
+function shardOf(client: Shards, name: string): Shard {
+  const { number = 0, known = 1, base = 1 } = parseShardName(name);
+  if (base === client.layout.base) return client.named({ number, known, base });
+  const text = `${name} belongs to a database that was replaced`;
+  throw new DkvError("DATABASE_REPLACED", text);
+}
+
+function retriesOf(
+  { path }: { path: string },
+  request: object,
+  { signal, timeoutMs = TIMEOUT_MS }: CallOptions,
+): RetryOptions {
+  const write = WRITE_REGEXP.test(path) && !("dryRun" in request);
+  // The page has no other node to try, so it gains nothing by giving up a slow attempt.
+  return { write, signal, timeoutMs, firstAttemptMs: timeoutMs };
 }
 
 /**
- * Calls a method with one response.
+ * Calls a method with one response, in exactly the given database or shard.
  *
  * @throws {DkvError} OUTCOME_UNKNOWN if a write may or may not have happened
  */
@@ -112,38 +142,26 @@ export async function call<Request extends object, Response>(
   request: NoInfer<Request>,
   options: CallOptions = {},
 ): Promise<Response> {
-  const [response] = await Array.fromAsync(stream(method, request, options));
-  return response!;
+  options.signal?.throwIfAborted();
+  const { database = "" } = options;
+  const retries = retriesOf(method, request, options);
+  if (!retries.write) {
+    return await new Endpoint(connection, database)
+      .call(callOf(method, request), options).catch(throwExplained);
+  }
+  const client = await clientOf(options);
+  const isShard = parseShardName(database).number !== undefined;
+  const { endpoints } = isShard ? shardOf(client, database) : client;
+  return await endpoints.write(method, request, retries);
 }
 
-/** Calls a method with a stream of responses. */
+/** Calls a method that only reads, and yields its responses. */
 export async function* stream<Request extends object, Response>(
-  method: ClientMethod<Request, Response>,
+  { path, writeRequest, readResponse }: ClientMethod<Request, Response>,
   request: NoInfer<Request>,
   options: CallOptions,
 ): AsyncGenerator<Response> {
   options.signal?.throwIfAborted();
-  const isWrite = WRITE_REGEXP.test(method.path) && !("dryRun" in request);
-  if (!isWrite) return yield* send(method, request, options);
-  const since = await logIndexOf(method.path, options);
-  const doneBelow = Math.max(0, ++writes.sequence - PENDING_WRITES_MAX);
-  const writeId = formatWriteId({ ...writes, doneBelow, since });
-  try {
-    yield* send(method, request, { ...options, writeId });
-  } catch (error) {
-    if (!(error instanceof DkvError && error.noEffect)) writes.givenUp++;
-    throw error;
-  }
-}
-
-/** Sends a request once, and yields its responses. Only a write has a `writeId`. */
-async function* send<Request extends object, Response>(
-  { path, writeRequest, readResponse }: ClientMethod<Request, Response>,
-  request: NoInfer<Request>,
-  options: CallOptions & { readonly writeId?: string },
-): AsyncGenerator<Response> {
-  const { database = "", nodeId = "", timeoutMs = Infinity } = options;
-  const isWrite = options.writeId !== undefined;
   const received: (Uint8Array | DkvError | null)[] = [];
   let wake = () => {};
   const add = (item: Uint8Array | DkvError | null) => {
@@ -151,8 +169,8 @@ async function* send<Request extends object, Response>(
     call.pause();
     wake();
   };
-  const settings = { ...options, database, nodeId, timeoutMs };
-  const call = channel.call({ path }, { onMessage: add, onEnd: add }, settings);
+  const call = new Endpoint(connection, options.database)
+    .open({ path }, { onMessage: add, onEnd: add }, options);
   call.send(encode(writeRequest, request));
   try {
     while (true) {
@@ -164,7 +182,7 @@ async function* send<Request extends object, Response>(
         if (item === null) return;
         if (item instanceof Uint8Array) {
           yield readResponse(responseReader(item));
-        } else throw item.code === "UNREACHABLE" ? lost(isWrite, item) : item;
+        } else throwExplained(item);
       }
     }
   } finally {
@@ -220,18 +238,14 @@ export async function successorsWith(
   error: unknown,
   { shard, range }: { shard: string; range: Range },
 ): Promise<Successor[]> {
-  const { database, number, known, base } = parseShardName(shard);
-  if (number === undefined || known === undefined || base === undefined) {
-    throw error;
-  }
-  const both = await successorsAfter(error, {
-    name: { number, known, base },
-    status: () => call(CLUSTER_METHODS.Status, {}, { database }),
-  });
-  return both.map(({ name, owns }) => ({
-    database: formatShardName(database, name),
-    owns: (key: Bytes) => owns(fromLatin1(key)),
-  })).filter(({ owns }) => !hasOneShardKey(range) || owns(range.start));
+  if (!hasCode(error, "WRONG_SHARD")) throw error;
+  const client = await clientOf({ database: shard });
+  const old = shardOf(client, shard);
+  const halves = await client.successors(old, targetOf(range), {});
+  return halves.map((half) => ({
+    database: formatShardName(client.endpoints.sharding.database, half.name),
+    owns: (key) => client.has(half, client.hashOf(fromLatin1(key))!),
+  }));
 }
 
 /**
@@ -244,21 +258,15 @@ export async function callAcross<Request extends object, Response>(
   request: NoInfer<Request>,
   { shards, range, ...options }: ShardOptions & { readonly range: Range },
 ): Promise<Response[]> {
-  const responses = shards.map(async (database) => {
-    try {
-      return [
-        await inTurn(() => call(method, request, { ...options, database })),
-      ];
-    } catch (error) {
-      const successors = await successorsWith(error, {
-        shard: database,
-        range,
-      });
-      const shards = successors.map((successor) => successor.database);
-      return await callAcross(method, request, { ...options, shards, range });
-    }
-  });
-  return (await Promise.all(responses)).flat();
+  const client = await inTurn(() =>
+    clientOf({ ...options, database: shards[0]! })
+  );
+  return await client.across(
+    shards.map((name) => shardOf(client, name)),
+    { ...retriesOf(method, request, options), target: targetOf(range) },
+    ({ endpoints }, left) =>
+      inTurn(() => endpoints.call(method, request, left)),
+  );
 }
 
 export interface OwnerOptions extends CallOptions {
@@ -274,24 +282,22 @@ export async function callOwner<Request extends object, Response>(
   request: NoInfer<Request>,
   options: OwnerOptions,
 ): Promise<Response> {
-  try {
-    return await call(method, request, options);
-  } catch (error) {
-    const place = { shard: options.database, range: keyRange(options.key) };
-    const [owner] = await successorsWith(error, place);
-    if (owner === undefined) throw error;
-    const { database } = owner;
-    return await callOwner(method, request, { ...options, database });
-  }
+  const client = await clientOf(options);
+  const owner = client.ownerOf(client.hashOf(fromLatin1(options.key))!);
+  return await owner.call(method, request, retriesOf(method, request, options));
 }
 
-function lost(isWrite: boolean, cause: DkvError): DkvError {
-  const message = attemptText(cause);
+/** Throws the error of a read. If the node is unreachable, the error says where else to go. */
+function throwExplained(error: unknown): never {
+  if (!hasCode(error, "UNREACHABLE")) throw error;
   const text =
-    `This node doesn't respond. Every other node has the same console. ${message}`;
-  const doubt = `The change may or may not have happened. ${text}`;
-  if (isWrite) return new DkvError("OUTCOME_UNKNOWN", doubt);
-  return new DkvError("UNREACHABLE", text);
+    "This node doesn't respond. Every other node has the same console";
+  throw new DkvError("UNREACHABLE", `${text}. ${attemptText(error)}`);
+}
+
+/** A range as the library takes it. */
+function targetOf({ start, end }: Range) {
+  return { start: fromLatin1(start), end: fromLatin1(end) };
 }
 
 /**

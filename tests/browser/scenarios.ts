@@ -65,7 +65,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     // A node warns for a while after a slow sync, which a busy machine can cause.
     await tab.see(/^(Healthy\. )?Survives the loss of 1 node\.$/);
     await tab.see(/became leader/);
-    assertLess(await tab.transferredBytes(), 100_000);
+    assertLess(await tab.transferredBytes(), 200_000);
     assertEquals(await tab.page.evaluate(CURVE_BY_NINTH), "x   x   x");
     await tab.assertAccessible();
   },

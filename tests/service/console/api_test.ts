@@ -3,6 +3,8 @@
 import { assertEquals } from "@std/assert";
 import { hasCode } from "../../../base/errors.ts";
 import { connect } from "../../../client/client.ts";
+import { KEY_VALUE_METHODS } from "../../../proto/generated/console_data.ts";
+import type { CallOptions } from "../../../service/console/api.ts";
 import { clusterTest, ONE_NODE, PATIENT } from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { consoleApiAt } from "./api.ts";
@@ -45,29 +47,44 @@ class WriteProxy implements AsyncDisposable {
 }
 
 clusterTest(
-  "console: a late or repeated write has no effect",
+  "console: a write is retried, and a late or repeated copy has no effect",
   { ...ONE_NODE, settings: PATIENT },
   async (cluster) => {
     const [address = ""] = cluster.addresses;
     await using kv = await connect(address, { timeoutMs: 30_000 });
     await using proxy = new WriteProxy(address);
     const api = await consoleApiAt(proxy.url);
-    const put = (value: string) =>
-      api.writeIf([], [{
-        type: "put",
-        ...{ key: "price", value, lease: 0n, returnPrevious: false },
-      }], { database: "default", key: "price", refusal: "" });
-    /** Makes a put that times out in the proxy. Returns the function that delivers the put. */
+    const put = (value: string, options: CallOptions = {}) =>
+      api.callOwner(KEY_VALUE_METHODS.Transact, {
+        compares: [],
+        then: [{ type: "put", key: "price", value }],
+        else: [],
+      }, { database: "default", key: "price", ...options });
+    const timedOut = () => new Response("timed out", { status: 504 });
+    /** Gives up a put while the proxy has it. Returns the function that delivers the put. */
     const delayedPut = async (value: string) => {
       const delayed = Promise.withResolvers<Send>();
+      const stop = new AbortController();
       proxy.onNextWrite = (send) => {
         delayed.resolve(send);
-        return Promise.resolve(new Response("timed out", { status: 504 }));
+        stop.abort();
+        return Promise.resolve(timedOut());
       };
-      await rejectsWith("OUTCOME_UNKNOWN", put(value));
+      await rejectsWith("OUTCOME_UNKNOWN", put(value, { signal: stop.signal }));
       return await delayed.promise;
     };
     const price = async () => (await kv.get("price"))?.text();
+
+    proxy.onNextWrite = (send) => send().then(timedOut);
+    await put("retried");
+    assertEquals((await kv.get("price"))?.version, 1);
+
+    // The page outlives a database, and writes to the next database with that name.
+    for (const options of [{}, { shards: 2 }]) {
+      await kv.databases.create("shop", options);
+      assertEquals((await put("new", { database: "shop" })).succeeded, true);
+      await kv.databases.delete("shop");
+    }
 
     const sendGivenUp = await delayedPut("given up");
     await put("later");
