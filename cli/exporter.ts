@@ -19,7 +19,7 @@ import {
   ownerOf,
   type ShardName,
 } from "../proto/formats/shard_layout.ts";
-import { successorsAfter } from "../proto/formats/shard_successors.ts";
+import { successorsAfter } from "./shard_successors.ts";
 import { KEY_VALUE_METHODS } from "../proto/generated/kvstore_client.ts";
 import type { KeyValueRecord } from "./json_lines.ts";
 import { BRIEFLY } from "./left_out.ts";

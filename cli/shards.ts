@@ -18,10 +18,7 @@ import {
   layoutOf,
   type ShardName,
 } from "../proto/formats/shard_layout.ts";
-import {
-  allShards,
-  successorsAfter,
-} from "../proto/formats/shard_successors.ts";
+import { allShards, successorsAfter } from "./shard_successors.ts";
 import { connect, type Connecting } from "./connection.ts";
 import type { Invocation } from "./invocation.ts";
 

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { hasCode } from "../../base/errors.ts";
+import { hasCode } from "../base/errors.ts";
 import {
   currentName,
   layoutOf,
@@ -14,7 +14,7 @@ import {
   type ShardLayout,
   type ShardName,
   successorsOf,
-} from "./shard_layout.ts";
+} from "../proto/formats/shard_layout.ts";
 
 /** A shard as it was when its name was current. */
 export interface NamedShard {
