@@ -66,7 +66,8 @@ export interface ViewsOptions extends ViewOptions {
  * replica is closed, and NO_LEADER once it is known to have wrong data.
  *
  * Only `keys` stays at one revision. The other views read the newest state, so they throw
- * WRONG_SHARD if the shard has split since the views were opened.
+ * WRONG_SHARD if the shard has split since the views were opened. But if the read names a revision
+ * from before the split, `history` still shows the keys that the shard had then.
  */
 export class Views implements Disposable {
   readonly keys: View;
@@ -84,7 +85,7 @@ export class Views implements Disposable {
 
   get history(): HistoryView {
     return new HistoryView(this.#store, (revision) => {
-      this.#options.filterAt(0);
+      this.#options.filterAt(this.#options.revision ?? 0);
       return this.#options.filterAt(revision);
     });
   }

@@ -126,9 +126,12 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
         "A revert with a write id needs to_revision: a retry must find the same keys";
       throw new DkvError("MALFORMED", text);
     }
+    // A shard that has split still serves `toRevision`, so a retry gets the result of its first
+    // attempt. WRONG_SHARD from the read would tell the client that no attempt had an effect.
+    const read = { ...options, revision: query.toRevision };
     const { differences: some, toRevision, next } = query.keys.length > 0
-      ? await differencesOfKeys(service, query, options)
-      : await differences(service, { ...query, countOnly: false }, options);
+      ? await differencesOfKeys(service, query, read)
+      : await differences(service, { ...query, countOnly: false }, read);
     if (query.fromRevision > toRevision) {
       const text =
         `Cannot go back from revision ${toRevision} to the later revision ${query.fromRevision}`;
@@ -137,7 +140,8 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
     const wanted = some.filter((difference) =>
       mayUndo(service, difference, options)
     );
-    const run = query.dryRun ? previewUndo : undoAll;
+    // A page with nothing to undo needs no log entry.
+    const run = query.dryRun || wanted.length === 0 ? previewUndo : undoAll;
     const page = { wanted, range: query.range, toRevision };
     const skipped = some.length - wanted.length;
     return { ...await run(service, page, options), skipped, next };
@@ -361,10 +365,7 @@ async function undoAll(
   { wanted, range, toRevision }: RevertPage,
   options: CallOptions,
 ): Promise<UndoCounts> {
-  // An empty transaction needs no log entry.
-  const request = wanted.length === 0
-    ? undoing([])
-    : revertRequest(wanted, toRevision);
+  const request = revertRequest(wanted, toRevision);
   const { results, revision } = await service.write(request, options);
   const wasUnchanged = results.flatMap(innermostOutcomes);
   const changed = wanted.filter((_, at) => wasUnchanged[at] === false);

@@ -694,6 +694,7 @@ clusterTest(
     const interfere = async () => {
       await Promise.all(written.map((key) => kv.put(key, "new")));
       await admin.databases.split("shop", { shards: 4 });
+      proxy.drop(); // The command sends its first page again, to a shard that has split.
     };
     let interference: Promise<void> | undefined;
     await using proxy = new Proxy(cluster.address("node1"));
@@ -706,8 +707,8 @@ clusterTest(
     const state = await stateOf(kv);
     assertEquals(written.filter((key) => state.get(key) !== "new"), []);
     assertEquals(
-      [code, state.size, JSON.parse(out).conflicts],
-      [1, 420, 20],
+      [code, state.size, JSON.parse(out)],
+      [1, 420, { reverted: 380, conflicts: 20, skipped: 0 }],
       err,
     );
   },
