@@ -36,6 +36,9 @@ export const ABANDON_TICKS = 72_000;
 /** The pause after a failure that wastes the file. It doubles with each further failure. */
 const PAUSE_TICKS_MIN = 40;
 const PAUSE_TICKS_MAX = 600;
+const LOG_DROPPED =
+  "The leader could not keep the writes made during the copy: free space on its disk, or write less";
+
 /** True for the errors of a connection after which the receiver still has its part of the file. */
 function isLinkFailure(error: DkvError): boolean {
   return hasClass(error, "busy", "timeout") ||
@@ -131,6 +134,7 @@ export class OutgoingSnapshot {
   tick(): void {
     this.#ticks++;
     if (!this.#isWanted()) return this.#end(null);
+    if (this.#isOutdated()) this.#startOver(LOG_DROPPED);
     if (this.#ticks % OFFER_TICKS === 0) this.#offer();
     this.#prepare();
     this.#connect();
@@ -186,6 +190,17 @@ export class OutgoingSnapshot {
     // A file for a node that may never return must not keep this node from taking writes.
     return this.#silentTicks < (isDiskFull() ? SILENT_TICKS : ABANDON_TICKS) &&
       membersOf(core.configuration).includes(this.#to);
+  }
+
+  /**
+   * True if this leader has dropped entries that follow the file. If the file counted as a success,
+   * the receiver would need the next snapshot at once, and the leader would copy without a pause.
+   */
+  #isOutdated(): boolean {
+    const { core } = this.#options.group;
+    const { file } = this.#attempt;
+    return file !== null && core.firstIndex > file.meta.index + 1 &&
+      core.progress().get(this.#to)?.state === "snapshot";
   }
 
   #offer(): void {
@@ -247,10 +262,7 @@ export class OutgoingSnapshot {
     // A replica that no longer exists doesn't answer offers, but its node refuses the connection.
     const isSilent = this.#silentTicks >= SILENT_TICKS;
     if (attempt.receivedBytes === bytes && !isSilent) return;
-    const { id: group, core } = this.#options.group;
-    if (core.role === "leader" && core.firstIndex > meta.index + 1) {
-      return this.#startOver("The log after the snapshot has grown too large");
-    }
+    const group = this.#options.group.id;
     const message = { ...this.#head, type: "snapshot", meta } as const;
     attempt.disconnect = file.send({ id, group, message, bytes }, (error) => {
       if (attempt.resources.disposed) return;

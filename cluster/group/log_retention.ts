@@ -40,7 +40,8 @@ const TIGHT_BYTES = 1024 * 1024;
 
 /**
  * On a nearly full disk, a leader still keeps up to this many bytes for followers that respond but
- * lag. They would otherwise need a snapshot, for which the disks have no space.
+ * lag. They would otherwise need a snapshot, for which the disks have no space. A replica keeps as
+ * many bytes for a copy, whose own file may be the reason why the disk is nearly full.
  */
 const TIGHT_LAG_BYTES_MAX = 16 * 1024 * 1024;
 
@@ -142,9 +143,10 @@ export class LogRetention {
     const logBytesMax = isCopied && !isTight
       ? Math.max(LIMITS.logBytesMax, disk.rows.bytes)
       : LIMITS.logBytesMax;
+    const tightBytes = isCopied ? TIGHT_LAG_BYTES_MAX : TIGHT_BYTES;
     // The groups of a node share one journal, which frees its space from the oldest end. So the old
     // entries of an idle group must go, or they would keep the newer entries of all groups on disk.
-    const outdated = disk.outdatedIndex(isTight ? TIGHT_BYTES : logBytesMax);
+    const outdated = disk.outdatedIndex(isTight ? tightBytes : logBytesMax);
     if (disk.logBytes <= logBytesMax) {
       const unneeded = Math.max(target, Math.min(outdated, appliedIndex));
       return isTight

@@ -7,6 +7,8 @@ import {
   assertLessOrEqual,
   assertStringIncludes,
 } from "@std/assert";
+import { MIB } from "../../base/limits.ts";
+import { smallerLimits } from "../harness/limits.ts";
 import { Cluster } from "./cluster.ts";
 import type { SimGroup } from "./group.ts";
 import type { Machine } from "./machine.ts";
@@ -184,4 +186,18 @@ Deno.test("snapshots: the pauses after failures grow", () => {
   assertLessOrEqual(scene.count("snapshots made"), 3);
   scene.cluster.network.spoilsSnapshots = false;
   assertEquals(scene.finish().files, scene.count("snapshots removed"));
+});
+
+Deno.test("snapshots: a leader that has dropped the log after a copy says so, and pauses", () => {
+  using scene = new Scene({ pieceMs: 1500 });
+  scene.awaitPieces(1);
+  {
+    using _limits = smallerLimits({ logBytesMax: 1024 });
+    scene.leader.spareBytes = 40 * MIB;
+    scene.runUntil(() => scene.count("snapshots removed") === 1);
+    scene.runFor(1500);
+  }
+  assertEquals(scene.count("snapshots made"), 1);
+  assertStringIncludes(scene.copies[0]!.lastError, "free space");
+  assertEquals(scene.finish().files, 2);
 });

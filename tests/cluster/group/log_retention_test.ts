@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import { LIMITS } from "../../../base/limits.ts";
+import { LIMITS, MIB } from "../../../base/limits.ts";
 import {
   LogRetention,
   type RetainedLog,
@@ -60,11 +60,12 @@ const ENTRY_BYTES = 1024;
 /** How many of its applied entries a leader keeps, whose only follower has the first `match`. */
 function keptEntries(
   retention: LogRetention,
-  { entries, replicaBytes, match, keptAfter = Infinity }: {
+  { entries, replicaBytes, match, keptAfter = Infinity, isTight = false }: {
     entries: number;
     replicaBytes: number;
     match: number;
     keptAfter?: number;
+    isTight?: boolean;
   },
 ): number {
   const before = (bytes: number) => Math.max(0, entries - bytes / ENTRY_BYTES);
@@ -82,7 +83,7 @@ function keptEntries(
     progress: new Map([["b", member]]),
     entriesMax: 5000,
     keptAfter,
-    isTight: false,
+    isTight,
     tick: 1,
   });
 }
@@ -109,4 +110,16 @@ Deno.test("log retention: during a snapshot or a split, the log may get as large
     const fits = times === 3;
     assertEquals(kept.map((count) => count === entries), [fits, fits]);
   }
+});
+
+Deno.test("log retention: a nearly full disk keeps up to 16 MiB for a snapshot", () => {
+  const retention = new LogRetention();
+  const keptMib = (writtenMib: number) => {
+    const entries = writtenMib * MIB / ENTRY_BYTES;
+    const log = { entries, replicaBytes: 100 * MIB, match: 0, isTight: true };
+    return keptEntries(retention, log) * ENTRY_BYTES / MIB;
+  };
+  assertEquals(keptMib(40), 1);
+  retention.hold("b", { index: 0, tick: 1 });
+  assertEquals([keptMib(10), keptMib(40)], [10, 16]);
 });
