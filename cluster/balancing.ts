@@ -120,6 +120,8 @@ export class Balancing {
   /** The last report about each group, by the id of the group. */
   readonly #reports = new Map<string, Report>();
   readonly #fullDisks = new Set<HostId>();
+  /** The nodes without room for another replica, which include the nodes with full disks. */
+  readonly #withoutHeadroom = new Set<HostId>();
   /** The members that are down, each with the log time at which this leader first noticed that. */
   #downSinceMs = new Map<HostId, number>();
 
@@ -167,10 +169,12 @@ export class Balancing {
   }
 
   /** Takes the report of a node. */
-  receive({ from, groups, isDiskFull }: LoadReport): void {
+  receive({ from, groups, isDiskFull, lacksHeadroom }: LoadReport): void {
     const main = this.#main;
     if (isDiskFull) this.#fullDisks.add(from);
     else this.#fullDisks.delete(from);
+    if (lacksHeadroom) this.#withoutHeadroom.add(from);
+    else this.#withoutHeadroom.delete(from);
     for (const load of groups) {
       const { group } = load;
       if (main.catalogue.group(group) === null) continue;
@@ -234,7 +238,7 @@ export class Balancing {
           ? null
           : this.#downSince(host),
         isDraining: catalogue.isDraining(nodeOfMember(host)),
-        isDiskFull: this.#fullDisks.has(host),
+        isDiskFull: this.#withoutHeadroom.has(host),
       })),
       groups: catalogue.groups().map((group) => this.#groupAt(group)),
     };

@@ -48,7 +48,7 @@ const ROOM_BYTES = {
    * then drop the journal, accept writes, and soon be full again.
    */
   tight: 64 * MIB,
-  /** A restore next to databases in use leaves them this much, less its steps in flight. */
+  /** Below this, the node takes no new replicas, and a restore next to databases in use stops. */
   headroom: 32 * MIB,
   /**
    * With this much, a full disk accepts writes again. That is more than comes free by itself when
@@ -90,7 +90,7 @@ export interface DiskMaintenanceOptions {
   readonly scheduler: Scheduler;
   /** Returns the running replicas. */
   readonly replicas: () => readonly MaintainedReplica[];
-  /** True while a replica can't be opened for lack of space. */
+  /** True while an existing replica can't be opened for lack of space. */
   readonly isReplicaWaiting: () => boolean;
   /** True while a replica hasn't loaded all its keys. */
   readonly isReplicaOpening: () => boolean;

@@ -621,6 +621,7 @@ export class NodeHost<N extends Network = Network> {
       redundancy: this.redundancy,
       isUp: (host) => this.addresses.isUp(host),
       isDiskFull: () => this.writeRefusal !== null,
+      hasHeadroom: () => this.maintenance.hasHeadroom(),
       work: () => this.replicas.work,
       settings: this.#options.config.settings,
       send: (report) =>

@@ -71,6 +71,8 @@ export interface LoadReportsOptions {
   readonly isUp: (host: HostId) => boolean;
   /** Whether this node refuses writes for lack of space. */
   readonly isDiskFull: () => boolean;
+  /** Whether this node's disk has room for another replica. */
+  readonly hasHeadroom: () => boolean;
   /**
    * Returns the work of each running replica. The key is an object that identifies the replica: a
    * replica that replaces another replica of its group has a new key.
@@ -128,7 +130,8 @@ export class LoadReports {
   }
 
   #sendToAll(own: ReplicaReport, groups: readonly GroupLoad[]): void {
-    const { main, isUp, isDiskFull, send } = this.#options;
+    const { main, isUp, isDiskFull, hasHeadroom, send } = this.#options;
+    const lacksHeadroom = !hasHeadroom();
     for (const to of futureMembersOf(main.latestConfiguration)) {
       if (!isUp(to)) continue;
       const report: LoadReport = {
@@ -137,6 +140,7 @@ export class LoadReports {
         to,
         term: main.term,
         isDiskFull: isDiskFull(),
+        lacksHeadroom,
         ...own,
         notVoting: [...own.notVoting],
         groups: to === main.leader ? groups : [],

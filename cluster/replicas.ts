@@ -233,14 +233,11 @@ export class Replicas {
   }
 
   /**
-   * True while replicas wait for space on the disk. The replicas of an unfinished restore don't
-   * count: the node would refuse the writes of the databases in use because of them.
+   * True while a replica that this node already has can't be opened for lack of space. New replicas
+   * don't count: the node would refuse the writes of the databases in use because of them.
    */
   get lacksSpace(): boolean {
-    return this.#withoutSpace.values().some((id) => {
-      const name = this.#catalogue.group(id)?.database;
-      return name !== undefined && !this.#catalogue.database(name)?.isRestoring;
-    });
+    return this.#withoutSpace.values().some((id) => this.list.created.has(id));
   }
 
   /** Takes a message from a node, if that node may send the message. */
@@ -618,7 +615,7 @@ export class Replicas {
         this.#options.children.isAwaited(placement);
       if (isAwaited || this.main.disk.isInEntry) isComplete = false;
       else if (this.#open(placement, member)) this.#withoutSpace.delete(id);
-      else this.#withoutSpace.add(id);
+      else this.#awaitSpace(placement);
       yield;
     }
     this.#isReconciling = false;
@@ -630,6 +627,13 @@ export class Replicas {
         journal.remove(id);
       }
     }
+  }
+
+  #awaitSpace({ id, database }: GroupPlacement): void {
+    if (this.#withoutSpace.has(id)) return;
+    this.#withoutSpace.add(id);
+    const fields = { database, group: id };
+    this.#options.logger.warn("a replica waits for free disk space", fields);
   }
 
   /**

@@ -764,7 +764,7 @@ function noHostError({ nodes }: ClusterState): DkvError {
     : "";
   return new DkvError(
     "DISK_FULL",
-    `${text}: the disks of all nodes${others} are full`,
+    `${text}: the disks of all nodes${others} are full or nearly full`,
   );
 }
 

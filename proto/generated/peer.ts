@@ -1582,6 +1582,7 @@ function readMessage_load(reader: pb.Reader) {
   const $notVoting: Load["notVoting"][number][] = [];
   let $isFull: Load["isFull"] = false;
   const $followers: Load["followers"][number][] = [];
+  let $lacksHeadroom: Load["lacksHeadroom"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1615,10 +1616,14 @@ function readMessage_load(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11]);
+      case 96: {
+        $lacksHeadroom = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12]);
     }
   }
-  return { type: "load" as const, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers };
+  return { type: "load" as const, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom };
 }
 
 function readMessage_alive(reader: pb.Reader) {
@@ -2825,7 +2830,7 @@ export function writeConfigureRefused(writer: pb.Writer, message: ConfigureRefus
  * balancer and for counting the voting replicas of each group.
  */
 export interface Load {
-  /** True if the node must not get more data. */
+  /** True if the node refuses writes for lack of disk space. */
   readonly isDiskFull: boolean;
   /** Only to the leader of `default`: the groups that the node leads. */
   readonly groups: readonly (GroupLoad)[];
@@ -2837,6 +2842,8 @@ export interface Load {
   readonly isFull: boolean;
   /** One report for each group that the node leads. */
   readonly followers: readonly (FollowerReport)[];
+  /** True if the node's disk has no room for another replica, even if it still takes writes. */
+  readonly lacksHeadroom: boolean;
 }
 
 export function readLoad(reader: pb.Reader): Load {
@@ -2846,6 +2853,7 @@ export function readLoad(reader: pb.Reader): Load {
   const $notVoting: Load["notVoting"][number][] = [];
   let $isFull: Load["isFull"] = false;
   const $followers: Load["followers"][number][] = [];
+  let $lacksHeadroom: Load["lacksHeadroom"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2879,10 +2887,14 @@ export function readLoad(reader: pb.Reader): Load {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11]);
+      case 96: {
+        $lacksHeadroom = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12]);
     }
   }
-  return { isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers };
+  return { isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom };
 }
 
 export function writeLoad(writer: pb.Writer, message: Load): void {
@@ -2907,6 +2919,9 @@ export function writeLoad(writer: pb.Writer, message: Load): void {
     const opened = writer.open(11);
     writeFollowerReport(writer, element);
     writer.close(opened);
+  }
+  if (message.lacksHeadroom !== false) {
+    writer.boolean(12, message.lacksHeadroom);
   }
 }
 

@@ -36,6 +36,7 @@ Deno.test("load reports: the load of a replaced replica counts from zero", () =>
     },
     isUp: () => true,
     isDiskFull: () => false,
+    hasHeadroom: () => true,
     work: () => new Map([[replica, { ...idle, writes: replica.writes }]]),
     settings: { tickMs: 25, largeShardBytes: 2 ** 30, busyShardPercent: 60 },
     send: ({ groups }) => reported.push(...groups.map(({ writes }) => writes)),

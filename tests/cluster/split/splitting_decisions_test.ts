@@ -124,6 +124,7 @@ class Leader {
         to: "n1",
         term: 1,
         isDiskFull: false,
+        lacksHeadroom: false,
         epoch: this.catalogue.epoch,
         notVoting: [],
         isFull: false,
