@@ -19,8 +19,8 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "run tests/torture/main.ts",
     ],
     crash: [
-      "kills nodes at random moments under load: --runs 200 --seed N",
-      "run tests/torture/crash.ts",
+      "the same, but only kills nodes and clients",
+      "run tests/torture/main.ts --only kill",
     ],
     pressure: [
       "checks that slow clients and paused nodes don't increase the memory of a node",

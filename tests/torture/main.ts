@@ -8,7 +8,7 @@
  *   --history FILE   output file for all records (.tmp/torture-SEED.jsonl)
  *   --nodes N        number of nodes (3 or 5; 4 to 6 with several databases)
  *   --databases      several databases in every round, not only in some
- *   --only A,B       only these kinds of faults
+ *   --only A,B       only these kinds of faults; `kill` stands for all kinds of kills
  *   --go-on          continue after a round with violations
  *   --check FILE     check the records of an earlier run, without running anything
  * ```
@@ -51,6 +51,7 @@ const LATE_SECONDS_MAX = 240;
 const CLEAN_MS_MAX = 30_000;
 const FLUSH_CHARACTERS = 64 * 1024;
 const KINDS: readonly string[] = Object.values(FAULTS).flat();
+const KILLS = KINDS.filter((kind) => kind.startsWith("kill "));
 
 const options = optionsOf({
   seconds: 300,
@@ -64,7 +65,8 @@ const options = optionsOf({
 });
 const { seconds, seed } = options;
 const path = options.history || `.tmp/torture-${seed}.jsonl`;
-const only = options.only.split(",").filter((kind) => kind !== "");
+const only = options.only.split(",").filter((kind) => kind !== "")
+  .flatMap((kind) => kind === "kill" ? KILLS : kind);
 
 /** Settings of different rounds. With a short log, lagging nodes need snapshots. */
 const SETTINGS = [
