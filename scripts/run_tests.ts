@@ -6,14 +6,17 @@
  *     deno task test --times                      also prints the time of every file
  *     deno task test tests/store --filter lease   other arguments go to `deno test`
  *
+ * The files of a folder run in batches. If an argument names a file, each file runs alone.
+ *
  * @module
  */
 
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { stripVTControlCharacters } from "node:util";
+import { withoutBatch, writeBatches } from "./test_batches.ts";
 import { TestReport } from "./test_report.ts";
-import { selectFiles, type Suite } from "./test_suites.ts";
+import { selectFiles, type Suite, suiteOf } from "./test_suites.ts";
 
 /**
  * How many files run at once on each core. Tests wait for elections, leases and disks: ordinary
@@ -24,6 +27,12 @@ const JOBS_PER_CORE: Readonly<Record<Suite, number>> = {
   ordinary: 2,
   slow: 1.5,
   interop: 1.5,
+};
+/** How many files share an isolate. Larger batches would leave cores idle at the end of a run. */
+const BATCH_FILES_MAX: Readonly<Record<Suite, number>> = {
+  ordinary: 24,
+  slow: 10,
+  interop: 1,
 };
 /** With one job, `deno test` prints its results in a format that `TestReport` doesn't read. */
 const JOBS_MIN = 2;
@@ -44,13 +53,13 @@ async function printOutput(
 ): Promise<void> {
   const report = new TestReport();
   for await (const line of createInterface({ input: Readable.from(output) })) {
-    const text = stripVTControlCharacters(line);
+    const text = withoutBatch(stripVTControlCharacters(line));
     showProgress("");
     if (SUMMARY_REGEXP.test(text)) {
       const times = report.timeLines().slice(0, timesShown);
       for (const note of [...times, ...report.skipLines()]) console.log(note);
     }
-    if (report.add(text)) console.log(line);
+    if (report.add(text)) console.log(withoutBatch(line));
     else showProgress(`${report.count} tests`);
   }
 }
@@ -74,6 +83,10 @@ async function main(suite: Suite, words: readonly string[]): Promise<number> {
   );
   Deno.mkdirSync(".tmp", { recursive: true });
   const shared = Deno.realPathSync(Deno.makeTempDirSync({ dir: ".tmp" }));
+  const modules = writeBatches(files, {
+    folder: shared,
+    filesMax: paths.some(suiteOf) ? 1 : BATCH_FILES_MAX[suite],
+  });
   const cores = navigator.hardwareConcurrency;
   const jobs = Deno.env.get("DENO_JOBS") ??
     String(Math.max(JOBS_MIN, Math.floor(JOBS_PER_CORE[suite] * cores)));
@@ -81,7 +94,7 @@ async function main(suite: Suite, words: readonly string[]): Promise<number> {
     args: [
       ...["test", "-q", "--parallel", "--no-check", "--lock", "--frozen"],
       ...["--no-prompt", "-P=test", "--preload=./tests/harness/preload.ts"],
-      ...files,
+      ...modules,
       ...options,
     ],
     env: {

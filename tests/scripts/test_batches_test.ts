@@ -1,0 +1,37 @@
+import { assertEquals } from "@std/assert";
+import { relative } from "node:path";
+import { withoutBatch, writeBatches } from "../../scripts/test_batches.ts";
+import { needs, tempDir } from "../harness/needs.ts";
+import { outcomeOf } from "../harness/outcome.ts";
+
+const FILES = {
+  "a.js": `Deno.test("passes", () => {});`,
+  "b.js": `Deno.test.ignore("is skipped", () => {});`,
+  "c.js": `Deno.test("has no permission", () => void Deno.statSync("."));`,
+};
+
+needs(
+  ["read", "write", "run"],
+  "test batches: each test runs once, and is reported with its file",
+  async () => {
+    await using dir = await tempDir();
+    const folder = relative(".", dir.path);
+    const files = Object.entries(FILES).map(([name, text]) => {
+      Deno.writeTextFileSync(`${folder}/${name}`, text);
+      return `${folder}/${name}`;
+    });
+    const batches = writeBatches(files, { folder, filesMax: 2 });
+    assertEquals(batches.length, 2);
+    const { stdout } = await outcomeOf(
+      ["test", "-q", "--parallel", "--no-check", "--allow-read", ...batches],
+      { env: { NO_COLOR: "1", DENO_JOBS: "2" } },
+    );
+    const results = stdout.split("\n").map(withoutBatch)
+      .flatMap((line) => line.match(/^.* \.\.\. \w+/) ?? []);
+    assertEquals(results.sort(), [
+      `./${folder}/a.js => passes ... ok`,
+      `./${folder}/b.js => is skipped ... ignored`,
+      `./${folder}/c.js => has no permission ... FAILED`,
+    ]);
+  },
+);
