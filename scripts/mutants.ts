@@ -1,7 +1,7 @@
 /**
  * Tests the simulator and the exhaustive search: introduces one defect after the other into a copy
  * of the source, and prints how many seeds or states it takes to detect it. A mutant that survives
- * shows a gap.
+ * shows a gap. Each core has one copy, so that Deno compiles only the changed file again.
  *
  * @module
  */
@@ -9,8 +9,9 @@
 import { CORE_MUTANTS } from "../tests/explore/mutants.ts";
 import { type Mutant, MUTANTS } from "../tests/sim/mutants.ts";
 
-/** All mutants share one copy, so that Deno compiles only the changed file again. */
-const COPY = `.tmp/mutants-${Deno.pid}`;
+/** The arguments with which `deno` runs the simulator, and a test file. */
+const SIM = `run -q --no-prompt -P=sim scripts/sim.ts`;
+const TEST = `test -q --no-check --fail-fast -P=test`;
 /** Folders without source. */
 const SKIPPED_REGEXP = /^(\..*|data|dist|node_modules)$/;
 /**
@@ -19,80 +20,114 @@ const SKIPPED_REGEXP = /^(\..*|data|dist|node_modules)$/;
  */
 const STATES_MAX: readonly number[] = [10_000, 100_000, 1_000_000];
 
-/** The runs that have passed without a mutant. */
-const passed = new Set<string>();
+/** How to look for a mutant. */
+interface Options {
+  /** Give up after this many seeds. */
+  readonly seeds: number;
+  /** Use the exhaustive search, instead of the simulator and the tests. */
+  readonly isSearch: boolean;
+}
+
+interface Verdict {
+  readonly isCaught: boolean;
+  readonly text: string;
+  /** The arguments of `deno` for the run that has failed, which must pass without the mutant. */
+  readonly control?: string;
+}
+
+/** Whether a run passes without a mutant, by its arguments. */
+const controls = new Map<string, Promise<{ success: boolean }>>();
 
 /** Tries to detect the named mutants, or all. Sets the exit code if one survives. */
-export function runMutants(
+export async function runMutants(
   names: readonly string[],
-  { seeds, isSearch }: { seeds: number; isSearch: boolean },
-): void {
+  options: Options,
+): Promise<void> {
   const ofCore = MUTANTS.filter(({ file }) => file.startsWith("replicate"));
-  const mutants = (isSearch ? [...ofCore, ...CORE_MUTANTS] : MUTANTS)
+  const mutants = (options.isSearch ? [...ofCore, ...CORE_MUTANTS] : MUTANTS)
     .filter(({ name }) => names.length === 0 || names.includes(name));
+  const remaining = mutants.values();
+  const copies = Math.min(navigator.hardwareConcurrency, mutants.length);
   let caught = 0;
-  copyFolder("");
-  for (const mutant of mutants) {
-    const { name, what, file, find, replace } = mutant;
-    const path = `${COPY}/${file}`;
-    const source = Deno.readTextFileSync(path);
-    Deno.writeTextFileSync(path, source.replace(find, replace));
-    const { isCaught, text } = source.split(find).length !== 2
-      ? survived(`it doesn't apply to ${file}`)
-      : isSearch
-      ? search()
-      : mutant.test !== undefined
-      ? runTest(mutant.test)
-      : simulate(mutant, seeds);
-    Deno.writeTextFileSync(path, source);
-    if (isCaught) caught++;
-    console.log(`${name}: ${what}\n    ${text.slice(0, 150)}`);
-  }
-  Deno.removeSync(COPY, { recursive: true });
+  await Promise.all(Array.from({ length: copies }, async (_, at) => {
+    const copy = `.tmp/mutants-${Deno.pid}-${at}`;
+    copyFolder(".", copy);
+    for (const mutant of remaining) {
+      const startMs = performance.now();
+      const { isCaught, text } = await judge(mutant, copy, options);
+      const seconds = Math.round((performance.now() - startMs) / 1000);
+      if (isCaught) caught++;
+      console.log(`${mutant.name}: ${mutant.what} (${seconds} s)`);
+      console.log(`    ${text.slice(0, 150)}`);
+    }
+    Deno.removeSync(copy, { recursive: true });
+  }));
   const wanted = Math.max(mutants.length, names.length);
   console.log(`\n${caught} of ${wanted} mutants were caught`);
   if (caught < wanted) Deno.exitCode = 1;
 }
 
-function survived(reason: string) {
+/** Introduces a mutant into the folder `copy`, tries to detect it, and removes it again. */
+async function judge(
+  mutant: Mutant,
+  copy: string,
+  options: Options,
+): Promise<Verdict> {
+  const { file, find, replace, test } = mutant;
+  const path = `${copy}/${file}`;
+  const source = Deno.readTextFileSync(path);
+  if (source.split(find).length !== 2) {
+    return survived(`it doesn't apply to ${file}`);
+  }
+  Deno.writeTextFileSync(path, source.replace(find, replace));
+  const verdict = options.isSearch
+    ? await search(copy)
+    : test !== undefined
+    ? await runTest(test, copy)
+    : await simulate(mutant, copy, options);
+  Deno.writeTextFileSync(path, source);
+  if (verdict.control === undefined) return verdict;
+  const { success } = await controls.getOrInsertComputed(
+    verdict.control,
+    (args) => run(args, copy),
+  );
+  return success ? verdict : survived(`also without it: ${verdict.text}`);
+}
+
+function survived(reason: string): Verdict {
   return { isCaught: false, text: `SURVIVED ${reason}` };
 }
 
-function simulate(
+async function simulate(
   { options = "--groups 1", seed: first = 1 }: Mutant,
-  seeds: number,
-) {
-  const rest = `--no-shorten --trace 0 ${options}`;
-  const { text, problem } = run(
-    `--seed ${first} --seeds ${seeds} ${rest}`,
-    COPY,
+  copy: string,
+  { seeds }: Options,
+): Promise<Verdict> {
+  const args = `${SIM} --no-shorten --trace 0 ${options}`;
+  const { text, problem } = await run(
+    `${args} --seed ${first} --seeds ${seeds}`,
+    copy,
   );
   const [, seed, rule] = /seed (\d+) fails after \d+ ms: (.*)/.exec(text) ?? [];
   if (seed === undefined) return survived(problem);
-  const control = `--seed ${seed} ${rest}`;
-  if (!passed.has(control) && run(control, ".").success) passed.add(control);
-  return passed.has(control)
-    ? {
-      isCaught: true,
-      text: `seed ${seed}, attempt ${Number(seed) - first + 1}: ${rule}`,
-    }
-    : survived(`seed ${seed} also fails without the mutant: ${rule}`);
+  return {
+    isCaught: true,
+    text: `seed ${seed}, attempt ${Number(seed) - first + 1}: ${rule}`,
+    control: `${args} --seed ${seed}`,
+  };
 }
 
-function runTest(file: string) {
-  const args = ["test", "-q", "--no-check", "--fail-fast", "-P=test", file];
-  const passesIn = (cwd: string) =>
-    new Deno.Command("deno", { args, cwd }).outputSync().success;
-  if (passesIn(COPY)) return survived(`${file} passes`);
-  if (!passed.has(file) && passesIn(".")) passed.add(file);
-  return passed.has(file)
-    ? { isCaught: true, text: `${file} fails` }
-    : survived(`${file} also fails without the mutant`);
+async function runTest(file: string, copy: string): Promise<Verdict> {
+  const args = `${TEST} ${file}`;
+  return (await run(args, copy)).success
+    ? survived(`${file} passes`)
+    : { isCaught: true, text: `${file} fails`, control: args };
 }
 
-function search() {
+async function search(copy: string): Promise<Verdict> {
   for (const states of STATES_MAX) {
-    const { text, problem, success } = run(`explore --states ${states}`, COPY);
+    const args = `${SIM} explore --states ${states}`;
+    const { text, problem, success } = await run(args, copy);
     if (success) continue;
     const [found] = /^\d+ states until a violation.*/m.exec(text) ?? [];
     if (found === undefined) return survived(problem);
@@ -102,23 +137,23 @@ function search() {
   return survived("");
 }
 
-/** Runs the simulator in the folder `cwd`, and returns the simulator's output. */
-function run(options: string, cwd: string) {
-  const args = `run -q --no-prompt -P=sim scripts/sim.ts ${options}`.split(" ");
-  const output = new Deno.Command("deno", { args, cwd }).outputSync();
+/** Runs `deno` in the folder `cwd`, and returns its output. Spaces separate the arguments. */
+async function run(args: string, cwd: string) {
+  const command = new Deno.Command("deno", { args: args.split(" "), cwd });
+  const output = await command.output();
   const text = new TextDecoder().decode(output.stdout);
   const problem = new TextDecoder().decode(output.stderr);
   return { text, problem, success: output.success };
 }
 
-/** Copies the source files of a folder and its subfolders; `path` is empty or ends with a slash. */
-function copyFolder(path: string): void {
-  Deno.mkdirSync(`${COPY}/${path}`, { recursive: true });
-  for (const { name, isFile, isDirectory } of Deno.readDirSync(`./${path}`)) {
-    if (isFile && /\.(ts|js|json|lock|proto)$/.test(name)) {
-      Deno.copyFileSync(`${path}${name}`, `${COPY}/${path}${name}`);
+/** Copies the source files of a folder and its subfolders. */
+function copyFolder(from: string, to: string): void {
+  Deno.mkdirSync(to, { recursive: true });
+  for (const { name, isFile, isDirectory } of Deno.readDirSync(from)) {
+    if (isFile) {
+      Deno.copyFileSync(`${from}/${name}`, `${to}/${name}`);
     } else if (isDirectory && !SKIPPED_REGEXP.test(name)) {
-      copyFolder(`${path}${name}/`);
+      copyFolder(`${from}/${name}`, `${to}/${name}`);
     }
   }
 }

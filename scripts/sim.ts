@@ -252,5 +252,5 @@ else if (command === "balance") balance();
 else if (command === "fuzz") fuzzHttp2();
 else if (command === "mutants") {
   const seeds = integer("seeds") ?? 1000;
-  runMutants(names, { seeds, isSearch: Boolean(args["explore"]) });
+  await runMutants(names, { seeds, isSearch: Boolean(args["explore"]) });
 } else fail(USAGE);
