@@ -18,11 +18,11 @@ export type Suite = "ordinary" | "slow" | "interop";
  * while the other cores are idle. `deno task test --times` prints the time of every file.
  */
 export const LONGEST_FILES: readonly string[] = [
-  "tests/service/history_test.ts",
-  "tests/client/transport/session_test.ts",
+  "tests/service/history_slow_test.ts",
+  "tests/client/transport/session_slow_test.ts",
   "tests/sim/sim_test.ts",
-  "tests/client/client_test.ts",
-  "tests/service/etcd/permission_table_test.ts",
+  "tests/client/client_slow_test.ts",
+  "tests/service/etcd/permission_table_slow_test.ts",
   "tests/service/denokv/kv_connect_interop_test.ts",
   "tests/cluster/bootstrap_slow_test.ts",
   "tests/cluster/backup/backup_slow_test.ts",

@@ -148,7 +148,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "first-cluster-chosen",
-    test: "tests/client/transport/cluster_choice_test.ts",
+    test: "tests/client/transport/cluster_choice_slow_test.ts",
     what: "a client takes the cluster of the first node that responds",
     file: "client/transport/cluster_choice.ts",
     find: "2 * this.#count(clusterId) > this.#addresses.length",
@@ -156,7 +156,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "other-cluster-served",
-    test: "tests/client/transport/cluster_choice_test.ts",
+    test: "tests/client/transport/cluster_choice_slow_test.ts",
     what: "a node serves the clients of another cluster",
     file: "service/server/call_headers.ts",
     find: "if (wanted !== own && path !== STATUS_PATH)",
@@ -924,7 +924,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "refusal-uses-retry",
-    test: "tests/client/queues/queue_refusal_test.ts",
+    test: "tests/client/queues/queue_refusal_slow_test.ts",
     what: "a job that the store refuses becomes a dead letter",
     file: "client/queues/refused_messages.ts",
     find: 'if (kind !== "timeout") return kind === "refusal";',
