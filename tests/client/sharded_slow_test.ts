@@ -12,7 +12,7 @@ import { create, rejectsWith } from "./helpers.ts";
 
 clusterTest(
   "sharded: no key gets into the wrong shard, also if the database is created again",
-  { nodes: 1 },
+  { nodes: 1, inProcess: true },
   async (cluster) => {
     await using admin = await connect(cluster.addresses, { timeoutMs: 60_000 });
     await using old = await create(cluster, "events", { shards: 2 });
@@ -38,7 +38,7 @@ clusterTest(
 
 clusterTest(
   "sharded: the shards share the limits of their database, and other databases have their own",
-  { nodes: 1 },
+  { nodes: 1, inProcess: true },
   async (cluster) => {
     await using events = await create(cluster, "events", { shards: 32 });
     await using _other = await create(cluster, "other");
@@ -81,7 +81,7 @@ clusterTest(
 
 clusterTest(
   "sharded: a token continues within the current entries, but not in another database",
-  { nodes: 1 },
+  { nodes: 1, inProcess: true },
   async (cluster) => {
     const timeoutMs = 60_000;
     await using admin = await connect(cluster.addresses, { timeoutMs });

@@ -15,7 +15,7 @@ function times(count: number, run: (at: number) => Promise<unknown>) {
 
 clusterTest(
   "file shrinker: space returns after a split, a delete, a dropped index and a drained queue",
-  { nodes: 1, settings: { historyMs: 1000, tickMs: 20 } },
+  { nodes: 1, settings: { historyMs: 1000, tickMs: 20 }, inProcess: true },
   async (cluster) => {
     const directory = cluster.dataDir("node1");
     const mib = () =>

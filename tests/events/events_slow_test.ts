@@ -329,7 +329,7 @@ clusterTest("events: a client that has missed nothing goes on", {
 
 clusterTest(
   "events: a lock waiter that gives up on a cut-off node leaves the queue, unless it has won elsewhere",
-  { proxied: true },
+  { proxied: true, inProcess: true },
   async (cluster) => {
     const [cutOff = "", other = ""] = await cluster.followers();
     await using root = await connect(cluster.address(other), PATIENT);
@@ -402,7 +402,7 @@ clusterTest(
 
 clusterTest(
   "events: observers of an election go on after a compaction that they have missed",
-  { proxied: true },
+  { proxied: true, inProcess: true },
   async (cluster) => {
     const [cutOff = "", other = ""] = await cluster.followers();
     await using stack = new AsyncDisposableStack();

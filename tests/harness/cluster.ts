@@ -105,7 +105,8 @@ export const PATIENT = {
 
 const START_MS_MAX = 60_000;
 const WAIT_MS_MAX = 30_000;
-const POLL_MS_MAX = 20;
+/** The pauses of a wait grow to this length, because each poll takes CPU time from the nodes. */
+const POLL_MS_MAX = 80;
 /** Keeps running while a test has stopped the clock. */
 const realNowMs = performance.now.bind(performance);
 const CALL_MS = 2000;

@@ -59,7 +59,7 @@ needs(
 
 clusterTest(
   "demo: in a running cluster it kills no node and deletes its keys",
-  {},
+  { inProcess: true },
   async (cluster) => {
     const bytes = new TextEncoder().encode("kept");
     await cluster.call("node1", "KeyValue.Put", { key: bytes, value: bytes }, {

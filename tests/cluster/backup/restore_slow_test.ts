@@ -236,7 +236,7 @@ clusterTest(
 
 clusterTest(
   "backup/restore: leaders keep their place if the cluster has the node",
-  { nodes: 1 },
+  { nodes: 1, inProcess: true },
   async (cluster) => {
     const path = cluster.path("placed.backup");
     await using kv = await open(cluster);
@@ -260,7 +260,7 @@ clusterTest(
 
 clusterTest(
   "restore: status, backup and drain don't overlook a database whose restore is unfinished",
-  { nodes: 1 },
+  { nodes: 1, inProcess: true },
   async (cluster) => {
     const path = cluster.path("one.backup");
     await using kv = await open(cluster);
@@ -289,7 +289,7 @@ clusterTest(
 
 clusterTest(
   "restore: if the response to its last step is lost, it doesn't claim to be unfinished",
-  { nodes: 1 },
+  { nodes: 1, inProcess: true },
   async (cluster) => {
     const path = cluster.path("one.backup");
     await using source = await TestCluster.start({ nodes: 1 });

@@ -62,7 +62,7 @@ kv.listenQueue(async () => {
 
 clusterTest(
   "openKv: dkv restore takes a file of Deno KV",
-  { nodes: 1, kvConnect },
+  { nodes: 1, kvConnect, inProcess: true },
   async (cluster) => {
     const path = cluster.path("app.db");
     const written = await outputOf(["eval", "--unstable-kv", WRITE_FILE, path]);

@@ -143,7 +143,7 @@ clusterTest(
 
 clusterTest(
   "denokv: the built-in token ends with authentication, also for open watches",
-  { nodes: 1, kvConnect: {} },
+  { nodes: 1, kvConnect: {}, inProcess: true },
   async (cluster) => {
     const args = [cluster.httpUrl("node1")];
     const watcher = start("watcher.js", { args });

@@ -174,7 +174,7 @@ async function useKeys(gateway: GatewayClient): Promise<Message[]> {
 
 clusterTest(
   "etcd/gateway: TLS, users and databases, also on a node without a replica",
-  { secure: true },
+  { secure: true, inProcess: true },
   async (cluster) => {
     const { ca, cert, key: privateKey } = cluster.tls;
     const orders = await createDatabase(cluster, {

@@ -34,7 +34,7 @@ function sqliteBytes(directory: string): number {
 
 kindsTest(
   "etcd/maintenance: after a quota alarm, compaction and defragmentation return the space",
-  { nodes: 1 },
+  { nodes: 1, inProcess: true },
   async (cluster, database) => {
     await using admin = await database.connect({ database: "default" });
     await admin.databases.setQuota(database.name, {
@@ -95,7 +95,7 @@ kindsTest(
 
 clusterTest(
   "etcd/maintenance: an alarm and the cluster id survive a restart, and a new cluster has another id",
-  { nodes: 1 },
+  { nodes: 1, inProcess: true },
   async (cluster) => {
     const idOf = async (cluster: TestCluster) => {
       const { header } = await clientOf(cluster).call("KV.Range", { key });

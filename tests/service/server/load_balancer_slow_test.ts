@@ -142,7 +142,7 @@ clusterTest(
 
 clusterTest(
   "load balancer: the clients of all APIs leave a node that is cut off",
-  { proxied: true, kvConnect: {} },
+  { proxied: true, kvConnect: {}, inProcess: true },
   async (cluster) => {
     const kinds = await createKinds(cluster);
     const remote = await createDatabase(cluster, {
