@@ -8,10 +8,12 @@
 
 import { CORE_MUTANTS } from "../tests/explore/mutants.ts";
 import { type Mutant, MUTANTS } from "../tests/sim/mutants.ts";
+import { TEST_V8_FLAGS } from "./test_v8_flags.ts";
 
+const FLAGS = `-q --no-prompt --v8-flags=${TEST_V8_FLAGS}`;
 /** The arguments with which `deno` runs the simulator, and a test file. */
-const SIM = `run -q --no-prompt -P=sim scripts/sim.ts`;
-const TEST = `test -q --no-check --fail-fast -P=test`;
+const SIM = `run ${FLAGS} -P=sim scripts/sim.ts`;
+const TEST = `test ${FLAGS} --no-check --fail-fast -P=test`;
 /** Folders without source. */
 const SKIPPED_REGEXP = /^(\..*|data|dist|node_modules)$/;
 /**

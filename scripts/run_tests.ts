@@ -14,9 +14,11 @@
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { stripVTControlCharacters } from "node:util";
+import { NODE_V8_FLAGS } from "../cli/launch/node_flags.ts";
 import { withoutBatch, writeBatches } from "./test_batches.ts";
 import { TestReport } from "./test_report.ts";
 import { selectFiles, type Suite, suiteOf } from "./test_suites.ts";
+import { TEST_V8_FLAGS } from "./test_v8_flags.ts";
 
 /**
  * How many files run at once on each core. Tests wait for elections, leases and disks: ordinary
@@ -94,12 +96,16 @@ async function main(suite: Suite, words: readonly string[]): Promise<number> {
     args: [
       ...["test", "-q", "--parallel", "--no-check", "--lock", "--frozen"],
       ...["--no-prompt", "-P=test", "--preload=./tests/harness/preload.ts"],
+      `--v8-flags=${TEST_V8_FLAGS}`,
       ...modules,
       ...options,
     ],
     env: {
       DENO_JOBS: jobs,
       DENO_SLOW_TEST_TIMEOUT: String(HANG_SECONDS),
+      // All processes share one code cache, and a process with other flags than the nodes' would
+      // replace the cached code of each module that it loads.
+      DENO_V8_FLAGS: NODE_V8_FLAGS,
       TESTS_SHARED_DIR: shared,
     },
     stdin: "null",
