@@ -15,7 +15,11 @@ import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { stripVTControlCharacters } from "node:util";
 import { NODE_V8_FLAGS } from "../cli/launch/node_flags.ts";
-import { withoutBatch, writeBatches } from "./test_batches.ts";
+import {
+  createBatchFolder,
+  withoutBatch,
+  writeBatches,
+} from "./test_batches.ts";
 import { TestReport } from "./test_report.ts";
 import { selectFiles, type Suite, suiteOf } from "./test_suites.ts";
 import { TEST_V8_FLAGS } from "./test_v8_flags.ts";
@@ -30,7 +34,7 @@ const JOBS_PER_CORE: Readonly<Record<Suite, number>> = {
   slow: 1.5,
   interop: 1.5,
 };
-/** How many files share an isolate. Larger batches would leave cores idle at the end of a run. */
+/** How many files share an isolate at most. */
 const BATCH_FILES_MAX: Readonly<Record<Suite, number>> = {
   ordinary: 24,
   slow: 10,
@@ -52,7 +56,7 @@ function isPath(word: string): boolean {
 async function printOutput(
   output: ReadableStream<Uint8Array>,
   { timesShown }: { timesShown: number },
-): Promise<void> {
+): Promise<TestReport> {
   const report = new TestReport();
   for await (const line of createInterface({ input: Readable.from(output) })) {
     const text = withoutBatch(stripVTControlCharacters(line));
@@ -64,6 +68,7 @@ async function printOutput(
     if (report.add(text)) console.log(withoutBatch(line));
     else showProgress(`${report.count} tests`);
   }
+  return report;
 }
 
 function showProgress(text: string): void {
@@ -85,8 +90,9 @@ async function main(suite: Suite, words: readonly string[]): Promise<number> {
   );
   Deno.mkdirSync(".tmp", { recursive: true });
   const shared = Deno.realPathSync(Deno.makeTempDirSync({ dir: ".tmp" }));
+  const folder = createBatchFolder();
   const modules = writeBatches(files, {
-    folder: shared,
+    folder,
     filesMax: paths.some(suiteOf) ? 1 : BATCH_FILES_MAX[suite],
   });
   const cores = navigator.hardwareConcurrency;
@@ -118,12 +124,17 @@ async function main(suite: Suite, words: readonly string[]): Promise<number> {
   }
   const errors = new Response(child.stderr).text();
   const timesShown = words.includes("--times") ? Infinity : SLOWEST_SHOWN;
-  await printOutput(child.stdout, { timesShown });
+  const report = await printOutput(child.stdout, { timesShown });
   const { code } = await child.status;
   // Deno also prints the errors that tests cause on purpose in workers.
   if (code !== 0) console.error(await errors);
   Deno.removeSync(shared, { recursive: true });
-  return code;
+  Deno.removeSync(folder, { recursive: true });
+  // Options such as `--filter` leave out files on purpose.
+  if (code !== 0 || options.length > 0) return code;
+  const missed = files.filter((file) => !report.has(file));
+  for (const file of missed) console.error(`No test of ${file} has run`);
+  return missed.length === 0 ? 0 : 1;
 }
 
 // The tasks in deno.json pass the suite.

@@ -9,16 +9,26 @@
 import { pathToFileURL } from "node:url";
 import { LONGEST_FILES } from "./test_suites.ts";
 
+/** The only part of `.tmp` that `deno.json` doesn't hide from `deno test`. */
+const BATCHES = ".tmp/batches";
+
+/** Creates a folder for the batches of one run, and returns its path. The caller removes it. */
+export function createBatchFolder(): string {
+  const folder = `${BATCHES}/${crypto.randomUUID()}`;
+  Deno.mkdirSync(folder, { recursive: true });
+  return folder;
+}
+
 /**
  * Finds the test files that need an isolate of their own, because they change or measure something
- * that all tests of an isolate share: the clock, the heap, pending timers, colors, tracing or hooks.
+ * that all tests of an isolate share: the clock, the heap, timers, colors, tracing or hooks.
  */
 const ALONE_REGEXP =
   /FakeTime|fake_node\.ts|performance\.now =|memoryUsage|sanitizeOps|setColorEnabled|setGlobal|Deno\.test\.(before|after)/;
 
 /**
- * Writes the batches for some test files, and returns the modules to give to `deno test`: first the
- * batches, then the files that run alone, which keep all cores busy until the end.
+ * Writes the batches for some test files, and returns the modules to give to `deno test`: the
+ * longest files, the batches, and the other files that run alone.
  *
  * @param files Paths relative to the checkout. Neighbors share a batch.
  * @param options `folder` receives the batches, each of at most `filesMax` files.
@@ -27,18 +37,22 @@ export function writeBatches(
   files: readonly string[],
   { folder, filesMax }: { folder: string; filesMax: number },
 ): string[] {
-  const alone = files.filter((file) =>
-    filesMax === 1 || LONGEST_FILES.includes(file) ||
+  const longest = files.filter((file) => LONGEST_FILES.includes(file));
+  const others = files.filter((file) => !longest.includes(file));
+  const alone = others.filter((file) =>
+    filesMax === 1 ||
     ALONE_REGEXP.test(Deno.readTextFileSync(file))
   );
-  const rest = files.filter((file) => !alone.includes(file));
+  const rest = others.filter((file) => !alone.includes(file));
   const batches: string[] = [];
   while (rest.length > 0) {
+    // The last batches are smaller, so that all cores finish at about the same time.
+    const count = Math.min(filesMax, 2 + Math.floor(rest.length / 4));
     const path = `${folder}/batch_${batches.length}.js`;
-    Deno.writeTextFileSync(path, sourceOf(rest.splice(0, filesMax)));
+    Deno.writeTextFileSync(path, sourceOf(rest.splice(0, count)));
     batches.push(path);
   }
-  return [...batches, ...alone];
+  return [...longest, ...batches, ...alone];
 }
 
 /** Rewrites a line that `deno test` prints for a batch, as if the test's file had run alone. */

@@ -20,6 +20,11 @@ export class TestReport {
     return this.#count;
   }
 
+  /** True if a test of this file has ended or was skipped. */
+  has(file: string): boolean {
+    return this.#msByFile.has(file);
+  }
+
   /**
    * Takes the next line of the output, without colors. Returns false if the line only says that a
    * test has passed or was skipped, so that nobody needs to see it.

@@ -7,7 +7,7 @@
 
 /**
  * - `ordinary`: `NAME_test.ts`, for `deno task test`.
- * - `slow`: `NAME_slow_test.ts`, for `deno task test:slow`. Faults and limits on real nodes.
+ * - `slow`: `NAME_slow_test.ts`, for `deno task test:slow`. Features and faults on real nodes.
  * - `interop`: `NAME_interop_test.ts`, for `deno task test:interop`. dkv together with other
  *   people's programs, the packages as users install them, and the procedures for operators.
  */
@@ -21,6 +21,7 @@ export const LONGEST_FILES: readonly string[] = [
   "tests/service/history_slow_test.ts",
   "tests/client/transport/session_slow_test.ts",
   "tests/sim/sim_test.ts",
+  "tests/client/transport/pipeline_test.ts",
   "tests/client/client_slow_test.ts",
   "tests/service/etcd/permission_table_slow_test.ts",
   "tests/service/denokv/kv_connect_interop_test.ts",

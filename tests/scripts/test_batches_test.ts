@@ -1,7 +1,10 @@
 import { assertEquals } from "@std/assert";
-import { relative } from "node:path";
-import { withoutBatch, writeBatches } from "../../scripts/test_batches.ts";
-import { needs, tempDir } from "../harness/needs.ts";
+import {
+  createBatchFolder,
+  withoutBatch,
+  writeBatches,
+} from "../../scripts/test_batches.ts";
+import { needs } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 
 const FILES = {
@@ -14,8 +17,9 @@ needs(
   ["read", "write", "run"],
   "test batches: each test runs once, and is reported with its file",
   async () => {
-    await using dir = await tempDir();
-    const folder = relative(".", dir.path);
+    using stack = new DisposableStack();
+    const folder = createBatchFolder();
+    stack.defer(() => Deno.removeSync(folder, { recursive: true }));
     const files = Object.entries(FILES).map(([name, text]) => {
       Deno.writeTextFileSync(`${folder}/${name}`, text);
       return `${folder}/${name}`;
