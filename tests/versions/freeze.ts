@@ -1,5 +1,5 @@
 /**
- * Writes the files that freeze the formats of a release, for `release_test.ts`:
+ * Writes the files that freeze the formats of a release, for `release_slow_test.ts`:
  *
  *     deno run -A --deny-sys=hostname tests/versions/freeze.ts tests/versions/0.3.0
  *
