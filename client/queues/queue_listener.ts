@@ -10,7 +10,7 @@
  * @module
  */
 
-import { DkvError, hasCode } from "../../base/errors.ts";
+import { DkvError, hasClass, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { encode } from "../../base/protobuf.ts";
 import { after, delay, TIMER_MS_MAX } from "../../base/timer.ts";
@@ -260,7 +260,7 @@ export class QueueListener implements AsyncDisposable {
       } catch (error) {
         if (signal.aborted) return;
         // A program must be able to start although the store is full. Its listener waits for room.
-        if (hasCode(error, "QUOTA_EXCEEDED", "DISK_FULL")) this.#endStart();
+        if (hasClass(error, "full")) this.#endStart();
         this.#starting?.reject(error);
         // CANCELLED means that the client is closed.
         if (this.#starting || hasCode(error, "CANCELLED")) {

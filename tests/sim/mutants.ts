@@ -1066,7 +1066,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: "quota-ignores-kept-messages",
     test: "tests/store/queues/queue_random_test.ts",
     what: "kept ids and results don't count in a quota of keys",
-    file: "store.ts",
+    file: "store/kinds.ts",
     find: "KEYS_PER_MESSAGE * unfinished + completed",
     replace: "KEYS_PER_MESSAGE * unfinished",
   },

@@ -9,7 +9,7 @@ import { denoKvQueuePath } from "../../../proto/formats/queue_path.ts";
 import type { ScheduleRequest } from "../../../proto/generated/kvstore.ts";
 import type { Store } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
-import { growsStore } from "../../../store/footprint.ts";
+import { spaceNeedOf } from "../../../store/footprint.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
 import { emptyStore } from "../fake_rows.ts";
 import { messagesIn, QUEUE } from "./queue_model.ts";
@@ -144,7 +144,7 @@ Deno.test("queues: Deno KV's undelivered message goes to its keys, in one revisi
   assertEquals(messagesIn(store, "dead", queue), []);
 });
 
-Deno.test("queues: need the permissions of their keys, and no room but for new messages", () => {
+Deno.test("queues: need the permissions of their keys, and free space only for new messages", () => {
   const { store } = emptyStore();
   const range = { key: "app/", rangeEnd: "app0" };
   applyEntry(store, secure([{ access: "write", ...range }]));
@@ -162,8 +162,8 @@ Deno.test("queues: need the permissions of their keys, and no room but for new m
     ["ok", "PERMISSION_DENIED", "PERMISSION_DENIED", "PERMISSION_DENIED"],
   );
   assertEquals(
-    requests.map((one) => growsStore(checkRequest(one, LIMITS))),
-    [true, true, false, false],
+    requests.map((one) => spaceNeedOf(checkRequest(one, LIMITS))),
+    ["free", "free", "none", "reserved"],
   );
 });
 
