@@ -1,0 +1,509 @@
+/**
+ * A scenario for each public method that writes. `outcomes_slow_test.ts` runs them with faults, and
+ * `writes_test.ts` checks that no method is missing.
+ *
+ * @module
+ */
+
+import process from "node:process";
+import { DkvRateLimitStore } from "../../../client/adapters/express_rate_limit.ts";
+import { KeyvDkv as Keyv5 } from "../../../client/adapters/keyv5.ts";
+import { KeyvDkv as Keyv6 } from "../../../client/adapters/keyv6.ts";
+import { RateLimiterDkv } from "../../../client/adapters/rate_limiter_flexible.ts";
+import { dkvDriver } from "../../../client/adapters/unstorage.ts";
+import {
+  type Client,
+  connect,
+  GiveUpError,
+  type Keyspace,
+  type MessageContext,
+  type Queue,
+} from "../../../client/client.ts";
+import { Kv } from "../../../client/denokv/kv.ts";
+import { defaultSerializer } from "../../../client/denokv/serializer.ts";
+import { Users } from "../../../client/users.ts";
+import { KEY_VALUE_LIST_LEASES } from "../../../proto/generated/kvstore_client.ts";
+
+/** What one run of a scenario may use. */
+export interface Stage {
+  readonly client: Client;
+  /** A name that no other run has. */
+  readonly name: string;
+  /** The keys below that name. */
+  readonly kv: Keyspace;
+  readonly cleanup: AsyncDisposableStack;
+}
+
+/** Prepares a call. `state` reads what the call can change, without the names of this run. */
+export type Scenario = (
+  stage: Stage,
+) => Promise<{ call(): Promise<unknown>; state(): Promise<unknown> }>;
+
+/** Scenarios with a common preparation, which returns the object to call, and `state`. */
+function scenarios<Subject>(
+  prepare: (stage: Stage) => Promise<[Subject, () => Promise<unknown>]>,
+  calls: Record<string, (subject: Subject, stage: Stage) => Promise<unknown>>,
+): [string, Scenario][] {
+  return Object.entries(calls).map((
+    [method, call],
+  ) => [method, async (stage) => {
+    const [subject, state] = await prepare(stage);
+    return { call: () => call(subject, stage), state };
+  }]);
+}
+
+const ttlMs = 600_000;
+const ALL = { all: true } as const;
+const UNIQUE = { prefix: "", name: "n", unique: true };
+const SESSION = { cookie: { originalMaxAge: null } };
+
+function keysOf(kv: Keyspace) {
+  return Array.fromAsync(
+    kv.list(),
+    (entry) => [entry.key, entry.text(), entry.version, entry.lease !== 0n],
+  );
+}
+
+async function stateOfQueue(queue: Queue) {
+  const [{ ageMs: _, ...status }, settings, schedules] = await Promise.all([
+    queue.status(),
+    queue.settings(),
+    queue.schedules(),
+  ]);
+  return [status, settings, schedules.map(({ name }) => name)];
+}
+
+const codeOf = (error: { code: string }) => error.code;
+
+const KEYS = scenarios(async ({ kv }) => {
+  await Promise.all([kv.put("a", "5"), kv.put("b", "5")]);
+  return [kv, () => keysOf(kv)];
+}, {
+  "KeyValue.put": (kv) => kv.put("a", "6"),
+  "KeyValue.putIfAbsent": (kv) => kv.putIfAbsent("c", ""),
+  "KeyValue.delete": (kv) => kv.delete(["a", "b"]),
+  "KeyValue.transact": (kv) =>
+    kv.transact({ then: [{ type: "delete", key: "a" }] }),
+  "KeyValue.transaction": (kv) =>
+    kv.transaction(async (tx) =>
+      tx.put("a", `${(await tx.get("a"))?.text()}0`)
+    ),
+  "KeyValue.batch": (kv) =>
+    kv.batch([{ type: "delete", key: "a" }, {
+      type: "put",
+      key: "b",
+      value: "",
+    }]),
+  "KeyValue.update": (kv) => kv.update("a", (old) => `${old}`),
+  "KeyValue.increment": (kv) => kv.increment("a"),
+  "KeyValue.min": (kv) => kv.min("a", 1),
+  "KeyValue.max": (kv) => kv.max("a", 9),
+  "KeyValue.append": (kv) => kv.append("a", "0"),
+  "KeyValue.rename": (kv) => kv.rename("a", "c"),
+  "KeyValue.expire": (kv) => kv.expire("a", ttlMs),
+  "Atomic.commit": (kv) => kv.atomic().increment("a").delete("b").commit(),
+});
+
+const VIEWS = scenarios(async ({ kv }) => {
+  const view = kv.json<number>("v/");
+  await Promise.all([view.put("a", 1), view.put("b", 2)]);
+  return [view, () => keysOf(kv)];
+}, {
+  "JsonView.put": (view) => view.put("a", 3),
+  "JsonView.putIfAbsent": (view) => view.putIfAbsent("c", 3),
+  "JsonView.update": (view) => view.update("a", (old) => old! + 1),
+  "JsonView.delete": (view) => view.delete("a"),
+  "JsonView.expire": (view) => view.expire("a", ttlMs),
+});
+
+const MIGRATION = scenarios(async ({ kv }) => {
+  const view = kv.json<number>("v/");
+  // One record more than a batch has.
+  await Promise.all(
+    Array.from({ length: 101 }, (_, at) => view.put(`${at}`, 2)),
+  );
+  return [view, () => keysOf(kv)];
+}, { "JsonView.migrate": (view) => view.migrate((euros) => euros * 100) });
+
+const INDEXES = scenarios(async ({ kv, cleanup }) => {
+  await kv.indexes.create(UNIQUE);
+  await Promise.all([
+    kv.put("a", '{"n":1,"m":1}'),
+    kv.put("b", '{"n":2,"m":1}'),
+  ]);
+  cleanup.defer(async () => {
+    for (const index of await kv.indexes.list()) await kv.indexes.drop(index);
+  });
+  return [
+    kv,
+    async () => [
+      await keysOf(kv),
+      (await kv.indexes.list()).map(({ name }) => name),
+    ],
+  ];
+}, {
+  "Indexes.create": (kv) => kv.indexes.create({ prefix: "", name: "m" }),
+  "Indexes.create fails with UNIQUE_VIOLATION": (kv) =>
+    kv.indexes.create({ ...UNIQUE, name: "m" }),
+  "Indexes.drop": (kv) => kv.indexes.drop(UNIQUE),
+  "KeyValue.put fails with UNIQUE_VIOLATION": (kv) => kv.put("c", '{"n":1}'),
+});
+
+const LEASES = scenarios(async ({ kv, client, cleanup }) => {
+  const count = async () =>
+    (await client.request(KEY_VALUE_LIST_LEASES, {})).leases.length;
+  const others = await count();
+  return [
+    cleanup.use(await kv.lease({ ttlMs })),
+    async () => await count() - others,
+  ];
+}, {
+  "KeyValue.lease": async (_, { kv, cleanup }) =>
+    cleanup.use(await kv.lease({ ttlMs })),
+  "KeyValue.grant": (_, { kv }) => kv.grant({ ttlMs }),
+  "KeyValue.revoke": ({ id }, { kv }) => kv.revoke(id),
+  "KeyValue.revoke fails with LEASE_NOT_FOUND": (_, { kv }) => kv.revoke(2n),
+  "KeyValue.keepAlive leaves no trace": ({ id }, { kv }) => kv.keepAlive(id),
+  "KeyValue.keepAlive fails with LEASE_NOT_FOUND": (_, { kv }) =>
+    kv.keepAlive(2n),
+  "Lease.revoke": (lease) => lease.revoke(),
+});
+
+const holderOf = (kv: Keyspace) => async () =>
+  (await kv.election("e").leader())?.text();
+const LOCK = { ttlMs, value: "ann" };
+
+const LOCKS = [
+  ...scenarios(({ kv }) => Promise.resolve([kv, holderOf(kv)]), {
+    "Keyspace.lock": async (kv, { cleanup }) =>
+      cleanup.use(await kv.lock("e", LOCK)),
+    "Keyspace.tryLock": async (kv, { cleanup }) =>
+      cleanup.use(await kv.tryLock("e", LOCK)),
+    "Election.campaign": async (kv, { cleanup }) =>
+      cleanup.use(await kv.election("e").campaign("ann", { ttlMs })),
+  }),
+  ...scenarios(async ({ kv }) => [await kv.lock("e", LOCK), holderOf(kv)], {
+    "Lock.release": (lock) => lock.release(),
+  }),
+  ...scenarios(
+    async (
+      { kv, cleanup },
+    ) => [
+      cleanup.use(await kv.election("e").campaign("ann", { ttlMs })),
+      holderOf(kv),
+    ],
+    {
+      "Leadership.proclaim": (leadership) => leadership.proclaim("bob"),
+      "Leadership.resign": (leadership) => leadership.resign(),
+    },
+  ),
+];
+
+const QUEUES = scenarios(async ({ kv }) => {
+  const queue = kv.queue("q");
+  await Promise.all([
+    queue.enqueue(""),
+    queue.schedule("s", "", { cron: "0 0 29 2 *" }),
+    queue.pause(),
+  ]);
+  return [queue, () => stateOfQueue(queue)];
+}, {
+  "Queue.enqueue": (queue) => queue.enqueue(""),
+  "Queue.resume": (queue) => queue.resume(),
+  "Queue.configure": (queue) =>
+    queue.configure({ defaults: { backoffMs: [1] } }),
+  "Queue.schedule": (queue) => queue.schedule("t", "", { cron: "0 0 29 2 *" }),
+  "Queue.unschedule": (queue) => queue.unschedule("s"),
+  "Queue.runSchedule": (queue) => queue.runSchedule("s"),
+  "Queue.cancel": (queue) => queue.cancel(ALL),
+  "Queue.clear": (queue) => queue.clear(),
+});
+
+const DEAD_LETTERS = scenarios(async ({ kv }) => {
+  const queue = kv.queue("q"), delivered = Promise.withResolvers<void>();
+  await queue.enqueue("");
+  await using _ = await queue.listen(() => {
+    delivered.resolve();
+    throw new GiveUpError("dead");
+  }, { onError() {} });
+  await delivered.promise;
+  return [queue, () => stateOfQueue(queue)];
+}, {
+  "Queue.pause": (queue) => queue.pause(),
+  "Queue.drop": (queue) => queue.drop(ALL),
+  "Queue.retry": (queue) => queue.retry(ALL),
+});
+
+const HANDLERS = scenarios(async ({ kv, cleanup }) => {
+  const queue = kv.queue("q"), id = await queue.enqueue("");
+  const started = Promise.withResolvers<MessageContext>(),
+    ended = Promise.withResolvers<void>();
+  cleanup.use(
+    await queue.listen((_, context) => {
+      started.resolve(context);
+      return ended.promise;
+    }, { onError() {} }),
+  );
+  cleanup.defer(ended.resolve);
+  return [
+    await started.promise,
+    async () => [await keysOf(kv), (await queue.get(id))?.progress],
+  ];
+}, {
+  "MessageContext.atomic": (job) => job.atomic().increment("a").commit(),
+  "MessageContext.transaction": (job) =>
+    job.transaction((tx) => tx.increment("a")),
+  "MessageContext.progress": (job) => job.progress("half"),
+  "MessageContext.complete": (job) => job.complete(),
+});
+
+const DENO_KV = scenarios(async ({ client, name }) => {
+  const db = new Kv(client, {
+    name,
+    serializer: defaultSerializer(),
+    concurrency: 1,
+  });
+  await db.set(["a"], 1);
+  const keys = client.prefix(`denokv/${name}/`);
+  return [
+    db,
+    async () => [
+      await keysOf(keys),
+      await Array.fromAsync(keys.queues(), stateOfQueue),
+    ],
+  ];
+}, {
+  "Kv.set": (db) => db.set(["a"], 2),
+  "Kv.delete": (db) => db.delete(["a"]),
+  "Kv.enqueue": (db) => db.enqueue(1),
+  "AtomicOperation.commit": (db) => db.atomic().sum(["b"], 1n).commit(),
+});
+
+/** express-session lists the whole environment while it loads, which tests may not do. */
+async function importSessionStore() {
+  const { env } = process;
+  process.env = {};
+  try {
+    return await import("../../../client/adapters/express_session.ts");
+  } finally {
+    process.env = env;
+  }
+}
+
+const ADAPTERS = scenarios(async ({ client, kv, name }) => {
+  await Promise.all([kv.put("a", "5"), kv.put(":a", "5")]);
+  const { DkvSessionStore } = await importSessionStore();
+  const options = { client, prefix: `${name}/` };
+  return [{
+    hits: new DkvRateLimitStore(options),
+    sessions: new DkvSessionStore(options),
+    keyv5: new Keyv5(options),
+    keyv6: new Keyv6(options),
+    driver: dkvDriver(options),
+    limiter: new RateLimiterDkv({
+      storeClient: client,
+      prefix: options.prefix,
+      points: 9,
+      duration: 600,
+    }),
+  }, () => keysOf(kv)];
+}, {
+  "DkvRateLimitStore.increment": ({ hits }) => hits.increment("a"),
+  "DkvRateLimitStore.decrement": ({ hits }) => hits.decrement("a"),
+  "DkvRateLimitStore.resetKey": ({ hits }) => hits.resetKey("a"),
+  "DkvRateLimitStore.resetAll": ({ hits }) => hits.resetAll(),
+  "DkvSessionStore.set": ({ sessions }) => sessions.set("a", SESSION),
+  "DkvSessionStore.touch": ({ sessions }) => sessions.touch("a", SESSION),
+  "DkvSessionStore.destroy": ({ sessions }) => sessions.destroy("a"),
+  "DkvSessionStore.clear": ({ sessions }) => sessions.clear(),
+  "KeyvDkv.set of version 5": ({ keyv5 }) => keyv5.set("a", ""),
+  "KeyvDkv.deleteMany of version 5": ({ keyv5 }) =>
+    keyv5.deleteMany(["a", "b"]),
+  "KeyvDkv.set": ({ keyv6 }) => keyv6.set("a", ""),
+  "KeyvDkv.setMany": ({ keyv6 }) =>
+    keyv6.setMany(["a", "b"].map((key) => ({ key, value: "" }))),
+  "KeyvDkv.deleteMany": ({ keyv6 }) => keyv6.deleteMany(["a", "b"]),
+  "KeyvStore.delete": ({ keyv6 }) => keyv6.delete("a"),
+  "KeyvStore.clear": ({ keyv6 }) => keyv6.clear(),
+  "Driver.setItem": ({ driver }) => driver.setItem("a", ""),
+  "Driver.removeItem": ({ driver }) => driver.removeItem("a"),
+  "Driver.clear": ({ driver }) => driver.clear(),
+  "RateLimiterDkv._upsert": ({ limiter }) =>
+    limiter._upsert("a", 1, ttlMs, false),
+  "RateLimiterDkv._delete": ({ limiter }) => limiter._delete("a"),
+});
+
+const USERS = scenarios(async ({ client, name }) => {
+  const users = new Users(client);
+  await Promise.all([users.add(name), users.addRole(name)]);
+  await Promise.all([
+    users.grantRole(name, name),
+    users.grantPermission(name, "read", { prefix: "a" }),
+  ]);
+  return [users, async () => {
+    const list = await users.list();
+    const own = [...list.users, ...list.roles].filter((one) =>
+      one.name.startsWith(name)
+    );
+    return JSON.stringify(own).replaceAll(name, "");
+  }];
+}, {
+  "Users.add": (users, { name }) => users.add(`${name}2`),
+  "Users.add fails with USER_EXISTS": (users, { name }) => users.add(name),
+  "Users.addTokenUser": (users, { name }) =>
+    users.addTokenUser(`${name}2`, { database: "default" }),
+  "Users.delete": (users, { name }) => users.delete(name),
+  "Users.grantRole": (users, { name }) => users.grantRole(name, "root"),
+  "Users.revokeRole": (users, { name }) => users.revokeRole(name, name),
+  "Users.addRole": (users, { name }) => users.addRole(`${name}2`),
+  "Users.deleteRole": (users, { name }) => users.deleteRole(name),
+  "Users.grantPermission": (users, { name }) =>
+    users.grantPermission(name, "write", { prefix: "b" }),
+  "Users.revokePermission": (users, { name }) =>
+    users.revokePermission(name, { prefix: "a" }),
+});
+
+/** The login of the user root, whom the cluster must have. */
+export const ROOT_LOGIN = { user: "root", password: "secret" };
+
+async function disableAuth({ endpoints }: Client): Promise<void> {
+  await using root = await connect(endpoints, ROOT_LOGIN);
+  await new Users(root).disableAuth();
+}
+
+function authentication({ isEnabled }: { isEnabled: boolean }) {
+  return async (
+    { client, cleanup }: Stage,
+  ): Promise<[Users, () => Promise<unknown>]> => {
+    const anonymous = new Users(client);
+    const state = () => anonymous.list("root").then(() => "open", codeOf);
+    cleanup.defer(async () => {
+      if (await state() !== "open") await disableAuth(client);
+    });
+    if (!isEnabled) return [anonymous, state];
+    await anonymous.enableAuth();
+    return [
+      new Users(cleanup.use(await connect(client.endpoints, ROOT_LOGIN))),
+      state,
+    ];
+  };
+}
+
+const PASSWORDS = scenarios(async ({ client, name: user }) => {
+  const users = new Users(client);
+  await users.add(user, "old");
+  // Only a login shows which password a user has.
+  return [users, async () => {
+    await users.enableAuth();
+    const login = await connect(client.endpoints, { user, password: "old" })
+      .then((own) => own.close(), codeOf);
+    await disableAuth(client);
+    return login;
+  }];
+}, {
+  "Users.setPassword": (users, { name }) => users.setPassword(name, "new"),
+});
+
+function database({ exists }: { exists: boolean }) {
+  return async (
+    { client: { databases }, name, cleanup }: Stage,
+  ): Promise<[Client["databases"], () => Promise<unknown>]> => {
+    if (exists) await databases.create(name, { shards: 1 });
+    cleanup.defer(async () => void await databases.delete(name).catch(codeOf));
+    return [databases, async () => {
+      const list = await databases.list();
+      const own = list.databases.find((one) => one.name === name);
+      return [
+        list.drainingNodes,
+        own &&
+        [
+          own.shards.length,
+          own.splittingShard,
+          own.quota,
+          own.shardsMax,
+          own.leaderPlace,
+        ],
+      ];
+    }];
+  };
+}
+
+const DATABASES = [
+  ...scenarios(database({ exists: false }), {
+    "Databases.create": (all, { name }) => all.create(name),
+    "Databases.delete fails with DATABASE_NOT_FOUND": (all, { name }) =>
+      all.delete(name),
+    "Databases.drain": (all, { cleanup }) => {
+      cleanup.defer(() => all.drain("node1", false));
+      return all.drain("node1");
+    },
+  }),
+  ...scenarios(database({ exists: true }), {
+    "Databases.split": (all, { name }) => all.split(name, { shards: 3 }),
+    "Databases.setShardsMax": (all, { name }) => all.setShardsMax(name, 7),
+    "Databases.setQuota": (all, { name }) => all.setQuota(name, { keys: 7 }),
+    "Databases.placeLeaders": (all, { name }) =>
+      all.placeLeaders(name, "node1"),
+    "Databases.delete": (all, { name }) => all.delete(name),
+  }),
+];
+
+const CLEARING = scenarios(async ({ client, kv, cleanup }) => {
+  cleanup.defer(() => client.clear());
+  await Promise.all([
+    kv.put("a", ""),
+    kv.queue("q").enqueue(""),
+    kv.grant({ ttlMs }),
+    kv.indexes.create(UNIQUE),
+  ]);
+  return [
+    client,
+    () =>
+      Promise.all([keysOf(kv), stateOfQueue(kv.queue("q")), kv.indexes.list()]),
+  ];
+}, { "Client.clear": (client) => client.clear() });
+
+const HISTORY = scenarios(async ({ kv }) => {
+  const [{ revision }, last] = await Promise.all([
+    kv.put("a", ""),
+    kv.put("a", ""),
+  ]);
+  return [
+    last.revision,
+    () => kv.get("a", { revision }).then(() => "kept", codeOf),
+  ];
+}, {
+  "Client.compact": (revision, { client }) => client.compact(revision),
+  "Client.transferLeadership leaves no trace": (_, { client }) =>
+    client.transferLeadership("node1"),
+});
+
+/**
+ * Each name begins with the class and the method. Without faults, the call succeeds and changes its
+ * state, unless the name ends with `fails with CODE` or `leaves no trace`.
+ */
+export const WRITES: readonly (readonly [string, Scenario])[] = [
+  // First, because the requests of `clear` depend on what the database contains.
+  ...CLEARING,
+  ...HISTORY,
+  ...KEYS,
+  ...VIEWS,
+  ...MIGRATION,
+  ...INDEXES,
+  ...LEASES,
+  ...LOCKS,
+  ...QUEUES,
+  ...DEAD_LETTERS,
+  ...HANDLERS,
+  ...DENO_KV,
+  ...ADAPTERS,
+  ...DATABASES,
+  ...USERS,
+  ...PASSWORDS,
+  ...scenarios(authentication({ isEnabled: false }), {
+    "Users.enableAuth": (users) => users.enableAuth(),
+  }),
+  ...scenarios(authentication({ isEnabled: true }), {
+    "Users.disableAuth": (users) => users.disableAuth(),
+  }),
+];
