@@ -37,9 +37,7 @@ kindsTest(
   { nodes: 1, inProcess: true },
   async (cluster, database) => {
     await using admin = await database.connect({ database: "default" });
-    await admin.databases.setQuota(database.name, {
-      bytes: 12 * MB * database.parts.length,
-    });
+    await admin.databases.setQuota(database.name, { bytes: 12 * MB });
     await database.leaderOf("k");
     const etcd = clientOf(cluster, database.partOf("k"));
     await assertRejects(
