@@ -1387,6 +1387,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "reverse-cursor-ignored",
+    seed: 13,
     options: "--groups 1 --indexes",
     what: "a descending query begins again at each page",
     file: "store/reads/index_query.ts",
