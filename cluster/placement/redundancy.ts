@@ -376,7 +376,8 @@ export class Redundancy {
       reason:
         `${names} would have no majority without the data directory that ${nodes} has had so far. ` +
         `Keep that directory. Start the nodes that are down, or run ${nodes} with it until ` +
-        "`dkv status --wait` returns or the node is drained. If that directory is damaged or lost, save " +
+        "`dkv status --wait` returns or the node is drained, which needs another node to take its " +
+        "replicas: add a node if there is none. If that directory is damaged or lost, save " +
         "what is left in it, or on a stopped node, with `dkv backup FILE --data DIR`. Only then run " +
         `\`dkv database del ${first.database}\` and \`dkv restore FILE --database ${first.database}\``,
       // If enough of the wanted replicas are on running nodes, the refusal is only temporary: it
