@@ -781,6 +781,7 @@ function backupsOf(
       catalogue: () => main.catalogue,
       wallMs: () => main.wallMs,
       isUp: (member) => host.addresses.isUp(member),
+      unavailableIn: (group) => host.redundancy.healthOf(group).unavailable,
       addressOf: (nodeId) => host.addresses.of(nodeId),
     },
     admin,

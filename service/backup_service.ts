@@ -37,6 +37,7 @@ import {
   type CatalogueReader,
   DEFAULT,
   type GroupId,
+  type GroupPlacement,
   type HostId,
 } from "../store/catalogue.ts";
 import type { AdminService } from "./admin_service.ts";
@@ -80,6 +81,8 @@ export interface BackedUpCluster {
   wallMs(): number;
   /** True if the node of a member is running with that member's data directory. */
   isUp(host: HostId): boolean;
+  /** The ids of the nodes whose replica of a group is down or far behind. */
+  unavailableIn(group: GroupPlacement): readonly string[];
   addressOf(nodeId: string): string | undefined;
 }
 
@@ -90,7 +93,7 @@ export interface BackupServiceOptions {
   /** Checks and audits the caller. */
   readonly admin: AdminService;
   /** Reads the groups that have a replica on this node. */
-  readonly reader: ReplicaReader;
+  readonly reader: Pick<ReplicaReader, "catchUp" | "section">;
   /** Reads the other groups. */
   readonly relay: Relay;
 }
@@ -100,7 +103,7 @@ export class BackupService {
   readonly #cluster: BackedUpCluster;
   readonly #admin: AdminService;
   readonly #relay: Relay;
-  readonly #reader: ReplicaReader;
+  readonly #reader: BackupServiceOptions["reader"];
   readonly #running = new Budget(LIMITS.backupsMax);
   /** For each connection, the user whose backup was last written to the audit log. */
   readonly #audited = new WeakMap<object, string>();
@@ -274,8 +277,13 @@ export class BackupService {
       }
       const { replicas = [], former = [] } = placement ?? {};
       const hosts = [...replicas, ...former].map(({ host }) => host);
+      // A replica that is far behind comes last. It fails only after a timeout, which would delay
+      // every round of `--follow` by seconds for each shard.
+      const behind = placement ? this.#cluster.unavailableIn(placement) : [];
+      const rank = (node: string) =>
+        behind.includes(node) ? 2 : node === nodeId ? 0 : 1;
       const up = hosts.filter(isUp).map(nodeOfMember)
-        .sort((a, b) => Number(b === nodeId) - Number(a === nodeId));
+        .sort((a, b) => rank(a) - rank(b));
       const reasons = hosts.filter((host) => !isUp(host))
         .map((host) => `its replica on ${nodeOfMember(host)} is unreachable`);
       if (placement === null) reasons.push("its split has not finished");

@@ -76,6 +76,7 @@ function backupsOf({ service, admin }: Services): BackupService {
       catalogue: unsupported,
       wallMs: unsupported,
       isUp: unsupported,
+      unavailableIn: unsupported,
       addressOf: unsupported,
     },
     reader: new ReplicaReader({
