@@ -653,7 +653,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/sim/snapshots_test.ts",
     what: "a broken link wastes the snapshot",
     file: "cluster/outgoing_snapshot.ts",
-    find: "LINK_FAILURES.includes(error.code)",
+    find: "isLinkFailure(error)",
     replace: "false",
   },
   {
