@@ -166,6 +166,7 @@ export type {
   NodeStatus,
 } from "../proto/formats/node_status.ts";
 export type {
+  Copy,
   Header,
   Shard,
   StatusResponse,
