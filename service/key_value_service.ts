@@ -67,6 +67,26 @@ import {
   ReplicaMaintenance,
 } from "./replica_maintenance.ts";
 
+/** What handlers may use of a replica directly: nothing here reads or writes keys. */
+export interface ReplicaHandle {
+  /** The id of the group. */
+  readonly id: string;
+  readonly core: { readonly term: number };
+  readonly store: Pick<Store, "appliedIndex" | "revision">;
+  /** Tells streams when queues have changed. */
+  readonly queueSignals: Pick<QueueSignals, "subscribe">;
+  /** `wallMs` is the Unix time by which keys expire; 0 if the group has no time of day. */
+  readonly clock: { readonly wallMs: number };
+  readonly requests: {
+    /** True if the replica has had no leader for so long that it isn't just a failover. */
+    readonly lacksLeader: boolean;
+    /** Ends the session of a client that has closed, so that the store forgets its results. */
+    endSession(client: string): void;
+  };
+  /** Call when a watch that has refused events can take more. */
+  resumeWatches(): void;
+}
+
 /** What the service itself needs from its replica. `Group` explains each member. */
 interface ServedReplica extends ParallelReader {
   readonly store: Pick<
@@ -82,15 +102,10 @@ interface ServedReplica extends ParallelReader {
   >;
   readonly configuration: Configuration;
   readonly watchers: Pick<Watchers, "add">;
-  readonly queueSignals: Pick<QueueSignals, "subscribe">;
   readonly divergence: DkvError | null;
-  readonly clock: { readonly wallMs: number };
   readonly requests: {
-    readonly lacksLeader: boolean;
     propose(request: Request, waiter: WriteWaiter): void;
-    endSession(client: string): void;
   };
-  resumeWatches(): void;
   useQuota(quota: Pick<QuotaCheck, "isUsedUp">): void;
 }
 
@@ -136,6 +151,7 @@ export class KeyValueService {
   readonly database: string;
   readonly isDiskExhausted: () => boolean;
   readonly settings: Settings;
+  readonly replica: ReplicaHandle;
   /** Decides who may do what. */
   readonly admission: Admission;
   readonly quota: QuotaCheck;
@@ -163,6 +179,7 @@ export class KeyValueService {
   constructor(
     group:
       & ServedReplica
+      & ReplicaHandle
       & AdmittingReplica
       & ReadableReplica
       & MaintainedReplica,
@@ -177,6 +194,7 @@ export class KeyValueService {
     this.quota = new QuotaCheck({ ...options, store: () => group.store });
     group.useQuota(this.quota);
     this.#group = group;
+    this.replica = group;
     const { isSharded, groups = [] } = options.catalogue().database(database) ??
       {};
     this.#isSharded = isSharded ?? false;
@@ -206,17 +224,9 @@ export class KeyValueService {
 
   // ---------------------------------------------------------------- the replica
 
-  get groupId(): string {
-    return this.#group.id;
-  }
-
   /** See `database_id.ts`. */
   get databaseId(): string {
     return this.#databaseId ?? idOfDefault(this.#group.store);
-  }
-
-  get appliedIndex(): number {
-    return this.#group.store.appliedIndex;
   }
 
   /** The id of the leader's node; empty if this node doesn't know of a leader. */
@@ -237,25 +247,6 @@ export class KeyValueService {
   /** False while a new replica copies the data. */
   get isVoter(): boolean {
     return this.#group.configuration.voters.includes(this.#group.member);
-  }
-
-  /** The latest revision that this node has applied. */
-  get revision(): number {
-    return this.#group.store.revision;
-  }
-
-  get term(): number {
-    return this.#group.core.term;
-  }
-
-  /** True if the replica has had no leader for so long that it isn't just a failover. */
-  get lacksLeader(): boolean {
-    return this.#group.requests.lacksLeader;
-  }
-
-  /** The Unix time by which keys expire; 0 if the group has no time of day. */
-  get wallMs(): number {
-    return this.#group.clock.wallMs;
   }
 
   /**
@@ -500,11 +491,6 @@ export class KeyValueService {
     return mapErrors(await response.catch(failAfterWrite), failAfterWrite);
   }
 
-  /** Ends the session of a client that has closed, so that the store forgets its results. */
-  endSession(session: string): void {
-    this.#group.requests.endSession(session);
-  }
-
   /** Loads a part of a backup into a group other than `default`: see `store/restore.ts`. */
   async restore(step: RestoreStep, options: CallOptions): Promise<void> {
     const request = { type: "restore", step } as const;
@@ -532,16 +518,6 @@ export class KeyValueService {
     const { range, caller } = options;
     this.admission.check({ type: "read", range }, caller);
     return this.#group.watchers.add({ ...PLAIN, ...options });
-  }
-
-  /** Tells streams when queues have changed. */
-  get queueSignals(): Pick<QueueSignals, "subscribe"> {
-    return this.#group.queueSignals;
-  }
-
-  /** Call when a watch that has refused events can take more. */
-  resumeWatches(): void {
-    this.#group.resumeWatches();
   }
 
   /**

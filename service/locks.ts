@@ -210,7 +210,7 @@ export async function* changesOf(
     stopping?.throwIfAborted();
     await new Promise<void>((resolve) => {
       wake = resolve;
-      service.resumeWatches();
+      service.replica.resumeWatches();
     });
   }
 }

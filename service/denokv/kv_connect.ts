@@ -224,7 +224,7 @@ async function read(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
 
 async function write(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
   const { revision, stampCount, failedChecks } = await call.service.write(
-    toAtomicWrite(body, { ...call, nowMs: call.service.wallMs }),
+    toAtomicWrite(body, { ...call, nowMs: call.service.replica.clock.wallMs }),
     { caller: call.caller, timeoutMs: WRITE_WAIT_MS },
   );
   const isApplied = failedChecks.length === 0;

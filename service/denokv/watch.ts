@@ -51,7 +51,7 @@ export class KeysWatch implements BodySource {
     const { stop } = service.watch({
       caller,
       range: rangeOf(key),
-      fromRevision: service.revision + 1,
+      fromRevision: service.replica.store.revision + 1,
       deliver: (events) => {
         if (events.length > 0) {
           this.#isDirty = true;

@@ -56,7 +56,7 @@ export function alarmsOf(
 function quotaProblem({ service, space, config }: EtcdContext): string | null {
   const { bytesMax } = service.quota;
   if (bytesMax === 0) return null;
-  const { usedBytes } = space.sizeOf(service.groupId);
+  const { usedBytes } = space.sizeOf(service.replica.id);
   const marginBytes = Math.min(config.settings.requestBytesMax, bytesMax / 4);
   return usedBytes + marginBytes < bytesMax
     ? null

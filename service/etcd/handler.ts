@@ -84,7 +84,7 @@ export function makeEtcdContext(
     const known = clusterIds.get(service);
     if (known !== undefined) return known;
     const { clusterId: random } = admin;
-    const made = hashId([config.cluster, random, service.groupId]);
+    const made = hashId([config.cluster, random, service.replica.id]);
     if (random !== "") clusterIds.set(service, made);
     return made;
   };
@@ -101,11 +101,11 @@ export function makeEtcdContext(
     service,
     inDatabase,
     memberId,
-    header: (revision = service.revision) => ({
+    header: (revision = service.replica.store.revision) => ({
       clusterId: clusterId(service),
       memberId: memberId(nodeId),
       revision,
-      raftTerm: service.term,
+      raftTerm: service.replica.core.term,
     }),
     toStatus: (error) => {
       const isEtcd = error instanceof EtcdError;

@@ -28,7 +28,7 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
     const { service, admin, memberId, space } = context;
     await admin.admit({ type: "look" }, { ...options, serializable: true });
     const { commitIndex, appliedIndex, isLearner } = service.status;
-    const { bytes, usedBytes } = space.sizeOf(service.groupId);
+    const { bytes, usedBytes } = space.sizeOf(service.replica.id);
     const errors = alarmsOf(context).map(({ memberID, alarm, cause }) => {
       // etcd prints the message in protobuf's text format, which omits zeros.
       const member = memberID === 0n ? "" : `memberID:${memberID} `;
@@ -45,7 +45,7 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
       dbSizeInUse: usedBytes,
       leader: service.leader === "" ? 0n : memberId(service.leader),
       raftIndex: commitIndex,
-      raftTerm: service.term,
+      raftTerm: service.replica.core.term,
       raftAppliedIndex: appliedIndex,
       errors,
       isLearner,
@@ -119,7 +119,8 @@ export const ON_A_REPLICA: EtcdHandlers<Pick<Methods, ReplicaMethod>> = {
   async HashKV(request, { service, admin }, options) {
     await admin.administer("read hashes", options);
     const digest = createHash("sha256");
-    const revision = Math.max(0, request.revision) || service.revision;
+    const revision = Math.max(0, request.revision) ||
+      service.replica.store.revision;
     const all = { range: { start: "", end: null }, revision };
     const pages = service.reads.list({
       ...options,

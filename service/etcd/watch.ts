@@ -209,7 +209,8 @@ class EtcdWatchStream {
       fragment,
       progressNotify,
       fromRevision,
-      resumeRevision: fromRevision || this.#context.service.revision,
+      resumeRevision: fromRevision ||
+        this.#context.service.replica.store.revision,
       isQuiet: false,
     });
     this.#write({ watchId, created: true });
@@ -304,7 +305,7 @@ class EtcdWatchStream {
    */
   #pollProgress(): void {
     this.#progressPoll = undefined;
-    let revision = this.#context.service.revision;
+    let revision = this.#context.service.replica.store.revision;
     if (this.#watches.size === 0) return;
     for (const { watch, fromRevision } of this.#watches.values()) {
       if (revision < fromRevision) return;

@@ -65,7 +65,7 @@ export class WatchWriter {
     this.#fail = fail;
     this.#writer = new ResponseWriter(
       call,
-      () => context.service.resumeWatches(),
+      () => context.service.replica.resumeWatches(),
       context.service.readQueue.resources.unsentBytes,
     );
   }
@@ -130,7 +130,7 @@ export class WatchWriter {
       if (hasMore) return true;
       large.isMeasured = true;
       to.watch.repeatRevision();
-      this.#context.service.resumeWatches();
+      this.#context.service.replica.resumeWatches();
       return false;
     }
     const isFirst = this.#sending === null;
@@ -158,7 +158,7 @@ export class WatchWriter {
     this.#sending = receiver;
     if (receiver !== null) return;
     for (const run of this.#held.splice(0)) run();
-    this.#context.service.resumeWatches();
+    this.#context.service.replica.resumeWatches();
   }
 }
 

@@ -319,7 +319,7 @@ function mayUndo(
   difference: Difference,
   { caller }: CallOptions,
 ): boolean {
-  if (!mayRevert(difference, service.wallMs)) return false;
+  if (!mayRevert(difference, service.replica.clock.wallMs)) return false;
   // The undoing write must fit into a request. A page of small differences always does. A larger
   // difference has a page of its own, so its size alone decides.
   if (differenceBytes(difference) <= PAGE_BYTES) return true;

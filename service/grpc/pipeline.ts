@@ -265,7 +265,9 @@ class PipelineStream {
     if (parallelGet !== undefined && request.operations.length === 0) {
       this.#witness(parallelGet, refusal);
     }
-    if (endsSession && refusal === null) service.endSession(sender.session);
+    if (endsSession && refusal === null) {
+      service.replica.requests.endSession(sender.session);
+    }
   }
 
   /**
@@ -374,7 +376,7 @@ class PipelineStream {
       return { type, id, bytes, startedMs, timeoutMs, target, request };
     }
     const request: Request = operation.type === "atomicWrite"
-      ? toAtomicWrite(operation, service.wallMs || Date.now())
+      ? toAtomicWrite(operation, service.replica.clock.wallMs || Date.now())
       : isRead
       ? { type: "transact", compares: [], then: [operation], else: [] }
       : checkRanges(operation);
@@ -612,7 +614,9 @@ class PipelineStream {
     // Like the revision, the index reveals how much others write. And a client must not state an
     // index from after a restore in a write that was meant for the data from before it.
     const isShown = header.revision > 0 && this.#replacedRefusal() === null;
-    const appliedIndex = isShown ? service.appliedIndex : undefined;
+    const appliedIndex = isShown
+      ? service.replica.store.appliedIndex
+      : undefined;
     const witness = service.isWitness || undefined;
     this.#writer.write({ header, results, isWitness: witness, appliedIndex });
     return end;

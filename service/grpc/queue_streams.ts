@@ -31,7 +31,7 @@ const RESPONSE_BYTES = 256 * 1024;
 /** What the streams need from the service of their database. */
 type StreamService = Pick<
   KeyValueService,
-  "admit" | "gate" | "queueSignals" | "readQueue" | "watch" | "write"
+  "admit" | "gate" | "readQueue" | "replica" | "watch" | "write"
 >;
 
 /** A call of a stream, and the queue that it names. */
@@ -194,7 +194,7 @@ class QueueChanges implements Disposable {
 
   /** Wakes the stream whenever the store signals a topic (`store/queues/topics.ts`). */
   subscribe(topic: string): void {
-    const { queueSignals } = this.#target.service;
+    const { queueSignals } = this.#target.service.replica;
     this.#subscriptions.defer(queueSignals.subscribe(topic, this.wake));
   }
 

@@ -58,7 +58,7 @@ export function addGrpcServices(
     operations,
     inDatabase,
     writeIdOf,
-    header: (revision = service.revision) => ({
+    header: (revision = service.replica.store.revision) => ({
       revision,
       nodeId: options.nodeId,
       leader: service.leader,

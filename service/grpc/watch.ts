@@ -90,7 +90,7 @@ class WatchStream {
     this.#context = context;
     this.#writer = new ResponseWriter(
       call,
-      () => context.service.resumeWatches(),
+      () => context.service.replica.resumeWatches(),
       context.service.readQueue.resources.unsentBytes,
     );
     call.on("close", () => this.stop());
@@ -151,11 +151,14 @@ class WatchStream {
     const confirm = async () => {
       await service.admit(access, options);
       if (this.#watches.get(watchId)?.confirm !== confirm) return;
-      const isCurrent = (watch.progress() ?? -1) >= service.revision;
-      const wallMs = Math.floor(service.wallMs) || Date.now();
+      const isCurrent =
+        (watch.progress() ?? -1) >= service.replica.store.revision;
+      const wallMs = Math.floor(service.replica.clock.wallMs) || Date.now();
       // Tell the client how far the watch has come, so that its next watch can start there instead
       // of reading the same history again.
-      if (isCurrent && request.andConfirm) progressed(service.revision);
+      if (isCurrent && request.andConfirm) {
+        progressed(service.replica.store.revision);
+      }
       this.#write(watchId, { type: "confirmed", isCurrent, wallMs });
     };
     this.#watches.set(watchId, { stop: watch.stop, confirm });
@@ -239,6 +242,6 @@ class WatchStream {
 function historyIdOf({ service, admin, router }: Context): string {
   // Ask the group `default`: a new group doesn't know the id of the cluster yet.
   const { clusterId } = admin;
-  if (service.groupId === DEFAULT) return clusterId;
-  return clusterId + router.originOf(service.database, service.groupId);
+  if (service.replica.id === DEFAULT) return clusterId;
+  return clusterId + router.originOf(service.database, service.replica.id);
 }

@@ -317,7 +317,7 @@ export class LeaderRequired extends DkvError {}
  * stream.
  */
 function checkLeader(context: UnaryContext, call: ServerCall): void {
-  const { lacksLeader } = context.service;
+  const { lacksLeader } = context.service.replica.requests;
   if (lacksLeader && !context.needsNoLeader && requiresLeader(call)) {
     throw new LeaderRequired("NO_LEADER", "The node has no leader");
   }

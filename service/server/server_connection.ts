@@ -132,7 +132,7 @@ export class ServerConnection implements Sender {
   readonly #client: ClientIdentity;
   readonly #backlog: InputBacklog;
   readonly #calls: OpenCalls;
-  readonly #uploads: UploadGate;
+  readonly #uploadGate: UploadGate;
   readonly #closer: ConnectionCloser;
   readonly #unsent: UnsentResponses;
   readonly #timeouts = new ConnectionTimeouts();
@@ -183,7 +183,7 @@ export class ServerConnection implements Sender {
       behind,
       disconnect: () => this.destroy(),
     });
-    this.#uploads = new UploadGate({
+    this.#uploadGate = new UploadGate({
       resources,
       socket,
       client: this.#client,
@@ -314,9 +314,9 @@ export class ServerConnection implements Sender {
       blockedTicksMax: stalledMax,
     });
     if (isDead) return this.destroy();
-    this.#uploads.tick();
+    this.#uploadGate.uploads.tick();
     for (const call of this.#calls.all) {
-      if (!this.#uploads.isWaiting(call)) call.tick();
+      if (!this.#uploadGate.uploads.isWaiting(call)) call.tick();
       call.tickHeartbeats?.();
     }
     if (stalledMax < Infinity) this.#resetStalled(stalledMax);
@@ -350,7 +350,7 @@ export class ServerConnection implements Sender {
     this.#first = new Uint8Array(0);
     if (isHttp2) {
       this.#http = this.#http2 = new Http2Connection("server", HTTP2_LIMITS);
-      this.#uploads.useHttp2(this.#http2);
+      this.#uploadGate.useHttp2(this.#http2);
     } else this.#http = this.#http1 = new Http1Connection(LIMITS);
     this.#closer.useProtocol(this.#http);
     this.#handle(first);
@@ -366,7 +366,7 @@ export class ServerConnection implements Sender {
     this.#calls.countPartial(
       (this.#http?.partialBytes ?? 0) + backlog.memoryBytes,
     );
-    if (this.#uploads.isHoldingInput) return;
+    if (this.#uploadGate.isHoldingInput) return;
     if (!this.#isHeld) backlog.schedule();
     if (backlog.isFlooded) this.destroy();
   }
@@ -389,7 +389,7 @@ export class ServerConnection implements Sender {
 
   /** True while the connection parses no input, because an earlier request has to wait. */
   get #isHeld(): boolean {
-    return this.#uploads.isHoldingInput || this.#earlyEvents.length > 0;
+    return this.#uploadGate.isHoldingInput || this.#earlyEvents.length > 0;
   }
 
   /** Call when the server has added its methods, or knows that they won't come soon. */
@@ -429,7 +429,7 @@ export class ServerConnection implements Sender {
         event.stream.owner?.receive(event.data, event.isEnd);
         this.#calls.recount(event.stream.owner);
         if (!event.stream.isAdmitted) {
-          this.#uploads.admitMessage(event.stream, event.data);
+          this.#uploadGate.admitMessage(event.stream, event.data);
         }
         return;
       case "reset":
@@ -482,8 +482,8 @@ export class ServerConnection implements Sender {
     if (this.isPeer && this.#http2) {
       this.#http2.windowBytes = LIMITS.peerWindowBytes;
     }
-    if (requestStream) this.#uploads.admitStream(stream);
-    else if (json !== undefined) this.#uploads.admitBody(stream);
+    if (requestStream) this.#uploadGate.admitStream(stream);
+    else if (json !== undefined) this.#uploadGate.admitBody(stream);
     call.start();
     this.#calls.recount(stream.owner);
     this.#admit(stream, 0);
@@ -524,7 +524,7 @@ export class ServerConnection implements Sender {
     this.#calls.add(call);
     call.start(accepted);
     if (call.hasLogin) this.#client.onLogin();
-    this.#uploads.admitBody(stream);
+    this.#uploadGate.admitBody(stream);
     this.#calls.recount(stream.owner);
     this.#admit(stream, 0);
   }
@@ -595,7 +595,7 @@ export class ServerConnection implements Sender {
 
   onDone(call: StreamOwner): void {
     this.#calls.delete(call);
-    this.#uploads.remove(call);
+    this.#uploadGate.remove(call);
   }
 
   refusalOfUnauthenticated(
@@ -622,7 +622,7 @@ export class ServerConnection implements Sender {
   }
 
   onResumed(stream: CallStream): void {
-    if (!stream.isPaused) this.#uploads.resume(stream);
+    if (!stream.isPaused) this.#uploadGate.resume(stream);
     this.#calls.recount(stream.owner);
   }
 
@@ -668,7 +668,7 @@ export class ServerConnection implements Sender {
     if (this.#isClosed) return;
     this.#isClosed = true;
     for (const call of [...this.#calls.all]) call.cancel();
-    this.#uploads.close();
+    this.#uploadGate.uploads.narrow();
     this.#backlog.close();
     this.#cancelWrite?.();
     this.#calls.countPartial(0);

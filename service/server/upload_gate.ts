@@ -37,8 +37,9 @@ export interface UploadGateOptions {
 }
 
 export class UploadGate {
+  /** The requests that wait for memory, or have reserved memory. */
+  readonly uploads: Uploads<StreamOwner>;
   readonly #options: UploadGateOptions;
-  readonly #uploads: Uploads<StreamOwner>;
   /** Null if the connection uses HTTP/1.1. */
   #http2: FlowControl | null = null;
   /** The HTTP/1.1 request that waits for memory for its body. */
@@ -48,7 +49,7 @@ export class UploadGate {
     const { uploadBytes, wideConnections } = options.resources;
     this.#options = options;
     const budget = uploadBytes.child(LIMITS.connectionUploadBytesMax);
-    this.#uploads = new Uploads(budget, {
+    this.uploads = new Uploads(budget, {
       slots: wideConnections,
       resize: (bytes) => this.#http2?.setInitialWindow(bytes),
     });
@@ -92,25 +93,10 @@ export class UploadGate {
     this.#options.scheduleFlush();
   }
 
-  /** True while the request of a call waits for memory. */
-  isWaiting(call: StreamOwner): boolean {
-    return this.#uploads.isWaiting(call);
-  }
-
   /** Call when a call is over: ends its wait or its reservation. */
   remove(call: StreamOwner): void {
-    this.#uploads.remove(call);
+    this.uploads.remove(call);
     this.#endHold(call);
-  }
-
-  /** Call about once per second. */
-  tick(): void {
-    this.#uploads.tick();
-  }
-
-  /** Call when the connection has closed. */
-  close(): void {
-    this.#uploads.narrow();
   }
 
   /**
@@ -131,12 +117,12 @@ export class UploadGate {
       return this.resume(stream);
     }
     const reservedBytes = Math.min(bytes, LIMITS.commandBytesMax);
-    this.#uploads.add(owner, reservedBytes, () => {
+    this.uploads.add(owner, reservedBytes, () => {
       this.#endHold(owner);
       this.resume(stream);
     });
-    if (isHttp2) return this.#uploads.widen();
-    if (!this.#uploads.isWaiting(owner)) return;
+    if (isHttp2) return this.uploads.widen();
+    if (!this.uploads.isWaiting(owner)) return;
     this.#heldCall = owner;
     // In Deno 2.9.3, a paused TLS socket goes on reading, into memory that no budget counts.
     if (!(socket instanceof TLSSocket)) socket.pause();

@@ -335,7 +335,7 @@ needs(NODE_NEEDS, "reads: every kind passes the gate", async (t) => {
         if (before === undefined) return;
         clock.wallMs += TTL_MS;
         assertEquals([before, await run(reader)], [true, false], name);
-        const wasDeleted = service.revision > revision;
+        const wasDeleted = service.replica.store.revision > revision;
         assertEquals(
           wasDeleted,
           !serializable,
@@ -488,19 +488,23 @@ Deno.test("reads: a view keeps its revision and its count while the keys change"
 
 Deno.test("reads: a named revision keeps a key that has expired since", async () => {
   const { service } = await startExpired({ kept: ["a"], expired: ["b"] });
-  const options = { ...STALE, revision: service.revision };
+  const options = { ...STALE, revision: service.replica.store.revision };
   assertEquals(await service.reads.count(ALL, options), 2);
 });
 
 Deno.test("reads: with too many expired keys, a serializable range waits for their deletion", async () => {
   const expired = numbered("k", LIMITS.expiredKeysSkippedMax + 1);
   const { service } = await startExpired({ kept: ["kept"], expired });
-  const { revision } = service;
+  const { revision } = service.replica.store;
   const access = { type: "read", range: ALL } as const;
   const error = assertThrows(() => service.gate.open(access, STALE), DkvError);
   assertEquals(error.code, "NO_LEADER");
   assertEquals(await service.reads.get(expired[0]!, STALE), null);
-  assertEquals(service.revision, revision, "a get needs no leader");
+  assertEquals(
+    service.replica.store.revision,
+    revision,
+    "a get needs no leader",
+  );
   assertEquals(await service.reads.count(ALL, STALE), 1);
 });
 
