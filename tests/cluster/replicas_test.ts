@@ -131,7 +131,7 @@ Deno.test("replicas: a replica that needs a copy counts on no node, under any le
   c.space = "exhausted";
   c.takesCopies = false;
   until(() =>
-    (group.leader?.group!.core.firstIndex ?? 0) >
+    (group.leader?.group?.core.firstIndex ?? 0) >
       group.on(c).group!.core.lastIndex + 20
   );
   c.space = "enough";
