@@ -169,7 +169,7 @@ export class Shards {
       find: () => this.#newestAt(hash).endpoints,
       follow: async (options, call) => {
         const [result] = await this.#follow(
-          [this.#newestAt(hash)],
+          this.#newestAt(hash),
           { hash, options },
           ({ endpoints }, left) => call(endpoints, left),
         );
@@ -217,12 +217,14 @@ export class Shards {
    * Makes a call in each of the shards, and returns all results. For a shard that has split, it
    * makes the call in the successors that can have keys of `target`.
    */
-  across<Result>(
+  async across<Result>(
     shards: readonly Shard[],
     { target, ...options }: RetryOptions & { readonly target: FullTarget },
     call: ShardCall<Result>,
   ): Promise<Result[]> {
-    return this.#follow(shards, { hash: this.hashOf(target), options }, call);
+    const scope = { hash: this.hashOf(target), options };
+    const calls = shards.map((shard) => this.#follow(shard, scope, call));
+    return (await Promise.all(calls)).flat();
   }
 
   /**
@@ -252,33 +254,28 @@ export class Shards {
   }
 
   /**
-   * Makes a call in each of the shards. If a shard has split, the call is repeated in all shards
-   * that have replaced it, or only at the owner of `hash` if that isn't null. One timeout covers
-   * all splits.
+   * Makes a call in a shard. If the shard has split, the call is repeated in all shards that have
+   * replaced it, or only at the owner of `hash` if that isn't null. One timeout covers all splits.
    */
-  #follow<Result>(
-    shards: readonly Shard[],
+  async #follow<Result>(
+    shard: Shard,
     { hash, options }: { hash: number | null; options: RetryOptions },
     call: ShardCall<Result>,
   ): Promise<Result[]> {
     const deadline = this.#deadline(options);
-    const callAll = async (all: readonly Shard[], left: RetryOptions) =>
-      (await Promise.all(all.map((shard) => callOne(shard, left)))).flat();
-    const callOne: ShardCall<Result[]> = async (shard, left) => {
-      try {
-        return [await call(shard, left)];
-      } catch (error) {
-        if (!this.isSplit(error)) throw error;
-      }
-      await this.#followSplit(shard, deadline);
-      const heirs = hash === null
-        ? this.#heirsOf(shard)
-        : [this.#newestAt(hash)];
-      // The call has begun, so a client that is closing must still send it.
-      const rest = { ...options, ...deadline.left(), hasTurn: true };
-      return await callAll(heirs, rest);
-    };
-    return callAll(shards, options);
+    try {
+      return [await call(shard, options)];
+    } catch (error) {
+      if (!this.isSplit(error)) throw error;
+    }
+    await this.#followSplit(shard, deadline);
+    const heirs = hash === null ? this.#heirsOf(shard) : [this.#newestAt(hash)];
+    // The call has begun, so a client that is closing must still send it.
+    const rest = { ...options, ...deadline.left(), hasTurn: true };
+    const calls = heirs.map((heir) =>
+      this.#follow(heir, { hash, options: rest }, call)
+    );
+    return (await Promise.all(calls)).flat();
   }
 
   #open(number: number): Shard {
