@@ -112,8 +112,9 @@ clusterTest(
     );
     await Promise.all(keys.map((key) => kv.put(key, "")));
     const split = () => admin.databases.split(database, { shards: 3 });
-    const { code, message } = await assertRejects(split, DkvError);
-    assertEquals(code, "OVERLOADED");
+    const { noEffect, cause, message } = await assertRejects(split, DkvError);
+    // The first of the two splits has happened.
+    assertEquals([noEffect, (cause as DkvError).code], [false, "OVERLOADED"]);
     assertMatch(
       message,
       /stays at 2 shards. Node node1 .* needs \d+ bytes of memory/,

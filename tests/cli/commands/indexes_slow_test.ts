@@ -128,7 +128,9 @@ async function moveUniqueValues({ cluster, kv, dkv }: Setting): Promise<void> {
   await dkv.prints(revert, `${RANKED_KEYS} keys reverted\n`);
   assertEquals(await ranking(kv), ranks);
   await setRanks(kv, rotated);
-  assertEquals((await dkv.json(`import ${file}`))[0].records, RANKED_KEYS);
+  // With shards, the import warns that the unused shards keep their low revisions.
+  const { code, out } = await dkv.run(`--json import ${file}`);
+  assertEquals([code, JSON.parse(out).records], [0, RANKED_KEYS]);
   assertEquals(await ranking(kv), ranks);
 
   // The first and the last key swap their ranks, and a key outside the range takes the rank 1.
@@ -143,7 +145,11 @@ async function moveUniqueValues({ cluster, kv, dkv }: Setting): Promise<void> {
     await kv.put("r/600", json({ rank: 1 }));
     const { code, err } = await dkv.run(line);
     assertEquals(code, 1, err);
-    assertMatch(err, /^dkv: left out r\/101\b.*r\/600.*UNIQUE_VIOLATION\)\n$/);
+    const problems = err.replace(/.*can recur\n/, "");
+    assertMatch(
+      problems,
+      /^dkv: left out r\/101\b.*r\/600.*UNIQUE_VIOLATION\)\n$/,
+    );
     assertEquals(await ranking(kv), [...ranks.with(1, 500), 1]);
   }
 }

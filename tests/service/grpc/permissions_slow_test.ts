@@ -45,6 +45,7 @@ const FOR_USERS: readonly string[] = [
   "kvstore.v1.Cluster.Top",
   "etcdserverpb.Cluster.MemberList",
   "etcdserverpb.Maintenance.Alarm",
+  "etcdserverpb.Maintenance.Status",
   "etcdserverpb.Lease.LeaseGrant",
   "etcdserverpb.Lease.LeaseTimeToLive",
 ];
