@@ -50,6 +50,7 @@ export const denoOnNode = {
   stdout: output("stdout", 1),
   stderr: output("stderr", 2),
   readTextFileSync: (path: string) => readFileSync(path, "utf8"),
+  unrefTimer: (timer: { unref(): void }) => timer.unref(),
   connect: ({ hostname: host, ...options }: Deno.ConnectOptions) =>
     new Promise((resolve, reject) => {
       const socket = connect({ ...host && { host }, ...options });
