@@ -146,14 +146,6 @@ const FAULTS: readonly Fault[] = [
       };
     },
   },
-  {
-    name: "every node is killed",
-    async inflict(cluster) {
-      await cluster.killAll();
-      await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-      return () => {};
-    },
-  },
 ];
 
 /** Asserts that every change of every counter was delivered, once and in order. */
@@ -166,19 +158,27 @@ function assertComplete(changes: readonly Change[]): void {
   }
 }
 
-/**
- * Starts counters, a watch of them, a lease and a lock. `check` ends the counters and verifies all
- * four.
- */
+/** Takes a lease and a lock. The result checks that both were kept. */
+async function hold(kv: Client, ttlMs: number): Promise<() => Promise<void>> {
+  const key = `held/${ttlMs}`;
+  const lease = await kv.prefix("held/").lease({ ttlMs });
+  await kv.put(key, "x", { lease: lease.id });
+  const lock = await kv.lock(key, { ttlMs });
+  return async () => {
+    assertEquals((await kv.get(key))?.text(), "x");
+    assertEquals(lease.signal.reason ?? lock.signal.reason, undefined);
+  };
+}
+
+/** Starts counters, a watch of them, leases and locks. `check` ends the counters. */
 async function startWork(kv: Client) {
   const watch = kv.watch({ prefix: "counter" });
   await watch.started();
   const taken: Change[] = [];
   const taking = Array.fromAsync(watch, (change) => taken.push(change));
   taking.catch(() => {}); // Awaited below.
-  const lease = await kv.prefix("held/").lease({ ttlMs: 15_000 });
-  await kv.put("held/1", "x", { lease: lease.id });
-  const lock = await kv.lock("faults", { ttlMs: 15_000 });
+  const checkShortLeases = await hold(kv, 15_000);
+  const checkLongLeases = await hold(kv, 60_000);
   const counters = new Counters(kv, 8);
   const progress = async () => {
     await counters.progress();
@@ -191,10 +191,9 @@ async function startWork(kv: Client) {
       eventually("all changes", () => taken.length === counters.acknowledged),
     ]);
     assertComplete(taken);
-    assertEquals((await kv.get("held/1"))?.text(), "x");
-    assertEquals(lease.signal.reason ?? lock.signal.reason, undefined);
+    await checkLongLeases();
   };
-  return { progress, check };
+  return { progress, checkShortLeases, check };
 }
 
 clusterTest(
@@ -216,6 +215,11 @@ clusterTest(
       await undo();
       await progress();
     }
+    await Promise.all(works.map((work) => work.checkShortLeases()));
+    // On a busy machine, starting all nodes can take longer than a short lease lasts.
+    await cluster.killAll();
+    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+    await progress();
     await Promise.all(works.map((work) => work.check()));
     for (const part of databases.flatMap(({ parts }) => parts)) {
       await cluster.agreed(part);
