@@ -3,7 +3,7 @@
  * release than the copy in dkv, and otherwise that copy. So an operator can bring in new rules with
  * the machine's package manager, and a machine with old or no tzdata does no harm.
  *
- * `Intl` is no alternative: its rules are compiled into Deno, and can be a year old. dkv's copy is
+ * `Intl` would not do: its rules are compiled into Deno, and can be a year old. dkv's copy is
  * the package moment-timezone, which each release of dkv should update.
  *
  * @module

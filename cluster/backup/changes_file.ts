@@ -160,7 +160,7 @@ export async function readChanges(
     } catch (error) {
       if (!isNewest || !hasCode(error, "BACKUP_INVALID")) throw error;
       if (error instanceof TruncatedError) return tail;
-      // The first mark of a file is synced before any append, so its damage is no torn append.
+      // The first mark of a file is synced before any append, so a crash can't have torn it.
       if (tail.start === 0 && hasMarkedAppend(path)) throw error;
       if (await hasLaterRound(path, { ...tail, ...expected })) throw error;
       return tail;
