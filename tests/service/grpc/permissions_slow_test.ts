@@ -211,7 +211,9 @@ clusterTest(
     assertEquals(sorted(allowed["unauthenticated"]), sorted(PUBLIC));
     assertEquals(sorted(allowed["user"]), sorted([...PUBLIC, ...FOR_USERS]));
     const elsewhere = sorted(allowed["user elsewhere"]);
-    const lists = FOR_USERS.filter((name) => /List|Alarm|Top/.test(name));
+    const lists = FOR_USERS.filter((name) =>
+      /List|Alarm|Status|Top/.test(name)
+    );
     assertEquals(elsewhere, sorted([...PUBLIC, ...lists]));
     assertEquals(sorted(allowed["denoKv"]), sorted(PUBLIC));
     assertEquals(sorted(allowed["impostor"]), sorted(PUBLIC));
