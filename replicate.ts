@@ -18,7 +18,7 @@
  *      +---------- higher term, no contact to a majority, removed -----+
  * ```
  *
- * A follower that still hears the leader ignores a campaign, so one broken link causes no election.
+ * A follower that still gets heartbeats ignores a campaign, so one broken link causes no election.
  * A frozen or unplugged leader closes no connection, and is replaced only after the timeout.
  *
  * @module

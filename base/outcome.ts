@@ -27,7 +27,7 @@ export class LeftoverError extends DkvError {
 /**
  * Runs an operation whose steps call `noteChange` when they have changed something, or may have.
  * From then on, an error that claims to have had no effect becomes an
- * {@linkcode OutcomeUnknownError}. `known` says what was changed.
+ * {@linkcode OutcomeUnknownError}. `known` describes the changes.
  */
 export async function inSteps<T>(
   run: (noteChange: (known: string) => void) => Promise<T>,

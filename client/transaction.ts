@@ -2,7 +2,7 @@
  * Transactions as functions: what the function can call, and the loop that runs it again after a
  * conflict.
  *
- * The client reads at one revision, and its commit compares what it has read. A range is unchanged
+ * The client reads at one revision, and its commit checks these reads. A range is unchanged
  * if no key in it is newer and the number of keys is the same. So the store keeps no state for open
  * transactions, but its limit on comparisons also limits the reads of a transaction that writes.
  *
