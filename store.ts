@@ -345,7 +345,8 @@ export class Store {
   /** About how much memory keys, their history and messages take. It differs between replicas. */
   get indexBytes(): number {
     const { compactor, messageIndex } = this.#parts;
-    return this.#index.bytes + compactor.bytes + messageIndex.totals.bytes;
+    return this.#index.bytes + compactor.bytes +
+      messageIndex.heads.totals.bytes;
   }
 
   /** About how many bytes a delete of all keys would write: each key once more, without a value. */

@@ -62,17 +62,17 @@ function queueKind(
 ): StateKind {
   return {
     quotaKeys() {
-      const { unfinished, completed } = messageIndex.totals;
+      const { unfinished, completed } = messageIndex.heads.totals;
       return KEYS_PER_MESSAGE * unfinished + completed;
     },
     dueLogMs: () =>
-      messageIndex.firstTimedOut(Infinity)?.timeoutAtMs ?? Infinity,
-    dueWallMs: () => messageIndex.nextDueMs,
+      messageIndex.heads.firstTimedOut(Infinity)?.timeoutAtMs ?? Infinity,
+    dueWallMs: () => messageIndex.heads.nextDueMs,
     /** Removes foreign queues from the name `start` on. */
     *trim(isOwned, start) {
       let visited = 0;
       let deleted = 0;
-      for (const name of messageIndex.names(start)) {
+      for (const name of messageIndex.heads.names(start)) {
         if (++visited > VISITS_MAX) return name;
         if (isOwned(name)) continue;
         for (let count = 1; count > 0; deleted += count) {

@@ -16,7 +16,7 @@ import type { IndexLifecycle } from "./indexes/lifecycle.ts";
 export interface ContentsNeeds {
   readonly index: Pick<KeyIndex, "census">;
   readonly ownership: Pick<Ownership, "shard" | "currentFilter">;
-  readonly messageIndex: Pick<MessageIndex, "totals" | "names" | "queue">;
+  readonly messageIndex: Pick<MessageIndex, "heads">;
   readonly indexLifecycle: Pick<IndexLifecycle, "countsOf">;
 }
 
@@ -50,10 +50,12 @@ function countMessages(
   { messageIndex }: ContentsNeeds,
   isOwned: KeyFilter | null,
 ): number {
-  if (isOwned === null) return messageIndex.totals.unfinished;
+  if (isOwned === null) return messageIndex.heads.totals.unfinished;
   let count = 0;
-  for (const name of messageIndex.names("")) {
-    if (isOwned(name)) count += messageIndex.queue(name)!.totals.unfinished;
+  for (const name of messageIndex.heads.names("")) {
+    if (isOwned(name)) {
+      count += messageIndex.heads.queue(name)!.totals.unfinished;
+    }
   }
   return count;
 }

@@ -57,7 +57,7 @@ export interface RestoreNeeds {
   >;
   readonly messageIndex: Pick<
     MessageIndex,
-    "totals" | "queue" | "add" | "nextSequence"
+    "heads" | "add" | "nextSequence"
   >;
   readonly compactor: Pick<Compactor, "compact">;
   readonly leases: Pick<
@@ -152,7 +152,8 @@ export class Restore {
   }
 
   #begin({ id, revision, databases }: StepOf<"begin">): Result {
-    const { catalogue, mvcc, messageIndex: { totals } } = this.#store;
+    const { catalogue, mvcc, messageIndex } = this.#store;
+    const { totals } = messageIndex.heads;
     const existing = databases.flatMap(({ name }) =>
       catalogue.database(name) ?? []
     );

@@ -26,7 +26,7 @@ import { quoteKey } from "./indexes/entries.ts";
 /** What loading a message needs from the store. */
 export interface MessageTarget {
   readonly state: Mutable<Pick<StoreState, "sequence">>;
-  readonly messageIndex: Pick<MessageIndex, "queue" | "add" | "nextSequence">;
+  readonly messageIndex: Pick<MessageIndex, "heads" | "add" | "nextSequence">;
 }
 
 /**
@@ -41,7 +41,7 @@ export function restoreMessage(
   { state, messageIndex }: MessageTarget,
 ): ErrorResult | null {
   if (head === null) return malformed("a message has no head");
-  const queue = messageIndex.queue(head.queue);
+  const queue = messageIndex.heads.queue(head.queue);
   const namesake = head.isSuccessor
     ? queue?.successorOf(head.id)
     : queue?.find(head.id);

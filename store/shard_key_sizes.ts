@@ -31,7 +31,7 @@ export interface LargestShardKey {
 /** What {@linkcode findLargestShardKey} needs from the store. */
 export interface ShardKeySizesNeeds {
   readonly index: Pick<KeyIndex, "records" | "isLive">;
-  readonly messageIndex: Pick<MessageIndex, "names" | "queue">;
+  readonly messageIndex: Pick<MessageIndex, "heads">;
   readonly ownership: Pick<Ownership, "shard">;
 }
 
@@ -49,9 +49,12 @@ export function findLargestShardKey(
   { index, messageIndex, ownership: { shard } }: ShardKeySizesNeeds,
 ): LargestShardKey | undefined {
   if (shard === null || shard.trimCursor !== null) return undefined;
-  const names = Iterator.from(messageIndex.names(""));
+  const names = Iterator.from(messageIndex.heads.names(""));
   const queues = names.take(SAMPLES_MAX + 1).toArray()
-    .map((key) => ({ key, bytes: messageIndex.queue(key)!.messageBytes }));
+    .map((key) => ({
+      key,
+      bytes: messageIndex.heads.queue(key)!.messageBytes,
+    }));
   if (queues.length > SAMPLES_MAX) return undefined;
   const bytesByShardKey = new Map<Key, number>();
   let allBytes = 0;

@@ -13,7 +13,7 @@ import { TOPIC, type Topics } from "./topics.ts";
 
 /** What {@linkcode QueueChanges} needs from the other parts of the queues. */
 export interface QueueChangesNeeds {
-  readonly index: Pick<MessageIndex, "open" | "queue">;
+  readonly index: Pick<MessageIndex, "open" | "heads">;
   readonly topics: Pick<Topics, "add">;
   readonly settings: Pick<Settings, "of">;
 }
@@ -56,7 +56,7 @@ export class QueueChanges {
    */
   queues(): QueueIndex[] {
     return [...this.#queues]
-      .filter((queue) => this.#index.queue(queue.queue) === queue);
+      .filter((queue) => this.#index.heads.queue(queue.queue) === queue);
   }
 
   clear(): void {

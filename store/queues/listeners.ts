@@ -210,12 +210,12 @@ export class Listeners {
 
   /** The running message that a request names; undefined if the listener doesn't hold it. */
   held(request: Delivery): Head | undefined {
-    return heldMessage(this.#index.queue(request.queue), request);
+    return heldMessage(this.#index.heads.queue(request.queue), request);
   }
 
   /** Completes or fails a message. False if the listener doesn't hold it. */
   finish(request: FinishRequest): boolean {
-    const queue = this.#index.queue(request.queue);
+    const queue = this.#index.heads.queue(request.queue);
     const head = heldMessage(queue, request);
     if (queue === undefined || head === undefined) return false;
     if (request.errors.length > 0) this.#messages.fail(queue, head, request);
@@ -225,7 +225,7 @@ export class Listeners {
 
   /** Stores the progress of a message, if any. False if the listener doesn't hold the message. */
   report(request: ReportRequest): boolean {
-    const queue = this.#index.queue(request.queue);
+    const queue = this.#index.heads.queue(request.queue);
     const head = heldMessage(queue, request);
     if (queue === undefined || head === undefined) return false;
     const { progress } = request;

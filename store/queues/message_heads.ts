@@ -39,6 +39,19 @@ interface Wake {
   readonly queue: QueueIndex;
 }
 
+/** The members of {@linkcode MessageHeads} that change nothing. */
+export type HeadReader =
+  & { readonly totals: Readonly<MessageTotals> }
+  & Pick<
+    MessageHeads,
+    | "queue"
+    | "names"
+    | "waitingQueues"
+    | "nextDueMs"
+    | "firstDue"
+    | "firstTimedOut"
+  >;
+
 export class MessageHeads {
   readonly totals: MessageTotals = { unfinished: 0, completed: 0, bytes: 0 };
   readonly #queues = new SegmentedMap<string, QueueIndex>();
@@ -52,6 +65,7 @@ export class MessageHeads {
   );
   readonly #wakeOf = new Map<QueueIndex, Wake>();
 
+  /** The index of a queue; undefined unless the queue is open. */
   queue(name: Key): QueueIndex | undefined {
     return this.#queues.get(name);
   }
@@ -179,7 +193,11 @@ export class MessageHeads {
     return head === undefined ? wakeMs : Math.min(timerMsOf(head), wakeMs);
   }
 
-  /** The message or the queue with the first timer, if that is due at the Unix time `wallMs`. */
+  /**
+   * Returns the message or queue with the earliest timer that has ended by the Unix time `wallMs`:
+   * a delayed message, a completed message that has expired, or a queue whose `wakeAtMs` has come.
+   * The caller must change or remove that message or queue, or the next call returns it again.
+   */
   firstDue(wallMs: number): Head | QueueIndex | undefined {
     const { nextDueMs } = this;
     if (nextDueMs > wallMs) return undefined;

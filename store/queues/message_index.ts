@@ -26,7 +26,7 @@ import type { Digest } from "../digest.ts";
 import type { Key } from "../range.ts";
 import type { MessageRows, StoreState } from "../rows.ts";
 import type { Head, MessageState } from "./head.ts";
-import type { MessageHeads, MessageTotals } from "./message_heads.ts";
+import type { HeadReader, MessageHeads } from "./message_heads.ts";
 import { QueueIndex } from "./queue_index.ts";
 
 export { type Head, QueueIndex };
@@ -62,6 +62,8 @@ export interface MessageIndexParts {
 }
 
 export class MessageIndex {
+  /** Finds queues and timers in memory. */
+  readonly heads: HeadReader;
   readonly #rows: MessageRows;
   readonly #digest: Digest;
   readonly #state: MessageIndexParts["state"];
@@ -72,11 +74,7 @@ export class MessageIndex {
     this.#rows = rows.messages;
     this.#digest = digest;
     this.#state = state;
-    this.#heads = heads;
-  }
-
-  get totals(): Readonly<MessageTotals> {
-    return this.#heads.totals;
+    this.heads = this.#heads = heads;
   }
 
   /** The last number that {@linkcode nextSequence} has returned. */
@@ -87,16 +85,6 @@ export class MessageIndex {
   /** Returns a number above all earlier ones: for a new message, a turn or a delivery. */
   nextSequence(): number {
     return ++this.#state.sequence;
-  }
-
-  /** The index of a queue; undefined unless the queue is open. */
-  queue(name: Key): QueueIndex | undefined {
-    return this.#heads.queue(name);
-  }
-
-  /** The names of the open queues from `start` on, ascending. Queues may come and go meanwhile. */
-  names(start: Key): Iterable<Key> {
-    return this.#heads.names(start);
   }
 
   /**
@@ -113,7 +101,10 @@ export class MessageIndex {
   /** Writes `queue.state`, and sets the queue's timer to its `wakeAtMs`. Call it after a change. */
   saveState(queue: QueueIndex): void {
     const { state } = queue;
-    assert(this.queue(queue.queue) === queue, "A closed queue has changed");
+    assert(
+      this.#heads.queue(queue.queue) === queue,
+      "A closed queue has changed",
+    );
     this.#heads.fileWake(queue);
     this.#rows.putQueue(queue.queue, () => encode(writeQueueState, state));
     const digest = this.#digest;
@@ -140,7 +131,7 @@ export class MessageIndex {
    * listeners and no settings, or each name that was ever used would take memory.
    */
   close(queue: QueueIndex): void {
-    if (!queue.isEmpty || this.queue(queue.queue) !== queue) return;
+    if (!queue.isEmpty || this.#heads.queue(queue.queue) !== queue) return;
     this.#heads.removeQueue(queue);
     this.#rows.removeQueue(queue.queue);
     this.#digest.tag("queueRemoval");
@@ -261,31 +252,5 @@ export class MessageIndex {
   note(head: Head): MessageNote | null {
     if (head.noteBytes === 0) return null;
     return decodeRow(readMessageNote, this.#rows.readPart(head.number, "note"));
-  }
-
-  /** The Unix time from which {@linkcode firstDue} returns something; Infinity if never. */
-  get nextDueMs(): number {
-    return this.#heads.nextDueMs;
-  }
-
-  /**
-   * Returns the message or queue with the earliest timer that has ended by the Unix time `wallMs`:
-   * a delayed message, a completed message that has expired, or a queue whose `wakeAtMs` has come.
-   * The caller must change or remove that message or queue, or the next call returns it again.
-   */
-  firstDue(wallMs: number): Head | QueueIndex | undefined {
-    return this.#heads.firstDue(wallMs);
-  }
-
-  /**
-   * A running message whose `timeoutAtMs` has come at the log time `timeMs`, the earliest first.
-   */
-  firstTimedOut(timeMs: number): Head | undefined {
-    return this.#heads.firstTimedOut(timeMs);
-  }
-
-  /** The queues whose `wakeAtMs` is set, in the order of these times. */
-  waitingQueues(): QueueIndex[] {
-    return this.#heads.waitingQueues();
   }
 }

@@ -83,13 +83,13 @@ export class Queues {
 
   /** True if a queue has a message, a listener, a schedule or a setting. */
   exists(name: Key): boolean {
-    const queue = this.#index.queue(name);
+    const queue = this.#index.heads.queue(name);
     return queue !== undefined && !this.#isUnused(queue);
   }
 
   /** Cancels, drops, retries or clears messages, or lets a schedule occur now. */
   change(request: ChangeMessagesRequest): QueueChangeResponse {
-    const queue = this.#index.queue(request.queue);
+    const queue = this.#index.heads.queue(request.queue);
     if (queue === undefined) return { count: 0 };
     if (request.action !== "runSchedule") {
       return changeMessages(request, queue, this.messages);
@@ -153,8 +153,8 @@ export class Queues {
   /** True if {@linkcode runTimers} has work to do in the current log entry. */
   get isTimerDue(): boolean {
     const { nowMs, timeMs } = this.writer;
-    return this.#index.nextDueMs <= nowMs ||
-      this.#index.firstTimedOut(timeMs) !== undefined;
+    return this.#index.heads.nextDueMs <= nowMs ||
+      this.#index.heads.firstTimedOut(timeMs) !== undefined;
   }
 
   /**
@@ -165,12 +165,12 @@ export class Queues {
     const index = this.#index;
     const { pace } = this.#keys;
     const { nowMs, timeMs } = this.writer;
-    for (let head; (head = index.firstTimedOut(timeMs)) !== undefined;) {
+    for (let head; (head = index.heads.firstTimedOut(timeMs)) !== undefined;) {
       while (!pace.take()) yield;
       this.listeners.timeOut(head);
     }
     for (let count = 0; count < TIMERS_PER_ENTRY_MAX; count++) {
-      const due = index.firstDue(nowMs);
+      const due = index.heads.firstDue(nowMs);
       if (due === undefined) break;
       while (!pace.take()) yield;
       const queue = this.#changes.open(due.queue);
@@ -188,7 +188,7 @@ export class Queues {
    * that time again, or it would stand still for as long as the clocks were set back.
    */
   clocksJumped(): void {
-    for (const { queue } of this.#index.waitingQueues()) {
+    for (const { queue } of this.#index.heads.waitingQueues()) {
       this.#changes.open(queue);
     }
   }
@@ -254,7 +254,7 @@ export class Queues {
       this.#index.open(queueOf(base));
     }
     this.writer.begin();
-    for (const name of this.#index.names("")) {
+    for (const name of this.#index.heads.names("")) {
       const queue = this.#changes.open(name);
       this.messages.endRestoredDeliveries(queue);
       this.listeners.removeAll(queue);

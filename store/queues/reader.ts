@@ -54,7 +54,7 @@ export interface QueueReaderParts {
   readonly keys: Pick<Mvcc, "count" | "find" | "read" | "visit">;
   readonly index: Pick<
     MessageIndex,
-    "body" | "names" | "note" | "queue" | "sequence"
+    "body" | "heads" | "note" | "sequence"
   >;
 }
 
@@ -80,7 +80,7 @@ export class QueueReader {
     { prefix = "", start = "" }: { prefix?: Key; start?: Key } = {},
   ): Generator<Key> {
     for (let from = start > prefix ? start : prefix;;) {
-      const [withMessages] = this.#index.names(from);
+      const [withMessages] = this.#index.heads.names(from);
       const [base] = basesIn(() => this.#keys, { prefix, start: from });
       const [name] = [withMessages, base && queueOf(base)].sort();
       if (name === undefined || !name.startsWith(prefix)) return;
@@ -92,7 +92,7 @@ export class QueueReader {
 
   /** Counts the messages in each state. `nowMs` is the Unix time, for the age of the backlog. */
   status(queue: Key, nowMs: number): api.QueueStatus {
-    const index = this.#index.queue(queue);
+    const index = this.#index.heads.queue(queue);
     const listeners = rangeWith(baseOf(queue) + KIND.listener);
     return {
       queue,
@@ -116,7 +116,7 @@ export class QueueReader {
   }
 
   listeners(queue: Key): api.QueueListener[] {
-    const index = this.#index.queue(queue);
+    const index = this.#index.heads.queue(queue);
     const range = rangeWith(baseOf(queue) + KIND.listener);
     return firstKeys(this.#keys, range, ITEMS_MAX).map(({ key }) => {
       const name = key.slice(range.start.length);
@@ -149,7 +149,7 @@ export class QueueReader {
   ): Pick<api.ListMessagesResponse, "messages" | "next"> {
     const { queue, state, start, limit, valueBytesMax, newestFirst } = request;
     const messages: api.QueueMessage[] = [];
-    const index = this.#index.queue(queue);
+    const index = this.#index.heads.queue(queue);
     if (index === undefined) return { messages, next: "" };
     const count = Math.min(limit || Infinity, ITEMS_MAX);
     let bytes = 0;
@@ -173,7 +173,7 @@ export class QueueReader {
 
   /** Null if the queue has no message with this id, or keeps only the id. */
   message(queue: Key, id: string): api.QueueMessage | null {
-    const head = this.#index.queue(queue)?.find(id);
+    const head = this.#index.heads.queue(queue)?.find(id);
     if (head === undefined) return null;
     if (head.state === "completed" && head.keptUntilMs === 0) return null;
     return this.#read(head, this.#holderOf(head));
@@ -181,7 +181,7 @@ export class QueueReader {
 
   /** True if a message waits for a listener. */
   hasReady(queue: Key): boolean {
-    return (this.#index.queue(queue)?.count("ready") ?? 0) > 0;
+    return (this.#index.heads.queue(queue)?.count("ready") ?? 0) > 0;
   }
 
   /** The id of the stream that serves the listener with this lease; null without that listener. */
@@ -199,7 +199,8 @@ export class QueueReader {
     lease: bigint,
     { after, bytesMax }: { after: number; bytesMax: number },
   ): { messages: api.QueueMessage[]; hasMore: boolean } {
-    const held = this.#index.queue(queue)?.heldBy(listenerOf(lease)) ?? [];
+    const held = this.#index.heads.queue(queue)?.heldBy(listenerOf(lease)) ??
+      [];
     const heads: Head[] = [];
     for (const head of held) if (head.delivery > after) heads.push(head);
     heads.sort((a, b) => a.delivery - b.delivery);

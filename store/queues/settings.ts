@@ -32,7 +32,7 @@ export const NO_SETTINGS: QueueSettings = decodeRow(
 
 /** What {@linkcode Settings} needs from the other parts of the queues. */
 export interface SettingsNeeds {
-  readonly index: Pick<MessageIndex, "open" | "queue" | "saveState">;
+  readonly index: Pick<MessageIndex, "open" | "heads" | "saveState">;
   readonly writer: Pick<QueueWriter, "mvcc" | "put" | "delete">;
 }
 
@@ -61,7 +61,7 @@ export class Settings {
 
   /** The current settings of a queue. */
   of(name: Key): QueueSettings {
-    const queue = this.#index.queue(name);
+    const queue = this.#index.heads.queue(name);
     if (queue === undefined) return readSettings(this.#writer.mvcc, name);
     let settings = this.#cache.get(queue);
     if (settings === undefined) {

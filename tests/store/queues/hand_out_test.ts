@@ -98,7 +98,7 @@ Deno.test("hand_out: a burst waits briefly for the idle listeners that it has wo
     gatherListeners(dispatcher.queue, dispatcher.nowMs);
     assertEquals(dispatcher.handOut().length, 1);
   }
-  dispatcher.nowMs = dispatcher.index.nextDueMs;
+  dispatcher.nowMs = dispatcher.index.heads.nextDueMs;
   assertEquals(dispatcher.nowMs, START_MS + 200);
   dispatcher.handOut();
   assertEquals(dispatcher.loads, [6, 6, 6, 6, 6, 6]);
@@ -173,7 +173,7 @@ Deno.test("hand_out: a paused queue hands out nothing until it is resumed", () =
   const heads = dispatcher.enqueue(3);
   dispatcher.settings = { ...NO_SETTINGS, isPaused: true };
   assertEquals(dispatcher.handOut(), []);
-  assertEquals(dispatcher.index.nextDueMs, Infinity);
+  assertEquals(dispatcher.index.heads.nextDueMs, Infinity);
   dispatcher.settings = NO_SETTINGS;
   assertEquals(dispatcher.handOut(), heads);
 });
@@ -194,7 +194,7 @@ Deno.test("hand_out: a rate limit is never exceeded, and is nearly reached", () 
         // The clock stops at the queue's timer, as the log does.
         const nowMs = dispatcher.nowMs = Math.min(
           dispatcher.nowMs + Math.floor(perMs * percent / 300),
-          dispatcher.index.nextDueMs,
+          dispatcher.index.heads.nextDueMs,
         );
         dispatcher.enqueue(messages);
         const heads = dispatcher.handOut();
@@ -203,7 +203,7 @@ Deno.test("hand_out: a rate limit is never exceeded, and is nearly reached", () 
         assert(since(nowMs - perMs) <= count);
         if (dispatcher.queue.count("ready") === 0) continue;
         const roundedMs = perMs + Math.ceil(perMs / 100);
-        const { nextDueMs } = dispatcher.index;
+        const { nextDueMs } = dispatcher.index.heads;
         assert(nextDueMs > nowMs && nextDueMs < Infinity);
         assert(since(nextDueMs - roundedMs) >= count, "It waits too long");
       }
@@ -230,7 +230,7 @@ Deno.test("hand_out: a queue with a rate limit waits after an election", () => {
   dispatcher.term++;
   dispatcher.enqueue(9);
   assertEquals(dispatcher.handOut(), []);
-  assertEquals(dispatcher.index.nextDueMs, START_MS + 1000);
+  assertEquals(dispatcher.index.heads.nextDueMs, START_MS + 1000);
   dispatcher.nowMs += 1000;
   assertEquals(dispatcher.handOut().length, 4);
 });
@@ -242,7 +242,7 @@ Deno.test("hand_out: clocks that are set back stop a limited queue for one perio
   dispatcher.handOut();
   dispatcher.nowMs = 5000;
   assertEquals(dispatcher.handOut(), []);
-  assertEquals(dispatcher.index.nextDueMs, 6000);
+  assertEquals(dispatcher.index.heads.nextDueMs, 6000);
   dispatcher.nowMs = 6000;
   assertEquals(dispatcher.handOut().length, 2);
 });
@@ -287,7 +287,7 @@ Deno.test("hand_out: one of equally busy listeners is emptied for a suspect", ()
   dispatcher.complete(dispatcher.queue.heldBy("a"));
   assertEquals(dispatcher.handOut(), suspects);
   assert(suspects[0]!.isAlone);
-  assertEquals(dispatcher.index.nextDueMs, Infinity);
+  assertEquals(dispatcher.index.heads.nextDueMs, Infinity);
 });
 
 Deno.test("hand_out: a long job lets a suspect hold the queue up for two seconds only", () => {
@@ -296,7 +296,7 @@ Deno.test("hand_out: a long job lets a suspect hold the queue up for two seconds
   dispatcher.handOut();
   const waiting = [...dispatcher.enqueue(2, SUSPECT), ...dispatcher.enqueue(2)];
   assertEquals(dispatcher.handOut(), []);
-  assertEquals(dispatcher.index.nextDueMs, START_MS + 2000);
+  assertEquals(dispatcher.index.heads.nextDueMs, START_MS + 2000);
   dispatcher.nowMs += 2000;
   assertEquals(dispatcher.handOut(), waiting);
   assert(!waiting.some(({ isAlone }) => isAlone));
@@ -312,7 +312,7 @@ Deno.test("hand_out: after two seconds, a busy listener isolates a suspect that 
   const suspects = dispatcher.enqueue(2, { losses: 5000 });
   const others = dispatcher.enqueue(2);
   dispatcher.handOut();
-  assertEquals(dispatcher.index.nextDueMs, START_MS + 2000);
+  assertEquals(dispatcher.index.heads.nextDueMs, START_MS + 2000);
   dispatcher.nowMs += 2000;
   for (const suspect of suspects) {
     assertEquals(dispatcher.handOut(), [suspect]);
@@ -330,7 +330,7 @@ Deno.test("hand_out: an isolated suspect isn't prefetched", () => {
   assertEquals(dispatcher.handOut(), running);
   dispatcher.nowMs += 2000;
   assertEquals(dispatcher.handOut(), []);
-  assertEquals(dispatcher.index.nextDueMs, Infinity);
+  assertEquals(dispatcher.index.heads.nextDueMs, Infinity);
   dispatcher.complete(running.slice(1));
   assertEquals(dispatcher.handOut(), suspects);
 });

@@ -96,8 +96,8 @@ function checkAnswers({ index, rows }: IndexedQueues): void {
     );
   }
   const unfinished = heads.filter(({ state }) => state !== "completed");
-  assertEquals(index.totals.unfinished, unfinished.length);
-  assertEquals(index.totals.completed, heads.length - unfinished.length);
+  assertEquals(index.heads.totals.unfinished, unfinished.length);
+  assertEquals(index.heads.totals.completed, heads.length - unfinished.length);
   assertEquals(
     queue.occurrences("s"),
     unfinished.filter(({ id }) => id.startsWith("s@")).length,
@@ -106,12 +106,12 @@ function checkAnswers({ index, rows }: IndexedQueues): void {
     if (state === "completed") return keptUntilMs || dueAtMs + keepIdMs;
     return state === "delayed" ? dueAtMs : Infinity;
   });
-  assertEquals(index.nextDueMs, Math.min(...timersMs));
+  assertEquals(index.heads.nextDueMs, Math.min(...timersMs));
   const timedOut = heads.filter(({ state, timeoutAtMs }) =>
     state === "running" && timeoutAtMs > 0 && timeoutAtMs <= 2
   );
   assertEquals(
-    index.firstTimedOut(2),
+    index.heads.firstTimedOut(2),
     sorted(timedOut, ({ timeoutAtMs }) => [timeoutAtMs])[0],
   );
 }
@@ -157,7 +157,7 @@ Deno.test("message_index: answers like a search through its rows, also after a r
       }
       const sizes = (
         { index } = queues,
-      ) => [{ ...index.totals }, index.open("q").keptBytes];
+      ) => [{ ...index.heads.totals }, index.open("q").keptBytes];
       const before = sizes();
       queues.reload();
       checkAnswers(queues);
@@ -197,19 +197,19 @@ Deno.test("message_index: a queue keeps its state and its timer over a reload, u
   queues.index.open("p");
   queues.reload();
   const { index } = queues;
-  const loaded = index.queue("q")!;
-  assertEquals([...index.names("")], ["p", "q"]);
+  const loaded = index.heads.queue("q")!;
+  assertEquals([...index.heads.names("")], ["p", "q"]);
   assertEquals([loaded.state, loaded.count("ready")], [queue.state, 1100]);
-  assertEquals(index.firstDue(49), undefined);
-  assert(index.firstDue(50) === loaded);
+  assertEquals(index.heads.firstDue(49), undefined);
+  assert(index.heads.firstDue(50) === loaded);
 
   index.close(loaded);
-  assert(index.queue("q") === loaded, "A queue with messages stays");
+  assert(index.heads.queue("q") === loaded, "A queue with messages stays");
   for (const head of loaded.inOrder("ready")) index.remove(head);
   index.close(loaded);
-  index.close(index.queue("p")!);
-  assertEquals(index.totals, { unfinished: 0, completed: 0, bytes: 0 });
-  assertEquals(index.nextDueMs, Infinity);
+  index.close(index.heads.queue("p")!);
+  assertEquals(index.heads.totals, { unfinished: 0, completed: 0, bytes: 0 });
+  assertEquals(index.heads.nextDueMs, Infinity);
   assertEquals(queues.rows.messages.queues(), []);
 });
 
