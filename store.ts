@@ -150,6 +150,16 @@ export class Store {
   readonly sessions: Pick<Sessions, "isOver" | "resultOf" | "hasRefused">;
   /** Tells the leader whether indexes need more steps. */
   readonly indexWork: IndexWork;
+  readonly leases: Pick<Leases, "ids">;
+  readonly schedules: Pick<Queues["schedules"], "overdueRevision">;
+  readonly compactor: Pick<Compactor, "removeCompacted">;
+  /** The {@linkcode StoreState.hash} after each of the latest log entries, to compare replicas. */
+  readonly recentHashes: Pick<RecentHashes, "after">;
+  /**
+   * Sets how many keys {@linkcode applyInSteps} may delete or compare before it pauses. All log
+   * entries share that allowance until the next step begins.
+   */
+  readonly pace: Pick<Pace, "beginStep">;
   readonly #parts: StoreParts;
   readonly #index: KeyIndex;
   readonly #mvcc: Mvcc;
@@ -172,7 +182,7 @@ export class Store {
     while (loader.step(rows));
     const shardBase = (state.shard ?? initialShard)?.range.base;
     const leases = new Leases({ ...base, shardBase }, loader.leases);
-    this.#leases = leases;
+    this.leases = this.#leases = leases;
     const renewals = this.#renewals = new Renewals(base, loader.renewals);
     assert(
       loader.position <= state.position,
@@ -192,7 +202,7 @@ export class Store {
     this.queues = new QueueReader({ keys: visible, index: messageIndex });
     const users = this.users = new Users(base);
     const catalogue = this.catalogue = new Catalogue(base);
-    const pace = new Pace();
+    const pace = this.pace = new Pace();
     const parts = {
       ...base,
       ...loadIndexes({ ...base, mvcc, pace }),
@@ -222,12 +232,14 @@ export class Store {
       trimming: new Trimming({ ...parts, kinds }),
     };
     this.sessions = this.#parts.sessions;
+    this.schedules = queues.schedules;
+    this.compactor = parts.compactor;
     this.indexWork = parts.indexLifecycle;
     assert(
       this.isRestoring || this.#leases.missing === 0,
       "Keys are attached to unknown leases",
     );
-    this.#recentHashes = new RecentHashes({
+    this.recentHashes = this.#recentHashes = new RecentHashes({
       index: state.appliedIndex,
       hash: state.hash,
     });
@@ -306,14 +318,6 @@ export class Store {
     return this.#state.appliedIndex;
   }
 
-  /**
-   * The {@linkcode StoreState.hash} after the log entry at `index`, for comparing replicas. Null if
-   * this store hasn't applied that entry yet, or no longer remembers its hash.
-   */
-  hashAt(index: number): number | null {
-    return this.#recentHashes.after(index);
-  }
-
   get metrics(): StoreMetrics {
     return {
       keys: this.#visible.size,
@@ -368,18 +372,10 @@ export class Store {
    * returns its events.
    */
   apply(entry: AppliedEntry): Applied {
-    this.beginStep(Infinity);
+    this.pace.beginStep(Infinity);
     const results = allSteps(this.#entrySteps(entry));
     this.takeQueueSignals();
     return { results, events: this.takeEvents() };
-  }
-
-  /**
-   * Begins a step: from now on, {@linkcode applyInSteps} may delete or compare this many keys
-   * before it pauses. The allowance is shared by all log entries until the next call.
-   */
-  beginStep(keys: number): void {
-    this.#parts.keys.pace.beginStep(keys);
   }
 
   /**
@@ -629,13 +625,6 @@ export class Store {
     return this.isRestoring ? [] : unplannedTimers(this.#visible, limit);
   }
 
-  /**
-   * The last revision at which a schedule found no room; 0 if none has since the store was loaded.
-   */
-  get overdueScheduleRevision(): number {
-    return this.#parts.queues.schedules.overdueRevision;
-  }
-
   /** The timers of all schedules, with null after each queue. The store may change in between. */
   cronTimers(): Iterator<CronTimer | null> {
     return allTimers(() => this.#visible);
@@ -661,11 +650,6 @@ export class Store {
     return dueMs;
   }
 
-  /** At most `countMax` of the keys that have expired at a Unix time and aren't deleted yet. */
-  expiredKeys(wallMs: number, countMax: number): Key[] {
-    return this.#visible.keysDue(wallMs, countMax);
-  }
-
   /**
    * True if one of these keys, or a key in one of these ranges, has expired by the Unix time
    * `wallMs` and isn't deleted yet. If very many keys have expired, it returns true for any range
@@ -677,15 +661,10 @@ export class Store {
       if (typeof target === "string") {
         return deadlineOf(this.leaseOfKey(target) ?? 0n) <= wallMs;
       }
-      due ??= this.expiredKeys(wallMs, EXPIRED_KEYS_SEARCHED_MAX);
+      due ??= this.#visible.keysDue(wallMs, EXPIRED_KEYS_SEARCHED_MAX);
       return due.length === EXPIRED_KEYS_SEARCHED_MAX ||
         due.some((key) => isWithin(target, key));
     });
-  }
-
-  /** All lease ids, in the order of their deadlines. */
-  leaseIds(): bigint[] {
-    return this.#leases.ids();
   }
 
   /**
@@ -699,11 +678,6 @@ export class Store {
   /** The log time at which the next lease expires; null if there are no leases. */
   get nextLeaseDeadlineMs(): number | null {
     return this.isRestoring ? null : this.#leases.next?.deadlineMs ?? null;
-  }
-
-  /** Removes compacted rows from the disk. Returns true if there are more to remove. */
-  removeCompacted(rowsMax: number, pinnedRevision?: number): boolean {
-    return this.#parts.compactor.removeCompacted(rowsMax, pinnedRevision);
   }
 
   /** Throws if an invariant of the key index is violated. For tests: it checks every version. */

@@ -211,7 +211,7 @@ export class Applier {
     // reads that have waited for these entries, and starts the next job.
     if (jobs.isScheduled(job)) outputs.wake();
     if (job !== this.#job) return false; // A snapshot has replaced the paused entry.
-    this.#store.beginStep(this.#stepLimits.keysPerStep);
+    this.#store.pace.beginStep(this.#stepLimits.keysPerStep);
     let count = 0;
     let bytes = 0;
     for (const entry of this.#committed) {

@@ -138,7 +138,9 @@ function withoutTrimming(first: number, shard: ShardState | undefined): number {
 export interface CompactableStore {
   readonly state: StoreState;
   readonly metrics: StoreMetrics;
-  removeCompacted(rowsMax: number, pinnedRevision?: number): boolean;
+  readonly compactor: {
+    removeCompacted(rowsMax: number, pinnedRevision?: number): boolean;
+  };
 }
 
 /** The rows that one step of a removal deletes, which takes about a millisecond. */
@@ -281,7 +283,9 @@ export class RowRemoval {
       .reduce((min, { revision }) => Math.min(min, revision), compactRevision);
     if (pinned < physicalRevision) return false;
     this.#removedMs = this.timeMs;
-    if (store.removeCompacted(STEP_ROWS, pinned)) return this.isDue(store);
+    if (store.compactor.removeCompacted(STEP_ROWS, pinned)) {
+      return this.isDue(store);
+    }
     this.#isForced &&= pinned < compactRevision;
     return false;
   }

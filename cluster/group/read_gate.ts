@@ -386,7 +386,7 @@ export class ReadGate {
       return { untilMs, keys: new Set(keys) };
     }
     const max = LIMITS.expiredKeysSkippedMax;
-    const keys = replica.store.expiredKeys(untilMs, max + 1);
+    const keys = replica.store.ranges.keysDue(untilMs, max + 1);
     return keys.length > max ? "tooMany" : { untilMs, keys: new Set(keys) };
   }
 }

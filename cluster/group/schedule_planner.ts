@@ -45,7 +45,7 @@ export interface SchedulePlannerOptions {
     | "isRestoring"
     | "unplannedSchedules"
     | "cronTimers"
-    | "overdueScheduleRevision"
+    | "schedules"
   >;
   readonly clock: Pick<GroupClock, "majorityWallMs">;
   readonly outputs: Pick<GroupOutputs, "log" | "timeZones">;
@@ -138,7 +138,7 @@ export class SchedulePlanner {
 
   get #mayHaveOverdue(): boolean {
     return this.#search !== null || this.#hasSeenOverdue ||
-      this.#options.store().overdueScheduleRevision > this.#searchRevision;
+      this.#options.store().schedules.overdueRevision > this.#searchRevision;
   }
 
   /**
@@ -194,7 +194,7 @@ export class SchedulePlanner {
   /** The new time that a timer needs, if any. */
   #reviewTimer(timer: CronTimer, review: Review): PlannedOccurrence | null {
     if (timer.overdueMs !== 0) {
-      // `overdueScheduleRevision` doesn't cover timers from before a restart or a restore.
+      // `overdueRevision` doesn't cover timers from before a restart or a restore.
       this.#hasSeenOverdue = true;
       return null;
     }

@@ -80,7 +80,7 @@ export interface CheckedReplica {
   };
   readonly store: {
     readonly appliedIndex: Index;
-    hashAt(index: Index): number | null;
+    readonly recentHashes: { after(index: Index): number | null };
   };
 }
 
@@ -162,7 +162,7 @@ export class StateCheck {
       this.#next(store.appliedIndex, replica);
     }
     const index = this.#dueIndex;
-    const hash = index === null ? null : store.hashAt(index);
+    const hash = index === null ? null : store.recentHashes.after(index);
     if (index === null || hash === null) return;
     this.#dueIndex = null;
     this.#own = { index, hash };

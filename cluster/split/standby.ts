@@ -197,7 +197,7 @@ export class Standby {
     const { keysPerStep } = this.#options.stepLimits ?? STEP_LIMITS;
     while (this.#index < this.#source.appliedIndex && !this.isAtSplit) {
       const end = this.#source.appliedIndex + 1;
-      store.beginStep(keysPerStep);
+      store.pace.beginStep(keysPerStep);
       for (const entry of disk.entries(this.#index + 1, end, STEP_BYTES)) {
         if (!this.isAtSplit) yield* this.#apply(store, { entry, keysPerStep });
       }
@@ -223,7 +223,7 @@ export class Standby {
     while (!steps.next().done) {
       store.takeEvents();
       yield;
-      store.beginStep(keysPerStep);
+      store.pace.beginStep(keysPerStep);
     }
     store.takeEvents();
     store.takeQueueSignals();

@@ -20,7 +20,7 @@ export type LeaseSource = Pick<
   | "isPaused"
   | "leaseInfo"
   | "leaseOfKey"
-  | "leaseIds"
+  | "leases"
   | "leaseKeys"
   | "ownership"
 >;
@@ -124,7 +124,9 @@ export class LeaseView {
 
   #ownedIds(): bigint[] {
     const store = this.#source();
-    return store.leaseIds().filter((lease) => store.ownership.ownsLease(lease));
+    return store.leases.ids().filter((lease) =>
+      store.ownership.ownsLease(lease)
+    );
   }
 
   /** A lease from an old backup may have keys of several shard keys, and so of another shard. */

@@ -84,6 +84,7 @@ export class VisibleKeys {
     return Math.min(deadlines.firstDeadlineMs, replacedTtls.firstDeadlineMs);
   }
 
+  /** At most `countMax` of the keys that have expired at a Unix time and aren't deleted yet. */
   keysDue(wallMs: number, countMax: number): Key[] {
     if (!this.#isPaused) return this.#mvcc.keysDue(wallMs, countMax);
     const replaced = this.#mvcc.replacedTtls.keysDue(wallMs, countMax);

@@ -338,7 +338,7 @@ class Pair {
         return assertEquals(this.store.state, before);
       }
       case "slice":
-        this.store.removeCompacted(action.rows);
+        this.store.compactor.removeCompacted(action.rows);
         return;
     }
   }
@@ -415,7 +415,7 @@ class Pair {
       );
     }
     assertEquals(store.metrics.leases, model.leases.size);
-    assertEquals(store.leaseIds().length, model.leases.size);
+    assertEquals(store.leases.ids().length, model.leases.size);
     const deadlines = [...model.leases.values()].map((one) => one.deadlineMs);
     assertEquals(
       store.nextLeaseDeadlineMs,
@@ -524,7 +524,7 @@ Deno.test("store: behaves like the model, also after reloads and removal of rows
       pair.checkReads([...ranges, ALL]);
       pair.checkHistory(eventsMax);
       pair.perform({ type: "reload" });
-      while (pair.store.removeCompacted(3));
+      while (pair.store.compactor.removeCompacted(3));
       pair.checkReads(ranges);
       pair.checkHistory(eventsMax);
     },
@@ -548,7 +548,7 @@ Deno.test("store: removes all rows that can't be read anymore", () => {
           afterMs: 0,
           requests: [compact(revision)],
         });
-        while (pair.store.removeCompacted(2));
+        while (pair.store.compactor.removeCompacted(2));
       }
       const { events, compactRevision } = pair.model;
       const reachable = events.filter((event, i) => {
@@ -591,13 +591,16 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
         "error",
         "done",
       ]);
-      store.removeCompacted(2);
+      store.compactor.removeCompacted(2);
       if (at % 4 === cut % 5) store = Store.load(rows, store.state, LIMITS);
     }
-    while (store.removeCompacted(3));
+    while (store.compactor.removeCompacted(3));
     store.assertInvariants();
     const { now, leases } = pair.model;
-    assertEquals([rows.size, store.leaseIds().length], [now.size, leases.size]);
+    assertEquals([rows.size, store.leases.ids().length], [
+      now.size,
+      leases.size,
+    ]);
     for (const [key, entry] of now) {
       assertEquals(plain(store.get(key, 0)), plain(entry));
     }

@@ -190,11 +190,14 @@ Deno.test("restore: commits only with all blocks, leases and databases", () => {
   assertEquals(run(store, commit), "RESTORE_REFUSED");
   assertEquals(outcomeOf(store, put("j")), "DATABASE_RESTORING");
   run(store, { type: "cancel" });
-  assertEquals([store.has("k"), store.leaseIds(), outcomeOf(store, put("j"))], [
-    false,
-    [],
-    "put",
-  ]);
+  assertEquals(
+    [store.has("k"), store.leases.ids(), outcomeOf(store, put("j"))],
+    [
+      false,
+      [],
+      "put",
+    ],
+  );
 });
 
 Deno.test("restore: keeps existing users, but gives root its first password", () => {
@@ -220,7 +223,7 @@ Deno.test("restore: the ids of leases don't recur", () => {
     const { store } = emptyStore();
     run(store, { ...BEGIN, revision }, COMMIT);
     outcomeOf(store, grant(0n, 9));
-    return store.leaseIds();
+    return store.leases.ids();
   });
   assertNotEquals(first, second);
 });
@@ -292,7 +295,7 @@ Deno.test("restore: a changed byte in a block is refused, or leaves a file that 
     assert(/^done,(done|MALFORMED)$/.test(outcome), outcome);
     run(store, { ...COMMIT, blocks: 1 });
     const { entries } = store.ranges.list(ALL, LIST);
-    while (store.removeCompacted(3));
+    while (store.compactor.removeCompacted(3));
     rows.verify();
     const reloaded = Store.load(rows, store.state, TEST_LIMITS);
     assertEquals(reloaded.ranges.list(ALL, LIST).entries, entries);
@@ -377,7 +380,7 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
             outcomeOf(twin, request, timeMs),
           );
         }
-        store.removeCompacted(3);
+        store.compactor.removeCompacted(3);
         store = Store.load(rows, store.state, TEST_LIMITS);
         store.assertInvariants();
         assertEquals([store.state.hash, store.state.restore, store.metrics], [

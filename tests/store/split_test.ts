@@ -426,7 +426,7 @@ Deno.test("trimming: a watch of keys that nobody has changed can start before it
   shard.apply(CURRENT, put(bookkeepingKey("lock", KEPT)));
   shard.compactByAge();
   for (const isRemoved of [false, true]) {
-    while (isRemoved && shard.store.removeCompacted(1000));
+    while (isRemoved && shard.store.compactor.removeCompacted(1000));
     assertEquals(shard.watch(CURRENT, from), []);
     // Only the new shard still knows whether its keys have changed.
     assertEquals(shard.watch(STALE, from), ["WRONG_SHARD"]);
@@ -434,7 +434,7 @@ Deno.test("trimming: a watch of keys that nobody has changed can start before it
 
   shard.apply(CURRENT, del(KEPT), put(bookkeepingKey("lock", KEPT)));
   shard.compactByAge();
-  while (shard.store.removeCompacted(1000));
+  while (shard.store.compactor.removeCompacted(1000));
   assertEquals(shard.watch(CURRENT, from), ["REVISION_COMPACTED"]);
 });
 
@@ -452,7 +452,7 @@ Deno.test("trimming: a watch from before its compacted deletes also goes on amon
   shard.compactByAge();
   shard.apply(CURRENT, put(kept[0]!));
   for (const isRemoved of [false, true]) {
-    while (isRemoved && shard.store.removeCompacted(1000));
+    while (isRemoved && shard.store.compactor.removeCompacted(1000));
     assertEquals(shard.watch(CURRENT, from), [kept.at(-1), kept[0]]);
     assertEquals(shard.watch(CURRENT, beforeChange), ["REVISION_COMPACTED"]);
   }

@@ -36,7 +36,7 @@ function readAll(store: Store) {
   const { ranges } = store;
   const visited: string[] = [];
   ranges.visit(ALL, ({ key }) => visited.push(key) > 0);
-  const expired = store.expiredKeys(LATE_MS, 100).sort();
+  const expired = store.ranges.keysDue(LATE_MS, 100).sort();
   return {
     page: store.ranges.list(ALL, LIST),
     scan: ranges.scan(ALL, { at: ranges.pointOf(0), keysMax: 100 }).metas,
@@ -127,7 +127,7 @@ for (
       const steps = store.applyInSteps({ index: 2, term: 1, batch });
       const last = store.revision;
       const advance = () => {
-        store.beginStep(keysPerStep);
+        store.pace.beginStep(keysPerStep);
         const step = steps.next();
         watchers.publish(store.takeEvents(), heldMax);
         while (watchers.deliverHistory());
@@ -170,7 +170,7 @@ Deno.test("store/steps: a revocation checks the permissions in its request befor
     term: 1,
     batch: { timeMs: 1, commands },
   });
-  store.beginStep(1);
+  store.pace.beginStep(1);
   const refusal = steps.next().value?.[0]?.result;
   assertEquals(refusal?.type === "error" && refusal.code, "PERMISSION_DENIED");
   assertEquals(store.revision, revision);

@@ -407,14 +407,16 @@ Deno.test("store: remembers the hashes after the last entries", () => {
   }
   const oldest = 5000 - 4096 + 1;
   for (const index of [oldest, 4500, 5000]) {
-    assertEquals(test.store.hashAt(index), hashes[index]);
+    assertEquals(test.store.recentHashes.after(index), hashes[index]);
   }
   const unknown = [0, oldest - 1, 5001, Number.MAX_SAFE_INTEGER];
-  for (const index of unknown) assertEquals(test.store.hashAt(index), null);
+  for (const index of unknown) {
+    assertEquals(test.store.recentHashes.after(index), null);
+  }
 
   test.reload();
-  assertEquals(test.store.hashAt(5000), hashes[5000]);
-  assertEquals(test.store.hashAt(4999), null);
+  assertEquals(test.store.recentHashes.after(5000), hashes[5000]);
+  assertEquals(test.store.recentHashes.after(4999), null);
 });
 
 Deno.test("store: log time never goes back", () => {
@@ -739,7 +741,7 @@ Deno.test("store: removing the history of a single key takes linear time", () =>
   }
   test.do(compact(test.store.revision));
   const startMs = performance.now();
-  while (test.store.removeCompacted(500));
+  while (test.store.compactor.removeCompacted(500));
   const elapsedMs = performance.now() - startMs;
   assertEquals(test.rows.size, 1);
   // About 250 ms are expected. Quadratic time would be 6 s and more.

@@ -97,7 +97,7 @@ Deno.test("transaction reads: the limit of a transaction doesn't depend on the r
     applyEntry(store, [delRange(ALL), put("a"), put("b")]);
     const revision = store.revision - 1;
     applyOne(store, compact(revision));
-    while (removes && store.removeCompacted(10_000));
+    while (removes && store.compactor.removeCompacted(10_000));
     const count = { ...READ_ALL, countOnly: true, revision };
     const then = Array.from({ length: 100 }, () => count);
     const request = transact(...then);

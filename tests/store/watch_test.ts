@@ -436,7 +436,7 @@ Deno.test("watch: a watch starts before an automatic compaction if it misses no 
   const lost = ["changed", "gone", long, ...churn].map(rangeOf);
   for (const isRemoved of [false, true]) {
     if (isRemoved) {
-      while (test.store.removeCompacted(100));
+      while (test.store.compactor.removeCompacted(100));
       const state = JSON.stringify(test.store.state);
       assert(state.length < 20_000, "the summary of deletes is bounded");
       test.store = Store.load(test.rows, JSON.parse(state), TEST_LIMITS);
@@ -495,7 +495,7 @@ function perform(
     test.apply(...step);
   } else if ("pages" in step) {
     for (let i = 0; i < step.pages; i++) test.watchers.deliverHistory();
-    if (step.slice > 0) test.store.removeCompacted(step.slice);
+    if (step.slice > 0) test.store.compactor.removeCompacted(step.slice);
   } else if ("room" in step) {
     const consumer = consumers[step.consumer];
     if (consumer !== undefined) consumer.room = step.room;

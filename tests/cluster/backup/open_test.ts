@@ -81,7 +81,7 @@ needs(
           const since = store.state;
           for (const requests of entries) {
             for (const replica of [one, other]) replica.apply(requests);
-            const leases = store.leaseIds().map((id) =>
+            const leases = store.leases.ids().map((id) =>
               `${id} ${store.leaseInfo(id)!.remainingMs}`
             );
             if (round > 0) moments.push({ ...store.state, leases });
@@ -515,7 +515,7 @@ Deno.test("backup/section: has nothing of a delete that pauses meanwhile", async
     writeId: null,
     request,
   }];
-  store.beginStep(2);
+  store.pace.beginStep(2);
   store.applyInSteps({ index: 2, term: 1, batch: { timeMs: 0, commands } })
     .next();
   assertEquals(store.isPaused, true);

@@ -65,6 +65,7 @@ Deno.test("compaction policy: keeps at most historyRevisionsMax revisions", () =
 
 /** A store with 100 keys that records how many rows it was asked to remove. */
 class FakeStore {
+  readonly compactor = this;
   state = { ...EMPTY_STATE, revision: 1e6, position: 1e6 };
   readonly metrics = { keys: 100, sessions: 0, leases: 0 };
   readonly slices: number[] = [];

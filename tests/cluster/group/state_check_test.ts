@@ -72,8 +72,10 @@ class Follower {
   hash = 1;
   readonly store = {
     appliedIndex: 9,
-    hashAt: (index: number) =>
-      index <= this.store.appliedIndex ? this.hash : null,
+    recentHashes: {
+      after: (index: number) =>
+        index <= this.store.appliedIndex ? this.hash : null,
+    },
   };
 
   /** Receives the hash after an entry. */

@@ -166,7 +166,7 @@ Deno.test("indexes: a build goes on beside writes, after restarts and compaction
   while (store.indexWork.hasBuilds) {
     const { revision } = store;
     applyEntry(store, [ADVANCE, { type: "compact", revision, raise: false }]);
-    while (store.removeCompacted(1000));
+    while (store.compactor.removeCompacted(1000));
     store = Store.load(filled.rows, store.state, TEST_LIMITS);
   }
   const kept = DESCENDING.filter((name) => !["0", "98", "99"].includes(name));
@@ -261,7 +261,7 @@ Deno.test("indexes: puts with many entries and deletes of large values pause", (
     const batch = { timeMs: 0, commands };
     const steps = store.applyInSteps({ index, term: 1, batch });
     for (let pauses = 0;; pauses++) {
-      store.beginStep(500);
+      store.pace.beginStep(500);
       if (steps.next().done) return pauses;
     }
   };

@@ -62,7 +62,7 @@ class Run {
     else if (kind < 93) this.#write({ type: "revoke", lease: LEASE });
     else if (kind < 95) this.#write(compact(this.#pastRevision()));
     else if (kind < 97) {
-      this.indexes.store.removeCompacted(random.between(1, 200));
+      this.indexes.store.compactor.removeCompacted(random.between(1, 200));
     } else if (kind < 99) this.#reload();
     else this.#restore();
     if (random.chance(300)) this.indexes.checkStore(this.indexes.store);

@@ -100,10 +100,10 @@ function* applyPausing(
   const command = { origin: 1, id: 1, caller: TRUSTED, writeId: null, request };
   const batch = { timeMs: 0, wallTimeMs: 0, commands: [command] };
   const entry = { index: store.appliedIndex + 1, term: 1, batch };
-  store.beginStep(keysPerStep);
+  store.pace.beginStep(keysPerStep);
   for (const _ of store.applyInSteps(entry)) {
     yield;
-    store.beginStep(keysPerStep);
+    store.pace.beginStep(keysPerStep);
   }
 }
 
