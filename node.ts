@@ -227,7 +227,7 @@ export class Node {
       tls: this.#certificate,
       proxyTo: (call) => this.#proxyTo(call),
       clusterId: () =>
-        this.#clusterId ||= this.#host?.defaultGroup.clusterId ?? "",
+        this.#clusterId ||= this.#host?.replicas.defaultGroup.clusterId ?? "",
       onTick: () => this.#sampleActivity(),
       isConnected: (nodeId) => this.#host?.peers.connected(nodeId) ?? false,
       isCutOff: () => this.#host?.health.isCutOff ?? false,
@@ -688,7 +688,7 @@ function openServices(
     timeZones: () => TimeZones;
   },
 ): Pick<Services, "admin" | "router"> {
-  const catalogue = () => host.defaultGroup.catalogue;
+  const catalogue = () => host.replicas.defaultGroup.catalogue;
   const shared = {
     settings: config.settings,
     isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
@@ -746,7 +746,7 @@ function adminOf(
     "settings" | "isExposed" | "audit" | "nodes"
   >,
 ): AdminService {
-  return new AdminService(host.group, {
+  return new AdminService(host.replicas.main.group, {
     ...options,
     mayReach,
     healthOf: (group) => host.redundancy.healthOf(group),
@@ -773,7 +773,8 @@ function backupsOf(
     & Pick<Services, "admin" | "router">
     & { nodeId: string; proxy: GrpcServer["proxy"]; scheduler: Scheduler },
 ): BackupService {
-  const { defaultGroup: main, replicas } = host;
+  const { replicas } = host;
+  const main = replicas.defaultGroup;
   return new BackupService({
     nodeId,
     cluster: {
@@ -805,9 +806,9 @@ function backupsOf(
 /** Connects etcd's alarms and its `Maintenance` service to the parts of a node. */
 function spaceOf(host: NodeHost): Space {
   return {
-    refusal: () => host.writeRefusal ?? host.memory.refusal,
+    refusal: () => host.maintenance.writeRefusal ?? host.memory.refusal,
     nodesWithFullDisk: () => host.balancing.nodesWithFullDisk,
-    raisedAlarms: () => host.defaultGroup.catalogue.alarms(),
+    raisedAlarms: () => host.replicas.defaultGroup.catalogue.alarms(),
     sizeOf: (group) =>
       host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
     defragment: () => host.maintenance.defragment(),

@@ -19,11 +19,8 @@ import { Balancing } from "./balancing.ts";
 import type { MemberData } from "./bootstrap.ts";
 import { ClockWarning } from "./clock_warning.ts";
 import { ClusterVersion } from "./cluster_version.ts";
-import type { DefaultGroup } from "./default_group.ts";
-import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import { DiskMaintenance } from "./disk_maintenance.ts";
 import type { Environment, Network } from "./environment.ts";
-import type { Group } from "./group/group.ts";
 import { STOPPING } from "./group/leadership.ts";
 import { NodeHealth } from "./health.ts";
 import { helloOf } from "./hello.ts";
@@ -164,7 +161,7 @@ export class NodeHost<N extends Network = Network> {
     // The replicas need the parts above, and the parts below need the replica of `default`. A part
     // reaches a later part only through a callback, and must not call it from its constructor.
     this.replicas = this.#makeReplicas(defaultKeys);
-    const main = this.defaultGroup;
+    const main = this.replicas.defaultGroup;
     this.addresses = this.#makeAddresses();
     this.users = new KnownUsers(main, () => clock.nowMs());
     this.redundancy = this.#makeRedundancy();
@@ -185,32 +182,12 @@ export class NodeHost<N extends Network = Network> {
     this.health = this.#makeHealth();
   }
 
-  /** The group `default`, with the members, the users and the catalogue. */
-  get group(): Group {
-    return this.replicas.main.group;
-  }
-
-  /** What the replica of `default` knows about the cluster. */
-  get defaultGroup(): DefaultGroup {
-    return this.replicas.defaultGroup;
-  }
-
-  /** The storage of `default`. */
-  get storage(): ReplicaStorage {
-    return this.replicas.main.disk;
-  }
-
   /**
    * The position of the journal, which increases with every sync. So an older copy of the data
    * directory has a lower position.
    */
   get position(): number {
     return this.#environment.files.journal.frame;
-  }
-
-  /** Why this node refuses writes; null if it accepts them. */
-  get writeRefusal(): string | null {
-    return this.maintenance.writeRefusal;
   }
 
   /** Tells when a split no longer holds up the clients of a database. */
@@ -220,8 +197,8 @@ export class NodeHost<N extends Network = Network> {
 
   /** What this node tells other nodes that start or connect, as of this moment. */
   get data(): MemberData {
-    const main = this.defaultGroup;
-    const { configuration, index } = this.storage.configuration;
+    const main = this.replicas.defaultGroup;
+    const { configuration, index } = this.replicas.main.disk.configuration;
     return {
       clusterVersion: this.version.current,
       clusterId: main.clusterId,
@@ -245,7 +222,7 @@ export class NodeHost<N extends Network = Network> {
         (sum, { disk }) => sum + disk.rows.bytes,
         0,
       ),
-      writeRefusal: this.writeRefusal ?? this.memory.refusal,
+      writeRefusal: this.maintenance.writeRefusal ?? this.memory.refusal,
       clockWarning: this.#clockWarning.text,
       diskWarning: this.#slowDisk.warning,
       copies: replicas.all.flatMap(({ group, copies }) =>
@@ -273,7 +250,7 @@ export class NodeHost<N extends Network = Network> {
       ledKeys: all.flatMap(({ ledKeys }) => ledKeys ?? []),
       disk: {
         directory: this.#options.directory,
-        isFull: this.writeRefusal !== null,
+        isFull: this.maintenance.writeRefusal !== null,
         isSlow: this.#slowDisk.isSlow,
         bytes: main.disk.rows.bytes,
         freeBytes: main.disk.rows.freeBytes,
@@ -368,7 +345,7 @@ export class NodeHost<N extends Network = Network> {
 
   /** The node's role in `default` if it has nothing to do but to exchange heartbeats; or null. */
   #idleRole(): "leader" | "follower" | null {
-    const { leader, isLeader } = this.defaultGroup;
+    const { leader, isLeader } = this.replicas.defaultGroup;
     if (leader === null || this.#isStopping || !this.replicas.isIdle) {
       return null;
     }
@@ -376,7 +353,7 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #onTick(): void {
-    const main = this.defaultGroup;
+    const main = this.replicas.defaultGroup;
     this.maintenance.tick();
     // After a restart, the log may have a higher version than the data directory, if the disk was
     // too full to save the version there.
@@ -394,7 +371,9 @@ export class NodeHost<N extends Network = Network> {
       this.memory.measure(this.replicas.all);
       this.health.obstacle = this.#options.problem();
     }
-    if (main.ticks % SAVE_TICKS === 0 && this.writeRefusal === null) {
+    if (
+      main.ticks % SAVE_TICKS === 0 && this.maintenance.writeRefusal === null
+    ) {
       this.#options.known.save();
       this.version.save();
     }
@@ -410,7 +389,7 @@ export class NodeHost<N extends Network = Network> {
 
   #checkClock(): void {
     this.#clocks.heldWallMs(); // Notices a jump of the clock, even if no group asks for the time.
-    const { wallMs, isClockHeld: isHeld } = this.defaultGroup;
+    const { wallMs, isClockHeld: isHeld } = this.replicas.defaultGroup;
     const aheadMs = this.#environment.clock.wallMs() - wallMs;
     this.#clockWarning.update({ aheadMs, isHeld });
   }
@@ -420,7 +399,7 @@ export class NodeHost<N extends Network = Network> {
   #onMessages(sender: Hello, messages: Messages): void {
     const { envelopes, position, clusterVersion, wallMs } = messages;
     const { memberId } = sender;
-    const isFromLeader = memberId === this.defaultGroup.leader;
+    const isFromLeader = memberId === this.replicas.defaultGroup.leader;
     this.#ticker.onMessages({ isFromLeader });
     this.#heartbeats.received(sender.nodeId);
     if (wallMs) this.#clocks.received(sender.nodeId, wallMs);
@@ -536,10 +515,11 @@ export class NodeHost<N extends Network = Network> {
       }),
       sinceTickMs: () => this.#ticker.sinceTickMs,
       wallMsOf: (member, isAlone) => this.#clocks.wallMsOf(member, isAlone),
-      clusterConfiguration: () => this.defaultGroup.latestConfiguration,
+      clusterConfiguration: () =>
+        this.replicas.defaultGroup.latestConfiguration,
       clusterVersion: () => this.version.current,
       timeZones: this.#environment.timeZones,
-      writeRefusal: () => this.writeRefusal,
+      writeRefusal: () => this.maintenance.writeRefusal,
       unfitReason: () => {
         if (this.#isStopping) return STOPPING;
         if (this.#slowDisk.isSlow) return "its disk is slow";
@@ -564,7 +544,7 @@ export class NodeHost<N extends Network = Network> {
   #makeSplits(): Splits {
     const { files, scheduler, stepLimits } = this.#environment;
     return new Splits({
-      main: this.defaultGroup,
+      main: this.replicas.defaultGroup,
       replicas: this.replicas,
       memory: this.memory,
       files,
@@ -582,7 +562,7 @@ export class NodeHost<N extends Network = Network> {
       config,
       identity,
       directory,
-      main: this.defaultGroup,
+      main: this.replicas.defaultGroup,
       known,
       isConnected: (nodeId) => this.peers.connected(nodeId),
       mayReach: this.#environment.mayReach,
@@ -594,20 +574,21 @@ export class NodeHost<N extends Network = Network> {
   #makeRedundancy(): Redundancy {
     return new Redundancy({
       host: this.#options.identity.memberId,
-      configuration: () => this.defaultGroup.latestConfiguration,
-      catalogue: () => this.defaultGroup.catalogue,
+      configuration: () => this.replicas.defaultGroup.latestConfiguration,
+      catalogue: () => this.replicas.defaultGroup.catalogue,
       isUp: (host) => this.addresses.isUp(host),
       votesIn: (id) => this.replicas.votesIn(id),
       coreOf: (id) => this.replicas.get(id)?.group.core,
-      isFull: () => (this.writeRefusal ?? this.memory.refusal) !== null,
+      isFull: () =>
+        (this.maintenance.writeRefusal ?? this.memory.refusal) !== null,
     });
   }
 
   #makeRemovalCheck(): RemovalCheck {
     const { known, ask } = this.#options;
     return new RemovalCheck({
-      main: this.defaultGroup,
-      applied: () => this.storage.configuration,
+      main: this.replicas.defaultGroup,
+      applied: () => this.replicas.main.disk.configuration,
       known,
       addressOf: (nodeId) => this.addresses.of(nodeId),
       hello: () => helloOf(this.data, this.#options),
@@ -617,10 +598,10 @@ export class NodeHost<N extends Network = Network> {
 
   #makeReports(): LoadReports {
     return new LoadReports({
-      main: this.defaultGroup,
+      main: this.replicas.defaultGroup,
       redundancy: this.redundancy,
       isUp: (host) => this.addresses.isUp(host),
-      isDiskFull: () => this.writeRefusal !== null,
+      isDiskFull: () => this.maintenance.writeRefusal !== null,
       hasHeadroom: () => this.maintenance.hasHeadroom(),
       work: () => this.replicas.work,
       settings: this.#options.config.settings,
@@ -635,7 +616,7 @@ export class NodeHost<N extends Network = Network> {
       settings: this.#options.config.settings,
       followerNodes: () => this.replicas.quiescentFollowerNodes,
       send: (to) => {
-        const { member: from, term } = this.defaultGroup;
+        const { member: from, term } = this.replicas.defaultGroup;
         this.peers.send(to, DEFAULT, { type: "alive", from, to, term });
       },
       onSilent: (nodeId) => this.replicas.nodeFellSilent(nodeId),
@@ -646,7 +627,7 @@ export class NodeHost<N extends Network = Network> {
     const { config, identity, onReady, logger } = this.#options;
     const { electionTicksMin, tickMs } = config.settings;
     return new NodeHealth({
-      main: this.defaultGroup,
+      main: this.replicas.defaultGroup,
       replicas: this.replicas,
       redundancy: this.redundancy,
       peers: this.peers,

@@ -116,10 +116,13 @@ needs(
           name,
           isSharded: false,
           replicas: 1,
-          shards: [{ hosts: [member.group.member] }],
+          shards: [{ hosts: [member.replicas.main.group.member] }],
           quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
         } as const;
-        member.group.requests.propose({ type: "changeCatalogue", change }, {
+        member.replicas.main.group.requests.propose({
+          type: "changeCatalogue",
+          change,
+        }, {
           caller: TRUSTED,
           timeoutMs: null,
           writeId: null,
@@ -128,7 +131,7 @@ needs(
       }
       await eventually("both are open", () => member.replicas.all.length === 3);
       for (const { group } of member.replicas.all) {
-        if (group === member.group) continue;
+        if (group === member.replicas.main.group) continue;
         while (group.pending.reads < LIMITS.pendingReadsMax - 1) {
           group.requests.read(
             () => {},

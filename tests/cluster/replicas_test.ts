@@ -85,7 +85,9 @@ function clusterOf(nodes: number, replicas = nodes) {
     machine.crash("it is removed", NEVER_MS);
     until(() => {
       for (const { host } of machines) {
-        host?.group.membership.request({ remove: [machine.name] });
+        host?.replicas.main.group.membership.request({
+          remove: [machine.name],
+        });
       }
       return !cluster.main.has(machine.name);
     });
@@ -282,7 +284,7 @@ Deno.test("replicas: a restored file never runs without its part of the journal"
   a.host!.replicas.releaseJournal(["g1"]);
   for (let count = 0; count < 20; count++) {
     run(1000);
-    a.host!.storage.commit();
+    a.host!.replicas.main.disk.commit();
   }
   a.crash("its file is restored", 0);
   a.directory.files.set("g1", file);

@@ -225,7 +225,7 @@ export class Process implements Clock {
       this.#busyUntilMs = clock.nowMs + this.spentMs;
       this.spentMs = 0;
       if (this.host !== null) {
-        this.#cluster.follow(this.host.group.store.catalogue);
+        this.#cluster.follow(this.host.replicas.main.group.store.catalogue);
       }
       if (this.#failure !== null) this.#end(this.#failure as Error);
     }

@@ -63,8 +63,8 @@ Deno.test("operator: a new database without room waits, and its nodes go on taki
   });
   const endMs = clock.nowMs + 10_000;
   until(() => clock.nowMs > endMs);
-  for (const { writeRefusal, replicas, balancing } of hosts) {
-    assertEquals([writeRefusal, replicas.all.length], [null, 1]);
+  for (const { maintenance, replicas, balancing } of hosts) {
+    assertEquals([maintenance.writeRefusal, replicas.all.length], [null, 1]);
     const next = placeNewGroups(balancing.state, { groups: 1, replicas: 3 });
     assertEquals(next, [[]], "further databases are refused");
   }

@@ -45,7 +45,7 @@ export class SimReplica {
 
   /** The catalogue as the node of this replica knows it. The replica must be up. */
   get catalogue(): CatalogueReader {
-    return this.machine.process!.host!.group.store.catalogue;
+    return this.machine.process!.host!.replicas.main.group.store.catalogue;
   }
 
   /** Puts the checks around each part of the replica's Ready cycles. */

@@ -125,7 +125,7 @@ Deno.test("splits: a founder that opens the new shard late still votes in the fi
   using world = shardedCluster();
   const { cluster, leader, second, third, until } = world;
   const { network, clock } = cluster;
-  const main = third.host!.defaultGroup;
+  const main = third.host!.replicas.defaultGroup;
   cluster.main.leader!.group!.leadership.request(main.member);
   until(() => main.isLeader);
   const child = world.begin();
@@ -326,7 +326,7 @@ Deno.test("splits: a node whose catalogue still lists a split that was given up 
     replicaOn(lagging, "g1")!.member,
   );
   until(() => replicaOn(lagging, "g1")!.core.hasCommittedInTerm);
-  const { group } = lagging.host!;
+  const { group } = lagging.host!.replicas.main;
   const first = world.begin();
   until(() => group.store.catalogue.splittingOf(first));
   group.receive = () => {};
