@@ -23,6 +23,8 @@ export interface RequestBudgets {
 }
 
 export class OpenCalls {
+  /** The memory that the requests of this connection take, and may take. */
+  readonly requestBytes: Readonly<Pick<Budget, "used" | "limit">>;
   readonly #calls = new Set<StreamOwner>();
   /** The long-lived calls. The value is true if the call has a slot. */
   readonly #longLived = new Map<StreamOwner, boolean>();
@@ -39,6 +41,7 @@ export class OpenCalls {
   ) {
     this.#slots = longLivedCalls.child(longLivedCalls.limit / 4);
     this.#requestBytes = requestBytes.child(LIMITS.connectionRequestBytesMax);
+    this.requestBytes = this.#requestBytes;
     this.#nodeRequestBytes = requestBytes;
     this.#onOverload = onOverload;
   }
@@ -49,15 +52,6 @@ export class OpenCalls {
 
   get longLivedCount(): number {
     return this.#longLived.size;
-  }
-
-  /** The memory that the connection's requests take, including {@linkcode partialBytes}. */
-  get requestBytes(): number {
-    return this.#requestBytes.used;
-  }
-
-  get requestBytesMax(): number {
-    return this.#requestBytes.limit;
   }
 
   /** The memory of input that has reached no call yet: incomplete frames and unparsed bytes. */

@@ -226,8 +226,8 @@ export class GrpcServer {
     const endMs = performance.now() + graceMs;
     while (true) {
       const nowMs = performance.now();
-      const open = [...this.#connections].filter(({ isPeer }) =>
-        withPeers || !isPeer
+      const open = [...this.#connections].filter(({ client }) =>
+        withPeers || !client.isPeer
       );
       for (const connection of open) connection.drain(nowMs);
       if (open.length === 0 || nowMs >= endMs) return;
@@ -351,21 +351,21 @@ export class GrpcServer {
  * and so get the larger connections of users and nodes closed.
  */
 export function connectionToClose<
-  T extends Pick<ServerConnection, "requestBytes" | "isUnauthenticated">,
+  T extends Pick<ServerConnection, "requestBytes" | "client">,
 >(
   connections: ReadonlySet<T>,
   bytesMax: number = LIMITS.requestBytesMax,
 ): T | undefined {
   let unauthenticatedBytes = 0;
   for (const connection of connections) {
-    if (connection.isUnauthenticated) {
+    if (connection.client.isUnauthenticated) {
       unauthenticatedBytes += connection.requestBytes;
     }
   }
   const sparesOthers = unauthenticatedBytes > bytesMax / 4;
   let largest: T | undefined;
   for (const connection of connections) {
-    if (sparesOthers && !connection.isUnauthenticated) continue;
+    if (sparesOthers && !connection.client.isUnauthenticated) continue;
     if (connection.requestBytes > (largest?.requestBytes ?? 0)) {
       largest = connection;
     }

@@ -125,6 +125,7 @@ const HTTP2_LIMITS = {
 export class ServerConnection implements Sender {
   /** The address of the client, with its port. */
   readonly peer: string;
+  readonly client: Pick<ClientIdentity, "isUnauthenticated" | "isPeer">;
   /** True once another node has made a call on this spare connection, which then stays open. */
   hasPriority = false;
   readonly #socket: ClientSocket;
@@ -169,7 +170,7 @@ export class ServerConnection implements Sender {
     this.#options = options;
     this.peer = `${socket.remoteAddress}:${socket.remotePort}`;
     const tlsSocket = socket instanceof TLSSocket ? socket : null;
-    this.#client = new ClientIdentity(tlsSocket, options);
+    this.client = this.#client = new ClientIdentity(tlsSocket, options);
     this.#backlog = new InputBacklog({
       scheduler: resources.scheduler,
       owner: this,
@@ -209,19 +210,9 @@ export class ServerConnection implements Sender {
     socket.on("close", () => this.#onClose());
   }
 
-  /** See {@linkcode ClientIdentity.isUnauthenticated}. */
-  get isUnauthenticated(): boolean {
-    return this.#client.isUnauthenticated;
-  }
-
-  /** True if another node uses the connection for Raft. */
-  get isPeer(): boolean {
-    return this.#client.isPeer;
-  }
-
   /** The memory that the requests of this connection take. */
   get requestBytes(): number {
-    return this.#calls.requestBytes;
+    return this.#calls.requestBytes.used;
   }
 
   get output(): OutputBudgets {
@@ -359,7 +350,7 @@ export class ServerConnection implements Sender {
   /** Parses received bytes at once, or adds them to the backlog if they must wait. */
   #handle(bytes: Uint8Array): void {
     const backlog = this.#backlog;
-    const mustWait = this.isUnauthenticated || this.#isHeld;
+    const mustWait = this.#client.isUnauthenticated || this.#isHeld;
     if (!mustWait && backlog.isEmpty) return this.#handleNow(bytes);
     if (this.#isClosed) return;
     backlog.push(bytes);
@@ -479,7 +470,7 @@ export class ServerConnection implements Sender {
     if (responseStream || WAITING_PATHS.includes(path)) {
       this.#addLongLived(call);
     }
-    if (this.isPeer && this.#http2) {
+    if (this.#client.isPeer && this.#http2) {
       this.#http2.windowBytes = LIMITS.peerWindowBytes;
     }
     if (requestStream) this.#uploadGate.admitStream(stream);
@@ -490,7 +481,7 @@ export class ServerConnection implements Sender {
   }
 
   #addLongLived(call: StreamOwner): void {
-    this.#calls.markLongLived(call, !this.isUnauthenticated);
+    this.#calls.markLongLived(call, !this.#client.isUnauthenticated);
   }
 
   /** Opens a request that isn't a gRPC call. */
@@ -518,7 +509,7 @@ export class ServerConnection implements Sender {
       routes,
       // Unauthenticated requests queue behind each other, but the first request of a connection is
       // exempt. Most health checks make only one request, and must succeed during a flood.
-      mustWait: this.isUnauthenticated && stream.id > 1,
+      mustWait: this.#client.isUnauthenticated && stream.id > 1,
     });
     stream.owner = call;
     this.#calls.add(call);
@@ -616,7 +607,7 @@ export class ServerConnection implements Sender {
     const { scheduler } = this.#options.resources;
     // An unauthenticated job never runs at once. Handlers refuse most such requests in promise
     // callbacks, and the scheduler measures the time of these callbacks only for a scheduled job.
-    return this.isUnauthenticated
+    return this.#client.isUnauthenticated
       ? scheduler.schedule(step, { priority: "unauthenticated", owner: this })
       : scheduler.run(step, { priority: "request", owner: this });
   }
@@ -641,8 +632,8 @@ export class ServerConnection implements Sender {
    * promises the client that the call had no effect.
    */
   #admit(stream: CallStream, bytes: number): void {
-    const { requestBytes, requestBytesMax: limit } = this.#calls;
-    if (requestBytes + bytes <= limit) return;
+    const { used, limit } = this.#calls.requestBytes;
+    if (used + bytes <= limit) return;
     const text =
       `Too many bytes in the requests of this connection: at most ${limit}`;
     stream.owner?.fail(new DkvError("OVERLOADED", text));
@@ -655,7 +646,7 @@ export class ServerConnection implements Sender {
     const bytes = this.#isClosed || this.#socket.destroyed
       ? 0
       : (this.#http?.queuedBytes ?? 0) + this.#socket.writableLength;
-    this.#unsent.count(bytes, this.isUnauthenticated);
+    this.#unsent.count(bytes, this.#client.isUnauthenticated);
   }
 
   #schedule(): void {

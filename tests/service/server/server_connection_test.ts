@@ -378,14 +378,20 @@ test("unauthenticated clients who fill the memory are closed first", async () =>
   const { connectionToClose } = await import(
     "../../../service/server/server.ts"
   );
-  const user = { isUnauthenticated: false, requestBytes: 60 * MIB };
+  const user = {
+    client: { isUnauthenticated: false, isPeer: false },
+    requestBytes: 60 * MIB,
+  };
   for (const length of [1, 70]) {
     const others = Array.from(
       { length },
-      () => ({ isUnauthenticated: true, requestBytes: MIB }),
+      () => ({
+        client: { isUnauthenticated: true, isPeer: false },
+        requestBytes: MIB,
+      }),
     );
     const closed = connectionToClose(new Set([user, ...others]));
-    assertEquals(closed?.isUnauthenticated, length > 1);
+    assertEquals(closed?.client.isUnauthenticated, length > 1);
   }
 });
 
@@ -395,7 +401,7 @@ test("a valid token of an HTTP request is a login", async () => {
     client.request(2 * at + 1, { path });
     client.flush();
     await client.clock.finish();
-    assertEquals(client.connection.isUnauthenticated, path === "/wrong");
+    assertEquals(client.connection.client.isUnauthenticated, path === "/wrong");
   }
 });
 
