@@ -71,11 +71,6 @@ export class DefaultGroup {
     return this.#group.clock.wallMs;
   }
 
-  /** True while the only voter of the cluster ignores a jump of its clock. */
-  get isClockHeld(): boolean {
-    return this.#group.clock.isHeld;
-  }
-
   // ---------------------------------------------------------------- members
 
   /** The newest configuration in this node's log. Raft uses it even before it is committed. */
@@ -107,11 +102,6 @@ export class DefaultGroup {
   /** Empty until the first leader has written the id. */
   get clusterId(): string {
     return this.#group.store.state.clusterId;
-  }
-
-  /** The cluster version in the last entry that this node has applied. */
-  get appliedClusterVersion(): number {
-    return this.#group.store.clusterVersion;
   }
 
   get catalogue(): CatalogueReader {

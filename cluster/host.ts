@@ -357,7 +357,7 @@ export class NodeHost<N extends Network = Network> {
     this.maintenance.tick();
     // After a restart, the log may have a higher version than the data directory, if the disk was
     // too full to save the version there.
-    this.version.observe(main.appliedClusterVersion);
+    this.version.observe(this.replicas.main.group.store.clusterVersion);
     this.addresses.update();
     this.replicas.tick();
     if (!this.#isHalted) this.#splits.tick();
@@ -389,7 +389,7 @@ export class NodeHost<N extends Network = Network> {
 
   #checkClock(): void {
     this.#clocks.heldWallMs(); // Notices a jump of the clock, even if no group asks for the time.
-    const { wallMs, isClockHeld: isHeld } = this.replicas.defaultGroup;
+    const { wallMs, isHeld } = this.replicas.main.group.clock;
     const aheadMs = this.#environment.clock.wallMs() - wallMs;
     this.#clockWarning.update({ aheadMs, isHeld });
   }
