@@ -45,10 +45,14 @@ clusterTest(
     }));
     const more = () =>
       Promise.all(loads.map(({ writers }) => writers.more(50)));
+    const restart = (...ids: string[]) => {
+      for (const { writers } of loads) writers.throttle();
+      return Promise.all(ids.map((id) => cluster.restart(id)));
+    };
     const crash = async (victim: string) => {
       await cluster.kill(victim);
       await more();
-      await cluster.restart(victim);
+      await restart(victim);
       await more();
     };
     await more();
@@ -60,7 +64,7 @@ clusterTest(
       assertLess(writers.longestGapMs, 5000, "writes flow again soon");
     }
     await cluster.killAll();
-    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+    await restart(...cluster.ids);
     await more();
     await Promise.all(loads.map(({ writers }) => writers.stop()));
     for (const { database, writers } of loads) {

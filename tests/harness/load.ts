@@ -15,6 +15,8 @@ const NO_EFFECT_CODES = new Set(["NO_LEADER", "NOT_LEADER", "OVERLOADED"]);
 const CALL_MS = 3000;
 /** The delay before the next attempt, so that writers don't overload a node that rejects them. */
 const PAUSE_MS = 20;
+/** The delay before each write of a throttled writer. */
+const THROTTLED_MS = 200;
 
 interface WireEntry {
   readonly value: Uint8Array;
@@ -29,6 +31,7 @@ export class Writers implements AsyncDisposable {
   /** For each key, the last acknowledged number and the last number that may have been written. */
   readonly #keys = new Map<string, { acknowledged: number; tried: number }>();
   #stopping = false;
+  #isThrottled = false;
   #acknowledged = 0;
   #lastAcknowledgedMs = performance.now();
   #longestGapMs = 0;
@@ -63,11 +66,17 @@ export class Writers implements AsyncDisposable {
 
   /** Waits until `count` more writes are acknowledged. */
   async more(count: number): Promise<void> {
+    this.#isThrottled = false;
     const target = this.#acknowledged + count;
     await eventually(
       `${count} more acknowledged writes`,
       () => this.#acknowledged >= target,
     );
+  }
+
+  /** Slows the writers down until the next call of {@linkcode more}, to save CPU time. */
+  throttle(): void {
+    this.#isThrottled = true;
   }
 
   async stop(): Promise<void> {
@@ -97,6 +106,7 @@ export class Writers implements AsyncDisposable {
     const account = { acknowledged: 0, tried: 0 };
     this.#keys.set(key, account);
     for (let node = at; !this.#stopping; node++) {
+      if (this.#isThrottled) await delay(THROTTLED_MS);
       const ids = this.#cluster.running();
       const id = ids[node % ids.length];
       if (id === undefined) {

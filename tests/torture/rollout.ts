@@ -9,6 +9,7 @@
  */
 
 import { assertEquals } from "@std/assert";
+import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
 import { connect } from "../../client/client.ts";
 import { eventually, TestCluster, withOutput } from "../harness/cluster.ts";
@@ -21,9 +22,10 @@ const TIMEOUT_MS = 60_000;
 /** Writes new keys until `signal` is aborted, and then checks that the acknowledged ones exist. */
 async function writeAndCheck(
   cluster: TestCluster,
-  { database, keys, signal }: {
+  { database, keys, pauseMs, signal }: {
     database: string;
     keys: string[];
+    pauseMs: number;
     signal: AbortSignal;
   },
 ): Promise<void> {
@@ -31,9 +33,10 @@ async function writeAndCheck(
     database,
     timeoutMs: TIMEOUT_MS,
   });
-  await closedLoop((n) => {
+  await closedLoop(async (n) => {
+    if (pauseMs > 0) await delay(pauseMs);
     const key = `${n}/key`;
-    return kv.put(key, key).then(() => keys.push(key), (error) => {
+    await kv.put(key, key).then(() => keys.push(key), (error) => {
       if (!(error instanceof DkvError)) throw error;
     });
   }, { inFlight: WRITERS, signal });
@@ -42,10 +45,14 @@ async function writeAndCheck(
   assertEquals([...lost], [], `keys of ${database} are lost`);
 }
 
-/** Runs one rollout on a new cluster. Returns a line with its figures. */
+/**
+ * Runs one rollout on a new cluster. Returns a line with its figures.
+ *
+ * @param options Each writer waits for `pauseMs` before each write.
+ */
 export async function rollout(
   cluster: TestCluster,
-  { shards }: { shards: number },
+  { shards, pauseMs = 0 }: { shards: number; pauseMs?: number },
 ): Promise<string> {
   await using admin = await connect(cluster.addresses, {
     timeoutMs: TIMEOUT_MS,
@@ -58,6 +65,7 @@ export async function rollout(
   const loads = ["default", "plain", "sharded"].map((database) => ({
     database,
     keys: [],
+    pauseMs,
     signal: end.signal,
   }));
   const checked = Promise.all(

@@ -9,6 +9,7 @@ import {
 } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { readFileSync } from "node:fs";
+import { setTimeout as delay } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { crc32 } from "node:zlib";
 import { DkvError } from "../../../base/errors.ts";
@@ -344,6 +345,7 @@ clusterTest(
     // The start takes one number, and each of two new bases takes another.
     while (archiveFiles(path)[0]!.number < number + 3) {
       moments.push(await change(clients));
+      await delay(200); // Limits the number of moments, each of which is restored below.
     }
     await fourth[Symbol.asyncDispose]();
     const horizonMs = Deno.statSync(archiveFiles(path)[0]!.path).mtime!

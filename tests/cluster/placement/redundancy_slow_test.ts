@@ -75,7 +75,7 @@ clusterTest(
   "redundancy: all disks are replaced under load, and no key is lost",
   {},
   async (cluster) => {
-    await rollout(cluster, { shards: 4 });
+    await rollout(cluster, { shards: 4, pauseMs: 200 });
   },
 );
 
