@@ -43,15 +43,15 @@ async function hasValue(cluster: TestCluster, id: string): Promise<void> {
 
 clusterTest(
   "bootstrap: two nodes that lost their disks bootstrap no second cluster",
-  {},
+  { inProcess: true },
   async (cluster) => {
     await cluster.call("node1", "KeyValue.Put", PUT, { timeoutMs: WAIT_MS });
     await hasValue(cluster, "node1");
     for (const id of ["node2", "node3"]) {
-      await cluster.kill(id);
+      await cluster.stop(id);
       await Deno.rename(cluster.dataDir(id), `${cluster.dataDir(id)}-lost`);
     }
-    for (const id of ["node2", "node3"]) cluster.launch(id);
+    await Promise.all(["node2", "node3"].map((id) => cluster.restart(id)));
     const said = "waiting for an operator: node2 and node3 lost the data";
     for (const id of ["node2", "node3"]) {
       await cluster.logLine(id, said);
@@ -86,13 +86,13 @@ clusterTest(
     );
     assertStringIncludes(saved.out, '"key":"a"', saved.err);
     // Not even when the last node with data goes away.
-    await cluster.kill("node1");
+    await cluster.stop("node1");
     for (const id of ["node2", "node3"]) {
-      await cluster.node(id).waitForLine("for a node with data", WAIT_MS);
+      await cluster.logLine(id, "for a node with data");
     }
     await cluster.restart("node1");
     // One of the disks is found again: with it, there is a majority, and the third node joins.
-    await cluster.kill("node2");
+    await cluster.stop("node2");
     await Deno.remove(cluster.dataDir("node2"), { recursive: true });
     await Deno.rename(
       `${cluster.dataDir("node2")}-lost`,
@@ -110,17 +110,19 @@ clusterTest(
 
 clusterTest(
   "bootstrap: an operator can start a cluster without one of its nodes",
-  {},
+  { inProcess: true },
   async (cluster) => {
     // All disks are lost, and node3 doesn't come back.
-    await cluster.killAll();
+    for (const id of cluster.ids) await cluster.stop(id);
     for (const id of cluster.ids) {
       await Deno.remove(cluster.dataDir(id), { recursive: true });
     }
-    cluster.launch("node2");
-    await cluster.node("node2").waitForLine("waiting for", WAIT_MS);
+    await cluster.restart("node2");
+    await cluster.logLine("node2", "waiting for");
     await cluster.restart("node1", ["--without", "node3"]);
-    await cluster.node("node2").waitForLine("listening on", WAIT_MS);
+    for (const id of cluster.running()) {
+      await cluster.logLine(id, "listening on");
+    }
     await cluster.call("node1", "KeyValue.Put", PUT, { timeoutMs: WAIT_MS });
     // Without data, it joins later.
     await cluster.restart("node3");

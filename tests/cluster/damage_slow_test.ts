@@ -96,7 +96,7 @@ const DAMAGES: readonly ((path: string) => void)[] = [
 
 clusterTest(
   "damage: replicas that are damaged at startup are copied again, and the others go on",
-  {},
+  { inProcess: true },
   async (cluster) => {
     // A worker verifies the large file.
     const large = await createDatabase(cluster, { name: "large" });
@@ -119,7 +119,7 @@ clusterTest(
     const intact = `g${parts.length}`;
     assertEquals(replicaIds(cluster)[intact], before[intact]);
     assert(Deno.statSync(`${directory}/g1.db.damaged`).size > 0);
-    await cluster.kill("node2");
+    await cluster.stop("node2");
     const address = cluster.address("node1");
     await assertValues(large, { value: MARK.repeat(3000), address });
     await assertValues(small, { value: MARK, address });

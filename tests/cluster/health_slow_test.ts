@@ -95,12 +95,12 @@ clusterTest(
 
 clusterTest(
   "health: a node with the data of a former cluster says that the others refuse it",
-  {},
+  { inProcess: true },
   async (cluster) => {
-    await cluster.killAll();
+    for (const id of cluster.ids) await cluster.stop(id);
     for (const id of ["node2", "node3"]) {
       await Deno.remove(cluster.dataDir(id), { recursive: true });
-      cluster.launch(id, ["--without", "node1"]);
+      await cluster.restart(id, ["--without", "node1"]);
     }
     await becomes(cluster, { id: "node2", reason: READY });
     await cluster.restart("node1");

@@ -440,7 +440,7 @@ clusterTest(
 
 clusterTest(
   "events: a waiter leaves the queue before its node stops gracefully",
-  {},
+  { inProcess: true },
   async (cluster) => {
     const stopping = await cluster.leader();
     const [other = ""] = await cluster.followers();

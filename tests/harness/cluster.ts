@@ -317,12 +317,16 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     return this.ids.filter((id) => this.#nodes.get(id)?.exit === null);
   }
 
+  /** With `inProcess`, this also returns if the node has to wait for other nodes. */
   override async restart(
     id: string,
-    moreArgs?: readonly string[],
+    moreArgs: readonly string[] = [],
   ): Promise<void> {
     if (!this.#options.inProcess) return await super.restart(id, moreArgs);
-    const node = new InProcessNode(this.#specOf(id));
+    const node = new InProcessNode({
+      ...this.#specOf(id),
+      extraArgs: moreArgs,
+    });
     this.#inProcessNodes.set(id, node);
     await node.started;
   }

@@ -26,8 +26,10 @@ export async function diverge(
   await eventually("logs with the same last entry", async () => {
     const key = new TextEncoder().encode("lost");
     await cluster.call(VICTIM, "KeyValue.Get", { key }, { database });
-    await cluster.agreed(database);
-    await cluster.killAll();
+    const { leader } = (await cluster.agreed(database))[0]!;
+    // The leader stops last, because a successor would append an entry.
+    for (const id of cluster.ids) if (id !== leader) await cluster.stop(id);
+    if (leader !== "") await cluster.stop(leader);
     const isAdded = addEntries(cluster, group);
     await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
     return isAdded;

@@ -10,6 +10,7 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { Buffer } from "node:buffer";
+import { parseArgs } from "node:util";
 import { Logger } from "../../base/log.ts";
 import { certificatesBeside } from "../../cli/installation.ts";
 import type { Exit, NodeSpec } from "../../cli/launch/launcher.ts";
@@ -26,13 +27,19 @@ export class InProcessNode {
   exit: Exit | null = null;
   readonly #exited: Promise<Exit>;
 
-  constructor({ id, config, dataDir }: NodeSpec) {
+  /** `extraArgs` may only contain `--without`. */
+  constructor({ id, config, dataDir, extraArgs = [] }: NodeSpec) {
     this.id = id;
+    const { values } = parseArgs({
+      args: [...extraArgs],
+      options: { without: { type: "string" } },
+    });
     const options = {
       id,
       config,
       directory: dataDir,
       certificates: certificatesBeside(dataDir, id),
+      without: values.without?.split(",") ?? [],
       logger: new Logger({ node: id, sink: (line) => this.lines.push(line) }),
     };
     // Imported here, because grpc-js needs permissions while it loads.

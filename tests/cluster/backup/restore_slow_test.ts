@@ -16,7 +16,12 @@ import { writeRestoreStep } from "../../../proto/generated/entry.ts";
 import { KEY_VALUE_METHODS } from "../../../proto/generated/kvstore_client.ts";
 import { TOKEN } from "../../service/denokv/process.ts";
 import { Wire } from "../../service/denokv/wire.ts";
-import { clusterTest, eventually, TestCluster } from "../../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  TestCluster,
+} from "../../harness/cluster.ts";
 import { endpoints, run, runOn } from "../../harness/dkv.ts";
 import { createKinds, KINDS } from "../../harness/kinds.ts";
 import { Proxy } from "../../harness/proxy.ts";
@@ -56,7 +61,7 @@ async function codeOf(call: Promise<unknown>): Promise<string> {
  */
 async function save(path: string) {
   await using source = await TestCluster.start({
-    nodes: 1,
+    ...ONE_NODE,
     ...HTTP,
     settings: { requestBytesMax: LIMITS.commandBytesMax },
   });
@@ -236,7 +241,7 @@ clusterTest(
 
 clusterTest(
   "backup/restore: leaders keep their place if the cluster has the node",
-  { nodes: 1, inProcess: true },
+  ONE_NODE,
   async (cluster) => {
     const path = cluster.path("placed.backup");
     await using kv = await open(cluster);
@@ -260,7 +265,7 @@ clusterTest(
 
 clusterTest(
   "restore: status, backup and drain don't overlook a database whose restore is unfinished",
-  { nodes: 1, inProcess: true },
+  ONE_NODE,
   async (cluster) => {
     const path = cluster.path("one.backup");
     await using kv = await open(cluster);
@@ -289,10 +294,10 @@ clusterTest(
 
 clusterTest(
   "restore: if the response to its last step is lost, it doesn't claim to be unfinished",
-  { nodes: 1, inProcess: true },
+  ONE_NODE,
   async (cluster) => {
     const path = cluster.path("one.backup");
-    await using source = await TestCluster.start({ nodes: 1 });
+    await using source = await TestCluster.start(ONE_NODE);
     await using saved = await open(source);
     await saved.put("a", "1");
     const users = new Users(saved);

@@ -5,7 +5,7 @@ import { randomBytes } from "node:crypto";
 import { hasCode } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { connect } from "../../../mod.ts";
-import { eventually, TestCluster } from "../../harness/cluster.ts";
+import { eventually, ONE_NODE, TestCluster } from "../../harness/cluster.ts";
 import { runOn } from "../../harness/dkv.ts";
 import { tempDir } from "../../harness/needs.ts";
 import { smallDisksTest } from "../../harness/small_disks.ts";
@@ -104,7 +104,7 @@ smallDisksTest(
     await using dir = await tempDir();
     const file = `${dir.path}/backup.dkv`;
     {
-      await using source = await TestCluster.start({ nodes: 1 });
+      await using source = await TestCluster.start(ONE_NODE);
       await using kv = await connect(source.addresses, {
         timeoutMs: TIMEOUT_MS,
       });

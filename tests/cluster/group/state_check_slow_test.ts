@@ -60,6 +60,7 @@ async function groupOf(kind: TestDatabase, part: string): Promise<string> {
  */
 async function rescue(cluster: TestCluster, id: string): Promise<void> {
   await cluster.restart(id);
+  await cluster.logLine(id, "listening on");
   const endpoints = ["--endpoints", cluster.address(id)];
   const read = await runHere(["get", "lost", "--serializable", ...endpoints]);
   assertMatch(read.err, /NO_LEADER/);
@@ -71,7 +72,7 @@ async function rescue(cluster: TestCluster, id: string): Promise<void> {
 
 kindsTest(
   "state check: a replica with other data is reported, serves no reads, and can be copied again",
-  {},
+  { inProcess: true },
   async (cluster, kind) => {
     const database = kind.partOf("lost");
     const group = await groupOf(kind, database);
@@ -79,7 +80,7 @@ kindsTest(
     const others = cluster.ids.filter((other) => other !== id);
     const differs = (id: string) => cluster.metric(id, "dkv_data_differs");
     // No request has woken the group.
-    await cluster.node(id).waitForLine("other data than the majority", 30_000);
+    await cluster.logLine(id, "other data than the majority");
     assertEquals(await differs(id), 1);
     assert(!(await findsLost(cluster, { id, database })).includes(true));
     await eventually(
@@ -116,7 +117,7 @@ kindsTest(
     }
 
     // Also if there is no other node to pass the requests on to.
-    for (const other of others) await cluster.kill(other);
+    for (const other of others) await cluster.stop(other);
     await eventually(
       "no leader",
       async () => (await cluster.status(id, { database })).leader === "",
