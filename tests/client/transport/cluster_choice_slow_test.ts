@@ -2,7 +2,12 @@
  * A client belongs to one cluster: the choice by itself, and with real nodes of several clusters.
  */
 
-import { assertEquals, assertMatch, assertNotEquals } from "@std/assert";
+import {
+  assertEquals,
+  assertMatch,
+  assertNotEquals,
+  assertRejects,
+} from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import { connect, type NodeStatus } from "../../../client/client.ts";
 import { ClusterChoice } from "../../../client/transport/cluster_choice.ts";
@@ -14,6 +19,7 @@ import {
 } from "../../harness/cluster.ts";
 import { runHere } from "../../harness/dkv.ts";
 import { rejectsWith } from "../helpers.ts";
+import { GrpcClient } from "../../harness/grpc_client.ts";
 
 /** What is at an address; null if nothing responds. */
 type Node = Partial<NodeStatus> | null;
@@ -91,6 +97,14 @@ clusterTest(
     assertNotEquals(kv.clusterId, foreign.clusterId);
     await kv.put("a", "1");
     for (const _ of addresses) assertEquals((await kv.get("a"))?.text(), "1");
+    // The library may not know yet that an address has changed its cluster, so the node checks, too.
+    using raw = await GrpcClient.open(other.address("node1"));
+    const metadata = { "dkv-cluster": kv.clusterId };
+    await assertRejects(
+      () => raw.unary("KeyValue.Put", { key: btoa("a") }, { metadata }),
+      Error,
+      foreign.clusterId,
+    );
     assertEquals(await foreign.count(), 0);
 
     const status = ["status", "--endpoints", addresses.join()];

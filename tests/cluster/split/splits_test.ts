@@ -108,17 +108,24 @@ Deno.test("splits: each node copies its own replica, and the leader leads both s
   const { term } = replicaOn(leader, "g1")!.core;
   // Without clients, no later entry tells the followers that the split entry is committed.
   cluster.splitDatabase!.stopClients();
-  const child = world.begin();
-  until(() => hasSplit(leader, child));
-  const splitMs = cluster.clock.nowMs;
-  until(() => replicaOn(leader, child)?.core.hasCommittedInTerm);
   const { tickMs } = cluster.config.settings;
-  assertLess(cluster.clock.nowMs - splitMs, 0.75 * tickMs);
-  assertEquals(replicaOn(leader, child)!.core.term, term + 1);
-  world.awaitEnd();
+  // A single split could be quick by chance, if a heartbeat happens to be due.
+  const children = [0, 1, 2, 3].map((ticks) => {
+    world.run(ticks * tickMs);
+    const child = world.begin();
+    until(() => hasSplit(leader, child));
+    const splitMs = cluster.clock.nowMs;
+    until(() => replicaOn(leader, child)?.core.hasCommittedInTerm);
+    assertLess(cluster.clock.nowMs - splitMs, 0.75 * tickMs);
+    assertEquals(replicaOn(leader, child)!.core.term, term + 1);
+    world.awaitEnd();
+    return child;
+  });
   assertEquals(replicaOn(leader, "g1")!.core.term, term);
   world.settle();
-  assert(world.machines.every((node) => wasCopied(cluster, node, child)));
+  for (const child of children) {
+    assert(world.machines.every((node) => wasCopied(cluster, node, child)));
+  }
 });
 
 Deno.test("splits: a founder that opens the new shard late still votes in the first campaign", () => {
