@@ -11,6 +11,7 @@ import {
   DkvError,
   hasCode,
   isErrorCode,
+  lastFailureOf,
   OutcomeUnknownError,
 } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
@@ -127,16 +128,22 @@ export class Splitter {
   }
 
   /** Begins a split. Waits while its shard moves to another node, which can take minutes. */
-  async #begin(cut: number): Promise<void> {
-    while (true) {
-      try {
-        return await this.#calls.begin(cut, this.#nextLimits());
-      } catch (error) {
-        const hasTime = performance.now() + POLL_MS.max < this.#endMs;
-        if (!hasCode(error, "OVERLOADED") || !hasTime) throw error;
+  #begin(cut: number): Promise<void> {
+    return inSteps(async (noteChange) => {
+      while (true) {
+        try {
+          return await this.#calls.begin(cut, this.#nextLimits());
+        } catch (error) {
+          const hasTime = performance.now() + POLL_MS.max < this.#endMs;
+          const isBusy = hasCode(lastFailureOf(error), "OVERLOADED");
+          if (!isBusy || !hasTime) throw error;
+          if (error instanceof OutcomeUnknownError) {
+            noteChange(`A split of database ${this.#name} may have begun`);
+          }
+        }
+        await delay(POLL_MS.max, this.#limits.signal);
       }
-      await delay(POLL_MS.max, this.#limits.signal);
-    }
+    });
   }
 
   /** Waits for the end of a split that has begun. An error says what becomes of that split. */

@@ -1,7 +1,7 @@
 /** What `databases.split` reports if the database changes while its split runs. */
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import { DkvError } from "../../base/errors.ts";
+import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
 import { type SplitCalls, Splitter } from "../../client/splitter.ts";
 import { rejectsWith } from "./helpers.ts";
 
@@ -36,4 +36,18 @@ Deno.test("splitter: a split goes on when the client loses the cluster", async (
   const split = splitWith(() => Promise.reject(failure));
   const { message } = await rejectsWith("OUTCOME_UNKNOWN", split);
   assertStringIncludes(message, "the cluster goes on with it");
+});
+
+Deno.test("splitter: over fetch, a split waits for a shard that moves, and keeps its doubt", async () => {
+  const denial = new DkvError("PERMISSION_DENIED", "The role was revoked");
+  const errors = [
+    new OutcomeUnknownError(new DkvError("OVERLOADED", "The shard moves")),
+    denial,
+  ];
+  const split = new Splitter("events", {}, {
+    timeoutMs: 1000,
+    list: () => listWith("g1"),
+    begin: () => Promise.reject(errors.shift()),
+  }).raiseTo(2);
+  assertEquals((await rejectsWith("OUTCOME_UNKNOWN", split)).cause, denial);
 });
