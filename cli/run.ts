@@ -4,7 +4,7 @@
  * @module
  */
 
-import { DkvError, hasCode } from "../base/errors.ts";
+import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
 import { withoutSecrets } from "../base/text.ts";
 import { commandNamed, parseArguments } from "./arguments.ts";
 import type { Command, Commands } from "./command.ts";
@@ -62,7 +62,9 @@ export async function runCommandLine(
       return EXIT.interrupted;
     }
     // A client never changes its database, so the shell's next command needs a new client.
-    if (shell && hasCode(error, "DATABASE_REPLACED")) shell.isOutdated = true;
+    if (shell && hasCode(lastFailureOf(error), "DATABASE_REPLACED")) {
+      shell.isOutdated = true;
+    }
     const code = report(error, name);
     return isLauncher(name) && code !== EXIT.usage ? LAUNCH_FAILED : code;
   }
