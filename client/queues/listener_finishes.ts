@@ -6,7 +6,7 @@
  * @module
  */
 
-import { hasCode } from "../../base/errors.ts";
+import { hasClass, hasCode, lastFailureOf } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
@@ -62,10 +62,11 @@ export class Finishes {
         }
         if (hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) break;
         onError(error);
+        const failure = lastFailureOf(error);
         const random = Math.random();
-        if (hasCode(error, "DISK_FULL")) {
-          // A full disk can refuse a failure until an operator makes room. A listener that is being
-          // stopped doesn't wait for that: it gives the message back when it leaves.
+        if (hasCode(failure, "DISK_FULL") || hasClass(failure, "denied")) {
+          // These refusals last until an operator acts. A listener that is being stopped doesn't
+          // wait for that: the message goes back when the listener leaves, or its lease ends.
           const pauseMs = backoffMs(attempts, { cause: "refusal", random });
           await delay(pauseMs, stopping);
           if (stopping.aborted) break;

@@ -10,8 +10,14 @@
  * @module
  */
 
-import { DkvError, hasClass, hasCode } from "../../base/errors.ts";
+import {
+  DkvError,
+  hasClass,
+  hasCode,
+  lastFailureOf,
+} from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { LeftoverError } from "../../base/outcome.ts";
 import { encode } from "../../base/protobuf.ts";
 import { after, delay, TIMER_MS_MAX } from "../../base/timer.ts";
 import {
@@ -160,7 +166,11 @@ export class QueueListener implements AsyncDisposable {
       "The listener did not start",
     ).catch((error) => {
       void listener.stop();
-      throw error;
+      // An attempt whose response was lost may have added the listener to the queue, where it then
+      // holds messages until it has left or its lease ends.
+      const mayHaveJoined = error instanceof DkvError &&
+        error !== signal?.reason && !hasClass(error, "invalid");
+      throw mayHaveJoined ? new LeftoverError(error) : error;
     });
     return listener;
   }
@@ -393,9 +403,10 @@ export class QueueListener implements AsyncDisposable {
         await call();
         return true;
       } catch (error) {
-        const mayPass = hasCode(error, "QUOTA_EXCEEDED")
+        const failure = lastFailureOf(error);
+        const mayPass = hasCode(failure, "QUOTA_EXCEEDED")
           ? !this.#isOverdue
-          : isOutage(error) && !this.#stopping.signal.aborted;
+          : isOutage(failure) && !this.#stopping.signal.aborted;
         if (!mayPass) return false;
       }
       await delay(backoffMs(attempts, { random: Math.random() }));
@@ -420,7 +431,8 @@ export class QueueListener implements AsyncDisposable {
 
   /** Reports the failure of one of the listener's own calls. */
   #onClusterError(error: unknown): void {
-    if (hasCode(error, "DATABASE_REPLACED")) this.#endAsReplaced(error);
+    const failure = lastFailureOf(error);
+    if (hasCode(failure, "DATABASE_REPLACED")) this.#endAsReplaced(failure);
     else this.#report(error);
   }
 

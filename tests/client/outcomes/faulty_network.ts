@@ -5,7 +5,7 @@
  * @module
  */
 
-import { DkvError } from "../../../base/errors.ts";
+import { DkvError, type ErrorCode } from "../../../base/errors.ts";
 import { encode, Reader } from "../../../base/protobuf.ts";
 import type {
   CallHandlers,
@@ -23,14 +23,11 @@ export interface Fault {
   readonly copies?: true;
   /** The connection breaks before the request itself reaches the node. */
   readonly breaks?: true;
-  /** From now on, requests are refused without reaching the store, as for a lost permission. */
-  readonly refuses?: true;
+  /** From now on, requests are refused with this code, without reaching the store. */
+  readonly refuses?: ErrorCode;
 }
 
-const REFUSAL = {
-  code: "PERMISSION_DENIED",
-  message: "Refused by the test",
-} as const;
+const REFUSAL = "Refused by the test";
 /** Calls that the client makes in the background, and that no method fails with. */
 const BACKGROUND = /\/(Status|Watch\w*)$/;
 
@@ -74,7 +71,7 @@ export class FaultyNetwork implements Disposable {
     // Polls count as one request, because their number differs from run to run.
     const isPoll = path.includes("/List") && path === paths.at(-1);
     if (!isPoll && paths.push(path) === at + 1) return fault;
-    return paths.length > at && fault.refuses ? { refuses: true } : {};
+    return paths.length > at && fault.refuses ? { refuses: fault.refuses } : {};
   }
 
   #intercept(
@@ -101,8 +98,8 @@ export class FaultyNetwork implements Disposable {
         call.fail(new DkvError("UNREACHABLE", "Broken by the test"));
       } else if (!fault.refuses) call.send(message);
       else if (path.endsWith("/Pipeline")) {
-        handlers.onMessage(refusalOfAll(message));
-      } else call.fail(DkvError.fromResponse(REFUSAL));
+        handlers.onMessage(refusalOfAll(message, fault.refuses));
+      } else call.fail(new DkvError(fault.refuses, REFUSAL));
     };
     let passed = Promise.resolve();
     const send = (message: Uint8Array) => {
@@ -124,11 +121,11 @@ export class FaultyNetwork implements Disposable {
 }
 
 /** The response that refuses each operation in a message of the pipeline. */
-function refusalOfAll(message: Uint8Array): Uint8Array {
+function refusalOfAll(message: Uint8Array, code: ErrorCode): Uint8Array {
   const { operations } = readPipelineRequest(
     new Reader(message, "The request"),
   );
-  const result = { type: "error", ...REFUSAL } as const;
+  const result = { type: "error", code, message: REFUSAL } as const;
   return encode(writePipelineResponse, {
     results: operations.map(({ id }) => ({ id, result })),
   });

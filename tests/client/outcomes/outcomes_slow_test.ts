@@ -17,17 +17,17 @@ import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
 import { type Fault, FaultyNetwork } from "./faulty_network.ts";
 import { ROOT_LOGIN, type Scenario, WRITES } from "./writes.ts";
 
-const REFUSED: Fault = { refuses: true };
+const REFUSED: Fault = { refuses: "PERMISSION_DENIED" };
 /** Over a socket, only the client repeats a request, after a break. `fetch` does so silently. */
 const FAULTS: Record<"socket" | "fetch", readonly Fault[]> = {
   socket: [REFUSED, { breaks: true }, { copies: true, breaks: true }, {
     copies: true,
     breaks: true,
-    refuses: true,
+    ...REFUSED,
   }],
   fetch: [REFUSED, { breaks: true }, { copies: true }, {
     copies: true,
-    refuses: true,
+    ...REFUSED,
   }],
 };
 /** Requests that only read. They can change the outcome of a call only by failing for good. */
@@ -81,7 +81,9 @@ async function check(
         at,
         fault,
       });
-      if (code === undefined) assertEquals(after, plain.after, text);
+      if (fault.refuses && name.endsWith("never fails")) {
+        assertEquals(code, undefined, text);
+      } else if (code === undefined) assertEquals(after, plain.after, text);
       if (!fault.refuses && !changesLogins) {
         assertEquals(code, plain.code, text);
       }

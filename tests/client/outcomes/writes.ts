@@ -257,6 +257,63 @@ const HANDLERS = scenarios(async ({ kv, cleanup }) => {
   "MessageContext.complete": (job) => job.complete(),
 });
 
+const LISTENER = { leaseTtlMs: ttlMs, onError() {} };
+
+const STARTS = scenarios(async ({ kv }) => {
+  const queue = kv.queue("q");
+  await queue.pause();
+  return [queue, () => stateOfQueue(queue)];
+}, {
+  "Queue.listen": async (queue, { cleanup }) =>
+    cleanup.use(await queue.listen(() => {}, LISTENER)),
+});
+
+const STOPS = scenarios(async ({ kv }) => {
+  const queue = kv.queue("q");
+  return [await queue.listen(() => {}, LISTENER), () => stateOfQueue(queue)];
+}, { "QueueListener.stop never fails": (listener) => listener.stop() });
+
+/** Deno KV with one message, and with a client of its own, because `close` closes that client. */
+function denoKvQueue({ isListening }: { isListening: boolean }) {
+  return async (
+    { client, name, cleanup }: Stage,
+  ): Promise<[{ db: Kv; listen(): Promise<void> }, () => Promise<unknown>]> => {
+    const options = { name, serializer: defaultSerializer(), concurrency: 1 };
+    const db = cleanup.use(new Kv(await connect(client.endpoints), options));
+    await db.enqueue(1);
+    const [queue] = await Array.fromAsync(
+      client.prefix(`denokv/${name}/`).queues(),
+    );
+    const job = Promise.withResolvers<void>();
+    cleanup.defer(job.resolve);
+    // `listenQueue` resolves only when the database closes, so the delivery stands for its success.
+    const listen = () =>
+      new Promise<void>((resolve, reject) => {
+        db.listenQueue(() => (resolve(), job.promise)).catch(reject);
+      });
+    if (isListening) await listen().then(job.resolve);
+    return [{ db, listen }, async () => (await queue!.status()).listeners];
+  };
+}
+
+const DENO_KV_LISTENERS = [
+  ...scenarios(denoKvQueue({ isListening: false }), {
+    "Kv.listenQueue": ({ listen }) => listen(),
+  }),
+  ...scenarios(denoKvQueue({ isListening: true }), {
+    "Kv.close never fails": ({ db }) => (db.close(), db[Symbol.asyncDispose]()),
+  }),
+];
+
+/** Keys in both shards of a database, so that one call needs a request for each shard. */
+const SHARDS = scenarios(async ({ client, name, cleanup }) => {
+  await client.databases.create(name, { shards: 2 });
+  cleanup.defer(() => client.databases.delete(name));
+  const kv = cleanup.use(await connect(client.endpoints, { database: name }));
+  await Promise.all([..."abcdefgh"].map((key) => kv.put(key, "")));
+  return [kv, () => keysOf(kv)];
+}, { "KeyValue.delete in all shards": (kv) => kv.delete({ prefix: "" }) });
+
 const DENO_KV = scenarios(async ({ client, name }) => {
   const db = new Kv(client, {
     name,
@@ -480,7 +537,8 @@ const HISTORY = scenarios(async ({ kv }) => {
 
 /**
  * Each name begins with the class and the method. Without faults, the call succeeds and changes its
- * state, unless the name ends with `fails with CODE` or `leaves no trace`.
+ * state, unless the name ends with `fails with CODE` or `leaves no trace`. A call that
+ * `never fails` gives up silently when it is refused, and leaves the rest to the end of a lease.
  */
 export const WRITES: readonly (readonly [string, Scenario])[] = [
   // First, because the requests of `clear` depend on what the database contains.
@@ -495,7 +553,11 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   ...QUEUES,
   ...DEAD_LETTERS,
   ...HANDLERS,
+  ...STARTS,
+  ...STOPS,
   ...DENO_KV,
+  ...DENO_KV_LISTENERS,
+  ...SHARDS,
   ...ADAPTERS,
   ...DATABASES,
   ...USERS,

@@ -40,11 +40,8 @@ const EXEMPT: Record<string, Record<string, string>> = {
     JsonTx: "put putIfAbsent update delete",
     Tx: "put putIfAbsent increment delete enqueue guard",
   },
-  "starts or ends work in the background, and reports no outcome of a write": {
+  "only waits for the writes of other calls, which report the outcomes": {
     Client: "close",
-    Kv: "listenQueue close",
-    Queue: "listen",
-    QueueListener: "stop",
   },
 };
 
