@@ -759,6 +759,7 @@ function adminOf(
       host.replicas.votesIn(id)
         ? host.replicas.get(id)!.group.store.quotaKeys
         : host.balancing.quotaKeysOf(id),
+    defaultBytes: () => host.replicas.main.disk.rows.usedBytes,
     state: () => host.balancing.state,
     hasDiskHeadroom: () => host.maintenance.hasHeadroom(),
     splitAdviceOn: (id) => host.balancing.splitAdviceOn(id),

@@ -6,7 +6,12 @@
  */
 
 import { DkvError, hasClass } from "../base/errors.ts";
-import type { Client, DatabaseList, NodeStatus } from "../client/client.ts";
+import type {
+  Client,
+  DatabaseInfo,
+  DatabaseList,
+  NodeStatus,
+} from "../client/client.ts";
 import {
   hasReason,
   inOneCluster,
@@ -125,6 +130,17 @@ export class Monitor implements AsyncDisposable {
   async databases(rows: readonly Row[]): Promise<DatabaseList | null> {
     if (!rows.some(({ status }) => status?.weakestShard)) return null;
     return await this.#client?.databases.list() ?? null;
+  }
+
+  /** The database `default`; undefined if it has no leader, or the cluster doesn't list it. */
+  async defaultDatabase(
+    rows: readonly Row[],
+  ): Promise<DatabaseInfo | undefined> {
+    if (!rows.some(({ status }) => status?.role === "leader")) return undefined;
+    const list = await this.#client?.databases.list().catch((error) => {
+      if (!(error instanceof DkvError)) throw error;
+    });
+    return list?.databases.find(({ name }) => name === "default");
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

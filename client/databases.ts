@@ -105,6 +105,10 @@ export interface DatabaseInfo {
     | undefined;
   /** See {@linkcode Databases.setShardsMax}. */
   readonly shardsMax?: number | undefined;
+  /** What a quota of keys counts in `default`. Other databases report that for each shard. */
+  readonly quotaKeys?: number | undefined;
+  /** What a quota of bytes counts in `default`. */
+  readonly quotaBytes?: number | undefined;
 }
 
 /** All databases. */

@@ -105,6 +105,8 @@ export interface AdminServiceOptions
     GroupFacts {
   /** The `quotaKeys` of a group's store, which the quota checks. The number may be a little old. */
   readonly quotaKeysOf: (group: string) => number;
+  /** What a quota of bytes counts in this node's replica of `default`. */
+  readonly defaultBytes: () => number;
   /** Whether a shard should be split. Absent in tests without a node. */
   readonly splitAdviceOn?: (group: string) => SplitAdvice | null;
   readonly audit: Audit;
@@ -476,6 +478,13 @@ export class AdminService {
     const databases = visible.map((database) => ({
       ...database,
       ...this.#contentsOf(database, options.caller),
+      ...database.name === DEFAULT && this.mayCount(options.caller, DEFAULT) &&
+        {
+          ...database.quota.keys > 0 &&
+            { quotaKeys: this.#options.quotaKeysOf(DEFAULT) },
+          ...database.quota.bytes > 0 &&
+            { quotaBytes: this.#options.defaultBytes() },
+        },
       splitError: this.#splitErrorOf(database, {
         timeMs,
         caller: options.caller,

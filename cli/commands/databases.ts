@@ -242,14 +242,18 @@ function splitNotesOf(database: DatabaseInfo): string[] {
  * A line for each quota of a database that is nearly used up. The table alone doesn't show that:
  * the quota applies to each shard, and messages and index entries count towards the quota of keys.
  */
-function quotaWarningsOf({ name, shards, quota }: DatabaseInfo): string[] {
+export function quotaWarningsOf(
+  { name, shards, quota, quotaBytes, quotaKeys }: DatabaseInfo,
+): string[] {
   const where = shards.length > 1 ? " in its largest shard" : "";
+  // `default` lists no shards.
+  const parts = [...shards, { bytes: quotaBytes, quotaKeys }];
   const uses = [
     { unit: "bytes", limit: quota.bytes, field: "bytes" },
     { unit: "keys", limit: quota.keys, field: "quotaKeys" },
   ] as const;
   return uses.flatMap(({ unit, limit, field }) => {
-    const used = Math.max(0, ...shards.map((shard) => shard[field] ?? 0));
+    const used = Math.max(0, ...parts.map((part) => part[field] ?? 0));
     const percent = limit === 0 ? 0 : Math.floor(100 * used / limit);
     if (percent < QUOTA_WARNING_PERCENT) return [];
     return [`${name}: uses ${percent} % of its quota of ${unit}${where}`];

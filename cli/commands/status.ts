@@ -51,7 +51,12 @@ import {
   table,
   yellow,
 } from "../terminal.ts";
-import { indexWarningsOf, leaderlessOf, overviewOf } from "./databases.ts";
+import {
+  indexWarningsOf,
+  leaderlessOf,
+  overviewOf,
+  quotaWarningsOf,
+} from "./databases.ts";
 
 const INTERVAL_MS = 1000;
 const WAIT_INTERVAL_MS = 250;
@@ -201,9 +206,12 @@ async function show(
   if (databases !== null) return await out.line(`\n${databases.join("\n")}`);
   const { indexes } = rows.flatMap(({ status }) => status ?? [])
     .sort((a, b) => b.appliedIndex - a.appliedIndex)[0] ?? {};
-  for (const line of indexWarningsOf({ name: "default", indexes })) {
-    await out.line(yellow(line));
-  }
+  const database = await monitor.defaultDatabase(rows);
+  const warnings = [
+    ...database ? quotaWarningsOf(database) : [],
+    ...indexWarningsOf({ name: "default", indexes }),
+  ];
+  for (const line of warnings) await out.line(yellow(line));
 }
 
 /** The highest known log index. A node's lag is its distance from this index. */

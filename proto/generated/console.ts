@@ -1906,6 +1906,13 @@ export interface Database {
    * The cluster splits large or busy shards by itself, up to this number of shards. Absent: never.
    */
   readonly shardsMax?: number | undefined;
+  /**
+   * What the quota of keys counts in `default`, which lists no shards. Absent for other databases,
+   * without such a quota, and unless the user may read all keys.
+   */
+  readonly quotaKeys?: number | undefined;
+  /** The same for the quota of bytes. */
+  readonly quotaBytes?: number | undefined;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -1921,6 +1928,8 @@ export function readDatabase(reader: pb.Reader): Database {
   let $splittingShard: Database["splittingShard"];
   let $splitError: Database["splitError"];
   let $shardsMax: Database["shardsMax"];
+  let $quotaKeys: Database["quotaKeys"];
+  let $quotaBytes: Database["quotaBytes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1990,11 +1999,19 @@ export function readDatabase(reader: pb.Reader): Database {
         $shardsMax = reader.int64("shardsMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23]);
+      case 192: {
+        $quotaKeys = reader.int64("quotaKeys");
+        break;
+      }
+      case 200: {
+        $quotaBytes = reader.int64("quotaBytes");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23, 24, 25]);
     }
   }
   $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax };
+  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax, quotaKeys: $quotaKeys, quotaBytes: $quotaBytes };
 }
 
 /** A shard of a database, or all of a database that isn't sharded. */

@@ -56,6 +56,7 @@ export function servicesOf(
     nodes: [],
     mayReach: () => true,
     contentsOf: () => group.store.contents,
+    defaultBytes: () => 0,
     quotaKeysOf: () => group.store.quotaKeys,
     healthOf: () => ({ unavailable: [], lacksMajority: false }),
   });

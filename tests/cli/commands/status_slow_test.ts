@@ -6,7 +6,11 @@ import { leaderlessOf, overviewOf } from "../../../cli/commands/databases.ts";
 import { statusTable } from "../../../cli/commands/status.ts";
 import { noResponseText } from "../../../cli/connection.ts";
 import { DEFAULT_ENDPOINTS } from "../../../client/transport/addresses.ts";
-import { clusterTest, eventuallyMatches } from "../../harness/cluster.ts";
+import {
+  clusterTest,
+  eventuallyMatches,
+  ONE_NODE,
+} from "../../harness/cluster.ts";
 import { runOn } from "../../harness/dkv.ts";
 import { createDatabase } from "../../harness/kinds.ts";
 import { CommandLine, jsonLines } from "../command_line.ts";
@@ -286,6 +290,20 @@ clusterTest(
     assertMatch(
       (await runOn(cluster, "backup", "--verify", path)).out,
       /KEYS +MESSAGES +REVISION\ndefault +4 +3 /,
+    );
+  },
+);
+
+clusterTest(
+  "status: warns of a full quota if `default` is the only database",
+  { ...ONE_NODE, settings: { tickMs: 10 } },
+  async (cluster) => {
+    await runOn(cluster, "put", "a", "1");
+    const limits = ["--max-keys", "1", "--max-bytes", "1000"];
+    await runOn(cluster, "database", "quota", "default", ...limits);
+    await eventuallyMatches(
+      async () => (await runOn(cluster, "status")).out,
+      /default: .* quota of bytes.*\n.*default: uses 100 % of its quota of keys/,
     );
   },
 );
