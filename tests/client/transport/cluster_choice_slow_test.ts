@@ -97,7 +97,7 @@ clusterTest(
     assertNotEquals(kv.clusterId, foreign.clusterId);
     await kv.put("a", "1");
     for (const _ of addresses) assertEquals((await kv.get("a"))?.text(), "1");
-    // The library may not know yet that an address has changed its cluster, so the node checks, too.
+    // The library may not know yet that an address has another cluster, so the node checks, too.
     using raw = await GrpcClient.open(other.address("node1"));
     const metadata = { "dkv-cluster": kv.clusterId };
     await assertRejects(
