@@ -121,7 +121,7 @@ async function openNodes(
 }
 
 /** The client library of a checkout. Default: this checkout. */
-export async function connectOf(dir?: string): Promise<typeof connect> {
+async function connectOf(dir?: string): Promise<typeof connect> {
   if (dir === undefined) return connect;
   return (await import(`${pathToFileURL(dir)}/client/client.ts`)).connect;
 }

@@ -163,7 +163,7 @@ async function ratesOf(
 }
 
 /** Restarts a follower, and returns how many ms it took to apply what it had applied before. */
-export async function restart(
+async function restart(
   cluster: TestCluster,
   { isWiped }: { isWiped: boolean },
 ) {
@@ -185,6 +185,6 @@ export async function restart(
   return elapsedMs;
 }
 
-export function caughtUp(cluster: TestCluster) {
+function caughtUp(cluster: TestCluster) {
   return eventually("equal replicas", () => cluster.agreed(), CATCH_UP_MS_MAX);
 }

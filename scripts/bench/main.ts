@@ -10,12 +10,10 @@ import { api } from "./api.ts";
 import { backup } from "./backup.ts";
 import { withCleanup } from "./cleanup.ts";
 import { compare, tls } from "./compare.ts";
-import { compaction } from "./compaction.ts";
 import { copy } from "./copy.ts";
 import { distance } from "./distance.ts";
 import { failover } from "./failover.ts";
 import { indexes } from "./indexes.ts";
-import { large } from "./large.ts";
 import { growth } from "./growth.ts";
 import { BadOption, Options } from "./options.ts";
 import { queue } from "./queue.ts";
@@ -23,8 +21,6 @@ import { replica } from "./replica.ts";
 import { shards } from "./shards.ts";
 import { stall } from "./stall.ts";
 import { summary } from "./summary.ts";
-import { thresholds } from "./thresholds.ts";
-import { transaction } from "./transaction.ts";
 
 const BENCHMARKS = new Map(
   Object.entries({
@@ -32,19 +28,15 @@ const BENCHMARKS = new Map(
     compare,
     api,
     growth,
-    large,
     replica,
     copy,
-    compaction,
     tls,
     shards,
     stall,
-    thresholds,
     failover,
     distance,
     backup,
     queue,
-    transaction,
     indexes,
   }),
 );

@@ -65,8 +65,6 @@ needs(CLUSTER_NEEDS, "bench: an interrupted run cleans up", async () => {
 for (
   const [line, expected] of Object.entries({
     "stall --parts=reads --megabytes=1": /(once +dkv( +[\d.,]+){6}[^]*){3}/,
-    "compaction --keys=1024 --seconds=0.2":
-      /operations\/s( +[\d.,]+){3}\s+longest wait, ms( +[\d.,]+){3}/,
     "shards --parts=rate --seconds=0.2":
       /256 in flight.*\n +perSecond: [1-9].*\n +syncsPerSecond: [1-9]/,
   })
