@@ -77,13 +77,11 @@ programTest(
         generate({ seed: 3, sequence, requests: 50 }),
       );
       assertEquals(countDifferences(exchanges, exchanges), 0);
-      for (const [at, one] of exchanges.entries()) {
+      for (const one of exchanges) {
+        assertEquals(countDifferences([one], [one]), 0);
         for (const outcome of changed(one.outcome, "")) {
           assertGreater(
-            countDifferences(
-              exchanges,
-              exchanges.with(at, { ...one, outcome }),
-            ),
+            countDifferences([one], [{ ...one, outcome }]),
             0,
             `${one.call} ${JSON.stringify(outcome)}`,
           );
