@@ -4,14 +4,22 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
+import { setTimeout as delay } from "node:timers/promises";
 import { type Change, type Client, connect } from "../../client/client.ts";
 import {
   clusterTest,
   eventually,
+  ONE_NODE,
   type TestCluster,
 } from "../harness/cluster.ts";
 import { createKinds } from "../harness/kinds.ts";
 import { Proxy } from "../harness/proxy.ts";
+
+/**
+ * Each loop pauses this much longer between its puts than the previous loop. So the loops leave CPU
+ * time for the nodes to recover, and don't all pause at the moment of a fault.
+ */
+const PAUSE_STEP_MS = 10;
 
 /**
  * Loops that each put to a key of their own. The version of the key shows whether a put was lost or
@@ -41,6 +49,7 @@ class Counters {
       count++;
       assertEquals(version, count, `counter${at}`);
       this.#counts[at] = count;
+      await delay(PAUSE_STEP_MS * (at + 1));
     }
     return count;
   }
@@ -229,7 +238,7 @@ clusterTest(
 
 clusterTest(
   "client faults: a connection and a watch open although every attempt takes seconds",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     await using proxy = new Proxy(cluster.addresses[0]!);
     proxy.delay(1600, "forward");

@@ -25,8 +25,11 @@ import { optionsOf } from "../harness/options.ts";
 /** The options of a cluster for {@linkcode underLoad}. */
 export const LOADED = { secure: true, kvConnect: {} } as const;
 
-/** Between the requests of a writer, so that a starting node gets some CPU time. */
-const PAUSE_MS = 20;
+/**
+ * Between the requests of a writer, so that a starting node gets some CPU time. Each request of
+ * `etcdctl` costs a process and several TLS handshakes.
+ */
+const PAUSES_MS = { client: 50, etcdctl: 200 };
 /** Under this load, a node takes longer to catch up. */
 const READY_MS_MAX = 90_000;
 /**
@@ -38,6 +41,7 @@ const ETCDCTL_TIMEOUTS = ["--dial-timeout=20s", "--command-timeout=20s"];
 interface Writer {
   readonly name: string;
   readonly database: TestDatabase;
+  readonly pauseMs: number;
   put(key: string): Promise<unknown>;
 }
 
@@ -67,7 +71,7 @@ async function etcdctlWriter(
       command: "etcdctl",
       env,
     });
-  return { name, database, put };
+  return { name, database, pauseMs: PAUSES_MS.etcdctl, put };
 }
 
 /**
@@ -75,12 +79,12 @@ async function etcdctlWriter(
  * once.
  */
 async function write(
-  { name, database, put }: Writer,
+  { name, database, pauseMs, put }: Writer,
   { signal, failures }: { signal: AbortSignal; failures: string[] },
 ): Promise<string> {
   const keys = new Set<string>();
   for (let n = 0; !signal.aborted; n++) {
-    await delay(PAUSE_MS);
+    await delay(pauseMs);
     const key = `${n}/${name}`;
     await put(key).then(
       () => keys.add(key),
@@ -112,6 +116,7 @@ export async function underLoad(
     writers.push({
       name: `client-${database.name}`,
       database,
+      pauseMs: PAUSES_MS.client,
       put: (key) => kv.put(key, "x"),
     });
     if (database.parts.length === 1) {

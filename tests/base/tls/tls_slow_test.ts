@@ -13,7 +13,7 @@ import { operationsTest } from "../../harness/operations.ts";
 import { connect, Users } from "../../../mod.ts";
 
 /** Between the writes of a client, so that the commands get CPU time. */
-const PAUSE_MS = 50;
+const PAUSE_MS = 200;
 
 clusterTest(
   "tls: users log in, and may do what their roles allow",
@@ -95,7 +95,9 @@ clusterTest(
     ];
     for (const [args, options, expected] of cases) {
       const output = async () => {
-        const { out, err } = await run([...args, ...endpoints], options);
+        // Only a process can read a password from its input.
+        const runner = options.input === undefined ? runHere : run;
+        const { out, err } = await runner([...args, ...endpoints], options);
         return out + err;
       };
       // `status` gives the nodes two seconds at most, and may happen to see an election.

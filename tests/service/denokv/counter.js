@@ -19,7 +19,7 @@ do {
   if (calls++ === 0n) console.log("running");
   const { value } = (await kv.get(key)).value;
   if (value !== calls) throw new Error(`${calls} calls have counted ${value}`);
-  await new Promise((resolve) => setTimeout(resolve, 20));
+  await new Promise((resolve) => setTimeout(resolve, 100));
 } while (isRunning);
 console.log(String(calls));
 kv.close();
