@@ -111,7 +111,7 @@ clusterTest(
 
 clusterTest(
   "database users: a node without a leader of default soon stops to serve users",
-  { secure: true },
+  { secure: true, proxied: true, inProcess: true },
   async (cluster) => {
     const { root, login } = await setUp(cluster);
     await using _root = root;
@@ -128,8 +128,7 @@ clusterTest(
     const read = (client: typeof ann) =>
       outcomeOf(() => client.get("a", { serializable: true, timeoutMs: 5000 }));
     assertEquals(await read(ann), "ok");
-    await cluster.kill("node2");
-    await cluster.kill("node3");
+    cluster.isolate("node1");
     const startMs = performance.now();
     assertEquals(await read(ann), "ok");
     await eventually(

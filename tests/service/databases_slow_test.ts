@@ -174,7 +174,8 @@ clusterTest(
   async (cluster) => {
     const { parts } = await createDatabase(cluster, {
       name: "events",
-      shards: 8,
+      // More than the two other nodes, so that one of them has several snapshots to send.
+      shards: 4,
     });
     await cluster.stop("node3");
     const keys = Array.from({ length: 100 }, (_, at) => bytes(String(at)));
@@ -201,10 +202,10 @@ clusterTest(
 
 clusterTest(
   "databases: a node with an older groups.json keeps its data",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     await createOrders(cluster);
-    await cluster.kill("node1");
+    await cluster.stop("node1");
     await Deno.writeTextFile(`${cluster.dataDir("node1")}/groups.json`, "{}");
     await cluster.restart("node1");
     assertEquals(await valueAt(cluster, "node1", database), "1");

@@ -44,6 +44,7 @@ function read(
 
 clusterTest("large reads: unread ones block no other, in any database", {
   nodes: 1,
+  inProcess: true,
 }, async (cluster) => {
   const databases = await createKinds(cluster);
   for (const database of databases) await fill(database, 20e6);
@@ -103,7 +104,7 @@ async function keepsLeader(
 }
 
 clusterTest("large reads: a node without a replica doesn't collect them", {
-  nodes: 3,
+  nodes: 2,
 }, async (cluster) => {
   const database = await createDatabase(cluster, { name: "far", replicas: 1 });
   await fill(database, 40e6);

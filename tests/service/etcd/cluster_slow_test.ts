@@ -19,7 +19,7 @@ function refused(call: Promise<unknown>, text: string): Promise<unknown> {
 clusterTest(
   "etcd: maintenance, locks, elections and changes of members",
   // The leader must stay the same, also if a node stalls on a busy machine.
-  { settings: PATIENT },
+  { settings: PATIENT, inProcess: true },
   async (cluster) => {
     const leader = await cluster.leader();
     const [follower = ""] = await cluster.followers();
@@ -147,7 +147,7 @@ async function members(
   assertEquals((await list()).length, 2);
   await eventually(
     "the removed node stops",
-    () => cluster.node(target).exit !== null,
+    () => !cluster.running().includes(target),
   );
   await refused(
     client.call("Cluster.MemberRemove", { ID }),

@@ -64,7 +64,7 @@ function assertEntries(found: KeyValue[], numbers = times(VALUES, (at) => at)) {
 
 clusterTest(
   "etcd limits: 70 MB written at once and read in one response, through a node without a replica",
-  {},
+  { nodes: 2 },
   async (cluster) => {
     const database = await createDatabase(cluster, {
       name: "far",

@@ -120,7 +120,7 @@ clusterTest(
     await cluster.restart("node1");
     assertEquals(await idOf(cluster), id);
     await assertRejects(() => etcd.call("KV.Put", { key }), Error, NO_SPACE);
-    await using other = await TestCluster.start({ nodes: 1 });
+    await using other = await TestCluster.start({ nodes: 1, inProcess: true });
     assertNotEquals(await idOf(other), id);
   },
 );

@@ -237,7 +237,7 @@ async function pipelineResults(
 
 kindsTest(
   "grpc: invalid keys, values, revisions, leases, transactions and write ids",
-  { nodes: 1 },
+  { nodes: 1, inProcess: true },
   async (cluster, database) => {
     using rpc = await Rpc.open(cluster.address("node1"));
     const metadata = { "dkv-database": database.partOf("bad") };

@@ -125,12 +125,13 @@ async function denoKvClient({ address, stack }: Front) {
 
 clusterTest(
   "load balancer: a client leaves a node that waits with an empty data directory",
-  { nodes: 1 },
+  { nodes: 1, inProcess: true },
   async (healthy) => {
-    await using broken = await TestCluster.start();
-    await broken.killAll();
+    await using broken = await TestCluster.start({ inProcess: true });
+    await Promise.all(broken.ids.map((id) => broken.stop(id)));
     await Deno.remove(broken.dataDir("node1"), { recursive: true });
-    await broken.launch("node1").waitForLine("waiting");
+    await broken.restart("node1");
+    await broken.logLine("node1", "waiting");
     await using front = new Proxy(broken.address("node1"));
     using etcd = await GrpcClient.open(front.address, ETCD_API);
     const put = () => etcd.unary("KV.Put", { key: bytes("a") });
