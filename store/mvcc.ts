@@ -91,8 +91,8 @@ export interface ListPage {
 export interface ScanOptions {
   readonly at: ReadPoint;
   /**
-   * The scan ends after it has visited this many keys of the index, including keys that don't exist
-   * at `at`.
+   * The scan ends after it has visited this many keys of the index, which may include keys that
+   * don't exist at `at`.
    */
   readonly keysMax: number;
   readonly reverse?: boolean;
@@ -261,8 +261,8 @@ export class Mvcc {
     const index = this.#index;
     index.order.visit(
       range,
-      (id) => !index.isLive(id) || visit(index.records.get(id)),
-      { onlyLive: true },
+      (id) => visit(index.records.get(id)),
+      { liveAt: Infinity },
     );
   }
 
@@ -275,7 +275,7 @@ export class Mvcc {
     this.#index.order.visit(range, (id) => {
       const record = this.#recordAt(id, revision);
       return record === undefined || visit(record);
-    }, { onlyLive: false });
+    }, { liveAt: revision });
   }
 
   /**
@@ -467,8 +467,7 @@ export class Mvcc {
       entries.push(entry);
       return true;
     };
-    const onlyLive = revision === this.#state.revision;
-    this.#index.order.visit(range, visit, { onlyLive, reverse });
+    this.#index.order.visit(range, visit, { liveAt: revision, reverse });
     const values = this.#rows.readValues(unread.map((entry) => entry.position));
     unread.forEach(({ at }, i) =>
       entries[at] = entryWith(entries[at]!, values[i]!)
@@ -515,11 +514,11 @@ export class Mvcc {
       if (!countOnly) metas.push(this.#metaOf(id, position));
       return true;
     };
-    const onlyLive = this.#isCurrent(at);
+    const liveAt = this.#isCurrent(at) ? Infinity : at.revision;
     if (isOneKey(range)) {
       const record = this.#index.get(range.start);
       if (record !== undefined) visit(record.id);
-    } else this.#index.order.visit(range, visit, { onlyLive, reverse });
+    } else this.#index.order.visit(range, visit, { liveAt, reverse });
     return { metas, count, visited, rest };
   }
 

@@ -432,7 +432,7 @@ export class KeyIndex {
 
   /**
    * Visits and counts the keys of ranges. A visit includes deleted keys that still have versions;
-   * the option `onlyLive` skips many of them, but not all.
+   * the option `liveAt` skips them.
    */
   get order(): Pick<KeyOrder, "visit" | "count" | "countChanged"> {
     return this.#order;
@@ -471,7 +471,7 @@ export class KeyIndex {
     yield* inSteps(1, ids.length + 1, (start, end) => {
       for (let id = start; id < end; id++) {
         this.#order.markChanged(id, records.revision(id));
-        if (this.isLive(id)) this.#order.addLive(id, 1);
+        if (!this.isLive(id)) this.#order.addLive(id, -1);
       }
     });
     this.#isSorted = true;

@@ -6,6 +6,10 @@
  * Each leaf counts its live keys, so that a range is counted without visiting all its keys. It also
  * knows the revision of its last change, so that a search for changes skips unchanged leaves.
  *
+ * A leaf marks which of its keys are live, so that a read passes deleted keys without looking at
+ * their records. Each change of an indexed field leaves a deleted entry behind, so a secondary
+ * index soon has hundreds of deleted keys for each live key.
+ *
  * ```text
  *   leaves   ids     7 4 9      2 5      1 8 3 6
  *            live    2          2        4
@@ -39,6 +43,8 @@ const CHUNK_IDS = 1 << CHUNK_BITS;
 
 class Leaf {
   readonly ids = new Int32Array(LEAF_IDS_MAX);
+  /** For each of `ids`, 1 if its key exists now, and otherwise 0. */
+  readonly liveMarks = new Uint8Array(LEAF_IDS_MAX);
   size = 0;
   live = 0;
   /** No key of this leaf has changed after this revision. */
@@ -50,6 +56,22 @@ class Leaf {
 
   constructor(number: number) {
     this.number = number;
+  }
+
+  /** Counts the keys that exist now among the first `end` ids. */
+  liveBefore(end: number): number {
+    let count = 0;
+    for (let at = 0; at < end; at++) count += this.liveMarks[at]!;
+    return count;
+  }
+
+  /** Moves the ids from `start` on by one place, to open or close a gap. */
+  moveTail(start: number, by: 1 | -1): void {
+    if (start < this.size) {
+      this.ids.copyWithin(start + by, start, this.size);
+      this.liveMarks.copyWithin(start + by, start, this.size);
+    }
+    this.size += by;
   }
 }
 
@@ -69,8 +91,11 @@ export interface KeyOrderOptions {
 export type VisitId = (id: number) => boolean;
 
 export interface VisitOptions {
-  /** Skip leaves in which no key exists now, of which there are many after a large delete. */
-  readonly onlyLive?: boolean;
+  /**
+   * Only the keys that existed at this revision are needed; Infinity for the keys that exist now.
+   * Skips deleted keys, except in leaves that have changed after the revision.
+   */
+  readonly liveAt?: number;
   /** Skip leaves in which no key has changed at this revision or later. */
   readonly changedFrom?: number;
   /** Visit the keys in descending order. */
@@ -123,30 +148,31 @@ export class KeyOrder {
     }
     guess.leaf = index;
     guess.at = at + 1;
-    if (at < leaf.size) leaf.ids.copyWithin(at + 1, at, leaf.size);
+    const mark = Number(this.#options.isLive(id));
+    leaf.moveTail(at, 1);
     leaf.ids[at] = id;
-    leaf.size++;
-    if (this.#options.isLive(id)) leaf.live++;
+    leaf.liveMarks[at] = mark;
+    leaf.live += mark;
     this.#setLeaf(id, leaf);
   }
 
   /**
    * Like {@linkcode add}, for a key that sorts after all other keys, and without a search. It
-   * doesn't count the key as live: call {@linkcode addLive} if the key exists now.
+   * counts the key as live: call {@linkcode addLive} if the key is deleted.
    */
   push(id: number): void {
     let leaf = this.#leaves.at(-1)!;
     if (leaf.size >= PUSHED_IDS_MAX) this.#leaves.push(leaf = this.#newLeaf());
+    leaf.liveMarks[leaf.size] = 1;
     leaf.ids[leaf.size++] = id;
+    leaf.live++;
     this.#setLeaf(id, leaf);
   }
 
   /** Removes an id. Its key must have been deleted, since the count of live keys doesn't change. */
   delete(id: number): void {
     const leaf = this.#leaf(id);
-    const at = leaf.ids.indexOf(id);
-    leaf.ids.copyWithin(at, at + 1, leaf.size);
-    leaf.size--;
+    leaf.moveTail(leaf.ids.indexOf(id) + 1, -1);
     if (leaf.size > 0 || this.#leaves.length === 1) return;
     this.#leaves.splice(this.#leaves.indexOf(leaf), 1);
     this.#unusedLeaves.push(leaf);
@@ -157,7 +183,9 @@ export class KeyOrder {
    * when a key is deleted.
    */
   addLive(id: number, change: 1 | -1): void {
-    this.#leaf(id).live += change;
+    const leaf = this.#leaf(id);
+    leaf.liveMarks[leaf.ids.indexOf(id)]! += change;
+    leaf.live += change;
   }
 
   /**
@@ -195,17 +223,20 @@ export class KeyOrder {
   visit(
     range: KeyRange,
     visit: VisitId,
-    { onlyLive = false, changedFrom = 0, reverse = false }: VisitOptions = {},
+    { liveAt = -1, changedFrom = 0, reverse = false }: VisitOptions = {},
   ): void {
     const { first, end } = this.#cursorsOf(range);
     for (let step = first.leaf; step <= end.leaf; step++) {
       const leaf = reverse ? first.leaf + end.leaf - step : step;
-      const { ids, size, live, revision } = this.#leaves[leaf]!;
+      const { ids, liveMarks, size, live, revision } = this.#leaves[leaf]!;
+      const onlyLive = revision <= liveAt;
       if (onlyLive && live === 0 || revision < changedFrom) continue;
       const start = leaf === first.leaf ? first.at : 0;
       const stop = leaf === end.leaf ? end.at : size;
-      for (let at = start; at < stop; at++) {
-        if (!visit(ids[reverse ? start + stop - 1 - at : at]!)) return;
+      for (let next = start; next < stop; next++) {
+        const at = reverse ? start + stop - 1 - next : next;
+        if (onlyLive && liveMarks[at] === 0) continue;
+        if (!visit(ids[at]!)) return;
       }
     }
   }
@@ -214,19 +245,12 @@ export class KeyOrder {
   count(range: KeyRange): number {
     const { first, end } = this.#cursorsOf(range);
     if (first.leaf > end.leaf) return 0;
-    let count = this.#countBefore(end) - this.#countBefore(first);
+    let count = this.#leaves[end.leaf]!.liveBefore(end.at) -
+      this.#leaves[first.leaf]!.liveBefore(first.at);
     for (let leaf = first.leaf; leaf < end.leaf; leaf++) {
       count += this.#leaves[leaf]!.live;
     }
     return Math.max(0, count);
-  }
-
-  /** Counts the keys that exist now from the start of the cursor's leaf up to the cursor. */
-  #countBefore({ leaf, at }: Cursor): number {
-    const { ids } = this.#leaves[leaf]!;
-    let count = 0;
-    for (let i = 0; i < at; i++) if (this.#options.isLive(ids[i]!)) count++;
-    return count;
   }
 
   #cursorsOf(range: KeyRange): { first: Cursor; end: Cursor } {
@@ -326,14 +350,12 @@ export class KeyOrder {
     const next = this.#newLeaf();
     const half = leaf.size >>> 1;
     next.ids.set(leaf.ids.subarray(half, leaf.size));
+    next.liveMarks.set(leaf.liveMarks.subarray(half, leaf.size));
     next.size = leaf.size - half;
     next.revision = leaf.revision;
     leaf.size = half;
-    for (let at = 0; at < next.size; at++) {
-      const id = next.ids[at]!;
-      this.#setLeaf(id, next);
-      if (this.#options.isLive(id)) next.live++;
-    }
+    for (let at = 0; at < next.size; at++) this.#setLeaf(next.ids[at]!, next);
+    next.live = next.liveBefore(next.size);
     leaf.live -= next.live;
     this.#leaves.splice(index + 1, 0, next);
     return next;
@@ -363,11 +385,12 @@ export class KeyOrder {
       const ids = leaf.ids.subarray(0, leaf.size);
       assert(ids.length > 0 || this.#leaves.length === 1, "An empty leaf");
       assert(
-        ids.reduce((live, id) => live + (isLive(id) ? 1 : 0), 0) === leaf.live,
+        leaf.liveBefore(leaf.size) === leaf.live,
         `A leaf counts ${leaf.live} existing keys`,
       );
-      for (const id of ids) {
+      for (const [at, id] of ids.entries()) {
         const key = keys.key(id);
+        assert(leaf.liveMarks[at] === Number(isLive(id)), `Wrong mark: ${key}`);
         assert(previous === null || previous < key, `Out of order: ${key}`);
         assert(this.#leaf(id) === leaf, `In another leaf: ${key}`);
         previous = key;

@@ -1,5 +1,8 @@
 import { assert, assertEquals } from "@std/assert";
-import { KeyOrder } from "../../../store/key_index/key_order.ts";
+import {
+  KeyOrder,
+  type VisitOptions,
+} from "../../../store/key_index/key_order.ts";
 import { arenaOf } from "./collisions.ts";
 
 const keyOf = (id: number) => String(id).padStart(8, "0");
@@ -29,28 +32,36 @@ Deno.test("key order: counts a range without visiting all of its keys", () => {
     for (let id = from!; id < to!; id++) if (isLive(id)) expected++;
     visited = 0;
     assertEquals(order.count(range), expected);
-    assert(visited <= 1024, `${visited} keys visited`);
+    assertEquals(visited, 0);
   }
 });
 
-Deno.test("key order: skips most deleted keys if only existing ones are needed", () => {
+Deno.test("key order: a read doesn't visit the keys that were deleted long ago", () => {
   const size = 20_000;
-  const last = size;
-  const order = new KeyOrder({
-    keys: arenaOfIds(size),
-    isLive: (id) => id === 1 || id === last,
-  });
-  for (let id = 1; id <= size; id++) order.add(id);
-  const range = { start: "", end: null };
-  for (const reverse of [false, true]) {
-    const visited = { all: new Set<number>(), some: new Set<number>() };
-    order.visit(range, (id) => visited.all.add(id).size > 0, { reverse });
-    order.visit(range, (id) => visited.some.add(id).size > 0, {
-      onlyLive: true,
-      reverse,
-    });
-    assertEquals(visited.all.size, size);
-    assert(visited.some.size <= 1024, `${visited.some.size} keys visited`);
-    assert(visited.some.has(1) && visited.some.has(last));
+  const live = Array.from({ length: 100 }, (_, at) => 200 * at + 1);
+  const order = new KeyOrder({ keys: arenaOfIds(size), isLive: () => true });
+  const deleteAt = (id: number, revision: number) => {
+    order.addLive(id, -1);
+    order.markChanged(id, revision);
+  };
+  const visited = (options: VisitOptions) => {
+    const ids: number[] = [];
+    order.visit({ start: "", end: null }, (id) => ids.push(id) > 0, options);
+    return ids;
+  };
+  for (let at = 0; at < size; at++) {
+    const id = at * 7919 % size + 1;
+    order.add(id);
+    if (!live.includes(id)) deleteAt(id, 5);
   }
+  assertEquals(visited({}).length, size);
+  assertEquals(visited({ liveAt: 4 }).length, size);
+  assertEquals(visited({ liveAt: 5 }), live);
+  assertEquals(visited({ liveAt: 5, reverse: true }), live.toReversed());
+
+  deleteAt(live[0]!, 6);
+  assertEquals(visited({ liveAt: Infinity }), live.slice(1));
+  const past = visited({ liveAt: 5 });
+  assertEquals(past.filter((id) => live.includes(id)), live);
+  assert(past.length <= live.length + 512, `${past.length} keys visited`);
 });
