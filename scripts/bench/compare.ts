@@ -31,17 +31,16 @@ import {
 import { preload, supports, warmMsOf, WORKLOADS } from "./workloads.ts";
 
 /** A pause between two measurements, for background work of the previous one to finish. */
-export const QUIET_MS = 100;
-const IDLE_MS = 2000;
+export const QUIET_MS = 50;
 const ERROR_CHARACTERS_MAX = 160;
 
 /** The clients of a store, and how to start it. `start` returns null if it isn't installed. */
-interface Store {
+export interface Store {
   readonly names: readonly SystemName[];
   readonly start: (wrapper: readonly string[]) => Promise<Deployment | null>;
 }
 
-const STORES: readonly Store[] = [
+export const STORES: readonly Store[] = [
   { names: ["dkv", "dkv-unary", "dkv-etcd"], start: deployDkv },
   { names: ["etcd", "etcd-txn"], start: deployEtcd },
   { names: ["valkey", "valkey-wait"], start: deployValkey },
@@ -165,7 +164,7 @@ export async function measureAll(
         const deployment = await inner.own(() => start(wrapper));
         const about = deployment === null
           ? `${names[0]} is not installed.`
-          : await describe(deployment, session.stores.length > 1);
+          : `${deployment.version}.`;
         if (!conditions.includes(about)) conditions.push(about);
         for (const one of deployment?.bulk ?? []) await preload(one, keys);
         for (const one of deployment?.systems ?? []) {
@@ -183,14 +182,6 @@ export async function measureAll(
   console.log(`\n${conditions.join("\n")}`);
   report.printTables(tablesOf(results.rows));
   return results;
-}
-
-/** The version of a store and, if it has others to disturb, its CPU use while it is idle. */
-async function describe({ version, pids }: Deployment, hasOthers: boolean) {
-  if (!hasOthers) return `${version}.`;
-  const { cpuMs, elapsedMs } = await cpuMsDuring(pids, () => delay(IDLE_MS));
-  const percent = report.numberText(100 * cpuMs / elapsedMs);
-  return `${version} uses ${percent}% of one core while idle.`;
 }
 
 /** Records errors instead of throwing them, so that the run continues. */

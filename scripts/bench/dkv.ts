@@ -80,28 +80,42 @@ export function connectTo(cluster: TestCluster, database = "default") {
   return connect(cluster.addresses, { database, timeoutMs });
 }
 
-/** Default settings, with the client library, with unary calls, and through etcd's API. */
-export const deployDkv = (wrapper: readonly string[] = []) =>
+/**
+ * Default settings, with the client library, with unary calls, and through etcd's API. `dir` is
+ * another checkout, whose nodes and client library then run.
+ */
+export const deployDkv = (wrapper: readonly string[] = [], dir?: string) =>
   deploy(async (stack) => {
-    const cluster = stack.use(await TestCluster.start({ wrapper }));
-    const kv = stack.use(await connectTo(cluster));
+    const name = dir === undefined ? "dkv" : "other";
+    const open = await connectOf(dir);
+    const cluster = stack.use(
+      await TestCluster.start({ wrapper, checkout: () => dir }),
+    );
+    const kv = stack.use(await open(cluster.addresses, { timeoutMs }));
     const nodes = await openNodes(cluster, { stack, api: { keepCase: true } });
     const clients = [kv];
     while (clients.length < CLIENTS) {
-      clients.push(stack.use(await connectTo(cluster)));
+      clients.push(stack.use(await open(cluster.addresses, { timeoutMs })));
     }
     const bulk: System[] = [{
-      ...librarySystem(kv),
+      ...librarySystem(kv, name),
       updateFrom: (at, key, value) => clients[at]!.update(key, () => value),
     }];
     const etcd = unarySystem(
-      { ...ETCD_DIALECT, name: "dkv-etcd" },
+      { ...ETCD_DIALECT, name: `${name}-etcd` },
       await openNodes(cluster, { stack, api: ETCD_API }),
     );
-    const systems = [...bulk, unarySystem(DIALECT, nodes), etcd];
+    const unary = dir === undefined ? [unarySystem(DIALECT, nodes)] : [];
+    const systems = [...bulk, ...unary, etcd];
     const { addresses } = cluster;
     const { findLeader } = nodes;
-    return { ...await about(cluster), systems, bulk, addresses, findLeader };
+    return {
+      ...await about(cluster, name),
+      systems,
+      bulk,
+      addresses,
+      findLeader,
+    };
   });
 
 /** Opens a plain gRPC connection to each node, for {@linkcode unarySystem}. */
@@ -121,7 +135,7 @@ async function openNodes(
 }
 
 /** The client library of a checkout. Default: this checkout. */
-async function connectOf(dir?: string): Promise<typeof connect> {
+export async function connectOf(dir?: string): Promise<typeof connect> {
   if (dir === undefined) return connect;
   return (await import(`${pathToFileURL(dir)}/client/client.ts`)).connect;
 }

@@ -77,7 +77,7 @@ function transactionSystem(findLeader: () => Promise<GrpcClient>): System {
 export async function deployEtcd(wrapper: readonly string[] = []) {
   const version = await versionOf("etcd");
   return version === null ? null : await deploy(async (stack) => {
-    const { addresses, processes } = stack.use(
+    const { addresses, processes, restart } = stack.use(
       await startEtcd({
         names: ["etcd1", "etcd2", "etcd3"],
         args: [QUOTA],
@@ -104,6 +104,15 @@ export async function deployEtcd(wrapper: readonly string[] = []) {
       ...bulk,
     ];
     const pids = processes.map(({ pid }) => pid);
-    return { version, systems, bulk, pids, processes, addresses, findLeader };
+    return {
+      version,
+      systems,
+      bulk,
+      pids,
+      processes,
+      restart,
+      addresses,
+      findLeader,
+    };
   });
 }

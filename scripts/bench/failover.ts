@@ -1,18 +1,20 @@
 /**
- * Measures how long puts wait when a leader is killed, next to etcd.
+ * Measures how long puts wait when a leader is killed or frozen, next to etcd.
  *
  * @module
  */
 
 import { Buffer } from "node:buffer";
 import { setTimeout as delay } from "node:timers/promises";
+import type { Subprocess } from "../../cli/launch/launcher.ts";
 import { closedLoop } from "../../cli/load.ts";
 import { eventually, TestCluster } from "../../tests/harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { rotated } from "./compare.ts";
-import { connectTo } from "./dkv.ts";
+import { connectOf, timeoutMs } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
+import { Figures } from "./figures.ts";
 import type { Benchmark } from "./options.ts";
 import * as report from "./report.ts";
 import { deploy } from "./system.ts";
@@ -24,111 +26,149 @@ const SHARDS = 64;
 /** etcd doesn't repeat a put that it has forwarded to the dead leader, so its caller must. */
 const ETCD_ATTEMPT_MS = 100;
 
+/** How long the puts run before a fault, and at least how long after it. */
+const BEFORE_MS = 400;
+const AFTER_MS = 200;
+/** Kills come last, because a restarted node has lost its warm-up. */
+const FAULTS = [
+  { signal: "SIGSTOP", figure: "after the leader freezes, ms" },
+  { signal: "SIGKILL", figure: "after `kill -9` of the leader, ms" },
+] as const;
+
+export const FAILOVER_TITLE = "The longest wait of a put";
+
 /** A running store whose leader can be killed. */
 interface Victim {
   put(key: string): Promise<unknown>;
-  leader(): Promise<{ kill(signal: "SIGKILL"): unknown }>;
+  /** Waits until all nodes take part, and returns the leader. */
+  leader(): Promise<{ process: Subprocess; restart(): Promise<unknown> }>;
 }
 
 export const failover: Benchmark = {
-  usage: `how long puts wait when the leader is killed, next to etcd
+  usage: `how long puts wait when the leader is killed or frozen, next to etcd
   --rounds N       number of rounds (9)`,
   async run(options, cleanup) {
     const rounds = options.number("rounds", 9);
-    await report.print(
-      await measureFailover(cleanup, { rounds, hasShards: true }),
-    );
+    const figures = await measureFailover(cleanup, { rounds, hasShards: true });
+    await report.print({
+      [FAILOVER_TITLE]: figures.compare("dkv", "etcd"),
+      [`With ${SHARDS} shards`]: figures.compare("shards", "etcd"),
+    });
   },
 };
 
-/** Kills the leader of a new cluster of each store in each round, and returns one table. */
+/**
+ * Starts a cluster of each store, whose leader fails and returns in each round. `against` is the
+ * absolute path of another checkout, which then takes part.
+ */
 export async function measureFailover(
   cleanup: Cleanup,
-  { rounds, hasShards }: { rounds: number; hasShards: boolean },
-): Promise<report.Tables> {
-  const series = (name: string, start: typeof etcd) => {
-    return { name, start, pausesMs: [] as number[] };
-  };
-  const base = series("etcd", etcd);
-  const sharded = series(
-    `dkv, ${SHARDS} shards`,
-    (inner) => dkv(inner, SHARDS),
-  );
-  const all = [
-    series("dkv", (inner) => dkv(inner, 0)),
-    ...hasShards ? [sharded] : [],
-    base,
-  ];
-  for (let round = 0; round < rounds; round++) {
-    for (const { name, start, pausesMs } of rotated(all, round)) {
-      await cleanup.within(async (inner) => {
-        const victim = await start(inner);
-        if (victim === null) return console.log(`${name} is not installed`);
-        pausesMs.push(await pauseMsOf(victim));
-        console.log(`${name}: puts waited ${pausesMs.at(-1)} ms`);
-      });
+  { rounds, hasShards = false, against }: {
+    rounds: number;
+    hasShards?: boolean;
+    against?: string | undefined;
+  },
+): Promise<Figures> {
+  const victims = Object.entries({
+    dkv: await dkv(cleanup, {}),
+    shards: hasShards && await dkv(cleanup, { shards: SHARDS }),
+    other: against && await dkv(cleanup, { dir: against }),
+    etcd: await etcd(cleanup),
+  }).flatMap(([name, victim]) => victim ? [{ name, victim }] : []);
+  for (const { name, victim } of victims) {
+    if (name !== "etcd") await putTo(victim, { count: WARM_UP_PUTS });
+  }
+  const figures = new Figures();
+  for (const { signal, figure } of FAULTS) {
+    for (let round = 0; round < rounds; round++) {
+      for (const { name, victim } of rotated(victims, round)) {
+        const pauseMs = await pauseMsOf(victim, signal);
+        figures.add(figure, name, pauseMs);
+        console.log(`${name}, ${signal}: puts waited ${pauseMs} ms`);
+      }
     }
   }
-  const rows = all.map(({ name, pausesMs }) => ({
-    "System": name,
-    "ms": report.spreadText(pausesMs),
-    "÷ etcd": report.spreadText(report.pairRatios(pausesMs, base.pausesMs)),
-  }));
-  return { "The longest wait of a put after `kill -9` of the leader": rows };
+  return figures;
 }
 
-async function pauseMsOf(victim: Victim): Promise<number> {
+function putTo(victim: Victim, end: { count: number } | { forMs: number }) {
   // The first part of a key determines its shard.
   const put = (n: number) => victim.put(`${n % 1000}/key`);
-  await closedLoop(put, { inFlight: CALLERS, count: WARM_UP_PUTS });
-  const leader = await victim.leader();
+  return closedLoop(put, { inFlight: CALLERS, ...end });
+}
+
+async function pauseMsOf(victim: Victim, signal: Deno.Signal): Promise<number> {
+  const { process, restart } = await victim.leader();
+  // The loop doesn't end before the puts that the fault has delayed.
   const [{ maxMs }] = await Promise.all([
-    closedLoop(put, { inFlight: CALLERS, forMs: 2000 }),
-    delay(500).then(() => leader.kill("SIGKILL")),
+    putTo(victim, { forMs: BEFORE_MS + AFTER_MS }),
+    delay(BEFORE_MS).then(() => process.kill(signal)),
   ]);
+  if (signal === "SIGSTOP") process.kill("SIGCONT");
+  else await process.exited.then(restart);
+  // Otherwise, the node would catch up during the turn of the next store.
+  await victim.leader();
   return Math.round(maxMs);
 }
 
-async function dkv(cleanup: Cleanup, shards: number): Promise<Victim> {
-  const cluster = await cleanup.own(TestCluster.start);
-  const main = await cleanup.own(() => connectTo(cluster));
-  if (shards === 0) {
-    return {
-      put: (key) => main.put(key, VALUE),
-      leader: async () => cluster.node(await cluster.leader()),
-    };
-  }
-  await main.databases.create("shards", { shards });
-  const kv = await cleanup.own(() => connectTo(cluster, "shards"));
+async function dkv(
+  cleanup: Cleanup,
+  { shards, dir }: { shards?: number; dir?: string },
+): Promise<Victim> {
+  const connect = await connectOf(dir);
+  const cluster = await cleanup.own(() =>
+    TestCluster.start({ checkout: () => dir })
+  );
+  const open = (database: string) =>
+    cleanup.own(() => connect(cluster.addresses, { database, timeoutMs }));
+  const main = await open("default");
+  if (shards) await main.databases.create("shards", { shards });
+  const kv = shards ? await open("shards") : main;
+  const leaderOfMostShards = () =>
+    eventually("all shards have a leader", async () => {
+      const { databases } = await main.databases.list();
+      const all = databases.flatMap(({ shards }) => shards);
+      const led = Map.groupBy(all, ({ leader }) => leader);
+      const [busiest] = [...led].sort(([, a], [, b]) => b.length - a.length);
+      return !led.has("") && busiest![0];
+    });
   return {
     put: (key) => kv.put(key, VALUE),
-    leader: () =>
-      eventually("all shards have a leader", async () => {
-        const { databases } = await main.databases.list();
-        const all = databases.flatMap(({ shards }) => shards);
-        const led = Map.groupBy(all, ({ leader }) => leader);
-        const [busiest] = [...led].sort(([, a], [, b]) => b.length - a.length);
-        return !led.has("") && cluster.node(busiest![0]);
-      }),
+    async leader() {
+      await Promise.all(cluster.ids.map((id) => cluster.ready(id)));
+      await cluster.agreed();
+      const id = shards ? await leaderOfMostShards() : await cluster.leader();
+      return { process: cluster.node(id), restart: () => cluster.restart(id) };
+    },
   };
 }
 
 async function etcd(cleanup: Cleanup): Promise<Victim | null> {
   const store = await cleanup.own(deployEtcd);
   if (store === null) return null;
-  const leader = await store.findLeader();
-  const survivor = store.addresses.at(leader - 1)!;
-  const { member } = await cleanup.own(() =>
+  const { members } = await cleanup.own(() =>
     deploy(async (stack) => ({
-      member: stack.use(await GrpcClient.open(survivor, ETCD_API)),
+      members: await Array.fromAsync(store.addresses, async (address) =>
+        stack.use(await GrpcClient.open(address, ETCD_API))),
     }))
   );
+  let survivor = members[0]!;
   const limits = { timeoutMs: ETCD_ATTEMPT_MS };
   return {
     put: (key) => {
       const request = { key: Buffer.from(key), value: VALUE };
-      return eventually("a put", () => member.unary("KV.Put", request, limits));
+      return eventually(
+        "a put",
+        () => survivor.unary("KV.Put", request, limits),
+      );
     },
-    leader: () => Promise.resolve(store.processes[leader]!),
+    async leader() {
+      const at = await store.findLeader();
+      survivor = members.at(at - 1)!;
+      return {
+        process: store.processes[at]!,
+        restart: () => store.restart(at),
+      };
+    },
   };
 }

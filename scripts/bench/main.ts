@@ -6,6 +6,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { subcommandOf } from "../task_arguments.ts";
+import { age } from "./age.ts";
 import { api } from "./api.ts";
 import { backup } from "./backup.ts";
 import { withCleanup } from "./cleanup.ts";
@@ -26,6 +27,7 @@ const BENCHMARKS = new Map(
   Object.entries({
     summary,
     compare,
+    age,
     api,
     growth,
     replica,

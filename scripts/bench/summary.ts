@@ -4,8 +4,19 @@
  * @module
  */
 
-import { measureAll, planOf, type Step } from "./compare.ts";
-import { measureFailover } from "./failover.ts";
+import { resolve } from "node:path";
+import type { Cleanup } from "./cleanup.ts";
+import {
+  measureAll,
+  planOf,
+  type Step,
+  type Store,
+  STORES,
+} from "./compare.ts";
+import { deployDkv } from "./dkv.ts";
+import { FAILOVER_TITLE, measureFailover } from "./failover.ts";
+import type { Figures } from "./figures.ts";
+import { measureLightLoad } from "./light.ts";
 import type { Benchmark } from "./options.ts";
 import * as report from "./report.ts";
 import { coldRatioOf, medianOf, ratiosOf, type Row, rowOf } from "./results.ts";
@@ -51,34 +62,57 @@ const THROUGH_LIBRARY = [
 
 const COMPARISONS = [...THROUGH_ETCD_API, ...THROUGH_LIBRARY];
 
+interface Setting extends ReturnType<typeof planOf> {
+  /** The absolute path of another checkout. */
+  readonly against: string | undefined;
+  readonly turnMs: number;
+}
+
+/** What a part of the summary has measured. */
+interface Outcome {
+  /** For README.md. */
+  readonly tables: report.Tables;
+  /** The same rows, compared with the other checkout. */
+  readonly againstOther: readonly report.Cells[];
+  readonly conditions?: readonly string[];
+}
+
 export const summary: Benchmark = {
-  usage: `the comparison with etcd and Valkey in README.md (about 9 minutes)
-  --seconds S      duration of each measurement (1)
+  usage: `the comparison with etcd and Valkey in README.md (about 6 minutes)
+  --against DIR    also compare each row with another checkout (2 minutes more)
+  --parts A,B      any of light, rates and failover (all)
+  --seconds S      duration of each measurement of a rate (0.5)
+  --turn MS        duration of each measurement under light load (2000)
   --rounds N       number of rounds (5)
   --keys N         number of keys (100000)
-  --only A,B       only these systems, such as dkv,dkv-etcd,etcd
+  --only A,B       only the rates of these systems, such as dkv,dkv-etcd,etcd
   --workloads A,B  only these workloads, such as "get 1,h2load get 1"
   --quick          one short round with fewer keys, under 2 minutes
   --out DIR        directory whose README.md gets the tables (scripts/bench)`,
   async run(options, cleanup) {
-    const plan = planOf(options, { seconds: 1 });
-    const { conditions, rows } = await measureAll(
-      { ...plan, isWanted },
-      cleanup,
-    );
-    const cellsOfAll = (comparisons: readonly Comparison[]) =>
-      comparisons.map((comparison) => cellsOf(comparison, rows));
-    const tables = {
-      "The servers, both through etcd's API": cellsOfAll(THROUGH_ETCD_API),
-      "A TypeScript program, with dkv's client library": cellsOfAll(
-        THROUGH_LIBRARY,
-      ),
-      ...await measureFailover(cleanup, {
-        rounds: plan.rounds,
-        hasShards: false,
-      }),
+    const dir = options.text("against");
+    const against = dir && resolve(dir);
+    const other: Store = {
+      names: ["other", "other-etcd"],
+      start: (wrapper) => deployDkv(wrapper, against),
     };
-    report.printTables(tables);
+    const stores = against ? [...STORES, other] : STORES;
+    const setting = {
+      ...planOf(options, { stores, seconds: 0.5 }),
+      against,
+      turnMs: options.number("turn", 2000),
+    };
+    const tables = {};
+    const conditions = [];
+    for (const part of options.select("parts", [light, rates, failover])) {
+      const outcome = await cleanup.within((inner) => part(inner, setting));
+      report.printTables(outcome.tables);
+      if (against) {
+        report.printTables({ [`Against ${dir}`]: outcome.againstOther });
+      }
+      Object.assign(tables, outcome.tables);
+      conditions.push(...outcome.conditions ?? []);
+    }
     await report.saveSection(options.out, {
       name: "summary",
       conditions: conditions.join(" "),
@@ -87,10 +121,55 @@ export const summary: Benchmark = {
   },
 };
 
+async function light(cleanup: Cleanup, setting: Setting): Promise<Outcome> {
+  const figures = await measureLightLoad(cleanup, setting);
+  return outcomeOf("Light load on new nodes, through etcd's API", figures);
+}
+
+async function failover(cleanup: Cleanup, setting: Setting): Promise<Outcome> {
+  return outcomeOf(FAILOVER_TITLE, await measureFailover(cleanup, setting));
+}
+
+function outcomeOf(title: string, figures: Figures): Outcome {
+  return {
+    tables: { [title]: figures.compare("dkv", "etcd") },
+    againstOther: figures.compare("dkv", "other"),
+  };
+}
+
+async function rates(cleanup: Cleanup, setting: Setting): Promise<Outcome> {
+  const { conditions, rows } = await measureAll(
+    { ...setting, isWanted },
+    cleanup,
+  );
+  const cellsOfAll = (comparisons: readonly Comparison[]) =>
+    comparisons.map((comparison) => cellsOf(comparison, rows));
+  const tables = {
+    "The servers, both through etcd's API": cellsOfAll(THROUGH_ETCD_API),
+    "A TypeScript program, with dkv's client library": cellsOfAll(
+      THROUGH_LIBRARY,
+    ),
+  };
+  const againstOther = COMPARISONS.map(({ workload, system }) => ({
+    ...cellsOf(
+      { workload, system, others: { other: inOtherCheckout(system) } },
+      rows,
+    ),
+    Workload: workload,
+  }));
+  return { tables, againstOther, conditions };
+}
+
+function inOtherCheckout(system: SystemName): SystemName {
+  return system === "dkv" ? "other" : "other-etcd";
+}
+
 function isWanted(step: Step): boolean {
   return COMPARISONS.some(({ workload, system, others }) =>
     workload === step.workload.name &&
-    [system, ...Object.values(others)].includes(step.system.name)
+    [system, inOtherCheckout(system), ...Object.values(others)].includes(
+      step.system.name,
+    )
   );
 }
 

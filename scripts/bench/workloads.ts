@@ -19,6 +19,7 @@ export const VALUE = valueOf(100);
 const WARM_MS_MAX = 300;
 /** V8 takes this many single calls to optimize their path through a node. Short runs make fewer. */
 const WARM_SINGLE_CALLS = 8000;
+const SHORT_RUN_MS = 500;
 /** Few, so that all of them are in a cache after the warm-up. */
 const CACHED_KEYS = 1000;
 const LISTED_KEYS = 100;
@@ -58,13 +59,16 @@ export interface Workload {
 }
 
 /** Runs operation number `n`, counted from 0. */
-type Issue = (n: number) => Promise<unknown>;
-type Operation = (system: Required<System>, context: Context) => Issue;
+export type Issue = (n: number) => Promise<unknown>;
+export type Operation = (
+  system: Required<System>,
+  context: Omit<Context, "forMs">,
+) => Issue;
 
-const puts: Operation = (system, { keys }) => (n) =>
+export const puts: Operation = (system, { keys }) => (n) =>
   system.put(scattered(n, keys), VALUE);
 
-const gets: Operation = (system, { keys }) => (n) =>
+export const gets: Operation = (system, { keys }) => (n) =>
   system.get(scattered(n, keys));
 
 /** The keys are made beforehand: making a key takes longer than a hit. */
@@ -79,7 +83,7 @@ const staleGets: Operation = (system, { keys }) => (n) =>
 const statuses: Operation = (system) => () => system.status();
 
 /** 95% gets and 5% puts. A few keys get most of them, by Zipf's distribution as in YCSB. */
-const mixed: Operation = (system, { keys, seed }) => {
+export const mixed: Operation = (system, { keys, seed }) => {
   const random = randomOf(seed);
   const nextRank = zipfOf(keys, random);
   return () => {
@@ -89,7 +93,7 @@ const mixed: Operation = (system, { keys, seed }) => {
 };
 
 /** Reads one of a few keys and replaces its value. Only successful updates are counted. */
-const updates = (clients: number): Operation => (system, { seed }) => {
+export const updates = (clients: number): Operation => (system, { seed }) => {
   const random = randomOf(seed);
   return (n) => {
     // Valkey detects conflicts by comparing values, so each value must be unique.
@@ -101,7 +105,7 @@ const updates = (clients: number): Operation => (system, { seed }) => {
   };
 };
 
-const lists: Operation = (system) => async () => {
+export const lists: Operation = (system) => async () => {
   const { length } = await system.list("list/");
   if (length === LISTED_KEYS) return;
   throw new Error(`Listed ${length} of ${LISTED_KEYS} keys`);
@@ -182,7 +186,7 @@ export function valueOf(bytes: number): Uint8Array {
 
 /** The duration of the warm-up before a measurement, which runs the same workload. */
 export function warmMsOf(forMs: number): number {
-  return Math.min(WARM_MS_MAX, forMs / 2);
+  return Math.min(WARM_MS_MAX, forMs / 5);
 }
 
 /** A closed loop after a warm-up. */
@@ -205,7 +209,7 @@ function closed(
     async warmUp(system, context) {
       const issue = run(system, context);
       const cold = await closedLoop(issue, { inFlight, forMs: context.forMs });
-      await closedLoop(issue, warmUpOf(inFlight, context));
+      await closedLoop(issue, warmUpOf(system, inFlight, context));
       return cold;
     },
     measure: (system, context) =>
@@ -213,10 +217,11 @@ function closed(
   });
 }
 
-/** The load of a long warm-up. */
-function warmUpOf(inFlight: number, { forMs }: Context) {
+/** The load of a long warm-up. Only the nodes of dkv compile their code while they run. */
+function warmUpOf({ name }: System, inFlight: number, { forMs }: Context) {
   if (inFlight > 1) return { inFlight, forMs };
-  const share = Math.min(1, forMs / 1000);
+  if (/^(etcd|valkey)/.test(name)) return { inFlight, forMs: 3 * forMs };
+  const share = Math.min(1, forMs / SHORT_RUN_MS);
   return { inFlight, count: Math.ceil(share * WARM_SINGLE_CALLS) };
 }
 
@@ -268,7 +273,7 @@ function throughH2load(name: "put" | "get", inFlight: number): Workload {
     needs: "etcdAddress",
     async warmUp(system, context) {
       const cold = await run(system, { forMs: context.forMs });
-      await run(system, warmUpOf(inFlight, context));
+      await run(system, warmUpOf(system, inFlight, context));
       return cold;
     },
     async measure(system, { forMs }) {

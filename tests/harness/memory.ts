@@ -71,20 +71,43 @@ export async function peakGrowthOf<T>(pid: number, run: () => Promise<T>) {
   return { result, addedBytes: await peakBytes() - before };
 }
 
-/** Measures the CPU time that the processes use together while `run` runs; NaN without `/proc`. */
+/** Prints `id nanoseconds` for each thread of the processes. Fails if a process doesn't exist. */
+const THREAD_SAMPLER = `
+for (const pid of Deno.args) {
+  const tasks = "/proc/" + pid + "/task/";
+  for (const { name } of Deno.readDirSync(tasks)) {
+    try {
+      console.log(name, Deno.readTextFileSync(tasks + name + "/schedstat").split(" ")[0]);
+    } catch {}
+  }
+}
+`;
+
+/** The CPU time of each thread so far, by its id. Empty without `/proc`. */
+async function cpuMsByThread(pids: readonly number[]) {
+  const args = ["eval", "--quiet", "--no-config", THREAD_SAMPLER];
+  const { success, stdout } = await outcomeOf([...args, ...pids.map(String)]);
+  const lines = success ? [...stdout.matchAll(/^(\d+) (\d+)$/gm)] : [];
+  return new Map(lines.map(([, id, ns]) => [id, Number(ns) / 1e6]));
+}
+
+/**
+ * Measures the CPU time that the processes use together while `run` runs; NaN without `/proc`. It
+ * asks the scheduler, because clock ticks are too coarse for idle nodes. Threads that end meanwhile
+ * don't count.
+ */
 export async function cpuMsDuring<T>(
   pids: readonly number[],
   run: () => Promise<T>,
 ) {
-  const total = async () => {
-    const all = await usageOf(pids);
-    return pids.reduce((sum, _, at) => sum + (all[at]?.cpuMs ?? NaN), 0);
-  };
-  const before = await total();
+  const before = await cpuMsByThread(pids);
   const startMs = performance.now();
   const result = await run();
   const elapsedMs = performance.now() - startMs;
-  return { result, cpuMs: await total() - before, elapsedMs };
+  const after = await cpuMsByThread(pids);
+  let cpuMs = after.size === 0 ? NaN : 0;
+  for (const [id, ms] of after) cpuMs += ms - (before.get(id) ?? 0);
+  return { result, cpuMs, elapsedMs };
 }
 
 /** Tracks the highest resident memory of any process. */

@@ -64,14 +64,16 @@ needs(CLUSTER_NEEDS, "bench: an interrupted run cleans up", async () => {
 
 for (
   const [line, expected] of Object.entries({
-    "stall --parts=reads --megabytes=1": /(once +dkv( +[\d.,]+){6}[^]*){3}/,
-    "shards --parts=rate --seconds=0.2":
+    "age --seconds=0.1 --keys=1024": /index queries( +[\d.,]+){6}/,
+    "stall --parts=reads --megabytes=1 --rounds=1":
+      /(once +dkv( +[\d.,]+){6}[^]*){3}/,
+    "shards --parts=rate --seconds=0.2 --rounds=1":
       /256 in flight.*\n +perSecond: [1-9].*\n +syncsPerSecond: [1-9]/,
   })
 ) {
   needs(CLUSTER_NEEDS, `bench: ${line}`, async () => {
     assertMatch(
-      await succeeds(...line.split(" "), "--rounds=1"),
+      await succeeds(...line.split(" ")),
       expected,
     );
   });
@@ -97,6 +99,7 @@ programTest(
     );
     const short = [
       "--seconds=0.02",
+      "--turn=50",
       "--rounds=1",
       "--keys=1024",
       "--only=dkv,dkv-etcd,etcd",
@@ -108,7 +111,11 @@ programTest(
     assertMatch(page, /etcd's API.*\| get 1 +\| +\d.*client library/s);
     // The rate, the warm ratio and the cold ratio.
     assertMatch(page, /client library.*\| get 1 +(\| +[\d.,]+ ){3}/s);
-    assertMatch(page, /^\| etcd +\| +[\d,]+ /m);
+    for (
+      const row of ["200 requests/s", "2,000 requests/s", "freezes", "kill -9"]
+    ) {
+      assertMatch(page, new RegExp(`${row}.*(\\| +[\\d.,]+ ){3}`));
+    }
   },
 );
 
