@@ -7,7 +7,7 @@
  * arrives during the read. The response is kept only if it is at least as new as each such change.
  *
  * Callers that miss a key during its read wait for that read, instead of sending their own. A write
- * of this client removes the slot of its key, so later callers don't find the read from before the
+ * of this client empties the slot of its key, so later callers don't find the read from before the
  * write. A plain put of a cached key takes the place of the next read, because the cache can build
  * the new entry from the put and its response.
  *
@@ -41,11 +41,11 @@ const EVICTED_TO = 0.98;
 
 /** What the cache has of a key. Each read of the key from the cluster makes a new slot. */
 interface Slot {
-  /** The cached entry; null if the key doesn't exist; undefined until the read has returned. */
+  /** The cached entry; null if the key doesn't exist; undefined until a read has returned. */
   entry: Entry | null | undefined;
   /** Resolved with `entry`. All hits return this promise, so that a hit allocates nothing. */
   hit: Promise<Entry | null> | null;
-  /** The read that will fill the slot; null once it has returned. */
+  /** The read that will fill the slot; null if none is in flight. */
   read: SharedRead | null;
   /** The cache's epoch when the read began. */
   readonly epoch: number;
@@ -105,7 +105,7 @@ export class Cache implements Disposable {
           this.#fillFromPut(names[0]!, put, write);
         } else {
           // The next read of a written key goes to the cluster, behind the write, and so sees it.
-          for (const name of names) this.#drop(name);
+          for (const name of names) this.#empty(name);
         }
         return write;
       },
@@ -296,7 +296,7 @@ export class Cache implements Disposable {
       // key has no revision, and may be newer than any entry.
       return this.#invalidate(name, entry?.modRevision ?? Infinity);
     }
-    if (revisionOf(entry) < slot.changedAt) return this.#drop(name);
+    if (revisionOf(entry) < slot.changedAt) return this.#empty(name);
     slot.entry = entry;
     this.#resize(name, slot);
   }
@@ -312,7 +312,7 @@ export class Cache implements Disposable {
     if (slot === undefined) return;
     slot.changedAt = Math.max(slot.changedAt, revision);
     if (slot.entry !== undefined && revisionOf(slot.entry) < revision) {
-      this.#drop(name);
+      this.#empty(name);
     }
   }
 
@@ -348,6 +348,15 @@ export class Cache implements Disposable {
       else this.#bytes -= oldest.bytes;
       oldest.isUsed = false;
     }
+  }
+
+  /**
+   * Forgets the entry and the read of a key that has changed. The key stays in the map until an
+   * eviction: V8 passes all deleted copies of a key to insert it, so in a large cache, a busy key
+   * would get slower with each change.
+   */
+  #empty(name: string): void {
+    if (this.#slots.has(name)) this.#replaceSlot(name);
   }
 
   #drop(name: string): void {
