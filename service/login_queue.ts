@@ -110,7 +110,7 @@ export class LoginQueue {
     return verdict === "correct";
   }
 
-  #laneOf(lanes: Map<string, Lane>, key: string): Lane {
+  #laneOf(lanes: RecentMap<string, Lane>, key: string): Lane {
     const lane = lanes.get(key) ?? new Lane(this.#clock, {
       guesses: lanes === this.#names ? GUESSES_PER_NAME : GUESSES_PER_ADDRESS,
       bytes: this.#bytes.child(LIMITS.loginBytesMax / 2),

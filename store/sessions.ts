@@ -48,6 +48,7 @@ import {
   type Result,
   resultBytes,
 } from "./result.ts";
+import { RecentMap } from "../base/recent_map.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
 import { encode, type Mutable, Reader } from "../base/protobuf.ts";
 import type { LogPosition } from "./command.ts";
@@ -149,17 +150,15 @@ export class Sessions {
    * The sessions by client id, in the order of their last writes: the longest-idle session comes
    * first.
    */
-  readonly #sessions = new Map<string, Session>();
+  readonly #sessions = new RecentMap<string, Session>();
   /**
    * The sessions of closed clients, without results, the oldest first. If they were forgotten at
    * once, short-lived clients would keep `forgottenIndex` at the end of the log, and the store
    * would refuse the first write of every new client.
    */
-  readonly #ended = new Map<string, Session>();
+  readonly #ended = new RecentMap<string, Session>();
   /** Sessions whose rows must be written. */
   readonly #dirty = new Set<Session>();
-  /** The last session in `#sessions`. Further writes of its client needn't move it to the end. */
-  #latest: Session | null = null;
   /** The estimated memory of all results. */
   #bytes = 0;
   /** True if the current log entry says that the disks or the quota are full. */
@@ -173,7 +172,6 @@ export class Sessions {
       list.set(session.client, session);
       session.results.forEach((result) => this.#bytes += memoryBytes(result));
     }
-    this.#latest = sessions.findLast(({ isEnded }) => !isEnded) ?? null;
   }
 
   get size(): number {
@@ -338,7 +336,7 @@ export class Sessions {
    */
   #removeIdle(at: LogPosition): boolean {
     const { timeMs } = at;
-    const [oldest] = this.#sessions.values();
+    const { oldest } = this.#sessions;
     // A session that is active at this very command belongs to the write that needs the room.
     const isIdle = oldest !== undefined && oldest.active !== at &&
       timeMs - oldest.active.timeMs >= this.#store.limits.sessionIdleMsMin;
@@ -378,7 +376,6 @@ export class Sessions {
         results: new SlidingMap(),
       };
       this.#sessions.set(client, session);
-      this.#latest = session;
       this.#dirty.add(session);
       this.#dropConfirmed(session, doneBelow);
       this.#noteGivenUp(session, writeId);
@@ -454,8 +451,7 @@ export class Sessions {
     this.#ended.set(client, session);
     this.#dirty.add(session);
     if (this.#ended.size <= this.#store.limits.endedSessionsMax) return;
-    const [oldest] = this.#ended.values();
-    this.#remove(oldest!);
+    this.#remove(this.#ended.oldest!);
   }
 
   /** Removes expired sessions. */
@@ -464,16 +460,13 @@ export class Sessions {
     this.#expireFrom(this.#ended, timeMs);
   }
 
-  #expireFrom(sessions: ReadonlyMap<string, Session>, timeMs: number): void {
-    let count = 0;
-    for (const session of sessions.values()) {
-      const idleMs = timeMs - session.active.timeMs;
-      if (
-        idleMs < this.#store.limits.sessionTtlMs ||
-        count === EXPIRIES_PER_ENTRY_MAX
-      ) return;
-      count++;
-      this.#remove(session);
+  #expireFrom(sessions: RecentMap<string, Session>, timeMs: number): void {
+    for (let count = 0; count < EXPIRIES_PER_ENTRY_MAX; count++) {
+      const { oldest } = sessions;
+      if (oldest === undefined) return;
+      const idleMs = timeMs - oldest.active.timeMs;
+      if (idleMs < this.#store.limits.sessionTtlMs) return;
+      this.#remove(oldest);
     }
   }
 
@@ -492,7 +485,6 @@ export class Sessions {
   #release(session: Session): void {
     this.#sessions.delete(session.client);
     this.#dropResults(session, Infinity);
-    if (this.#latest === session) this.#latest = null;
     this.#store.digest.number(session.clientHash);
     this.#store.digest.number(session.doneBelow);
   }
@@ -508,9 +500,6 @@ export class Sessions {
   #touch(session: Session, at: LogPosition): void {
     session.active = at;
     this.#dirty.add(session);
-    if (this.#latest === session) return;
-    this.#latest = session;
-    this.#sessions.delete(session.client);
     this.#sessions.set(session.client, session);
   }
 
