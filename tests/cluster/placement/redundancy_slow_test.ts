@@ -40,9 +40,9 @@ async function assertKept(cluster: TestCluster): Promise<void> {
 
 /** Starts a node as with a wrong `--data`, and waits until it is refused because of `orders`. */
 async function startRefused(cluster: TestCluster, id: string): Promise<void> {
-  await cluster.kill(id);
+  await cluster.stop(id);
   await Deno.rename(cluster.dataDir(id), cluster.path("intact"));
-  cluster.launch(id);
+  await cluster.restart(id);
   await eventually(`${id} is refused`, async () => {
     const { status, text } = await cluster.page(id, "/health");
     return status === 503 && text.includes("orders");
@@ -53,7 +53,7 @@ async function correctDirectory(
   cluster: TestCluster,
   id: string,
 ): Promise<void> {
-  await cluster.kill(id);
+  await cluster.stop(id);
   await Deno.remove(cluster.dataDir(id), { recursive: true });
   await Deno.rename(cluster.path("intact"), cluster.dataDir(id));
   await cluster.restart(id);
@@ -81,12 +81,12 @@ clusterTest(
 
 clusterTest(
   "redundancy: a replacement that would cost a database its majority is refused, and the old directory works",
-  { nodes: 5 },
+  { nodes: 5, inProcess: true },
   async (cluster) => {
     const nodes = await createOrders(cluster, 3);
     const [down = "", wrong = "", last = ""] = nodes;
     for (const id of cluster.ids) await tolerates(cluster, id, 1);
-    await cluster.kill(down);
+    await cluster.stop(down);
     await tolerates(cluster, last, 0);
     assertEquals((await runOn(cluster, "status", "--wait", "1s")).code, 5);
 
@@ -94,7 +94,7 @@ clusterTest(
     assertEquals((await cluster.page(wrong, "/livez")).status, 200);
     assertEquals((await cluster.page(wrong, "/readyz")).status, 503);
     // The others serve the other databases, also after a restart.
-    await cluster.kill(last);
+    await cluster.stop(last);
     await cluster.restart(last);
     for (const id of cluster.running().filter((id) => id !== wrong)) {
       await tolerates(cluster, id, -1);
@@ -109,14 +109,14 @@ clusterTest(
     const waiting = runOn(cluster, "status", "--wait");
     await cluster.restart(down);
     assertEquals((await waiting).code, 0);
-    await cluster.kill(last);
+    await cluster.stop(last);
     await assertKept(cluster);
   },
 );
 
 clusterTest(
   "redundancy: the node with the only replica is neither replaced nor removed, until the database is deleted",
-  {},
+  { inProcess: true },
   async (cluster) => {
     const [only = ""] = await createOrders(cluster, 1);
     await startRefused(cluster, only);
@@ -143,15 +143,15 @@ clusterTest(
 
 clusterTest(
   "redundancy: a database that is created while a node is down survives a lost disk, whose node rejoins",
-  {},
+  { inProcess: true },
   async (cluster) => {
-    await cluster.kill("node3");
+    await cluster.stop("node3");
     for (const id of cluster.running()) await tolerates(cluster, id, 0);
     await createOrders(cluster, 3);
-    await cluster.kill("node1");
+    await cluster.stop("node1");
     await Deno.remove(cluster.dataDir("node1"), { recursive: true });
     await cluster.restart("node3");
-    cluster.launch("node1");
+    await cluster.restart("node1");
     await cluster.ready("node1");
     await assertKept(cluster);
   },
