@@ -41,8 +41,7 @@ import type { Handover } from "../store/rows.ts";
  * How much memory, disk work and traffic a replica may use. More makes one group faster, and less
  * lets a node hold many groups. Correctness doesn't depend on these values.
  */
-export interface Tuning
-  extends Pick<GroupOptions, "raft" | "announcesCommits"> {
+export interface Tuning extends Pick<GroupOptions, "raft"> {
   readonly storage: Pick<
     ReplicaStorageOptions,
     "cacheBytes" | "walBytes" | "commitBytes" | "commitCalls"
@@ -79,7 +78,6 @@ export const frugal = (groups: number): Tuning => ({
     inflightMessagesMax: LIMITS.groupInflightMessagesMax,
   },
   quiesces: true,
-  announcesCommits: false,
 });
 
 export interface HostedReplicaOptions

@@ -130,10 +130,10 @@ export type Input =
     readonly type: "flush";
     readonly announceCommit: Index;
     /**
-     * If true, the leader sends only to the followers that were in the last majority, which is
-     * enough to commit and saves messages. It still sends to all followers if heartbeats are due,
-     * and sends entries to a follower that is catching up. The next flush without this option sends
-     * what was held back. Default: false.
+     * If true, the leader sends entries only to the followers that were in the last majority, which
+     * is enough to commit and saves messages. It still sends them to a follower that is catching
+     * up, and to all followers if heartbeats are due. The next flush without this option sends what
+     * was held back. Default: false.
      */
     readonly isThrifty?: boolean;
   }

@@ -95,6 +95,13 @@ export class Leader {
   /** True if the next flush sends heartbeats. A new leader announces itself at once. */
   #isHeartbeatDue = true;
   /**
+   * The followers that get new read rounds: those that have confirmed the last round first. A read
+   * needs only a majority, and asking the others would double its cost. Each tick resets this to
+   * null, which means all followers, so a follower that stalls delays reads only until the next
+   * tick.
+   */
+  #confirmers: readonly MemberId[] | null = null;
+  /**
    * The leadership transfer in progress, or null (Raft thesis, 3.10). The leader takes no proposals
    * meanwhile, so that the target can catch up, and gives up after an election timeout.
    */
@@ -137,6 +144,7 @@ export class Leader {
   tick(): void {
     const { electionTicksMin, heartbeatTicks } = this.#options;
     for (const follower of this.#followers.values()) follower.tick();
+    this.#confirmers = null;
     this.#heartbeatElapsed += 1;
     if (this.#heartbeatElapsed >= heartbeatTicks) {
       this.#heartbeatElapsed = 0;
@@ -158,30 +166,27 @@ export class Leader {
   ): void {
     const hasNewRound = this.#reads.begin();
     const mayWithhold = isThrifty && !this.#isHeartbeatDue;
+    // A round that goes to all followers replaces the regular heartbeats.
+    if (hasNewRound && this.#confirmers === null) this.#heartbeatElapsed = 0;
     for (const [id, follower] of this.#followers) {
       if (hasNewRound) follower.roundBegan();
-      if (mayWithhold && !follower.isPrompt) {
-        // A follower that is catching up gets entries anyway. If it got only one full set of
-        // appends each time the leader stops being thrifty, it might never catch up.
-        if (follower.isBehind) {
-          this.#replicateTo(id, follower, { announceCommit });
-        }
-        continue;
-      }
-      const needsRound = follower.lacksRound && this.#reads.count > 0;
+      const needsRound = follower.lacksRound && this.#reads.count > 0 &&
+        (this.#confirmers?.includes(id) ?? true);
       if (this.#isHeartbeatDue || needsRound) this.#sendHeartbeat(id, follower);
-      follower.roundFlushed();
-      this.#replicateTo(id, follower, { announceCommit });
+      // A follower that is catching up gets entries anyway. If it got only one full set of appends
+      // each time the leader stops being thrifty, it might never catch up.
+      if (!mayWithhold || follower.isPrompt || follower.isBehind) {
+        this.#replicateTo(id, follower, { announceCommit });
+      }
     }
     this.#isHeartbeatDue = false;
     this.#answerReads();
   }
 
-  /** True if a follower lacks entries or a read round that a flush may send now. */
+  /** True if a follower lacks entries that a flush may send now. */
   get isWithholding(): boolean {
     const { lastIndex } = this.#host.log;
     return this.#followers.values().some((follower) =>
-      follower.lacksRound && this.#reads.count > 0 ||
       follower.due(lastIndex, 0) === "entries"
     );
   }
@@ -337,6 +342,7 @@ export class Leader {
   unreachable(member: MemberId): void {
     const follower = this.#followers.get(member);
     if (follower?.state === "replicate") follower.becomeProbe();
+    if (this.#confirmers?.includes(member)) this.#confirmers = null;
   }
 
   /** Call when the snapshot transfer to the member has ended. */
@@ -373,6 +379,7 @@ export class Leader {
       termStartIndex: this.#termStartIndex,
       heartbeatElapsed: this.#heartbeatElapsed,
       isHeartbeatDue: this.#isHeartbeatDue,
+      confirmers: this.#confirmers,
       handover: this.#handover && { ...this.#handover },
       hasResigned: this.#hasResigned,
     };
@@ -401,6 +408,7 @@ export class Leader {
   /** Updates the followers to the configuration now in effect. */
   #configurationChanged(): void {
     const { log, history } = this.#host;
+    this.#confirmers = null;
     // New members count as inactive until they respond, so that they can't make up a majority.
     this.#updateFollowers(log.lastIndex, this.#options.electionTicksMin);
     const { voters } = history.latest.configuration;
@@ -468,6 +476,7 @@ export class Leader {
       commit: Math.min(follower.match, this.#host.log.commit),
       readRound: this.#reads.round,
     });
+    follower.roundSent();
   }
 
   /**
@@ -524,9 +533,9 @@ export class Leader {
     const ready = this.#reads.takeConfirmed(configuration, this.#host.id);
     if (ready.length === 0) return;
     for (const read of ready) this.#answerRead(read);
-    for (const [id, follower] of this.#followers) {
-      follower.majorityFormed(this.#reads.hasConfirmed(id));
-    }
+    this.#confirmers = [...this.#followers.keys()].filter((id) =>
+      this.#reads.hasConfirmed(id)
+    );
   }
 
   #answerRead({ from, id, index }: ReadAt): void {

@@ -88,8 +88,8 @@ export class Inflights {
 /** The leader's state for one follower. */
 export class Progress {
   /**
-   * True if the follower was in the last majority that committed an entry or confirmed a read. A
-   * thrifty flush sends only to such followers (see `isThrifty` in `effect.ts`).
+   * True if the follower was in the last majority that committed an entry. A thrifty flush sends
+   * entries only to such followers (see `isThrifty` in `effect.ts`).
    */
   #isPrompt = true;
   /**
@@ -175,20 +175,18 @@ export class Progress {
     this.#silentTicks = 0;
   }
 
-  /**
-   * Call when a majority has committed an entry or confirmed a read, with or without this follower.
-   */
+  /** Call when a majority has committed an entry, with or without this follower. */
   majorityFormed(includesFollower: boolean): void {
     this.#isPrompt = includesFollower;
   }
 
-  /** Call when a read round begins. The follower lacks the round until {@linkcode roundFlushed}. */
+  /** Call when a read round begins. The follower lacks the round until {@linkcode roundSent}. */
   roundBegan(): void {
     this.#lacksRound = true;
   }
 
-  /** Call when the follower was sent the newest read round, or no read needs the round any more. */
-  roundFlushed(): void {
+  /** Call when the follower was sent the newest read round. */
+  roundSent(): void {
     this.#lacksRound = false;
   }
 

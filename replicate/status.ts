@@ -43,9 +43,8 @@ export interface ReplicaStatus {
   /** The number of the newest read round (see `read_index.ts`); 0 unless this replica leads. */
   readonly readRound: number;
   /**
-   * True if this replica leads, and has held back entries or a read round from a follower (see
-   * `isThrifty` in `effect.ts`). The group must then flush again, or the follower would never get
-   * them.
+   * True if this replica leads, and has held back entries from a follower (see `isThrifty` in
+   * `effect.ts`). The group must then flush again, or the follower would never get them.
    */
   readonly isWithholding: boolean;
   /** True if this replica leads and no leadership transfer is in progress. */

@@ -264,6 +264,8 @@ export class Applier {
     if (store.users.revision !== revision) {
       this.watchers.checkPermissions();
       outputs.usersChanged();
+      // The user's next request may go to another node.
+      this.#options.pacing.clientsWait();
     }
     const isNewCatalogue = store.catalogue.epoch !== epoch;
     if (isNewCatalogue) outputs.catalogueChanged();

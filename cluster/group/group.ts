@@ -253,12 +253,15 @@ export class Group {
     // Ignore the requests of a follower whose data is wrong, so that it can't serve clients. It may
     // not know yet that its data is wrong.
     if (isRequest && this.stateCheck.isOutvoted(message.from)) return;
-    const clientsWait = isRequest ||
+    const clientsWait = message.type === "forward" ||
       message.type === "appendReply" && message.awaitsCommit;
     if (clientsWait) this.#parts.pacing.clientsWait();
     switch (message.type) {
       case "forward":
         return this.#input({ type: "forward", message });
+      case "readIndex":
+        this.#parts.pacing.readerWaits();
+        break;
       case "forwardRefused":
         if (message.origin !== this.#origin) return;
         return this.#parts.proposals.refused(
@@ -466,11 +469,14 @@ export class Group {
   }
 
   /**
-   * If this follower has watchers, its acknowledgement asks the leader to send the commit index as
-   * soon as the entries are committed. Otherwise, the events would wait for a pause of `Pacing`.
+   * If this follower has watchers or listeners of queues, its acknowledgement asks the leader to
+   * send the commit index as soon as the entries are committed. Otherwise, their events and jobs
+   * would wait for the next heartbeat.
    */
   #requestCommit(message: Message): Message {
-    return message.type === "appendReply" && this.watchers.size > 0
+    const isAwaited = this.watchers.size > 0 ||
+      this.queueSignals.hasSubscribers;
+    return message.type === "appendReply" && isAwaited
       ? { ...message, awaitsCommit: true }
       : message;
   }

@@ -137,12 +137,6 @@ export interface GroupOptions {
   loader?: KeyLoader | undefined;
   /** What the group owned when it was created. Absent in a database without shards. */
   initialShard?: InitialShard | undefined;
-  /**
-   * If false, the leader sends no message just to tell a follower the commit index, unless the
-   * follower's clients are waiting or it has much to apply. The follower learns the index from the
-   * next entry or heartbeat. That halves the messages of a shard. Default: true.
-   */
-  announcesCommits?: boolean;
   /** How much one step of applying an entry may do. Default: `STEP_LIMITS`. */
   stepLimits?: StepLimits | undefined;
   /** Overrides the limits of the Raft core. */

@@ -1,24 +1,26 @@
 /**
- * Decides which of a leader's messages may wait a few milliseconds, so that they share a packet and
- * a sync.
+ * Decides which of a leader's messages may wait, so that they share a packet and a sync. Each
+ * message wakes a follower, which costs more CPU time than handling the message does.
  *
- * A request needs only a majority. So after a busy leader has sent one request to all followers, it
- * sends the next requests to the majority that has answered first. The others get them together
+ * A new commit index gets no message of its own. It travels with the next entry or heartbeat.
+ *
+ * A write needs only a majority. So after a busy leader has sent one entry to all followers, it
+ * sends the next entries to the majority that has answered first. The others get them together
  * when the pause ends (the "thrifty" variant in Moraru et al., "There Is More Consensus in
  * Egalitarian Parliaments", 2013). The followers in that majority are called _prompt_.
  *
  * ```text
- *   entry              1    2    3    4  │                5  …
- *   prompt follower    1    2    3    4  │ commit index   5
- *   other follower     1                 │ 2 3 4
+ *   entry              1    2    3    4  │         5  …
+ *   prompt follower    1    2    3    4  │         5
+ *   other follower     1                 │ 2 3 4   5
  *                      └───── pause ─────┘
  * ```
  *
- * To Raft, this is a slow network. If a prompt follower stalls, requests wait until the pause ends,
+ * To Raft, this is a slow network. If a prompt follower stalls, writes wait until the pause ends,
  * and the follower that answers then takes its place. Nothing waits while a follower has clients
  * that need it.
  *
- * The price is that the serializable reads of the other followers are up to one pause older.
+ * The price is that the serializable reads of followers are up to one heartbeat older.
  *
  * @module
  */
@@ -29,35 +31,30 @@ import { entryBytes } from "../../replicate/log.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
 import type { GroupOutputs } from "./group_options.ts";
 
-/**
- * How long the leader holds back a new commit index, in the hope that it can travel with the next
- * entry. Also, the leader becomes thrifty if two requests are less than this far apart.
- */
-const PAUSE_MS = 5;
+/** The leader becomes thrifty if two entries are less than this far apart. */
+const BUSY_MS = 5;
 /**
  * How long a thrifty leader holds back entries from the followers that the majority doesn't need.
  * Each pause costs such a follower one message and one fsync, so a longer pause saves more.
  */
-const THRIFTY_PAUSE_MS = 25;
+const PAUSE_MS = 25;
 /**
  * If the committed entries to apply have this many bytes, about a hundred small puts, the leader
- * tells the followers the commit index without a pause.
+ * tells the followers the commit index at once.
  */
 const ANNOUNCED_BYTES_MIN = 16 * 1024;
 /**
- * After a request from a follower, the leader assumes for this many ticks that the follower's
- * clients are waiting.
+ * After a write or a watch on a follower, the leader assumes for this many ticks that the
+ * follower's clients are waiting.
  */
 const CLIENTS_WAIT_TICKS = 3;
 
 export interface PacingOptions {
   readonly core: Pick<
     ReplicaStatus,
-    "role" | "commit" | "readRound" | "isWithholding"
+    "role" | "commit" | "isWithholding"
   >;
   readonly outputs: Pick<GroupOutputs, "after" | "now" | "wake">;
-  /** See `GroupOptions.announcesCommits`. Default: true. */
-  readonly announcesCommits?: boolean;
   /** Gives an input to the core, and performs its effects. */
   readonly step: (input: Input) => readonly Effect[];
 }
@@ -68,21 +65,19 @@ export class Pacing {
   #clientsWaitTicks = 0;
   /** A follower that lacks this commit index gets a message for it, even without new entries. */
   #dueCommit: Index = 0;
-  /** The commit index that becomes due when the pause ends. */
-  #nextCommit: Index = 0;
+  /** True from a follower's request for a read index until the next flush. */
+  #isReaderWaiting = false;
+  /** True from such a request until the next tick. More reads are likely to follow. */
+  #hasReaders = false;
   /** True while the timer of a pause is running. */
   #isPausing = false;
   /**
-   * True from the second of two requests in quick succession until the pause ends. Meanwhile, only
-   * the prompt followers get messages.
+   * True from the second of two entries in quick succession until the pause ends. Meanwhile, only
+   * the prompt followers get entries.
    */
   #isThrifty = false;
-  /**
-   * When the leader last sent its followers new entries, or heartbeats that confirm reads. The
-   * leader delays its messages to the followers that the majority doesn't need, but that saves
-   * messages only if more of them follow soon.
-   */
-  #lastRequestMs = 0;
+  /** When the leader last sent new entries. Holding entries back helps only if more follow soon. */
+  #lastEntryMs = 0;
 
   constructor(options: PacingOptions) {
     this.#options = options;
@@ -94,12 +89,21 @@ export class Pacing {
   }
 
   /**
-   * Call on each tick. The next request goes to all followers again, so that a follower that has
+   * Call when a follower asks for a read index. The read needs what is committed now, but no later
+   * commits. Every follower reads regularly to check its health, so with {@linkcode clientsWait},
+   * hardly any message could wait.
+   */
+  readerWaits(): void {
+    this.#isReaderWaiting = this.#hasReaders = true;
+  }
+
+  /**
+   * Call on each tick. The next entry goes to all followers again, so that a follower that has
    * become faster can become prompt.
    */
   tick(): void {
     if (this.#clientsWaitTicks > 0) this.#clientsWaitTicks--;
-    this.#isThrifty = false;
+    this.#isThrifty = this.#hasReaders = false;
   }
 
   /**
@@ -119,38 +123,31 @@ export class Pacing {
 
   /** Makes the core send the messages that are due, and starts a pause for the rest. */
   flush(): void {
-    const { core, outputs, announcesCommits = true, step } = this.#options;
-    const { commit, readRound } = core;
-    const mayWait = this.#clientsWaitTicks === 0 && core.role === "leader";
-    if (!mayWait) this.#dueCommit = commit;
+    const { core, outputs, step } = this.#options;
+    if (core.role !== "leader") return;
+    const clientsWait = this.#clientsWaitTicks > 0;
+    if (clientsWait || this.#isReaderWaiting) this.#dueCommit = core.commit;
+    this.#isReaderWaiting = false;
+    const mayWait = !clientsWait && !this.#hasReaders;
     const effects = step({
       type: "flush",
       announceCommit: this.#dueCommit,
       isThrifty: mayWait && this.#isThrifty,
     });
-    if (!mayWait) return;
-    if (core.readRound > readRound || effects.some(sendsEntries)) {
-      const { nowMs } = outputs.now();
-      this.#isThrifty ||= nowMs - this.#lastRequestMs < PAUSE_MS;
-      this.#lastRequestMs = nowMs;
-    }
-    if (announcesCommits && this.#nextCommit <= this.#dueCommit) {
-      this.#nextCommit = commit;
-    }
-    if (this.#isPausing) return;
-    this.#isPausing = this.#isThrifty || this.#nextCommit > this.#dueCommit;
-    const pauseMs = this.#isThrifty ? THRIFTY_PAUSE_MS : PAUSE_MS;
-    if (this.#isPausing) outputs.after(pauseMs, () => this.#endPause());
+    if (!mayWait || !effects.some(sendsEntries)) return;
+    const { nowMs } = outputs.now();
+    this.#isThrifty ||= nowMs - this.#lastEntryMs < BUSY_MS;
+    this.#lastEntryMs = nowMs;
+    if (this.#isPausing || !this.#isThrifty) return;
+    this.#isPausing = true;
+    outputs.after(PAUSE_MS, () => this.#endPause());
   }
 
-  /** Requests a Ready cycle if anything was held back. Its flush sends that to all followers. */
+  /** Requests a Ready cycle if entries were held back. Its flush sends them to all followers. */
   #endPause(): void {
     const { core, outputs } = this.#options;
     this.#isPausing = this.#isThrifty = false;
-    if (core.isWithholding || this.#nextCommit > this.#dueCommit) {
-      outputs.wake();
-    }
-    this.#dueCommit = Math.max(this.#dueCommit, this.#nextCommit);
+    if (core.isWithholding) outputs.wake();
   }
 }
 

@@ -8,6 +8,10 @@
 export class QueueSignals {
   readonly #subscribers = new Map<string, Set<() => void>>();
 
+  get hasSubscribers(): boolean {
+    return this.#subscribers.size > 0;
+  }
+
   /**
    * Calls `wake` after each log entry that signals the topic, and after each snapshot, until the
    * returned function is called. `wake` runs while the replica applies entries, so it should only
@@ -24,7 +28,7 @@ export class QueueSignals {
   }
 
   publish(topics: Iterable<string>): void {
-    if (this.#subscribers.size === 0) return;
+    if (!this.hasSubscribers) return;
     for (const topic of topics) {
       this.#subscribers.get(topic)?.forEach((wake) => wake());
     }

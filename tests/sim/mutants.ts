@@ -127,8 +127,8 @@ export const MUTANTS: readonly Mutant[] = [
     what:
       "followers learn only from the next heartbeat that a split is committed",
     file: "cluster/group/applier.ts",
-    find: "this.#options.pacing.clientsWait();",
-    replace: "",
+    find: "isNewCatalogue || store.ownership.shard?.handover?.index === index",
+    replace: "false",
   },
   {
     name: "trim-before-finish",

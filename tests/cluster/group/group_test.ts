@@ -1066,7 +1066,7 @@ Deno.test("group: a follower whose disk hangs keeps a bounded number of syncs, a
   assertEquals(match, leader.core.lastIndex);
 });
 
-Deno.test("group: a follower with watchers gets the commit index at once", () => {
+Deno.test("group: a follower with watchers or listeners gets the commit index at once", () => {
   const { world, leader, follower } = elected();
   const revisions: number[] = [];
   const put = (): void => {
@@ -1076,7 +1076,7 @@ Deno.test("group: a follower with watchers gets the commit index at once", () =>
   };
   put();
   assertEquals(follower.store.revision, leader.store.revision - 1);
-  world.run();
+  world.tick(2);
   const watch = follower.watchers.add({
     caller: ANONYMOUS,
     range: { start: "a", end: null },
@@ -1097,6 +1097,9 @@ Deno.test("group: a follower with watchers gets the commit index at once", () =>
   put();
   assertEquals(follower.store.revision, leader.store.revision - 1);
   assertEquals(revisions, [leader.store.revision - 1]);
+  follower.queueSignals.subscribe("topic", () => {});
+  put();
+  assertEquals(follower.store.revision, leader.store.revision);
 });
 
 Deno.test("group: followers learn at once that a large entry is committed", () => {
@@ -1143,15 +1146,42 @@ function pausing() {
   return group;
 }
 
-Deno.test("group: a commit index waits 5 ms for the next entry", () => {
-  const { leader, prompt, other, put, wait } = paced();
+Deno.test("group: a commit index waits for the next entry or heartbeat", () => {
+  const { world, leader, prompt, other, put, wait } = paced();
   const lags = () =>
     [prompt, other].map(({ core }) => leader.core.commit - core.commit);
-  put("a");
-  wait(4);
-  assertEquals(lags(), [1, 1]);
-  wait(1);
+  for (const key of ["a", "b"]) {
+    put(key);
+    wait(40);
+    assertEquals(lags(), [1, 1]);
+  }
+  world.tick(defaultSettings().heartbeatTicks);
   assertEquals(lags(), [0, 0]);
+});
+
+Deno.test("group: the first read of a tick replaces the heartbeats, and the others ask only a majority", () => {
+  const { world, prompt, other, read, sentTo } = paced();
+  world.tick(1);
+  read();
+  world.sent.length = 0;
+  for (let tick = 0; tick < 30; tick++) {
+    world.tick(1);
+    assertEquals([read(), read(), read()], [[null], [null], [null]]);
+  }
+  const heartbeats = [prompt, other].map((follower) =>
+    sentTo(follower).filter(({ type }) => type === "heartbeat").length
+  );
+  assertEquals(heartbeats, [90, 30]);
+});
+
+Deno.test("group: if the follower that confirms reads stalls, they wait only for the next tick, and only once", () => {
+  const { world, prompt, read } = paced();
+  read();
+  world.dead.add(prompt.member);
+  const outcomes = read();
+  assertEquals(outcomes, []);
+  world.tick(1);
+  assertEquals([outcomes, read(), read()], [[null], [null], [null]]);
 });
 
 Deno.test("group: only writes less than 5 ms apart make the leader leave out a follower", () => {
@@ -1175,38 +1205,32 @@ Deno.test("group: under a steady load, the follower that is left out gets entrie
     wait(1);
     if (other.core.lastIndex > lastIndex) receivedAtMs.push(ms);
   }
-  // The first pause is shorter: it began for the commit index of the first write.
-  assertEquals(receivedAtMs, [5, 30, 55, 80]);
+  assertEquals(receivedAtMs, [25, 50, 75]);
 });
 
-Deno.test("group: during a pause, requests go to a majority, and the other follower then gets one message", () => {
-  const { world, leader, other, put, read, sentTo } = pausing();
-  const outcomes = [put("a"), read(), put("b"), put("c")];
-  assertEquals(outcomes, [true, [null], true, true]);
+Deno.test("group: during a pause, writes go to a majority, and the other follower then gets one message", () => {
+  const { world, leader, other, put, sentTo } = pausing();
+  assert(put("a") && put("b") && put("c"));
   assertEquals(sentTo(other), []);
   world.endPauses();
   world.run({ announce: false });
   assertEquals(sentTo(other).length, 1);
   assertEquals(other.core.commit, leader.core.commit);
-  world.run();
+  world.tick(2);
   for (const { store } of world.followers) {
     assertEquals(store.state, leader.store.state);
   }
 });
 
-Deno.test("group: if the prompt follower stalls, requests wait only for the end of the pause, and only once", () => {
-  for (const kind of ["write", "read"]) {
-    const { world, leader, prompt, put, read } = pausing();
-    world.dead.add(prompt.member);
-    const outcomes = kind === "read" ? read() : [];
-    if (kind === "write") put("a");
-    assertEquals(leader.pending.proposals + leader.pending.reads, 1);
-    world.endPauses();
-    world.run({ announce: false });
-    assertEquals(leader.pending.proposals + leader.pending.reads, 0);
-    assertEquals(outcomes, kind === "read" ? [null] : []);
-    assertEquals([put("b"), put("c"), read()], [true, true, [null]]);
-  }
+Deno.test("group: if the prompt follower stalls, writes wait only for the end of the pause, and only once", () => {
+  const { world, leader, prompt, put } = pausing();
+  world.dead.add(prompt.member);
+  put("a");
+  assertEquals(leader.pending.proposals, 1);
+  world.endPauses();
+  world.run({ announce: false });
+  assertEquals(leader.pending.proposals, 0);
+  assert(put("b") && put("c"));
 });
 
 Deno.test("group: a follower's client doesn't wait for the end of a pause", () => {
@@ -1239,7 +1263,7 @@ Deno.test("group: a commit index that was sent with entries is not announced aga
   world.endPauses();
   world.run({ announce: false });
   assertEquals(sentTo(prompt).length, 1);
-  world.run();
+  world.tick(2);
   assertEquals(prompt.core.commit, leader.core.commit);
 });
 
