@@ -13,7 +13,13 @@
  */
 
 import type { Cancel } from "./clock.ts";
-import { AWAKE_MS, HAS_STARTED, SLOTS, STEP_MS } from "./freeze_witness.ts";
+import {
+  AWAKE_MS,
+  HAS_STARTED,
+  MUST_STOP,
+  SLOTS,
+  STEP_MS,
+} from "./freeze_witness.ts";
 
 /** A shorter freeze goes unnoticed. The witness's count may lag by two of its steps. */
 const FREEZE_MS_MIN = 2.5 * STEP_MS;
@@ -58,6 +64,8 @@ class Witness {
 
   stop(): void {
     clearInterval(this.#timer);
+    Atomics.store(this.#shared, MUST_STOP, 1);
+    Atomics.notify(this.#shared, MUST_STOP);
     this.#worker.terminate();
   }
 }

@@ -46,7 +46,15 @@ export class ClockWarning {
     return this.#aheadMs;
   }
 
-  /** Call on every tick. Logs a line when the clock goes wrong, and when it is right again. */
+  /** True if the clock seemed wrong at the last update. */
+  get seemsWrong(): boolean {
+    return this.#wrongTicks > 0;
+  }
+
+  /**
+   * Call now and then, and on every tick while the clock {@linkcode seemsWrong}. Logs a line when
+   * the clock goes wrong, and when it is right again.
+   */
   update(offset: ClockOffset): void {
     const seemsWrong = Math.abs(offset.aheadMs) > CLOCK_ERROR_MS_MAX;
     this.#wrongTicks = seemsWrong ? this.#wrongTicks + 1 : 0;

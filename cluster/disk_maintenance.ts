@@ -32,8 +32,8 @@ import { journalBytesMax } from "./group/log_retention.ts";
  */
 const RELEASE_TICKS = 100;
 /**
- * How often an idle node checks its free space, and how often a node with a full disk tries to make
- * space.
+ * How often a node checks its free space at least, and how often a node with a full disk tries to
+ * make space.
  */
 const SPACE_RETRY_TICKS = 10;
 /**
@@ -43,6 +43,8 @@ const SPACE_RETRY_TICKS = 10;
 const FILLING_TICKS = 600;
 /** Thresholds for the space that would be free after all pending commits, with a whole reserve. */
 const ROOM_BYTES = {
+  /** Below this, a node that writes measures on every tick, because it could fill the disk soon. */
+  ample: 2048 * MIB,
   /**
    * Below this, the disk is tight. A node that kept a long journal until the disk was full would
    * then drop the journal, accept writes, and soon be full again.
@@ -166,7 +168,10 @@ export class DiskMaintenance {
     const all = this.#options.replicas();
     this.#ticks++;
     const isCheckDue = this.#ticks % SPACE_RETRY_TICKS === 0;
-    if (isCheckDue || this.#isFull || all.some(({ disk }) => disk.dirty)) {
+    const isAmple = this.#ticks > SPACE_RETRY_TICKS &&
+      this.#roomBytes >= ROOM_BYTES.ample;
+    const mayFill = all.some(({ disk }) => disk.full || disk.dirty && !isAmple);
+    if (isCheckDue || this.#isFull || mayFill) {
       this.#checkSpace(all);
     }
     if (this.#ticks % RELEASE_TICKS === 0 || isCheckDue && this.isTight) {

@@ -139,6 +139,7 @@ export class NodeHost<N extends Network = Network> {
       clock,
       settings,
       onTick: () => this.#try(() => this.#onTick()),
+      afterTicks: () => this.#try(() => this.#afterTicks()),
       idleRole: () => this.#idleRole(),
     });
     this.#clocks = new PeerClocks(clock, { ...identity, ...settings });
@@ -378,17 +379,23 @@ export class NodeHost<N extends Network = Network> {
       this.version.save();
     }
     this.#options.metrics.tick(main);
-    if (this.#isStopping) this.#resign();
     this.#slowDisk.tick();
-    this.#checkClock();
-    this.health.tick();
-    // If the permissions may be outdated, the watches that rely on them must end.
-    if (!this.users.tick()) this.replicas.checkPermissions(this.users);
+    if (this.#clockWarning.seemsWrong || main.ticks % CHECK_TICKS === 0) {
+      this.#checkClock();
+    }
     if (this.#removal.tick()) this.#fail(removed(main.member));
   }
 
-  #checkClock(): void {
+  /** The regular work that goes by the clock. Ticks that run together need it only once. */
+  #afterTicks(): void {
+    if (this.#isStopping) this.#resign();
     this.#clocks.heldWallMs(); // Notices a jump of the clock, even if no group asks for the time.
+    this.health.tick();
+    // If the permissions may be outdated, the watches that rely on them must end.
+    if (!this.users.tick()) this.replicas.checkPermissions(this.users);
+  }
+
+  #checkClock(): void {
     const { wallMs, isHeld } = this.replicas.main.group.clock;
     const aheadMs = this.#environment.clock.wallMs() - wallMs;
     this.#clockWarning.update({ aheadMs, isHeld });

@@ -55,6 +55,11 @@ const PROCESS_PARTS = {
 } as const;
 /** A node that refuses writes collects garbage this often, even if its heap doesn't grow. */
 const RECOVERY_TICKS = 200;
+/**
+ * A process grows by less than this in one tick. Measuring its size takes six system calls, so the
+ * node leaves out the ticks in which it can't have reached a threshold.
+ */
+const GROWTH_BYTES_MAX = 128 * MIB;
 
 /** The memory of the process, in bytes. */
 export interface ProcessMemory {
@@ -88,6 +93,8 @@ export class NodeMemory {
   indexBytes = 0;
   /** Why the node refuses to add keys or versions; null if it has memory for them. */
   refusal: string | null = null;
+  /** The process has at most this size, judging from its last measurement. */
+  #rssBytesMax = Infinity;
   /** True if even the margin for listeners and their commits is used up. */
   isMarginUsedUp = false;
   readonly #options: NodeMemoryOptions;
@@ -120,10 +127,14 @@ export class NodeMemory {
   tick(): void {
     const { process } = this.#options;
     if (process === undefined) return;
+    const collectBytes = PROCESS_PARTS.collect * process.bytesMax;
+    this.#rssBytesMax += GROWTH_BYTES_MAX;
+    if (this.#rssBytesMax < collectBytes) return;
     const { rss, heapUsed, external } = process.usage();
+    this.#rssBytesMax = rss;
     const collected = this.#collected;
     collected.bytes = Math.min(collected.bytes, heapUsed + external);
-    if (rss < PROCESS_PARTS.collect * process.bytesMax) return;
+    if (rss < collectBytes) return;
     const grownBytes = heapUsed + external - collected.bytes;
     const isDue = grownBytes >= PROCESS_PARTS.garbage * process.bytesMax ||
       ++collected.ticks >= RECOVERY_TICKS && this.refusal !== null;
@@ -180,10 +191,10 @@ export class NodeMemory {
     const { process } = this.#options;
     if (process === undefined) return null;
     const { bytesMax } = process;
+    const refusedBytes = Math.floor(PROCESS_PARTS.refuse * bytesMax);
     const { rss, heapUsed, external } = process.usage();
     const usedBytes = Math.min(this.#collected.bytes, heapUsed + external) +
       replicas * LIMITS.groupCacheBytes;
-    const refusedBytes = Math.floor(PROCESS_PARTS.refuse * bytesMax);
     if (
       rss < refusedBytes + marginBytes ||
       usedBytes < PROCESS_PARTS.used * bytesMax

@@ -32,6 +32,8 @@ export interface TickerOptions {
   readonly clock: Clock;
   readonly settings: Pick<Settings, "tickMs" | "heartbeatTicks">;
   readonly onTick: () => void;
+  /** Called once after all ticks of a wake-up, for the work that doesn't count ticks. */
+  readonly afterTicks: () => void;
   /** The node's role if it has nothing to do but to exchange heartbeats; otherwise null. */
   readonly idleRole: () => "leader" | "follower" | null;
 }
@@ -130,6 +132,7 @@ export class Ticker {
       this.#lastTickMs = this.#options.clock.nowMs();
     } else this.#lastTickMs += count * tickMs;
     for (let tick = 0; tick < count && !this.#isStopped; tick++) onTick();
+    if (!this.#isStopped) this.#options.afterTicks();
     const idleTicks = Math.min(heartbeatTicks, IDLE_TICKS_MAX);
     const role = this.#isStopped ? null : idleRole();
     if (role === "leader") this.#sleep(idleTicks);

@@ -371,7 +371,8 @@ export class ServerConnection implements Sender {
     if (events.length > 0 || this.#calls.partialBytes === 0) {
       this.#timeouts.onProgress();
     }
-    this.#schedule();
+    // Most messages of other nodes get no response on their own connection.
+    if (!this.client.isPeer || this.#http2?.hasOutput) this.#schedule();
   }
 
   #resumeBacklog(): void {

@@ -18,6 +18,7 @@ function start(role: ReturnType<TickerOptions["idleRole"]>) {
     clock: { nowMs, after, afterPoll } as Partial<Clock> as Clock,
     settings: { tickMs: 50, heartbeatTicks: 2 },
     onTick: () => node.ticksMs.push(nowMs()),
+    afterTicks() {},
     idleRole: () => node.role,
   });
   ticker.start();
