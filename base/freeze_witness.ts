@@ -16,8 +16,8 @@ export const SLOTS = 3;
 export const STEP_MS = 200;
 
 /**
- * Counts the time in which this thread runs, until it is told to stop. It blocks the thread, because
- * a timer of Deno 2.9.3 would wake the thread up to four times for each step.
+ * Counts the time in which this thread runs, until it is told to stop. It blocks the thread,
+ * because a timer of Deno 2.9.3 would wake the thread up to four times for each step.
  */
 export function countAwakeTime(shared: Int32Array<SharedArrayBuffer>): void {
   let lastMs = Math.round(performance.now());

@@ -95,7 +95,7 @@ export class Leader {
   /** True if the next flush sends heartbeats. A new leader announces itself at once. */
   #isHeartbeatDue = true;
   /**
-   * The followers that get new read rounds: those that have confirmed the last round first. A read
+   * The followers that have confirmed the last read round first. Only they get new rounds. A read
    * needs only a majority, and asking the others would double its cost. Each tick resets this to
    * null, which means all followers, so a follower that stalls delays reads only until the next
    * tick.
