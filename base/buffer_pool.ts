@@ -1,18 +1,29 @@
 /**
- * Reuses the buffers of large responses. A new buffer must be filled with zeros, and V8 collects
+ * Reuses the buffers of large messages. A new buffer must be filled with zeros, and V8 collects
  * its whole heap whenever enough buffers have been allocated. Without reuse, that took a third of
  * the time of a large list.
+ *
+ * Returning a buffer is always optional. Whoever isn't sure that all views of a buffer are out of
+ * use, for example after an error, leaves the buffer to the garbage collector.
  *
  * @module
  */
 
-/** The pool keeps at most this many buffers, each with a size between the following two bounds. */
-const COUNT_MAX = 20;
-const BYTES_MIN = 128 * 1024;
-const BYTES_MAX = 384 * 1024;
+/** Smaller buffers are never reused. Several small messages may share such a buffer. */
+export const POOLED_BYTES_MIN = 48 * 1024;
+/** The total size of the buffers that the pool keeps. */
+const SPARE_BYTES_MAX = 32 * 1024 * 1024;
+
+/** Returns an array of at least `bytes` bytes, with any contents. */
+export type Allocator = (bytes: number) => Uint8Array<ArrayBuffer>;
 
 /** Recycled buffers, the oldest first. */
 const spares: Uint8Array<ArrayBuffer>[] = [];
+let spareBytes = 0;
+/** How many of the oldest spares have been unused since the last {@linkcode dropIdleSpares}. */
+let idleCount = 0;
+/** The buffers that {@linkcode borrow} has handed out, and that haven't come back. */
+const borrowed = new WeakSet<ArrayBufferLike>();
 /** The pieces that {@linkcode sendOnlyOnce} has marked. */
 const sentOnlyOnce = new WeakSet<Uint8Array>();
 
@@ -21,12 +32,34 @@ const sentOnlyOnce = new WeakSet<Uint8Array>();
  * and may be a little longer than requested.
  */
 export function allocate(bytes: number): Uint8Array<ArrayBuffer> {
-  const at = bytes < BYTES_MIN
-    ? -1
-    : spares.findLastIndex(({ length }) =>
-      length >= bytes && bytes > length * 15 / 16
-    );
-  return at < 0 ? new Uint8Array(bytes) : spares.splice(at, 1)[0]!;
+  return takeSpare(bytes, bytes * 16 / 15) ?? new Uint8Array(bytes);
+}
+
+/**
+ * Like {@linkcode allocate}, for one short-lived message, whose last user calls
+ * {@linkcode giveBack}. The array may be a quarter longer than requested, so that messages of
+ * varying sizes find a spare.
+ */
+export function borrow(bytes: number): Uint8Array<ArrayBuffer> {
+  if (bytes < POOLED_BYTES_MIN) return new Uint8Array(bytes);
+  const array = takeSpare(bytes, bytes * 5 / 4) ?? new Uint8Array(bytes);
+  borrowed.add(array.buffer);
+  return array;
+}
+
+/** True if the message is large, and has a buffer from {@linkcode borrow}. */
+export function isBorrowed(message: Uint8Array): boolean {
+  return message.length >= POOLED_BYTES_MIN && borrowed.has(message.buffer);
+}
+
+/**
+ * Recycles the buffer of a message if it {@linkcode isBorrowed}. Any other buffer may have further
+ * users, and is left alone. Nobody may use the message or a view of it afterwards.
+ */
+export function giveBack(message: Uint8Array): void {
+  if (!isBorrowed(message)) return;
+  borrowed.delete(message.buffer);
+  recycle(message);
 }
 
 /**
@@ -34,9 +67,37 @@ export function allocate(bytes: number): Uint8Array<ArrayBuffer> {
  * not use any part of the buffer afterwards, because {@linkcode allocate} may hand it out again.
  */
 export function recycle(bytes: Uint8Array): void {
-  if (bytes.length < BYTES_MIN || bytes.buffer.byteLength > BYTES_MAX) return;
-  const spare = new Uint8Array(bytes.buffer as ArrayBuffer);
-  if (spares.push(spare) > COUNT_MAX) spares.shift();
+  if (bytes.length < POOLED_BYTES_MIN) return;
+  spares.push(new Uint8Array(bytes.buffer as ArrayBuffer));
+  spareBytes += bytes.buffer.byteLength;
+  while (spareBytes > SPARE_BYTES_MAX) removeSpare(0);
+}
+
+/**
+ * Call about once per second. Frees the buffers that nobody has needed since the previous call, so
+ * that a node without large messages keeps none.
+ */
+export function dropIdleSpares(): void {
+  while (idleCount > 0) removeSpare(0);
+  idleCount = spares.length;
+}
+
+function takeSpare(
+  bytesMin: number,
+  bytesMax: number,
+): Uint8Array<ArrayBuffer> | null {
+  if (bytesMin < POOLED_BYTES_MIN) return null;
+  const at = spares.findLastIndex(({ length }) =>
+    length >= bytesMin && length <= bytesMax
+  );
+  return at < 0 ? null : removeSpare(at);
+}
+
+function removeSpare(at: number): Uint8Array<ArrayBuffer> {
+  const spare = spares.splice(at, 1)[0]!;
+  spareBytes -= spare.length;
+  if (at < idleCount) idleCount--;
+  return spare;
 }
 
 /**
@@ -44,7 +105,7 @@ export function recycle(bytes: Uint8Array): void {
  * that nothing else shares the buffer, and that nobody reads the piece after it has been sent.
  */
 export function sendOnlyOnce<Piece extends Uint8Array>(piece: Piece): Piece {
-  if (piece.length >= BYTES_MIN) sentOnlyOnce.add(piece);
+  if (piece.length >= POOLED_BYTES_MIN) sentOnlyOnce.add(piece);
   return piece;
 }
 
@@ -53,5 +114,7 @@ export function sendOnlyOnce<Piece extends Uint8Array>(piece: Piece): Piece {
  * {@linkcode sendOnlyOnce} has marked it.
  */
 export function onSent(piece: Uint8Array): void {
-  if (piece.length >= BYTES_MIN && sentOnlyOnce.delete(piece)) recycle(piece);
+  if (piece.length >= POOLED_BYTES_MIN && sentOnlyOnce.delete(piece)) {
+    recycle(piece);
+  }
 }

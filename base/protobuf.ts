@@ -14,7 +14,7 @@
  *
  * @module
  */
-import { allocate } from "./buffer_pool.ts";
+import { allocate, type Allocator } from "./buffer_pool.ts";
 import { assert, DkvError, type ErrorCode, hasCode } from "./errors.ts";
 import { latin1At } from "./latin1.ts";
 
@@ -110,14 +110,19 @@ export class Writer {
   #start = 0;
   /** Where the next byte goes. */
   #at = 0;
+  /** While a large message has a buffer of its own: where the small messages will continue. */
+  #slab: { buffer: Uint8Array<ArrayBuffer>; start: number } | null = null;
   readonly #lengthBytesMin: number;
+  readonly #allocator: Allocator;
 
   /**
    * `lengthBytesMin` is the least number of bytes in which the length of a nested message is
    * written; shorter lengths are padded. With 3, every length up to 2 MiB fits, so
    * {@linkcode Writer.close} never has to move such a body, however deeply it is nested.
+   * `allocator` provides the buffers. A buffer above 32 KiB never holds more than one message.
    */
-  constructor({ lengthBytesMin = 1 } = {}) {
+  constructor({ lengthBytesMin = 1, allocator = allocate } = {}) {
+    this.#allocator = allocator;
     this.#lengthBytesMin = lengthBytesMin;
   }
 
@@ -138,10 +143,13 @@ export class Writer {
       start,
       this.#at - start,
     );
-    // After a large message, treat its buffer as full. Otherwise, the next small messages would be
-    // written into the rest of that buffer, and keep all of it alive.
-    if (this.#buffer.length > SLAB_BYTES) this.#at = this.#buffer.length;
     this.#start = this.#at;
+    // After a large message, leave its buffer. Otherwise, the next small messages would be written
+    // into the rest of that buffer, and keep all of it alive.
+    if (this.#slab !== null) {
+      this.#use(this.#slab.buffer, this.#slab.start);
+      this.#slab = null;
+    }
     return message;
   }
 
@@ -343,16 +351,23 @@ export class Writer {
   #grow(bytes: number): void {
     const written = this.#at - this.#start;
     const needed = written + bytes;
-    const buffer = allocate(
+    const buffer = this.#allocator(
       needed <= SLAB_BYTES / 4
         ? SLAB_BYTES
         : Math.max(needed + SPARE_BYTES, written * 2),
     );
     buffer.set(this.#buffer.subarray(this.#start, this.#at));
+    if (buffer.length > SLAB_BYTES) {
+      this.#slab ??= { buffer: this.#buffer, start: this.#start };
+    }
+    this.#use(buffer, 0);
+    this.#at = written;
+  }
+
+  #use(buffer: Uint8Array<ArrayBuffer>, start: number): void {
     this.#buffer = buffer;
     this.#view = new DataView(buffer.buffer);
-    this.#start = 0;
-    this.#at = written;
+    this.#start = this.#at = start;
   }
 
   /** Writes a varint below 2^31 into reserved space. */

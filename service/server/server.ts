@@ -6,6 +6,7 @@
  * @module
  */
 
+import { dropIdleSpares } from "../../base/buffer_pool.ts";
 import type * as grpc from "@grpc/grpc-js";
 import type { Socket } from "node:net";
 import { clearImmediate, setImmediate } from "node:timers";
@@ -195,6 +196,7 @@ export class GrpcServer {
   #tick(): void {
     this.#options.onTick?.();
     this.proxy.tick();
+    dropIdleSpares();
     for (const connection of this.#connections) connection.tick();
     // If the process was stalled, unread messages may wait in its sockets. The node then only seems
     // to have lost the majority, and busy connections seem idle. So check again after reading the

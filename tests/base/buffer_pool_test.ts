@@ -1,0 +1,29 @@
+import { assert, assertEquals } from "@std/assert";
+import { borrow, dropIdleSpares, giveBack } from "../../base/buffer_pool.ts";
+import { MIB } from "../../base/limits.ts";
+
+Deno.test("buffer pool: lends a returned buffer once, and not for a much smaller message", () => {
+  const first = borrow(MIB);
+  giveBack(first.subarray(5));
+  giveBack(first);
+  assert(borrow(MIB / 2).buffer !== first.buffer);
+  assert(borrow(MIB).buffer === first.buffer);
+  assert(borrow(MIB).buffer !== first.buffer);
+});
+
+Deno.test("buffer pool: doesn't take back a buffer that it hasn't lent", () => {
+  const foreign = new Uint8Array(MIB);
+  giveBack(foreign);
+  assert(borrow(MIB).buffer !== foreign.buffer);
+});
+
+Deno.test("buffer pool: keeps at most 32 MiB, and nothing that stays unused", () => {
+  for (const [ticks, kept] of [[1, 4], [2, 0]] as const) {
+    const arrays = Array.from({ length: 6 }, () => borrow(8 * MIB));
+    const buffers = new Set(arrays.map(({ buffer }) => buffer));
+    arrays.forEach(giveBack);
+    for (let tick = 0; tick < ticks; tick++) dropIdleSpares();
+    const reused = arrays.filter(() => buffers.has(borrow(8 * MIB).buffer));
+    assertEquals(reused.length, kept);
+  }
+});
