@@ -111,6 +111,12 @@ interface PartialBlock {
 }
 
 const NO_BYTES = new Uint8Array(0);
+/**
+ * An incomplete DATA frame is passed on in parts once this much of its payload has arrived. Joining
+ * the parts would allocate a large message once more. Smaller parts wait, so that a peer that sends
+ * a frame byte by byte doesn't seem to make progress.
+ */
+const DATA_PART_BYTES_MIN = 256;
 
 export class FrameReader {
   readonly #blockBytesMax: number;
@@ -143,7 +149,7 @@ export class FrameReader {
 
   /**
    * Calls `onFrame` for each complete frame. An incomplete frame is kept until later calls complete
-   * it.
+   * it, but a large DATA frame may be reported as several smaller DATA frames.
    *
    * @throws {ConnectionError}
    */
@@ -156,6 +162,10 @@ export class FrameReader {
       const wanted = !this.#hasPreface ? PREFACE.length : FRAME_HEADER_BYTES +
         (rest.length < FRAME_HEADER_BYTES ? 0 : uint32(rest, 0) >>> 8);
       const more = bytes.subarray(at, at += wanted - rest.length);
+      if (more.length >= DATA_PART_BYTES_MIN && this.#isDivisible(rest)) {
+        this.#passOnPart(rest, { payload: more, onFrame });
+        continue;
+      }
       const joined = new Uint8Array(rest.length + more.length);
       joined.set(rest);
       joined.set(more, rest.length);
@@ -183,7 +193,40 @@ export class FrameReader {
       const whole = this.#joinBlock(received);
       if (whole !== null) onFrame(whole);
     }
+    const start = at + FRAME_HEADER_BYTES;
+    if (data.length - start >= DATA_PART_BYTES_MIN) {
+      const head = data.subarray(at, start);
+      if (this.#isDivisible(head)) {
+        return this.#passOnPart(head, {
+          payload: data.subarray(start),
+          onFrame,
+        });
+      }
+    }
     this.#rest = at === data.length ? NO_BYTES : data.slice(at);
+  }
+
+  /** True if `head` is exactly the header of a DATA frame that can be passed on in parts. */
+  #isDivisible(head: Uint8Array): boolean {
+    return head.length === FRAME_HEADER_BYTES && head[3] === DATA &&
+      (head[4]! & PADDED) === 0 && this.#block === null;
+  }
+
+  /** Reports the next `payload` of a DATA frame, and keeps a header for the missing payload. */
+  #passOnPart(
+    head: Uint8Array,
+    { payload, onFrame }: {
+      payload: Uint8Array;
+      onFrame: (frame: Frame) => void;
+    },
+  ): void {
+    const missing = (uint32(head, 0) >>> 8) - payload.length;
+    this.#rest = missing === 0 ? NO_BYTES : new Uint8Array(head);
+    if (missing > 0) this.#rest.set([missing >> 16, missing >> 8, missing]);
+    // Only the last part may end the stream.
+    const flags = missing === 0 ? head[4]! : 0;
+    const streamId = uint32(head, 5) & 0x7fff_ffff;
+    onFrame({ type: DATA, flags, streamId, payload });
   }
 
   #readPreface(data: Uint8Array): number {

@@ -329,12 +329,12 @@ test("a client can't keep the node busy with compressed requests", async () => {
 test("incomplete frames and header blocks count as requests", () => {
   const client = connect();
   assertEquals(client.resources.requestBytes.used, 0);
-  // The head of a frame and a part of its payload.
+  // The head of a frame and a part of its payload that is too small to be passed on.
   client.frames.dataHead(1, 10_000, false);
-  client.frames.append(new Uint8Array(5000));
+  client.frames.append(new Uint8Array(200));
   client.flush();
-  assertEquals(client.resources.requestBytes.used, 5009);
-  assertEquals(client.connection.requestBytes, 5009);
+  assertEquals(client.resources.requestBytes.used, 209);
+  assertEquals(client.connection.requestBytes, 209);
   client.destroy();
   assertEquals(client.resources.requestBytes.used, 0);
 
