@@ -5,8 +5,9 @@
  * @see docs/decisions.md#the-log-holds-the-messages-of-the-api
  * @module
  */
+import { borrow } from "../base/buffer_pool.ts";
 import { assert } from "../base/errors.ts";
-import { encode, Reader, Writer } from "../base/protobuf.ts";
+import { Reader, Writer } from "../base/protobuf.ts";
 import { CLUSTER_VERSION_MAX } from "../base/version.ts";
 import {
   type Command,
@@ -42,9 +43,13 @@ export type BatchStamp = Pick<
 const FIELD_BYTES = 5;
 
 const writer = new Writer();
+const commandWriter = new Writer({ allocator: borrow });
 
+/** Encodes a command. The buffer of a large command is borrowed from `base/buffer_pool.ts`. */
 export function encodeCommand(command: Command): Uint8Array {
-  return encode(writeCommand, command);
+  commandWriter.reset();
+  writeCommand(commandWriter, command);
+  return commandWriter.finish();
 }
 
 /**
@@ -89,6 +94,17 @@ export function decodeCommandBatch(data: Uint8Array): CommandBatch {
   throw reader.malformed(
     `cluster version ${clusterVersion}, at most ${CLUSTER_VERSION_MAX}`,
   );
+}
+
+/** The encoded commands of an encoded batch, as views of `data`. */
+export function batchCommands(data: Uint8Array): Uint8Array[] {
+  const reader = new Reader(data, "Command");
+  const commands: Uint8Array[] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (tag >> 3 === 2) commands.push(reader.bytes());
+    else reader.skip(tag);
+  }
+  return commands;
 }
 
 /** Reads only the log time of an encoded batch. */

@@ -21,7 +21,7 @@ import { ForwardedProposals, refusalError } from "./forwarded_proposals.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { Leadership } from "./leadership.ts";
-import type { Proposals } from "./proposals.ts";
+import { type Proposals, shareWithEntry } from "./proposals.ts";
 import type { Syncs } from "./syncs.ts";
 
 export interface BatcherOptions {
@@ -114,7 +114,9 @@ export class Batcher {
     while (this.hasProposals) {
       const { own, forwarded } = this.#forwarded.nextWith(proposals);
       const commands = [...own, ...forwarded].map(({ data }) => data);
-      if (!this.#append(commands, wallMs)) return;
+      const batch = this.#append(commands, wallMs);
+      if (batch === null) return;
+      shareWithEntry(own, batch);
       proposals.submitted(own, { term: core.term, tick: clock.ticks });
       this.#forwarded.remove(forwarded);
     }
@@ -135,8 +137,14 @@ export class Batcher {
     this.#forwarded.close();
   }
 
-  /** False if the core refuses the entry: too much is uncommitted, or a transfer is in progress. */
-  #append(commands: readonly Uint8Array[], wallTimeMs: number): boolean {
+  /**
+   * Returns the data of the new entry. Null if the core refuses the entry: too much is uncommitted,
+   * or a transfer is in progress.
+   */
+  #append(
+    commands: readonly Uint8Array[],
+    wallTimeMs: number,
+  ): Uint8Array | null {
     const { id, clock, outputs, step } = this.#options;
     const times = clock.entryTimes(wallTimeMs);
     const { timeMs, clockStepMs } = times;
@@ -147,7 +155,7 @@ export class Batcher {
     const stamp = { clusterVersion, wallTimeMs, clockStepMs, isFull };
     const data = encodeCommandBatch(timeMs, commands, stamp);
     const effects = step({ type: "propose", data });
-    if (effects.some(({ type }) => type === "refused")) return false;
+    if (effects.some(({ type }) => type === "refused")) return null;
     clock.wrote(times);
     this.#writtenVersion = clusterVersion;
     // Every group sees the same jump, and one line in the log is enough.
@@ -155,7 +163,7 @@ export class Batcher {
       const offset = offsetText(clockStepMs);
       outputs.log("warn", `the clocks have jumped, and are ${offset} now`);
     }
-    return true;
+    return data;
   }
 
   /** Refuses this node's proposals for which the nodes have no room. Deletes still pass. */

@@ -18,9 +18,14 @@
  * @module
  */
 
+import { giveBack, isBorrowed } from "../../base/buffer_pool.ts";
 import type { GroupBudgets } from "../../base/resources.ts";
 import type { Caller } from "../../store/caller.ts";
-import { encodeCommand, type Request } from "../../store/command.ts";
+import {
+  batchCommands,
+  encodeCommand,
+  type Request,
+} from "../../store/command.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { assert, DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -49,7 +54,9 @@ export interface WriteWaiter {
 export interface Proposal {
   readonly id: number;
   /** The command, encoded. */
-  readonly data: Uint8Array;
+  data: Uint8Array;
+  /** True from the first submission on: a message to another node may then refer to `data`. */
+  wasSubmitted: boolean;
   readonly waiter: WriteWaiter;
   readonly deadlineTick: number;
   /** The term in which it was submitted; null while it is queued. */
@@ -147,6 +154,7 @@ export class Proposals {
     const proposal = {
       id,
       data,
+      wasSubmitted: false,
       waiter,
       deadlineTick,
       term: null,
@@ -179,6 +187,7 @@ export class Proposals {
     );
     this.#queue = this.#queue.slice(proposals.length);
     for (const proposal of proposals) {
+      proposal.wasSubmitted = true;
       proposal.term = term;
       proposal.sentTick = tick;
     }
@@ -314,6 +323,24 @@ export class Proposals {
       this.#all.get(id) !== undefined
     );
   }
+}
+
+/**
+ * Makes large proposals refer to their copies in a log entry, and gives their own buffers back to
+ * the pool. `batch` is the data of the entry, and must begin with these proposals. Call it before
+ * {@linkcode Proposals.submitted}.
+ */
+export function shareWithEntry(
+  proposals: readonly Proposal[],
+  batch: Uint8Array,
+): void {
+  let copies: Uint8Array[] | undefined;
+  proposals.forEach((proposal, at) => {
+    if (proposal.wasSubmitted || !isBorrowed(proposal.data)) return;
+    copies ??= batchCommands(batch);
+    giveBack(proposal.data);
+    proposal.data = copies[at]!;
+  });
 }
 
 /**

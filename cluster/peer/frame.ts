@@ -9,6 +9,7 @@
  * @module
  */
 
+import { borrow } from "../../base/buffer_pool.ts";
 import type { Buffer } from "node:buffer";
 import { toBuffer } from "../../base/bytes.ts";
 import type { DkvError } from "../../base/errors.ts";
@@ -80,9 +81,9 @@ export interface SnapshotSink {
  * Leaving three bytes for each length saves moving that data at every level to make room for the
  * length.
  */
-const writer = new Writer({ lengthBytesMin: 3 });
+const writer = new Writer({ lengthBytesMin: 3, allocator: borrow });
 
-/** Encodes a message for grpc-js. */
+/** Encodes a message for grpc-js. A large message borrows its buffer from the pool. */
 export function encodeForPeer<Content>(
   write: (writer: Writer, content: Content) => void,
   content: Content,

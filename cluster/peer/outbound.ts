@@ -15,6 +15,7 @@
  * @module
  */
 
+import { giveBack, isBorrowed } from "../../base/buffer_pool.ts";
 import type { Buffer } from "node:buffer";
 import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -95,7 +96,11 @@ class OutboundStream {
       messages: frame.type === "messages" ? frame.envelopes.length : 0,
       pingMs: frame.type === "ping" ? performance.now() : 0,
     });
-    this.dial.call.write(bytes);
+    if (!isBorrowed(bytes)) return void this.dial.call.write(bytes);
+    // grpc-js reads the bytes later, and is done with them when the write has succeeded.
+    this.dial.call.write(bytes, (error?: Error | null) => {
+      if (!error) giveBack(bytes);
+    });
   }
 }
 

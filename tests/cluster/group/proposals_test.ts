@@ -1,12 +1,17 @@
 import { Budget } from "../../../base/budget.ts";
 import { ANONYMOUS } from "../../../store/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { decodeCommand, type Request } from "../../../store/command.ts";
+import {
+  decodeCommand,
+  encodeCommandBatch,
+  type Request,
+} from "../../../store/command.ts";
 import type { CatalogueChange } from "../../../proto/generated/entry.ts";
 import { DkvError, type ErrorCode } from "../../../base/errors.ts";
 import {
   Proposals,
   type ProposalsOptions,
+  shareWithEntry,
 } from "../../../cluster/group/proposals.ts";
 import { growsStore } from "../../../store/footprint.ts";
 import { commandOf } from "../../../store/operations/table.ts";
@@ -242,3 +247,25 @@ function limited({ proposalsMax = 100, bytesMax = 10_000 }) {
   const proposals = new Budget(proposalsMax);
   return { budgets: { proposals, proposalBytes: new Budget(bytesMax) } };
 }
+
+Deno.test("proposals: reusing buffers changes neither a forwarded command nor one that is submitted again", () => {
+  const fixture = new Fixture({
+    commandBytesMax: Infinity,
+    ...limited({ bytesMax: 1e6 }),
+  });
+  const { proposals } = fixture;
+  const large = { bytes: 100_000 };
+  fixture.add("a", large);
+  const forwarded = proposals.next(1)[0]!.data;
+  fixture.submit(1);
+  proposals.requeueBefore(2);
+  fixture.add("b");
+  fixture.add("c", large);
+  const own = proposals.next(Infinity);
+  shareWithEntry(own, encodeCommandBatch(1, own.map(({ data }) => data)));
+  fixture.submit(2);
+  for (const key of ["d", "e"]) fixture.add(key, large);
+  proposals.requeueBefore(3);
+  assertEquals(keyOf(forwarded), "a");
+  assertEquals(fixture.submit(3), ["a", "b", "c", "d", "e"]);
+});
