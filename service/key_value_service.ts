@@ -104,6 +104,7 @@ interface ServedReplica extends ParallelReader {
   readonly watchers: Pick<Watchers, "add">;
   readonly divergence: DkvError | null;
   readonly requests: {
+    /** Copies the values of the request before it returns. */
     propose(request: Request, waiter: WriteWaiter): void;
   };
   useQuota(quota: Pick<QuotaCheck, "isUsedUp">): void;
@@ -322,9 +323,11 @@ export class KeyValueService {
    * more. Pass the outcome through `Admission.reveal`; {@linkcode expectResult} then turns it
    * into a result or an error.
    *
+   * @returns True if the service is done with the request, so that the caller may overwrite the
+   *   bytes of its values. False if the request has to wait, and will be read later.
    * @throws {DkvError} if the request is invalid or cannot be accepted
    */
-  startWrite(request: Request, waiter: WriteWaiter): void {
+  startWrite(request: Request, waiter: WriteWaiter): boolean {
     const footprint = checkRequest(request, this.settings);
     const settle = (outcome: Result | Error) => waiter.settle(outcome);
     // A transaction that only reads needs no log entry, unless it must run after an earlier write
@@ -334,7 +337,8 @@ export class KeyValueService {
       const { caller, timeoutMs, reader } = waiter;
       const options = { caller, timeoutMs, reader, footprint };
       const result = this.reads.query(request, options);
-      return void result.then(settle, settle);
+      result.then(settle, settle);
+      return false;
     }
     this.admission.timeoutOf(waiter);
     checkWrite(footprint, this.settings.requestBytesMax);
@@ -354,7 +358,8 @@ export class KeyValueService {
       try {
         return this.#propose(request, footprint, waiter);
       } catch (error) {
-        return settle(this.#earlierResult(waiter, error));
+        settle(this.#earlierResult(waiter, error));
+        return true;
       }
     }
     // This node's state may be stale, and the user or the permission new. Catch up before refusing.
@@ -362,6 +367,7 @@ export class KeyValueService {
       .then(() => this.#propose(request, footprint, waiter))
       .catch((error) => settle(this.#earlierResult(waiter, error)))
       .catch(settle);
+    return false;
   }
 
   /**
@@ -385,8 +391,13 @@ export class KeyValueService {
    * Proposes a write, after reserving its room in the quota, and memory for the entries that it
    * returns. Both are released when the write ends. The store applies many writes at once and can't
    * wait for memory then, so a write waits here, in the queue of the reads, until there is enough.
+   * Returns false if the write waits.
    */
-  #propose(checked: Request, footprint: Footprint, waiter: WriteWaiter): void {
+  #propose(
+    checked: Request,
+    footprint: Footprint,
+    waiter: WriteWaiter,
+  ): boolean {
     const { writeId, caller, timeoutMs, deferReads } = waiter;
     if (this.#isSharded) findIn(footprint, this.#checkSharded);
     const request = this.admission.withPermissions(checked, caller);
@@ -400,7 +411,8 @@ export class KeyValueService {
     );
     const ahead = writeId?.after && this.#waitingWrites.get(writeId.client);
     if (releaseQuota === null && bytes === 0 && !ahead) {
-      return this.#group.requests.propose(request, waiter);
+      this.#group.requests.propose(request, waiter);
+      return true;
     }
     const startMs = performance.now();
     let heldBytes = 0;
@@ -422,13 +434,17 @@ export class KeyValueService {
     const reserve = () =>
       bytes > 0 ? this.readQueue.reserve(bytes, waiter) : null;
     const waiting = ahead ? ahead.then(reserve) : reserve();
-    if (waiting === null) return propose();
+    if (waiting === null) {
+      propose();
+      return true;
+    }
     const client = writeId?.client ?? "";
     const proposed: Promise<void> = waiting.then(propose, settle).then(() => {
       const isLast = this.#waitingWrites.get(client) === proposed;
       if (isLast) this.#waitingWrites.delete(client);
     });
     this.#waitingWrites.set(client, proposed);
+    return false;
   }
 
   /** The memory for the entries that a write returns, and for the values that it copies. */

@@ -6,8 +6,9 @@
  * @module
  */
 
+import { allocate, type Allocator, giveBack } from "../buffer_pool.ts";
 import { DkvError } from "../errors.ts";
-import { ByteBuffer, uint32 } from "./byte_buffer.ts";
+import { uint32 } from "./byte_buffer.ts";
 
 export const PREFIX_BYTES = 5;
 /** The reader reserves at most this many bytes for each byte of a message that has arrived. */
@@ -47,14 +48,20 @@ function refuseCompressed(): never {
   throw new DkvError("MALFORMED", text);
 }
 
+const NO_BYTES: Uint8Array = new Uint8Array(0);
+
 export class MessageReader {
+  /** Provides the buffers of messages that arrive in pieces. No two messages share a buffer. */
+  allocator: Allocator = allocate;
   readonly #bytesMax: number;
   readonly #decompress: Decompress;
   /**
    * The beginning of an incomplete message. It is a copy, because a view would keep the socket's
    * whole buffer in memory.
    */
-  #partial: ByteBuffer | null = null;
+  #partial = NO_BYTES;
+  /** How much of `#partial` has arrived, with the prefix. */
+  #filledBytes = 0;
 
   constructor(bytesMax: number, decompress: Decompress = refuseCompressed) {
     this.#bytesMax = bytesMax;
@@ -63,7 +70,20 @@ export class MessageReader {
 
   /** The memory that the incomplete message takes. */
   get partialBytes(): number {
-    return this.#partial?.capacity ?? 0;
+    return this.#partial.length;
+  }
+
+  /**
+   * How many bytes at the start of `data`, the next input, belong to an uncompressed message of at
+   * least `bytesMin` bytes and a valid size. Reading those bytes only copies them, and can't fail.
+   */
+  plainBytesIn(data: Uint8Array, bytesMin: number): number {
+    const filled = this.#filledBytes;
+    const start = filled > 0 ? this.#partial : data;
+    if ((filled || data.length) < PREFIX_BYTES || start[0] !== 0) return 0;
+    const length = uint32(start, 1);
+    if (length < bytesMin || length > this.#bytesMax) return 0;
+    return Math.min(data.length, PREFIX_BYTES + length - filled);
   }
 
   /**
@@ -72,39 +92,57 @@ export class MessageReader {
    * @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED
    */
   read(data: Uint8Array): Uint8Array[] {
-    let bytes = data;
-    if (this.#partial !== null) {
-      this.#partial.append(data);
-      const partial = this.#partial.view();
-      if (partial.length < PREFIX_BYTES) return [];
-      const missing = PREFIX_BYTES + this.#lengthAt(partial, 0) -
-        partial.length;
-      if (missing > 0) {
-        // Reserve the rest of a large message at once, because doubling the buffer would copy it
-        // several times. But do so only when a part of it has arrived: otherwise, five bytes that
-        // announce a large message would be enough to take that much memory.
-        if (missing <= RESERVED_PER_BYTE * partial.length) {
-          this.#partial.reserve(missing);
-        }
-        return [];
-      }
-      bytes = this.#partial.take();
-      this.#partial = null;
-    }
     const messages: Uint8Array[] = [];
     let at = 0;
-    while (bytes.length - at >= PREFIX_BYTES) {
-      const end = at + PREFIX_BYTES + this.#lengthAt(bytes, at);
-      if (end > bytes.length) break;
-      const message = bytes.subarray(at + PREFIX_BYTES, end);
-      messages.push(bytes[at] === 0 ? message : this.#decompress(message));
+    while (this.#filledBytes > 0 && at < data.length) {
+      const wanted = this.#wantedBytes();
+      const end = at + wanted - this.#filledBytes;
+      this.#append(data.subarray(at, end), wanted);
+      at = end;
+      if (this.#filledBytes < this.#wantedBytes()) continue;
+      const whole = this.#partial;
+      this.#partial = NO_BYTES;
+      this.#filledBytes = 0;
+      const message = whole.subarray(PREFIX_BYTES, wanted);
+      messages.push(whole[0] === 0 ? message : this.#decompress(message));
+    }
+    while (at < data.length) {
+      const hasPrefix = data.length - at >= PREFIX_BYTES;
+      const end = at + PREFIX_BYTES +
+        (hasPrefix ? this.#lengthAt(data, at) : 0);
+      if (end > data.length) {
+        this.#append(data.subarray(at), end - at);
+        break;
+      }
+      const message = data.subarray(at + PREFIX_BYTES, end);
+      messages.push(data[at] === 0 ? message : this.#decompress(message));
       at = end;
     }
-    if (at < bytes.length) {
-      this.#partial = new ByteBuffer();
-      this.#partial.append(bytes.subarray(at));
-    }
     return messages;
+  }
+
+  /** The size of the incomplete message with its prefix, as far as the size is known. */
+  #wantedBytes(): number {
+    if (this.#filledBytes < PREFIX_BYTES) return PREFIX_BYTES;
+    return PREFIX_BYTES + this.#lengthAt(this.#partial, 0);
+  }
+
+  #append(piece: Uint8Array, wantedBytes: number): void {
+    const filled = this.#filledBytes + piece.length;
+    const old = this.#partial;
+    if (filled > old.length) {
+      // Reserve the rest of a large message at once, because doubling the buffer would copy it
+      // several times. But do so only when a part of it has arrived: otherwise, five bytes that
+      // announce a large message would be enough to take that much memory.
+      const isEarned = wantedBytes - filled <= RESERVED_PER_BYTE * filled;
+      this.#partial = this.allocator(
+        isEarned ? wantedBytes : Math.max(filled, 2 * old.length),
+      );
+      this.#partial.set(old.subarray(0, this.#filledBytes));
+      giveBack(old);
+    }
+    this.#partial.set(piece, this.#filledBytes);
+    this.#filledBytes = filled;
   }
 
   #lengthAt(bytes: Uint8Array, at: number): number {

@@ -14,6 +14,7 @@
  * @module
  */
 
+import { giveBack } from "../../base/buffer_pool.ts";
 import type { NodeResources } from "../../base/resources.ts";
 import { refusalOfDatabaseId } from "../database_id.ts";
 import {
@@ -79,6 +80,8 @@ interface Sender {
   readonly since: number | undefined;
   /** When the request arrived. */
   readonly startedMs: number;
+  /** True if an operation waits with views of the encoded request, whose buffer must then stay. */
+  isMessageInUse: boolean;
 }
 
 /** Approximate memory of an operation, besides its keys and values. */
@@ -97,9 +100,9 @@ export function servePipeline(
   options: { context: PipelineContext; caller: Caller },
 ): void {
   const stream = new PipelineStream(call, options);
-  call.on("data", (request) => {
+  call.on("data", (request, message) => {
     if (request instanceof InvalidRequest) stream.refuse(request);
-    else stream.receive(request);
+    else stream.receive(request, message);
   });
   call.on("end", () => stream.end());
   call.on("error", () => {}); // The client is gone; its operations still take effect.
@@ -221,7 +224,8 @@ class PipelineStream {
     this.#writer = new ResponseWriter(call, () => this.#flush());
   }
 
-  receive(request: ReceivedRequest): void {
+  /** Starts the operations of a request. Their values are views of the encoded `message`. */
+  receive(request: ReceivedRequest, message?: Uint8Array): void {
     if (this.#hasFailed) return;
     const { client, endsSession, parallelGet } = request;
     const { service } = this.#context;
@@ -235,6 +239,7 @@ class PipelineStream {
         givenUp: request.givenUp,
         since: request.since,
         startedMs: performance.now(),
+        isMessageInUse: false,
       };
     } catch (error) {
       return this.fail(this.#context.toError(error));
@@ -261,6 +266,7 @@ class PipelineStream {
         this.#fail({ id, bytes }, error);
       }
     }
+    if (message !== undefined && !sender.isMessageInUse) giveBack(message);
     if (reads.length > 0) this.#waitAtGate(reads, parallelGet);
     if (parallelGet !== undefined && request.operations.length === 0) {
       this.#witness(parallelGet, refusal);
@@ -370,6 +376,7 @@ class PipelineStream {
     const isRead = type === "get" || type === "query";
     if (isRead && received.after === 0) {
       const target = checkRead(operation);
+      if (type === "query") sender.isMessageInUse = true;
       const timeoutMs = received.timeoutMs || null;
       const { startedMs } = sender;
       const request = operation;
@@ -381,7 +388,7 @@ class PipelineStream {
       ? { type: "transact", compares: [], then: [operation], else: [] }
       : checkRanges(operation);
     const write = new PendingWrite(received, { type, bytes, sender });
-    service.startWrite(request, write);
+    if (!service.startWrite(request, write)) sender.isMessageInUse = true;
     return null;
   }
 

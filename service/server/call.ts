@@ -173,7 +173,7 @@ export interface DuplexStream<Request = unknown, Response = unknown> {
   resume(): void;
   on(
     event: "data",
-    listener: (request: Request | InvalidRequest) => void,
+    listener: (request: Request | InvalidRequest, encoded?: Uint8Array) => void,
   ): void;
   on(
     event: "end" | "drain" | "cancelled" | "error" | "close",

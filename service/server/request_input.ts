@@ -5,6 +5,7 @@
  * @module
  */
 
+import { isBorrowed, POOLED_BYTES_MIN } from "../../base/buffer_pool.ts";
 import { gunzipSync, inflateSync } from "node:zlib";
 import { DkvError } from "../../base/errors.ts";
 import { ByteBuffer } from "../../base/http2/byte_buffer.ts";
@@ -90,6 +91,28 @@ export class RequestQueue {
     return this.#messages.length === 0 && this.data.length === 0;
   }
 
+  /** The bytes that wait to be handled, not counting the incomplete message in the reader. */
+  get waitingBytes(): number {
+    return this.#messageBytes + this.data.length;
+  }
+
+  /**
+   * Adds received bytes. The pieces of a large message go straight into the buffer of that message,
+   * unless other bytes wait before them: queueing the pieces would cost more than that one copy.
+   */
+  push(data: Uint8Array): void {
+    while (this.data.length === 0) {
+      const bytes = this.#reader.plainBytesIn(data, POOLED_BYTES_MIN);
+      if (bytes === 0) break;
+      const [message] = this.#reader.read(data.subarray(0, bytes));
+      data = data.subarray(bytes);
+      if (message === undefined) continue;
+      this.#messages.unshift(message);
+      this.#messageBytes += MESSAGE_OVERHEAD_BYTES + memoryOf(message);
+    }
+    this.data.push(data);
+  }
+
   /**
    * The next message; undefined if the next piece of data completes none.
    *
@@ -99,17 +122,22 @@ export class RequestQueue {
     if (this.#messages.length === 0 && this.data.length > 0) this.#split();
     const message = this.#messages.pop();
     if (message !== undefined) {
-      this.#messageBytes -= MESSAGE_OVERHEAD_BYTES + message.length;
+      this.#messageBytes -= MESSAGE_OVERHEAD_BYTES + memoryOf(message);
     }
     return message;
   }
 
   #split(): void {
     this.#messages = this.#reader.read(this.data.take(PIECE_BYTES)).reverse();
-    for (const { length } of this.#messages) {
-      this.#messageBytes += MESSAGE_OVERHEAD_BYTES + length;
+    for (const message of this.#messages) {
+      this.#messageBytes += MESSAGE_OVERHEAD_BYTES + memoryOf(message);
     }
   }
+}
+
+/** The bytes that a received message takes, with the unused end of a borrowed buffer. */
+export function memoryOf(message: Uint8Array): number {
+  return isBorrowed(message) ? message.buffer.byteLength : message.length;
 }
 
 /**

@@ -6,6 +6,7 @@
  * @module
  */
 
+import { borrow, giveBack } from "../../base/buffer_pool.ts";
 import {
   type ByteStream,
   type Encoded,
@@ -27,7 +28,7 @@ import type { CertifiedCall } from "../../base/tls/subject.ts";
 import { HEARTBEAT_TICKS } from "../../proto/formats/heartbeat.ts";
 import type { Credentials } from "../authentication.ts";
 import type { CallStatistics } from "./call_statistics.ts";
-import { decompress, RequestQueue } from "./request_input.ts";
+import { decompress, memoryOf, RequestQueue } from "./request_input.ts";
 import {
   CALL_BYTES,
   type CallPlace,
@@ -95,6 +96,12 @@ const RESPONSE_HEADERS: HeaderList = {
 };
 /** Methods with one request whose responses may never end. */
 const ENDLESS_REGEXP = /\/(Watch|WatchKeys|WatchMessage|Observe|Listen)$/;
+/**
+ * The methods whose large requests borrow their buffers from the pool. A unary handler among them
+ * must not use the values of its request after a successful response. The handler of a stream gets
+ * each encoded message with the event "data", and gives the buffer back itself.
+ */
+const BORROWING_REGEXP = /\.(KeyValue|KV)\/(Put|Transact|Txn|Pipeline)$/;
 const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
 /**
  * When this many bytes of a call wait to be handled, its stream is paused. Flow control then stops
@@ -224,14 +231,23 @@ export class ServerCall extends EventEmitter
     if (isCheap || this.#sender.isPriorityCall(path)) {
       return this.#receiveNow(data);
     }
-    const queue = this.#queue ??= new RequestQueue(this.#reader);
+    const queue = this.#queue ??= this.#newQueue();
     const wasEmpty = queue.data.length === 0;
-    queue.data.push(data);
-    if (queue.data.length > BACKLOG_BYTES_MAX) {
+    queue.push(data);
+    if (queue.waitingBytes > BACKLOG_BYTES_MAX) {
       this.#hasPausedStream = this.#stream.isPaused = true;
     }
     this.#handleQueue();
     if (wasEmpty) queue.data.detach();
+  }
+
+  #newQueue(): RequestQueue {
+    const { method, original } = this.info;
+    // A call that is passed on shares its messages with the connection to the other node.
+    if (!original && BORROWING_REGEXP.test(method.definition.path)) {
+      this.#reader.allocator = borrow;
+    }
+    return new RequestQueue(this.#reader);
   }
 
   /**
@@ -406,10 +422,10 @@ export class ServerCall extends EventEmitter
     this.info.method.statistics.received++;
     if (this.info.method.definition.requestStream) {
       if (this.#needsDrain) this.#unreadRequests++;
-      return void this.emit("data", this.#decode(bytes));
+      return void this.emit("data", this.#decode(bytes), bytes);
     }
     this.message = bytes;
-    this.#messageBytes = bytes.length;
+    this.#messageBytes = memoryOf(bytes);
   }
 
   #onEnd(): void {
@@ -449,6 +465,7 @@ export class ServerCall extends EventEmitter
         | Encoded;
       if ("next" in message) return void this.#sendStream(message);
       this.#send(message);
+      if (this.message !== null) giveBack(this.message);
       this.end();
     };
     try {

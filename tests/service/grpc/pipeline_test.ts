@@ -5,6 +5,7 @@ import { assert, assertEquals } from "@std/assert";
 import { EventEmitter } from "node:events";
 import { setImmediate } from "node:timers";
 import type { EncodedResponse } from "../../../service/server/call.ts";
+import { borrow } from "../../../base/buffer_pool.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import type {
@@ -89,6 +90,18 @@ class Fixture {
         operation?.type === "put" ? operation.value.length : 0
       ),
     });
+  }
+
+  /** Sends a put whose value is a view of a borrowed message, as a large value is. */
+  sendBorrowed(message: Uint8Array): void {
+    const operation = { ...PUT, value: message.subarray(10) };
+    const id = ++this.#lastId;
+    this.#call.emit("data", {
+      client: "c",
+      doneBelow: 0,
+      operations: [{ id, sequence: 0, timeoutMs: 0, after: 0, operation }],
+      sizes: [message.length],
+    }, message);
   }
 
   endSession(): void {
@@ -368,5 +381,23 @@ needs(
       "3 query",
       "statement",
     ]);
+  },
+);
+
+needs(
+  ["env"],
+  "grpc/pipeline: a large write that waits for memory keeps its value",
+  async () => {
+    const fixture = new Fixture();
+    const { unsentRangeBytes } = fixture.service.readQueue.resources;
+    unsentRangeBytes.charge(unsentRangeBytes.limit);
+    fixture.sendBorrowed(borrow(100_000).fill(1));
+    borrow(100_000).fill(2);
+    unsentRangeBytes.release(unsentRangeBytes.limit);
+    await fixture.results(1);
+    fixture.send([{ operation: GET }]);
+    const { result } = (await fixture.results(1))[0]!;
+    assert(result?.type === "get");
+    assertEquals(new Set(result.entry?.value), new Set([1]));
   },
 );
