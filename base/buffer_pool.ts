@@ -13,6 +13,8 @@
 export const POOLED_BYTES_MIN = 48 * 1024;
 /** The total size of the buffers that the pool keeps. */
 const SPARE_BYTES_MAX = 32 * 1024 * 1024;
+/** A spare is freed when it has been unused for one whole period of this many ticks. */
+const PERIOD_TICKS = 10;
 
 /** Returns an array of at least `bytes` bytes, with any contents. */
 export type Allocator = (bytes: number) => Uint8Array<ArrayBuffer>;
@@ -20,8 +22,9 @@ export type Allocator = (bytes: number) => Uint8Array<ArrayBuffer>;
 /** Recycled buffers, the oldest first. */
 const spares: Uint8Array<ArrayBuffer>[] = [];
 let spareBytes = 0;
-/** How many of the oldest spares have been unused since the last {@linkcode dropIdleSpares}. */
+/** How many of the oldest spares have been unused since the current period began. */
 let idleCount = 0;
+let ticks = 0;
 /** The buffers that {@linkcode borrow} has handed out, and that haven't come back. */
 const borrowed = new WeakSet<ArrayBufferLike>();
 /** The pieces that {@linkcode sendOnlyOnce} has marked. */
@@ -74,10 +77,11 @@ export function recycle(bytes: Uint8Array): void {
 }
 
 /**
- * Call about once per second. Frees the buffers that nobody has needed since the previous call, so
+ * Call about once per second. Frees the buffers that nobody has needed for 10 to 20 seconds, so
  * that a node without large messages keeps none.
  */
 export function dropIdleSpares(): void {
+  if (++ticks % PERIOD_TICKS !== 0) return;
   while (idleCount > 0) removeSpare(0);
   idleCount = spares.length;
 }

@@ -18,7 +18,7 @@ Deno.test("buffer pool: doesn't take back a buffer that it hasn't lent", () => {
 });
 
 Deno.test("buffer pool: keeps at most 32 MiB, and nothing that stays unused", () => {
-  for (const [ticks, kept] of [[1, 4], [2, 0]] as const) {
+  for (const [ticks, kept] of [[10, 4], [20, 0]] as const) {
     const arrays = Array.from({ length: 6 }, () => borrow(8 * MIB));
     const buffers = new Set(arrays.map(({ buffer }) => buffer));
     arrays.forEach(giveBack);
