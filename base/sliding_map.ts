@@ -47,15 +47,7 @@ export class SlidingMap<Value> {
   /** Adds or replaces a value. This is fast if the key is larger than all other keys. */
   set(key: number, value: Value): void {
     let at = this.#find(key);
-    if (at < this.#end && this.#keys[at] !== key) {
-      this.#keys.splice(at, 0, key);
-      this.#values.splice(at, 0, undefined);
-      this.#end++;
-    } else if (at === this.#end) {
-      if (at === this.#keys.length) this.#compact();
-      at = this.#end++;
-      this.#keys[at] = key;
-    }
+    if (at === this.#end || this.#keys[at] !== key) at = this.#insert(key);
     if (this.#values[at] === undefined) this.#size++;
     this.#values[at] = value;
   }
@@ -107,6 +99,22 @@ export class SlidingMap<Value> {
       else high = middle;
     }
     return low;
+  }
+
+  /** Makes an empty place for a new key, and returns that place. */
+  #insert(key: number): number {
+    const keys = this.#keys;
+    const values = this.#values;
+    if (this.#end === keys.length) this.#compact();
+    // `splice` would lengthen the arrays for good, and move their unused places, too.
+    let at = this.#end++;
+    for (; at > this.#start && keys[at - 1]! > key; at--) {
+      keys[at] = keys[at - 1]!;
+      values[at] = values[at - 1];
+    }
+    keys[at] = key;
+    values[at] = undefined;
+    return at;
   }
 
   #remove(at: number): void {

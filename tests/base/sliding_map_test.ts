@@ -83,3 +83,16 @@ Deno.test("SlidingMap: a key that stays does not keep the places of deleted ones
   assertLess(Deno.memoryUsage().heapUsed - heapUsed, 10e6);
   assertEquals([map.size, map.first, map.get(0)], [11, 0, 0]);
 });
+
+Deno.test("SlidingMap: keys that arrive out of order don't make it grow", () => {
+  const map = new SlidingMap<number>();
+  const { heapUsed } = Deno.memoryUsage();
+  // One place for every late key would take 24 MB.
+  for (let key = 0; key < 3e6; key += 2) {
+    map.set(key + 1, key);
+    map.set(key, key);
+    map.deleteBelow(key - 8);
+  }
+  assertLess(Deno.memoryUsage().heapUsed - heapUsed, 10e6);
+  assertEquals(map.size, 10);
+});
