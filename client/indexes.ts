@@ -249,8 +249,8 @@ export class Indexes {
 
   /**
    * Iterates over the matching records in the order of the index, all at one revision. A record
-   * comes once for each element of an array that matches. The query sees this client's earlier
-   * writes, even if they weren't awaited. The timeout applies to each 1000 records.
+   * comes once for each element of an array that matches. Like a list, the query sees the writes
+   * that were awaited. The timeout applies to each 1000 records.
    *
    * @throws {DkvError} INDEX_NOT_FOUND; INDEX_NOT_READY during the build; the error of a failed
    *   build; INDEX_INVALID; RANGE_INVERTED; PERMISSION_DENIED unless the user may read the prefix.

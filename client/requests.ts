@@ -145,8 +145,8 @@ export class Requests {
 
   /**
    * Hands a request to the pipeline, usually at once. The request first waits for a turn if an
-   * earlier call has a turn on one of its keys or below one of its `prefixes`, or if an
-   * asynchronous schema is still computing its messages.
+   * earlier call has a turn on one of its keys, or if an asynchronous schema is still computing
+   * its messages.
    */
   #submit<Sent extends Request, Result>(
     request: Sent,
@@ -159,9 +159,7 @@ export class Requests {
       },
   ): Promise<Result> {
     const { shards } = this, { turns } = shards;
-    const turnsBelow = !this.hasTurn && options.prefixes &&
-      turns.below(options.prefixes);
-    const mustWait = options.complete || turnsBelow ||
+    const mustWait = options.complete ||
       !this.hasTurn && turns.isTaken(options.targets);
     if (!mustWait) {
       const marked = this.hasTurn ? { ...options, hasTurn: true } : options;
@@ -170,7 +168,6 @@ export class Requests {
     const [copy, targets] = copyOf([request, options.targets] as const);
     return this.inTurn(options, async (_, deadline) => {
       if (options.complete) await deadline.wait(options.complete(copy));
-      if (turnsBelow) await deadline.wait(turnsBelow);
       const left = { ...options, targets, hasTurn: true, ...deadline.left() };
       // The array keeps `inTurn` from awaiting the response. The turn can end now, because from
       // here on the pipeline keeps the order.
@@ -216,8 +213,7 @@ export class Requests {
     definitionOf(response).result(response, this.prefix);
 
   /**
-   * Reads one page of an index. It sees the earlier writes of this client below the prefix of the
-   * index, unless it is serializable or names a revision.
+   * Reads one page of an index. Like a list, it has no place in the order of calls.
    *
    * @throws {DkvError} CROSS_SHARD, at once, if the prefix doesn't determine the shard.
    */
@@ -225,12 +221,10 @@ export class Requests {
     query: QueryOperation & QueryConsistency & CallOptions,
   ): Promise<QueryResult> {
     const request = definitionOf(query).request(query, this.prefix);
-    const isOrdered = !request.revision && !request.serializable;
     return this.#submit(request, {
       write: false,
       shardHash: this.#shardHashOfIndex(request.range.index),
       targets: [],
-      prefixes: isOrdered ? [keyOf(request.range.index.prefix)] : undefined,
       convert: this.#convertQuery,
       timeoutMs: query.timeoutMs,
       signal: query.signal,
@@ -301,14 +295,13 @@ export class Requests {
     { timeoutMs, signal }: CallOptions,
   ): Promise<TransactResult> {
     const request = transactRequest(transaction, this.prefix);
-    const { targets, write, prefixes } = footprintOf(request);
+    const { targets, write } = footprintOf(request);
     this.shards.checkShardKeys(targets);
     return this.#submit(request, {
       write,
       // The only key may be the guard of a lock that isn't below this client's prefix.
       shardHash: this.shards.hashOf(targets[0] ?? this.home ?? NO_BYTES)!,
       targets,
-      prefixes,
       complete: completion(transaction, 0),
       convert: (response) => transactResult(response, this.prefix),
       timeoutMs,
@@ -507,23 +500,17 @@ function completion({ lateMessages }: CheckedTransaction, offset: number) {
   });
 }
 
-/**
- * The keys and ranges of a transaction, whether it may change any, and the prefixes of the indexes
- * that it queries.
- */
+/** The keys and ranges of a transaction, and whether it may change any. */
 function footprintOf(
   request: api.TransactRequest,
-): { targets: FullTarget[]; write: boolean; prefixes: Key[] | undefined } {
+): { targets: FullTarget[]; write: boolean } {
   const targets: FullTarget[] = request.compares.map(({ key, queried }) =>
     queried ? keyOf(queried.range.index.prefix) : key
   );
   let write = false;
-  let prefixes: Key[] | undefined;
   for (const operation of [...request.then, ...request.else]) {
     targets.push(...definitionOf(operation).targets(operation));
     write ||= definitionOf(operation).writes;
-    if (operation.type !== "query") continue;
-    (prefixes ??= []).push(keyOf(operation.range.index.prefix));
   }
-  return { targets, write, prefixes };
+  return { targets, write };
 }

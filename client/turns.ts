@@ -10,7 +10,7 @@
  * @module
  */
 
-import { type FullTarget, isKey, type Key, nameOf } from "./keys.ts";
+import { type FullTarget, isKey, nameOf } from "./keys.ts";
 import { keepRequestAlive } from "./transport/worker_requests.ts";
 
 /** The place of one call in the order of the calls on its keys. @internal */
@@ -35,19 +35,6 @@ export class Turns {
   isTaken(targets: readonly FullTarget[]): boolean {
     return this.#last.size > 0 &&
       targets.some((target) => isKey(target) && this.#last.has(nameOf(target)));
-  }
-
-  /**
-   * Resolves when the present turns on all keys below these prefixes have ended. Null if there are
-   * none.
-   */
-  below(prefixes: readonly Key[]): Promise<unknown> | null {
-    if (this.#last.size === 0) return null;
-    const starts = prefixes.map(nameOf);
-    const turns = [...this.#last]
-      .filter(([name]) => starts.some((start) => name.startsWith(start)))
-      .map(([_, ended]) => ended);
-    return turns.length === 0 ? null : Promise.all(turns);
   }
 
   /** Takes the next turn on each of the keys. */

@@ -9,8 +9,8 @@
 
 import { assert, DkvError } from "../../base/errors.ts";
 import type { CallOptions } from "../arguments.ts";
-import type { FullTarget, Key } from "../keys.ts";
-import { blockerOf, CallOrder, namesOf } from "./call_order.ts";
+import type { FullTarget } from "../keys.ts";
+import { CallOrder, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import {
   encodeOperation,
@@ -18,7 +18,6 @@ import {
   type Request,
   type Response,
 } from "./pending_operation.ts";
-import { PrefixOrder } from "./prefix_order.ts";
 import { finalError } from "./retry.ts";
 import type { SendQueue } from "./send_queue.ts";
 import { SEQUENCES_MAX, type Session } from "./session.ts";
@@ -44,8 +43,6 @@ export interface SubmitOptions<Response, Result> extends CallOptions {
    * its shard splits. Null for the delete of a range with several shard keys.
    */
   readonly shardHash: number | null;
-  /** For queries of indexes: the read sees the client's earlier writes below these prefixes. */
-  readonly prefixes?: readonly Key[] | undefined;
   /**
    * True for a step of a call that has begun earlier (`client/turns.ts`). A closing client refuses
    * new calls, but still sends such steps.
@@ -86,7 +83,6 @@ export class OperationLifecycle {
   readonly #queue: LifecycleOptions["queue"];
   readonly #reroute: LifecycleOptions["reroute"];
   readonly #order = new CallOrder<PendingOperation>();
-  readonly #prefixOrder = new PrefixOrder<PendingOperation>();
   #lastId = 0;
 
   constructor({ client, session, queue, reroute }: LifecycleOptions) {
@@ -127,7 +123,6 @@ export class OperationLifecycle {
         }),
         keys,
         shardHash: options.shardHash,
-        prefixes: options.prefixes,
         signal: options.signal,
         id,
         sequence,
@@ -139,7 +134,6 @@ export class OperationLifecycle {
       pending.isGet = operation.type === "get" || operation.type === "query";
       pending.isSerializable = "serializable" in operation &&
         operation.serializable;
-      pending.hasRange = keys.length < options.targets.length;
       this.#add(pending);
     });
   }
@@ -151,13 +145,6 @@ export class OperationLifecycle {
       const sequence = held.isWrite ? this.#nextSequence(held.keys) : 0;
       this.#add(held.copy({ id: this.#lastId + 1, sequence, resolve, reject }));
     });
-  }
-
-  /** Returns an operation that `pending` still has to wait for; null if it may be sent. */
-  blockerOf(pending: PendingOperation): PendingOperation | null {
-    const { earlierWrites } = pending;
-    return blockerOf(pending) ??
-      (earlierWrites && this.#prefixOrder.blockerOf(earlierWrites));
   }
 
   /** Gives the caller the result of an operation. */
@@ -220,14 +207,10 @@ export class OperationLifecycle {
 
   /** Puts a new operation behind the earlier calls on its keys, and into the send queue. */
   #add(pending: PendingOperation): void {
-    const { prefixes, signal } = pending;
+    const { signal } = pending;
     this.#lastId = pending.id;
     this.#order.add(pending);
-    if (prefixes !== undefined) {
-      pending.earlierWrites = this.#prefixOrder.earlierWrites(prefixes);
-    }
     if (pending.isWrite) {
-      this.#prefixOrder.add(pending);
       this.#client.beginWrite();
       this.#session.begin();
       if (pending.earlier !== null) leaveOrderToStore(pending);
@@ -299,10 +282,7 @@ export class OperationLifecycle {
     this.#order.remove(pending);
     this.#queue.unparkBehind(pending);
     if (pending.sequence > 0) this.#session.unsettled.delete(pending.sequence);
-    if (pending.isWrite) {
-      this.#prefixOrder.remove(pending);
-      this.#client.endWrite();
-    }
+    if (pending.isWrite) this.#client.endWrite();
     return pending;
   }
 }

@@ -9,9 +9,7 @@ import { DkvError } from "../../base/errors.ts";
 import { encode, type Writer } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
-import type { Key } from "../keys.ts";
 import type { OrderedCall } from "./call_order.ts";
-import type { EarlierWrites } from "./prefix_order.ts";
 import { afterFailure, type FailedCall, type RetryDecision } from "./retry.ts";
 
 /** The most bytes that a message adds to an encoded operation: a tag, a length and a timeout. */
@@ -52,7 +50,6 @@ type PendingFields = Pick<
   | "sequence"
   | "keys"
   | "shardHash"
-  | "prefixes"
   | "signal"
   | "timeoutMs"
   | "convert"
@@ -84,13 +81,9 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
    */
   issuedAtSequence = 0;
   readonly keys: readonly string[];
-  hasRange = false;
-  /** These three are as in `SubmitOptions`. */
+  /** These two are as in `SubmitOptions`. */
   readonly shardHash: number | null;
-  readonly prefixes: readonly Key[] | undefined;
   readonly signal: AbortSignal | undefined;
-  /** For an operation that queries an index; null for all others: see `prefix_order.ts`. */
-  earlierWrites: EarlierWrites | null = null;
   follows: PendingOperation[] | null = null;
   earlier: PendingOperation[] | null = null;
   /** The operations that have left the send queue until this operation is sent or settled. */
@@ -139,7 +132,6 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     this.isWrite = fields.sequence > 0;
     this.keys = fields.keys;
     this.shardHash = fields.shardHash;
-    this.prefixes = fields.prefixes;
     this.signal = fields.signal;
     this.timeoutMs = fields.timeoutMs;
     this.convert = fields.convert;
@@ -166,7 +158,6 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
       encoded: encode(writeJoined, [head, request]),
       timeoutMs: Math.min(this.timeoutMs, this.deadlineMs - performance.now()),
     });
-    copy.hasRange = this.hasRange;
     copy.isGet = this.isGet;
     copy.isSerializable = this.isSerializable;
     return copy;

@@ -33,6 +33,7 @@ import {
   readPipelineResponse,
   writePipelineRequest,
 } from "../../proto/generated/kvstore_client.ts";
+import { blockerOf } from "./call_order.ts";
 import { cannotReach, type ClientCall, noResponse } from "./channel.ts";
 import { closedError, type Connections, type PlainPut } from "./connections.ts";
 import { CHECK_INTERVAL_MS, watchDeadlines } from "./deadline_watcher.ts";
@@ -339,7 +340,7 @@ export class Pipeline {
       // were parked instead, it could return to the front before older writes, and block them for
       // ever.
       if (pending.sequence >= this.#session.doneBelow + SEQUENCES_MAX) break;
-      const blocker = this.#lifecycle.blockerOf(pending);
+      const blocker = blockerOf(pending);
       if (blocker !== null) {
         queue.parkBehind(blocker);
         continue;

@@ -83,7 +83,6 @@ import client_transport_operation_lifecycle_ts from "../../client/transport/oper
 import client_transport_parallel_get_ts from "../../client/transport/parallel_get.ts" with { type: "text" };
 import client_transport_pending_operation_ts from "../../client/transport/pending_operation.ts" with { type: "text" };
 import client_transport_pipeline_ts from "../../client/transport/pipeline.ts" with { type: "text" };
-import client_transport_prefix_order_ts from "../../client/transport/prefix_order.ts" with { type: "text" };
 import client_transport_retry_ts from "../../client/transport/retry.ts" with { type: "text" };
 import client_transport_web_runtime_ts from "../../client/transport/web_runtime.ts" with { type: "text" };
 import client_transport_send_queue_ts from "../../client/transport/send_queue.ts" with { type: "text" };
@@ -182,7 +181,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/parallel_get.ts": client_transport_parallel_get_ts,
   "client/transport/pending_operation.ts": client_transport_pending_operation_ts,
   "client/transport/pipeline.ts": client_transport_pipeline_ts,
-  "client/transport/prefix_order.ts": client_transport_prefix_order_ts,
   "client/transport/retry.ts": client_transport_retry_ts,
   "client/transport/runtime.ts": client_transport_web_runtime_ts,
   "client/transport/send_queue.ts": client_transport_send_queue_ts,

@@ -101,20 +101,19 @@ clientSteps("indexes", {
     await kv.indexes.drop(index);
   },
 
-  async "a query sees the earlier writes, also if they wait for a turn"(kv) {
+  async "a query sees the awaited writes, and waits for no others"(kv) {
     const index = await kv.indexes.create({ prefix: "o/", name: "n" });
     const { promise: isChecked, resolve } = Promise.withResolvers<void>();
     const validate = async (value: unknown) => (await isChecked, { value });
     const slow = kv.json("o/", {
       "~standard": { validate },
     });
-    const writes = [kv.put("o/a", json({ n: 1 })), slow.put("b", { n: 1 })];
-    const count = kv.indexes.count(index);
-    await writes[0];
-    await kv.get("unrelated");
+    const slowPut = slow.put("b", { n: 1 });
+    await kv.put("o/a", json({ n: 1 }));
+    assertEquals(await kv.indexes.count(index), 1);
     resolve();
-    assertEquals(await count, 2);
-    await Promise.all(writes);
+    await slowPut;
+    assertEquals(await kv.indexes.count(index), 2);
     await kv.indexes.drop(index);
   },
 

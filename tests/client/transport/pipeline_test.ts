@@ -147,35 +147,6 @@ test("operations issued together form one message", async () => {
   assertEquals(first?.client.length, 16);
 });
 
-test("a query waits for the earlier writes below its prefix, and for no others", async () => {
-  using _clock = stopClock();
-  using node = await FakeNode.start(noResponse);
-  await using kv = await open(node);
-  const count = (prefix: string) => kv.indexes.count({ prefix, name: "n" });
-  const calls = all([
-    kv.put("a/1", ""),
-    kv.put(new TextEncoder().encode("a/2"), ""),
-    count("a/"),
-    count("b/"),
-    kv.delete({ prefix: "c" }),
-    count("c/"),
-  ]);
-  const sent = async (count: number) => {
-    await eventually(
-      "operations arrive",
-      () => node.operations.length >= count,
-    );
-    return node.operations.map(({ id }) => id);
-  };
-  assertEquals(await sent(4), [1, 2, 4, 5]);
-  node.send([{ id: 2, put: {} }, { id: 4, query: {} }, { id: 5, delete: {} }]);
-  assertEquals(await sent(5), [1, 2, 4, 5, 6]);
-  node.send([{ id: 1, put: {} }, { id: 6, query: {} }]);
-  assertEquals(await sent(6), [1, 2, 4, 5, 6, 3]);
-  node.send([{ id: 3, query: {} }]);
-  await calls;
-});
-
 test("closing the client ends its session, unless a write got no response", async () => {
   using _clock = stopClock();
   using node = await FakeNode.start(done);
