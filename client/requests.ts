@@ -67,8 +67,8 @@ export class Requests {
   readonly home: Key | null;
   readonly #homeHash: number | null;
   /**
-   * True for the requests that a call makes inside {@linkcode inTurn}. They ignore turns, because
-   * they would otherwise wait for the turn of their own call.
+   * True for the requests of a call whose turn has come, as in {@linkcode inTurn}. They ignore
+   * turns, because they would otherwise wait for their own call, or for later calls.
    */
   readonly hasTurn: boolean;
   #root: Requests | undefined;
@@ -109,6 +109,12 @@ export class Requests {
     return this.#root ??= new Requests(this.shards, { hasTurn: this.hasTurn });
   }
 
+  /** The same requests for a call whose turn has come: see {@linkcode hasTurn}. */
+  withTurn(): Requests {
+    const { shards, prefix, home } = this;
+    return new Requests(shards, { prefix, home, hasTurn: true });
+  }
+
   deadline(limits: CallOptions): Deadline {
     return new Deadline(limits, this.connections.timeoutMs);
   }
@@ -135,9 +141,7 @@ export class Requests {
     const turn = this.shards.turns.take(options.targets);
     try {
       await deadline.wait(turn.ready);
-      const { shards, prefix, home } = this;
-      const withTurn = new Requests(shards, { prefix, home, hasTurn: true });
-      return await call(withTurn, deadline);
+      return await call(this.withTurn(), deadline);
     } finally {
       turn.end();
     }

@@ -31,9 +31,14 @@ export class Turns {
     return [...this.#last.values()];
   }
 
+  /** True if no key has a turn. */
+  get isEmpty(): boolean {
+    return this.#last.size === 0;
+  }
+
   /** True if one of the keys has a turn. Ranges have no turns. */
   isTaken(targets: readonly FullTarget[]): boolean {
-    return this.#last.size > 0 &&
+    return !this.isEmpty &&
       targets.some((target) => isKey(target) && this.#last.has(nameOf(target)));
   }
 

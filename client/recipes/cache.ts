@@ -11,6 +11,10 @@
  * write. A plain put of a cached key takes the place of the next read, because the cache can build
  * the new entry from the put and its response.
  *
+ * A caller that shares a read may have to read again, say because the starter of the read aborts.
+ * If this client had written the key meanwhile, the caller would see a write that was called later.
+ * So just before such a write, the cache sends one fallback read for all callers that still wait.
+ *
  * @module
  */
 
@@ -59,10 +63,17 @@ interface Slot {
   bytes: number;
 }
 
+/** The callers that have joined reads of a key since this client last wrote the key. */
+interface Joiners {
+  readonly callers: Set<Caller>;
+  /** The read that precedes the next write of the key; null until that write is called. */
+  fallback: SharedRead<Entry | null> | null;
+}
+
 /**
  * Reads keys with a prefix from memory where it can. `Client.cache` returns it. A read sees the
- * earlier writes of its client, and nothing older than an earlier read of this cache has returned
- * for the key.
+ * earlier writes of its client on the key, none of the later writes, and nothing older than an
+ * earlier read of this cache has returned for the key.
  */
 export class Cache implements Disposable {
   /** How many reads were answered from memory. */
@@ -73,6 +84,8 @@ export class Cache implements Disposable {
   readonly #feeds: Feeds;
   readonly #bytesMax: number;
   readonly #slots = new Map<string, Slot>();
+  /** By the name of their key. They aren't part of the slot, which may go while they wait. */
+  readonly #joiners = new Map<string, Joiners>();
   #bytes = 0;
   /**
    * The number of this client's writes that don't name single keys, such as the delete of a prefix,
@@ -99,6 +112,7 @@ export class Cache implements Disposable {
           this.#invalidate(nameOf(keyBytes), revision);
         }
       },
+      beforeWrite: (name) => this.#sendFallback(name),
       write: (write, { names, catchUp, put }) => {
         if (names === null) this.#bypassDuring(write, catchUp);
         else if (put && this.#isWorthKeeping(names[0]!)) {
@@ -134,7 +148,10 @@ export class Cache implements Disposable {
     const name = nameOf(key);
     const slot = this.#slots.get(name);
     const nowMs = performance.now();
-    if (slot?.entry !== undefined && this.#isCurrent(slot.entry, nowMs)) {
+    if (
+      slot?.entry !== undefined && this.#isCurrent(slot.entry, nowMs) &&
+      !this.#hasWaitingWrite(name)
+    ) {
       this.hits++;
       slot.isUsed = true;
       return slot.hit ??= Promise.resolve(slot.entry);
@@ -147,6 +164,8 @@ export class Cache implements Disposable {
 
   /** Ends the watch and frees the memory. Closing the client does that, too. */
   close(): void {
+    // A closed cache doesn't learn of writes.
+    for (const name of this.#joiners.keys()) this.#sendFallback(name);
     this.#feeds.close();
   }
 
@@ -163,14 +182,20 @@ export class Cache implements Disposable {
   /**
    * Gets a key from the cluster: with the read that is in flight if possible, or with a new read.
    */
-  #miss(name: string, caller: Caller): Promise<Entry | null> {
+  #miss(
+    name: string,
+    caller: Caller,
+    { requests = this.#requests } = {},
+  ): Promise<Entry | null> {
     const slot = this.#slots.get(name);
     const nowMs = performance.now();
     // A read can't be shared if it may be staler than allowed, or may lack a write of this client.
     const mayShare = slot?.read &&
       nowMs < slot.read.startMs + this.#feeds.staleMsMax &&
       slot.epoch === this.#epoch && !this.#hasWaitingWrite(name);
-    if (!mayShare) return this.#read(name, caller, nowMs);
+    if (!mayShare) {
+      return this.#read(name, caller, { requests, startMs: nowMs });
+    }
     slot.isUsed = true;
     return this.#share(slot.read!, { name, caller, changedAt: slot.changedAt });
   }
@@ -178,7 +203,8 @@ export class Cache implements Disposable {
   /** True if a write of a key waits to be sent (`turns.ts`). The feeds don't know of it yet. */
   #hasWaitingWrite(name: string): boolean {
     const { prefix, shards } = this.#requests;
-    return shards.turns.isTaken([prefix.key(keyOf(name))]);
+    return !shards.turns.isEmpty &&
+      shards.turns.isTaken([prefix.key(keyOf(name))]);
   }
 
   /**
@@ -193,22 +219,62 @@ export class Cache implements Disposable {
       changedAt: number;
     },
   ): Promise<Entry | null> {
-    const entry = await read.join(caller);
-    if (entry === undefined) return await this.#miss(name, caller);
-    const isOutdated = read.startMs <= caller.startMs &&
-      (revisionOf(entry) < changedAt ||
-        this.#feeds.isExpired(entry, caller.startMs));
-    return isOutdated ? await this.#miss(name, caller) : entry;
+    const joiners = this.#joiners.get(name) ??
+      { callers: new Set(), fallback: null };
+    this.#joiners.set(name, joiners);
+    joiners.callers.add(caller);
+    try {
+      const entry = await read.join(caller);
+      const isOutdated = entry === undefined ||
+        read.startMs <= caller.startMs &&
+          (revisionOf(entry) < changedAt ||
+            this.#feeds.isExpired(entry, caller.startMs));
+      if (!isOutdated) return entry;
+    } finally {
+      joiners.callers.delete(caller);
+      if (joiners.callers.size === 0 && joiners.fallback === null) {
+        this.#joiners.delete(name);
+      }
+    }
+    if (joiners.fallback !== null) {
+      return await joiners.fallback.resultFor(caller);
+    }
+    // The key had no turn when the caller joined, so its present turns belong to later calls.
+    return await this.#miss(name, caller, {
+      requests: this.#requests.withTurn(),
+    });
+  }
+
+  /** Sends a read for the joiners of a key, which has no signal and outlasts their timeouts. */
+  #sendFallback(name: string): void {
+    const joiners = this.#joiners.get(name);
+    if (joiners === undefined) return;
+    this.#joiners.delete(name);
+    const startMs = performance.now();
+    let timeoutMs = 0;
+    for (const caller of joiners.callers) {
+      timeoutMs = Math.max(timeoutMs, timeLeftMs(caller, startMs));
+    }
+    const starter = { startMs, timeoutMs, signal: undefined };
+    const requests = this.#requests.withTurn();
+    const result = this.#read(name, starter, { requests, startMs });
+    result.catch(() => {}); // Usually, no caller needs the result.
+    joiners.fallback = new SharedRead(result, { starter, startMs });
   }
 
   /** Reads a key from the cluster, and lets later callers share the read. */
-  #read(name: string, starter: Caller, startMs: number): Promise<Entry | null> {
+  #read(
+    name: string,
+    starter: Caller,
+    { requests, startMs }: { requests: Requests; startMs: number },
+  ): Promise<Entry | null> {
     const slot = this.#replaceSlot(name);
     const limits = {
       timeoutMs: timeLeftMs(starter, startMs),
       signal: starter.signal,
     };
-    const result = this.#fillFromRead(name, slot, limits);
+    const read = requests.get(keyOf(name), limits);
+    const result = this.#fillFromRead(name, slot, read);
     slot.read = new SharedRead(result, { starter, startMs });
     return result;
   }
@@ -216,10 +282,10 @@ export class Cache implements Disposable {
   async #fillFromRead(
     name: string,
     slot: Slot,
-    limits: CallOptions,
+    read: Promise<Entry | null>,
   ): Promise<Entry | null> {
     try {
-      const entry = await this.#requests.get(keyOf(name), limits);
+      const entry = await read;
       this.#fill(name, slot, entry);
       return entry;
     } catch (error) {

@@ -30,7 +30,7 @@ import {
   type WriteScope,
 } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
-import { isKey, type Key, nameOf, toBytes } from "../keys.ts";
+import { type FullTarget, isKey, type Key, nameOf, toBytes } from "../keys.ts";
 import { backoffMs } from "../transport/retry.ts";
 import type { Prefix } from "../prefix.ts";
 import type { Requests } from "../requests.ts";
@@ -82,6 +82,8 @@ export interface Copy {
   handOver?(feed: Feed, heirOf: (key: Key) => Feed): void;
   /** The watch has failed, so changes will be missing. */
   lose(feed: Feed, error: unknown): void;
+  /** Called for each key that this client is about to write. A read made now precedes the write. */
+  beforeWrite?(name: string): void;
   /**
    * Called when this client begins a write. `names` has the names of the written keys, or is null
    * if any key may change. The program gets the returned promise in place of `write`. `catchUp`
@@ -192,12 +194,17 @@ export class Feeds {
     }
   }
 
+  beforeWrite(targets: readonly FullTarget[]): void {
+    if (this.copy.beforeWrite === undefined) return;
+    for (const name of this.#namesOf(targets.filter(isKey))) {
+      this.copy.beforeWrite(name);
+    }
+  }
+
   track<Result>(write: Promise<Result>, scope: WriteScope): Promise<Result> {
     const { shardHash = null } = scope;
-    const { prefix } = this;
     const names = scope.targets?.every(isKey)
-      ? scope.targets.map(toBytes).filter((key) => prefix.includes(key))
-        .map((key) => nameOf(prefix.strip(key)))
+      ? this.#namesOf(scope.targets)
       : null;
     if (names?.length === 0 || this.#with(shardHash).length === 0) return write;
     const { timeoutMs = this.#connections.timeoutMs } = scope;
@@ -240,6 +247,13 @@ export class Feeds {
     this.#connections.feeds.delete(this);
     this.closing.abort();
     for (const feed of this.all) feed.stop();
+  }
+
+  /** The names, without the prefix, of those keys that have the prefix. */
+  #namesOf(keys: readonly Key[]): string[] {
+    const { prefix } = this;
+    return keys.map(toBytes).filter((key) => prefix.includes(key))
+      .map((key) => nameOf(prefix.strip(key)));
   }
 
   /** The feeds that can deliver the changes of keys with a result of `Shards.hashOf`. */

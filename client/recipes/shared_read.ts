@@ -21,15 +21,15 @@ export interface Caller {
 }
 
 /** @internal */
-export class SharedRead {
+export class SharedRead<Result = Entry | null | undefined> {
   /** When the read began, by `performance.now()`. */
   readonly startMs: number;
-  readonly #result: Promise<Entry | null | undefined>;
+  readonly #result: Promise<Result>;
   readonly #starter: Caller;
 
   /** If `result` resolves with undefined, the callers that have joined must read the key again. */
   constructor(
-    result: Promise<Entry | null | undefined>,
+    result: Promise<Result>,
     { starter, startMs }: { starter: Caller; startMs: number },
   ) {
     this.#result = result;
@@ -44,13 +44,25 @@ export class SharedRead {
    * @throws {DkvError} the error of the read, DEADLINE_EXCEEDED, or the reason of the caller's
    *   abort.
    */
-  async join(caller: Caller): Promise<Entry | null | undefined> {
+  join(caller: Caller): Promise<Result | undefined> {
+    const outcome = this.#result.catch((error) => this.#excuse(error, caller));
+    return this.#limited(outcome, caller);
+  }
+
+  /** Like {@linkcode join}, for a caller that can't read again: each error of the read counts. */
+  resultFor(caller: Caller): Promise<Result> {
+    return this.#limited(this.#result, caller);
+  }
+
+  async #limited<Outcome>(
+    outcome: Promise<Outcome>,
+    caller: Caller,
+  ): Promise<Outcome> {
     const { signal } = caller;
     // A read that times out first needs no second deadline, and its error names the cause.
     const timeoutMs = endOf(this.#starter) <= endOf(caller)
       ? undefined
       : timeLeftMs(caller, performance.now());
-    const outcome = this.#result.catch((error) => this.#excuse(error, caller));
     try {
       return await (timeoutMs === undefined && signal === undefined
         ? attend(outcome)

@@ -142,6 +142,8 @@ export interface PlainPut {
 
 /** Learns of every write of a client, so that its caches and mirrors show its own writes. */
 export interface WriteTracker {
+  /** Called just before a write gets its place in the order of the calls on its keys. */
+  beforeWrite(targets: readonly FullTarget[]): void;
   /**
    * Takes the promise of a write, and returns the promise that the program gets instead. That
    * promise is settled only when local copies no longer show the data from before the write.

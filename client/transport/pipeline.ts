@@ -174,6 +174,9 @@ export class Pipeline {
         return options.convert(response);
       };
     }
+    for (const tracker of this.#connections.feeds) {
+      tracker.beforeWrite(options.targets);
+    }
     let result = this.#submitTraced(operation, { ...options, convert });
     const scope = { ...options, put };
     for (const tracker of this.#connections.feeds) {

@@ -7,6 +7,7 @@ import {
   assertRejects,
   assertThrows,
 } from "@std/assert";
+import { setImmediate } from "node:timers/promises";
 import { type Cache, connect, type Mirror } from "../../../client/client.ts";
 import { toRange } from "../../../client/keys.ts";
 import { Users } from "../../../client/users.ts";
@@ -17,6 +18,10 @@ import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
 
 /** Too long for a regular confirmation to hide a missing one. */
 const PATIENT = { staleMsMax: 600_000 };
+
+const SLOW_SCHEMA = {
+  "~standard": { validate: (value: unknown) => setImmediate({ value }) },
+};
 
 function cached(cache: Cache, key: string) {
   return eventually(`${key} is cached`, async () => {
@@ -144,6 +149,51 @@ clientSteps("local reads", {
       text("b"),
     ]);
     assertEquals(afterRange, "1");
+  },
+
+  "a read sees no later write, although the call that it waits for is aborted":
+    inEachKind(async (kv) => {
+      const slow = kv.json("c/", SLOW_SCHEMA);
+      const laterCalls: ((cache: Cache) => Promise<unknown>)[] = [
+        () => kv.delete("c/a"),
+        () => kv.put("c/a", "2"),
+        () => slow.put("a", 2),
+        () => kv.atomic().delete("c/a").delete({ prefix: "c/x" }).commit(),
+        (cache) => (cache.close(), kv.delete("c/a")),
+      ];
+      for (const later of laterCalls) {
+        for (const first of ["get", "put"]) {
+          await kv.put("c/a", "1");
+          using cache = kv.cache("c/", PATIENT);
+          await cached(cache, first === "put" ? "a" : "other");
+          const abort = new AbortController(), { signal } = abort;
+          const calls = Promise.all([
+            assertRejects(() =>
+              first === "put"
+                ? kv.put("c/a", "0", { signal })
+                : cache.get("a", { signal })
+            ),
+            cache.get("a"),
+            cache.get("a"),
+            later(cache),
+          ]);
+          abort.abort();
+          const [, one, two] = await calls;
+          assertEquals(
+            [one?.text(), two?.text()],
+            ["1", "1"],
+            `${first}, ${later}`,
+          );
+        }
+      }
+    }),
+
+  async "a cached key shows an earlier write that waits for its schema"(kv) {
+    using cache = kv.cache("c/", PATIENT);
+    await cached(cache, "a");
+    const slow = kv.json("c/", SLOW_SCHEMA);
+    const [, entry] = await Promise.all([slow.put("a", 1), cache.get("a")]);
+    assertEquals(entry?.text(), "1");
   },
 
   "a cache keeps the entry that its client puts": inEachKind(async (kv) => {
