@@ -12,6 +12,8 @@
  * takes the place of the running call. So a function of the program that hangs, or that itself
  * updates the key, makes no other call fail.
  *
+ * An update comes here only after it has left the queue of its key (`update_queue.ts`).
+ *
  * @module
  */
 

@@ -316,6 +316,9 @@ export class KeyValue extends KeyReader {
    * the key doesn't exist. If the key has changed before the write, the client calls `change`
    * again, so it should have no other effects. The key keeps its TTL.
    *
+   * The updates of one client don't conflict with each other, unless `change` waits for a timer or
+   * for I/O. New updates don't wait for such a function.
+   *
    * Later calls don't wait for an update, so await it. `timeoutMs` is for all attempts together.
    * Without it, the timeout of the client limits each request, and the update goes on until it
    * succeeds. Each update is a write of its own: for a busy counter, `increment` is much faster.

@@ -48,6 +48,7 @@ import { Owner } from "./owner.ts";
 import { Rerouting } from "./rerouting.ts";
 import { Pipeline } from "./transport/pipeline.ts";
 import { Turns } from "./turns.ts";
+import type { UpdateQueues } from "./update_queue.ts";
 
 /** The layout and the only shard of a database that isn't sharded. */
 const UNSHARDED: ShardLayout = { base: 1, cuts: [] };
@@ -84,6 +85,8 @@ export class Shards {
   readonly isSharded: boolean;
   /** Keeps the order of the calls that can't be handed to a pipeline yet. */
   readonly turns: Turns = new Turns();
+  /** The updates that run one after the other. */
+  readonly updateQueues: UpdateQueues = new Map();
   /** The updates and transactions that try again after a conflict. */
   readonly conflictQueues: ConflictQueues = new Map();
   /** Counts the client's drops of indexes. After a drop, views check their indexes again. */

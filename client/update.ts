@@ -2,14 +2,11 @@
  * Reads a value, passes it to a function of the program, and writes the result unless the key has
  * changed meanwhile. After such a conflict, it starts over.
  *
- * ```text
- *   get ─▶ change ─▶ compare and write ─▶ done
- *    ▲       ▲              │ conflict
- *    │       └──────────────┤ with the value that the failed write has read
- *    └──── other calls ◀────┘ of this client go first (`contenders.ts`)
- * ```
+ * The updates of a key wait for each other's requests (`update_queue.ts`), but not for a function
+ * that waits for a timer or for I/O: that function may hang, or await another update of the key.
+ * Its update leaves the queue, and handles conflicts like a transaction (`contenders.ts`).
  *
- * Each update has its own requests, and calls its function itself. So the function runs in the
+ * Each update has its own write, and calls its function itself. So the function runs in the
  * async context of its caller, and only ever gets a value that the store has held.
  *
  * An update has no place in the order of calls. Its function may hang or call the client, so later
@@ -23,8 +20,10 @@ import { type CallOptions, checkBytes } from "./arguments.ts";
 import { describeKey, type Key, nameOf, toBytes, type Value } from "./keys.ts";
 import type { Operation, Transaction } from "./operation.ts";
 import type { Requests } from "./requests.ts";
-import type { Entry } from "./result.ts";
 import { Deadline } from "./transport/deadline.ts";
+import { nextTurn } from "./transport/runtime.ts";
+import { keepRequestAlive } from "./transport/worker_requests.ts";
+import { type KeyState, QueuePlace } from "./update_queue.ts";
 
 /**
  * Computes the new value of a key from the current value, which is null if the key doesn't exist.
@@ -38,53 +37,127 @@ export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
  *
  * @internal
  */
-export async function update(
+export function update(
   requests: Requests,
   key: Key,
-  { change, ...limits }: CallOptions & { change: Updater },
+  options: CallOptions & { change: Updater },
 ): Promise<Uint8Array> {
   // Copies a binary key, because the program may reuse its buffer while the update runs.
   if (typeof key !== "string") key = new Uint8Array(key);
-  const deadline = new Deadline(limits);
-  const contender = requests.contender(deadline);
-  try {
-    let old = await requests.get(key, deadline.left());
-    while (true) {
-      const value = await changed(old, { change, deadline });
-      const startMs = performance.now();
-      const { succeeded, results: [read] } = await requests.transact(
-        compareAndWrite(key, { old, value }),
-        deadline.left(),
-      );
-      if (succeeded) return value;
-      const name = nameOf(requests.prefix.key(key));
-      deadline.noteConflict(startMs, describeKey(name));
-      const hasWaited = await contender.waitForOthers({ keys: [name] });
-      // The failed write has read the current entry, which saves a get unless the update has waited
-      // since. That gives the loser of a conflict a head start: otherwise, another client that
-      // updates the key without a break could win every time.
-      old = !hasWaited && read?.type === "get"
-        ? read.entry
-        : await requests.get(key, deadline.left());
-    }
-  } finally {
-    contender.leave();
-  }
+  const result = new Update(requests, key, options).run(options.change);
+  keepRequestAlive(result);
+  return result;
 }
 
-/** Calls the program's function. Returns a copy of its result, since it may reuse its buffer. */
-async function changed(
-  old: Entry | null,
-  { change, deadline }: { change: Updater; deadline: Deadline },
-): Promise<Uint8Array> {
-  let value = change(old?.value ?? null);
-  // Only an asynchronous function is raced against the deadline. A synchronous function can't be
-  // interrupted, and usually costs less than the race.
-  if (typeof value !== "string" && !isBytes(value)) {
-    value = await deadline.wait(Promise.resolve(value));
+/** One call of `update`, which may take several attempts. */
+class Update {
+  readonly #requests: Requests;
+  readonly #key: Key;
+  /** The name of the key with its prefix, which is the same for all prefixed clients and views. */
+  readonly #name: string;
+  readonly #deadline: Deadline;
+  readonly #place: QueuePlace;
+
+  constructor(requests: Requests, key: Key, limits: CallOptions) {
+    this.#requests = requests;
+    this.#key = key;
+    this.#name = nameOf(requests.prefix.key(key));
+    this.#deadline = new Deadline(limits);
+    this.#place = new QueuePlace(requests.shards.updateQueues, this.#name);
   }
-  checkBytes("The result of change", value);
-  return new Uint8Array(toBytes(value));
+
+  async run(change: Updater): Promise<Uint8Array> {
+    const place = this.#place;
+    const contender = this.#requests.contender(this.#deadline);
+    try {
+      let old = await (place.isFirst ? this.#read() : this.#waitForState());
+      while (true) {
+        const value = await this.#changed(old, change);
+        const { succeeded, state } = await this.#write(old, value);
+        // The caller gets a copy, because the next update may still need the value.
+        if (succeeded) return value.slice();
+        const hasWaited = !place.isFirst &&
+          await contender.waitForOthers({ keys: [this.#name] });
+        // The failed write has read the key, which saves a get unless the update has waited since.
+        // That gives the loser of a conflict a head start: otherwise, another client that updates
+        // the key without a break could win every time.
+        old = hasWaited ? await this.#read() : state;
+      }
+    } finally {
+      place.leave();
+      contender.leave();
+    }
+  }
+
+  /** Waits for the earlier updates. Returns what they hand over, or else reads the key. */
+  async #waitForState(): Promise<KeyState> {
+    const place = this.#place;
+    const deadline = this.#deadline;
+    const requestMs = this.#requests.connections.timeoutMs;
+    const stalledMsMax =
+      Math.min(requestMs, deadline.left().timeoutMs ?? Infinity) / 2;
+    await deadline.wait(
+      place.wait(stalledMsMax),
+      "The earlier updates of the key did not end",
+    );
+    // As after a conflict, a write that begins at the last moment would have an unknown outcome.
+    deadline.reserveLastPart(place.roundTripMs);
+    const limits = deadline.left();
+    const { handedOver } = place;
+    if (handedOver !== undefined) return handedOver;
+    // A stall counts as part of the read, so that an outage fails the update after one timeout.
+    const stalledMs = Math.min(
+      place.stalledMs(performance.now()),
+      stalledMsMax,
+    );
+    return await this.#read({ timeoutMs: requestMs - stalledMs, ...limits });
+  }
+
+  async #read(limits = this.#deadline.left()): Promise<KeyState> {
+    this.#place.noteRequest();
+    const entry = await this.#requests.get(this.#key, limits);
+    this.#place.noteOutcome("read", entry);
+    return entry;
+  }
+
+  /** Calls the program's function. Copies its argument and its result, since it may change both. */
+  async #changed(old: KeyState, change: Updater): Promise<Uint8Array> {
+    let value = change(old && new Uint8Array(old.value));
+    // Only an asynchronous function is raced against the deadline. A synchronous function can't be
+    // interrupted, and usually costs less than the race.
+    if (typeof value !== "string" && !isBytes(value)) {
+      // A function that waits for no timer or I/O is done before the event loop goes on.
+      let isDone = false;
+      nextTurn(() => {
+        if (!isDone) this.#place.leave();
+      });
+      value = await this.#deadline.wait(Promise.resolve(value));
+      isDone = true;
+    }
+    checkBytes("The result of change", value);
+    return new Uint8Array(toBytes(value));
+  }
+
+  /** Writes `value` unless the key has changed since `old`. Returns the key's state either way. */
+  async #write(
+    old: KeyState,
+    value: Uint8Array,
+  ): Promise<{ succeeded: boolean; state: KeyState }> {
+    const limits = this.#deadline.left();
+    const startMs = performance.now();
+    const write = compareAndWrite(this.#key, { old, value });
+    this.#place.noteRequest();
+    const { succeeded, revision, results: [result] } = await this.#requests
+      .transact(write, limits);
+    const state = result?.type === "get"
+      ? result.entry
+      : { value, modRevision: revision, lease: old?.lease ?? 0n };
+    this.#place.noteOutcome(succeeded ? "commit" : "read", state);
+    if (!succeeded) {
+      this.#deadline.noteConflict(startMs, describeKey(this.#name));
+    }
+    return { succeeded, state };
+  }
 }
 
 /**
@@ -94,7 +167,7 @@ async function changed(
  */
 export function compareAndWrite(
   key: Key,
-  { old, value }: { old: Entry | null; value: Value },
+  { old, value }: { old: KeyState; value: Value },
 ): Transaction {
   const { modRevision = 0, lease = 0n } = old ?? {};
   // `set` keeps the TTL or lease that the key has at the time of the write. A put with the old

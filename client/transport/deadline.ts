@@ -62,8 +62,12 @@ export class Deadline {
   noteConflict(startMs: number, contested: string): void {
     this.#conflicts++;
     this.#contested = contested;
+    this.reserveLastPart(performance.now() - startMs);
+  }
+
+  /** Makes {@linkcode left} give up when a commit that takes `commitMs` might end too late. */
+  reserveLastPart(commitMs: number): void {
     const { min, max } = LAST_PART;
-    const commitMs = performance.now() - startMs;
     const ms = Math.min(2 * commitMs, max * this.#timeoutMs);
     this.#lastPartMs = Math.max(this.#lastPartMs, ms, min * this.#timeoutMs);
   }
@@ -99,6 +103,8 @@ export class Deadline {
     const within = `within ${this.#timeoutMs} ms`;
     const reason = this.#conflicts > 0
       ? `other writes kept changing ${this.#contested} (conflicts: ${this.#conflicts})`
+      : this.#lastPartMs > 0
+      ? "earlier updates of the key, or a function of the program, took too long"
       : "no node responded, or a function of the program took too long";
     const text = failure
       ? `${failure} ${within}`

@@ -2,9 +2,12 @@
 
 import { assertEquals, assertLess, assertRejects } from "@std/assert";
 import { setImmediate, setTimeout as delay } from "node:timers/promises";
+import { z } from "zod";
 import { DkvError } from "../../base/errors.ts";
 import { type Client, connect } from "../../client/client.ts";
-import { clientSteps, create, rejectsWith } from "./helpers.ts";
+import { eventually } from "../harness/cluster.ts";
+import { Proxy } from "../harness/proxy.ts";
+import { clientSteps, create, inEachKind, rejectsWith } from "./helpers.ts";
 
 const times = <T>(length: number, make: (at: number) => T) =>
   Array.from({ length }, (_, at) => make(at));
@@ -104,6 +107,65 @@ clientSteps("hot key", {
       // Each update has a first attempt. Each later success can defeat one update of each client.
       assertLess(attempts, 100 + 100 * clients.length);
     }
+  },
+
+  "updates of one client don't conflict, through prefixes and views, and keep the TTL":
+    inEachKind(async (kv) => {
+      await kv.put("ann/n", "0", { ttlMs: 600_000 });
+      const { expiresAtMs } = (await kv.get("ann/n"))!;
+      let runs = 0;
+      const change = (value: Uint8Array | null) => (runs++, plusOne(value));
+      const view = kv.json("ann/", z.number());
+      const routes = [
+        () => kv.update("ann/n", change).then(numberOf),
+        () => kv.prefix("an").update("n/n", change).then(numberOf),
+        () => view.update("n", (old) => (runs++, old! + 1)),
+      ];
+      const results = await Promise.all(times(12, (at) => routes[at % 3]!()));
+      assertEquals(results, times(12, (at) => at + 1));
+      const entry = (await kv.get("ann/n"))!;
+      assertEquals([runs, entry.version, entry.expiresAtMs], [
+        12,
+        13,
+        expiresAtMs,
+      ]);
+    }),
+
+  async "an update gets no value that was replaced before its call"(
+    other,
+    cluster,
+  ) {
+    await using proxy = new Proxy(cluster.addresses[0]!);
+    await using kv = await connect(proxy.address, { timeoutMs: 60_000 });
+    await kv.put("n", "0");
+    const first = kv.update("n", () => (proxy.pause("back"), "1"));
+    await eventually(
+      "the first update is committed",
+      async () => (await other.get("n"))?.text() === "1",
+    );
+    await other.put("n", "10");
+    const second = kv.update("n", (value) => {
+      assertEquals(numberOf(value), 10);
+      return value!;
+    });
+    proxy.resume();
+    await Promise.all([first, second]);
+  },
+
+  async "a client that updates without a break lets another client update"(
+    kv,
+    cluster,
+  ) {
+    await using other = await connect(cluster.addresses, { timeoutMs: 60_000 });
+    let isDone = false;
+    const loops = times(4, async () => {
+      while (!isDone) await kv.update("n", plusOne);
+    });
+    await kv.update("n", plusOne);
+    await other.update("n", plusOne, { timeoutMs: 60_000 }).finally(() =>
+      isDone = true
+    );
+    await Promise.all(loops);
   },
 
   async "an update sees the earlier writes of its key"(kv) {

@@ -38,7 +38,7 @@ clusterTest(
       hasty.put("a", "0").catch(() => {}),
     ]);
     const codes = await Promise.all(calls.map(([update]) => update));
-    // No update waits for another, so their timeouts don't add up.
+    // Each update reports the outage, not its wait for the other updates.
     assertEquals(codes, Array(10).fill("UNREACHABLE"));
     // After a failure, a mirror pauses before it tries again. Closing ends that pause, too.
     const opening = rejectsWith("CANCELLED", hasty.mirror("", { timeoutMs }));

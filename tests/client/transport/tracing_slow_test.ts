@@ -91,7 +91,7 @@ clusterTest(
     ) => [name, attributes, status, events]);
     assert(!JSON.stringify(all).includes("secret"));
 
-    // The calls run at once, and the updates of one key conflict and wait for each other.
+    // The calls run at once, and the updates of one key wait for each other.
     const indexes = { age: {} };
     const users = kv.json<User, User, typeof indexes>("secret:", undefined, {
       indexes,
@@ -130,7 +130,7 @@ clusterTest(
     };
     assertEquals(roots.map(pathsBelow), [
       ["update > get", "update > transact"],
-      ["update > get", "update > transact"],
+      ["update > transact"],
       ["transaction > get", "transaction > transact"],
       ["view.update > get", "view.update > transact"],
       ["view.by.get > query"],
