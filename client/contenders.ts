@@ -7,12 +7,11 @@
  *   first attempt ─▶ conflict ─▶ wait ─▶ next attempt ─▶ done: wake the oldest waiting call
  * ```
  *
- * This only chooses the pause after a conflict, and promises no order. The first attempt of a call
- * never waits. A later attempt waits for at most half of the time that its call has left, and then
- * takes the place of the running call. So a function of the program that hangs, or that itself
- * updates the key, makes no other call fail.
+ * This only chooses a pause, and promises no order. A call waits here for at most half of the time
+ * that it has left, and then takes the place of the running call. So a function of the program that
+ * hangs, or that itself updates the key, makes no other call fail.
  *
- * An update comes here only after it has left the queue of its key (`update_queue.ts`).
+ * An update waits here only if it has left the queue of its key, or gives way (`update_queue.ts`).
  *
  * @module
  */

@@ -317,7 +317,7 @@ export class KeyValue extends KeyReader {
    * again, so it should have no other effects. The key keeps its TTL.
    *
    * The updates of one client don't conflict with each other, unless `change` waits for a timer or
-   * for I/O. New updates don't wait for such a function.
+   * for I/O. After a conflict, such a function can delay others by up to half of their timeouts.
    *
    * Later calls don't wait for an update, so await it. `timeoutMs` is for all attempts together.
    * Without it, the timeout of the client limits each request, and the update goes on until it

@@ -100,6 +100,12 @@ class Update {
       place.wait(stalledMsMax),
       "The earlier updates of the key did not end",
     );
+    if (place.givesWay) {
+      const contender = this.#requests.contender(deadline);
+      await contender.waitForOthers({ keys: [this.#name] }).finally(() =>
+        contender.leave()
+      );
+    }
     // As after a conflict, a write that begins at the last moment would have an unknown outcome.
     deadline.reserveLastPart(place.roundTripMs);
     const limits = deadline.left();
@@ -116,7 +122,7 @@ class Update {
   async #read(limits = this.#deadline.left()): Promise<KeyState> {
     this.#place.noteRequest();
     const entry = await this.#requests.get(this.#key, limits);
-    this.#place.noteOutcome("read", entry);
+    this.#place.noteOutcome(entry);
     return entry;
   }
 
@@ -152,7 +158,7 @@ class Update {
     const state = result?.type === "get"
       ? result.entry
       : { value, modRevision: revision, lease: old?.lease ?? 0n };
-    this.#place.noteOutcome(succeeded ? "commit" : "read", state);
+    this.#place.noteOutcome(state);
     if (!succeeded) {
       this.#deadline.noteConflict(startMs, describeKey(this.#name));
     }

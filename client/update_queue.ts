@@ -23,10 +23,11 @@ import type { Entry } from "./result.ts";
 import { watchDeadlines } from "./transport/deadline_watcher.ts";
 
 /**
- * After this many commits in a row, the next update reads the key. The loser of a conflict can
- * write during that read. Without such a gap, one busy client could keep all others from the key.
+ * One in this many updates gives way: it lets the client's calls that have lost a conflict on the
+ * key go first, and then reads the key, which leaves a gap for other clients. A queue that never
+ * runs empty could otherwise keep all transactions and asynchronous functions from committing.
  */
-const COMMITS_IN_A_ROW_MAX = 32;
+const GIVE_WAY_EVERY = 32;
 
 /** What an update needs to know of its key; null if the key doesn't exist. @internal */
 export type KeyState = Pick<Entry, "value" | "modRevision" | "lease"> | null;
@@ -43,8 +44,6 @@ interface UpdateQueue {
   requestedMs: number;
   /** How long the latest successful request took. */
   roundTripMs: number;
-  /** The number of commits since the key was last read. */
-  commitsInARow: number;
   /** When an update last left the front with a known `state`, by `performance.now()`. */
   advancedMs: number;
 }
@@ -72,7 +71,6 @@ export class QueuePlace {
       coveredTicket: 0,
       requestedMs: 0,
       roundTripMs: 0,
-      commitsInARow: 0,
       advancedMs: 0,
     };
     queues.set(name, this.#queue);
@@ -87,10 +85,13 @@ export class QueuePlace {
 
   /** What the earlier updates have handed over; undefined if this update must read the key. */
   get handedOver(): KeyState | undefined {
-    const { state, coveredTicket, commitsInARow } = this.#queue;
-    const isUsable = this.#ticket <= coveredTicket &&
-      commitsInARow < COMMITS_IN_A_ROW_MAX;
-    return isUsable ? state : undefined;
+    const { state, coveredTicket } = this.#queue;
+    return this.#ticket <= coveredTicket && !this.givesWay ? state : undefined;
+  }
+
+  /** See {@linkcode GIVE_WAY_EVERY}. */
+  get givesWay(): boolean {
+    return this.#ticket % GIVE_WAY_EVERY === 0 && this.isFirst;
   }
 
   /** How long the latest successful request of the queue took; 0 if there was none. */
@@ -128,12 +129,11 @@ export class QueuePlace {
   }
 
   /** Call with the outcome of each request. Nobody may change its bytes afterwards. */
-  noteOutcome(kind: "read" | "commit", state: KeyState): void {
+  noteOutcome(state: KeyState): void {
     if (!this.isFirst) return;
     const queue = this.#queue;
     queue.state = state;
     queue.roundTripMs = performance.now() - queue.requestedMs;
-    queue.commitsInARow = kind === "commit" ? queue.commitsInARow + 1 : 0;
   }
 
   /** Leaves the queue, which lets the next update run. Further calls do nothing. */

@@ -152,7 +152,7 @@ clientSteps("hot key", {
     await Promise.all([first, second]);
   },
 
-  async "a client that updates without a break lets another client update"(
+  async "updates without a break starve no other client, transaction or slow function"(
     kv,
     cluster,
   ) {
@@ -162,9 +162,20 @@ clientSteps("hot key", {
       while (!isDone) await kv.update("n", plusOne);
     });
     await kv.update("n", plusOne);
-    await other.update("n", plusOne, { timeoutMs: 60_000 }).finally(() =>
-      isDone = true
-    );
+    const options = { timeoutMs: 60_000 };
+    try {
+      await other.update("n", plusOne, options);
+      await kv.update(
+        "n",
+        async (value) => (await other.get("n"), plusOne(value)),
+        options,
+      );
+      await kv.transaction(async (tx) =>
+        tx.put("n", plusOne((await tx.get("n"))!.value))
+      );
+    } finally {
+      isDone = true;
+    }
     await Promise.all(loops);
   },
 
