@@ -23,21 +23,34 @@ const IRREGULAR: Readonly<Record<string, readonly string[]>> = {
   RoleRevokePermission: ["auth/role/revoke"],
 };
 
-/** The route for the methods of these services, below `/v3/` and `/v3beta/`. */
-export function gatewayRoute(services: readonly protobuf.Service[]): Route {
-  const methods = new Map<string, protobuf.Method>();
-  for (const method of services.flatMap((service) => service.methodsArray)) {
-    for (const path of IRREGULAR[method.name] ?? [regularPath(method)]) {
-      methods.set(`/v3/${path}`, method).set(`/v3beta/${path}`, method);
-    }
-  }
+/**
+ * The route for the methods of etcd's services, below `/v3/` and `/v3beta/`.
+ *
+ * @param load Returns the services. Called at the first request, which most nodes never get.
+ */
+export function gatewayRoute(load: () => readonly protobuf.Service[]): Route {
+  let methods: ReadonlyMap<string, protobuf.Method> | undefined;
   return (request) => {
+    if (!request.path.startsWith("/v3")) return null;
+    methods ??= methodsByPath(load());
     const method = methods.get(request.path);
     if (method === undefined) return null;
     return request.method === "POST"
       ? { method }
       : textResponse(405, "Method Not Allowed: use POST");
   };
+}
+
+function methodsByPath(
+  services: readonly protobuf.Service[],
+): Map<string, protobuf.Method> {
+  const methods = new Map<string, protobuf.Method>();
+  for (const method of services.flatMap((service) => service.methodsArray)) {
+    for (const path of IRREGULAR[method.name] ?? [regularPath(method)]) {
+      methods.set(`/v3/${path}`, method).set(`/v3beta/${path}`, method);
+    }
+  }
+  return methods;
 }
 
 /**

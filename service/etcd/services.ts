@@ -71,9 +71,8 @@ export function addEtcdServices(
     ...serve(etcd.LOCK_METHODS, forLocks, LOCK),
     ...serve(etcd.ELECTION_METHODS, forLocks, ELECTION),
   ], (name, decode) => withSizeLimits(name, decode, requestBytesMax));
-  const services = loadServices(PROTOS, { keepCase: true });
   return {
-    gateway: gatewayRoute(services),
+    gateway: gatewayRoute(() => loadServices(PROTOS, { keepCase: true })),
     alarms: () => alarmsOf(context, []).map(({ alarm }) => alarm.toUpperCase()),
     stop: () =>
       stopping.abort(

@@ -6,12 +6,13 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import protobuf from "protobufjs";
+import type protobuf from "protobufjs";
 import type { Settings } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
 import { type EncodedResponse, InvalidRequest } from "../server/call.ts";
 import type { Served } from "../server/handler.ts";
+import { protobufjs } from "../server/protobufjs.ts";
 import { requestReader } from "../server/request_reader.ts";
 
 /**
@@ -22,15 +23,16 @@ export function loadServices(
   files: readonly string[],
   options: protobuf.IParseOptions = {},
 ): protobuf.Service[] {
-  const root = new protobuf.Root();
-  for (const text of files) protobuf.parse(text, root, options);
+  const { parse, Root } = protobufjs();
+  const root = new Root();
+  for (const text of files) parse(text, root, options);
   root.resolveAll();
   return servicesIn(root);
 }
 
 function servicesIn(element: protobuf.ReflectionObject): protobuf.Service[] {
-  if (element instanceof protobuf.Service) return [element];
-  if (!(element instanceof protobuf.Namespace)) return [];
+  if (element instanceof protobufjs().Service) return [element];
+  if (!(element instanceof protobufjs().Namespace)) return [];
   return element.nestedArray.flatMap(servicesIn);
 }
 

@@ -87,8 +87,8 @@ export function addGrpcServices(
     ...serve(api.USERS_METHODS, wholeCluster, USERS),
     ...serve(api.DATABASES_METHODS, wholeCluster, DATABASES),
   ], limit);
-  const services = loadServices([KVSTORE_PROTO]);
+  const web = webRoute(() => loadServices([KVSTORE_PROTO]));
   const setServing = addHealth(server);
   addReflection(server);
-  return { web: webRoute(services), operations, setServing };
+  return { web, operations, setServing };
 }

@@ -11,16 +11,16 @@
 import type protobuf from "protobufjs";
 import { browserOf, type Route, textResponse } from "../server/http_routes.ts";
 
-/** The route for the methods of these services. */
-export function webRoute(services: readonly protobuf.Service[]): Route {
-  const methods = new Map<string, protobuf.Method>(
-    services.flatMap(({ fullName, methodsArray }) =>
-      methodsArray.map((method) =>
-        [`/${fullName.slice(1)}/${method.name}`, method] as const
-      )
-    ),
-  );
+/**
+ * The route for the methods of dkv's services.
+ *
+ * @param load Returns the services. Called at the first request, which most nodes never get.
+ */
+export function webRoute(load: () => readonly protobuf.Service[]): Route {
+  let methods: ReadonlyMap<string, protobuf.Method> | undefined;
   return (request) => {
+    if (!request.path.startsWith("/kvstore.")) return null;
+    methods ??= methodsByPath(load());
     const method = methods.get(request.path);
     if (method === undefined) return null;
     const browser = browserOf(request);
@@ -42,6 +42,18 @@ export function webRoute(services: readonly protobuf.Service[]): Route {
         "Expected application/grpc-web or application/grpc-web-text",
       );
   };
+}
+
+function methodsByPath(
+  services: readonly protobuf.Service[],
+): Map<string, protobuf.Method> {
+  return new Map(
+    services.flatMap(({ fullName, methodsArray }) =>
+      methodsArray.map((method) =>
+        [`/${fullName.slice(1)}/${method.name}`, method] as const
+      )
+    ),
+  );
 }
 
 const PREFLIGHT = Object.entries({

@@ -10,9 +10,10 @@
  */
 
 import { Buffer } from "node:buffer";
-import protobuf from "protobufjs";
+import type protobuf from "protobufjs";
 import { joinBytes, toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
+import { protobufjs } from "./protobufjs.ts";
 
 // ------------------------------------------------------------------ from JSON
 
@@ -59,7 +60,8 @@ function toMessage(value: unknown, type: protobuf.Type): object {
   const message: Record<string, unknown> = {};
   for (const field of type.fieldsArray) {
     const { name, repeated, partOf } = field;
-    const given = json[name] ?? json[protobuf.util.camelCase(name)] ?? null;
+    const given = json[name] ?? json[protobufjs().util.camelCase(name)] ??
+      null;
     if (given === null) continue;
     const rival = partOf?.oneof.find((other) => other in message);
     if (rival !== undefined) {
@@ -75,7 +77,7 @@ function toMessage(value: unknown, type: protobuf.Type): object {
 
 function toValue(value: unknown, field: protobuf.Field): unknown {
   const { type, resolvedType } = field;
-  if (resolvedType instanceof protobuf.Type) {
+  if (resolvedType instanceof protobufjs().Type) {
     return toMessage(value, resolvedType);
   }
   if (resolvedType !== null && typeof value === "string") {
@@ -194,7 +196,7 @@ export class JsonPrinter {
     this.#receivedBytes += data.length;
     if (this.#receivedBytes < this.#neededBytes) return "";
     const bytes = this.#unread.length === 1 ? data : joinBytes(this.#unread);
-    const reader = protobuf.Reader.create(toBuffer(bytes));
+    const reader = protobufjs().Reader.create(toBuffer(bytes));
     while (this.#open.length > 0 && this.#printNext(reader));
     this.#position += reader.pos;
     this.#unread = [bytes.subarray(reader.pos)];
@@ -218,7 +220,7 @@ export class JsonPrinter {
     const valueStart = reader.pos;
     const isDelimited = (tag & 7) === LENGTH_DELIMITED;
     const valueEnd = isDelimited ? reader.uint32() + reader.pos : valueStart;
-    if (field?.resolvedType instanceof protobuf.Type) {
+    if (field?.resolvedType instanceof protobufjs().Type) {
       this.#append(field, "{");
       const end = this.#position + valueEnd;
       this.#open.push({ type: field.resolvedType, end, last: null });
@@ -226,7 +228,7 @@ export class JsonPrinter {
       reader.pos = start;
       return false;
     } else if (
-      isDelimited && field && scalarOf(field) in protobuf.types.packed
+      isDelimited && field && scalarOf(field) in protobufjs().types.packed
     ) {
       while (reader.pos < valueEnd) this.#printScalar(reader, field);
     } else {
