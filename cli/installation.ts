@@ -27,6 +27,8 @@ const CONFIG = "config/nodes.json";
 export interface Program {
   /** The module that runs a node and all other commands. */
   readonly main: string;
+  /** The module that runs a node with the least time and memory. */
+  readonly nodeMain: string;
   readonly flags: readonly string[];
   /** The modules whose packages must be downloaded before a node starts. */
   readonly modules: readonly string[];
@@ -35,12 +37,18 @@ export interface Program {
 /** How to run the dkv at `root`, the absolute path of a checkout. Default: this installation. */
 export function programOf(root = pathOf("").slice(0, -1)): Program {
   const flags = [`--config=${root}/deno.json`];
-  if (IS_PACKAGE) return { main: `${root}/lib/main.js`, flags, modules: [] };
+  if (IS_PACKAGE) {
+    const nodeMain = `${root}/lib/node_main.js`;
+    return { main: `${root}/lib/main.js`, nodeMain, flags, modules: [] };
+  }
   const main = `${root}/cli/main.ts`;
+  // The benchmarks also start older checkouts, which have only `cli/main.ts`.
+  const nodeOnly = `${root}/cli/node_main.ts`;
+  const nodeMain = existsSync(nodeOnly) ? nodeOnly : main;
   flags.push(`--lock=${root}/deno.lock`, "--frozen");
   // `cli/main.ts` imports the node dynamically. `deno cache` ignores failures in such imports, so
   // `node.ts` is listed as well.
-  return { main, flags, modules: [main, `${root}/node.ts`] };
+  return { main, nodeMain, flags, modules: [main, `${root}/node.ts`] };
 }
 
 /** True if this process can start dkv again with other permissions. */

@@ -10,9 +10,8 @@ import { commandNamed, parseArguments } from "./arguments.ts";
 import type { Command, Commands } from "./command.ts";
 import { CommandError, EXIT, exitCodeOf, UsageError } from "./exit.ts";
 import { commandHelp } from "./help.ts";
-import { fetchPackages, isLauncher, mayRunDeno } from "./installation.ts";
+import { isLauncher } from "./installation.ts";
 import { Invocation, type Shell } from "./invocation.ts";
-import { withCause } from "./monitor.ts";
 import {
   configureColors,
   note,
@@ -98,13 +97,13 @@ async function run(command: Command, cli: Invocation): Promise<number> {
     if (actions.includes(cli.words[0] ?? "")) continue;
     cli.refuse([name], `requires ${actions.join(" or ")}`);
   }
-  // Download the packages before the command imports them. If the import failed to download them,
-  // Deno's own message would give no advice.
-  if (isLauncher(cli.name) && mayRunDeno()) await fetchPackages();
   try {
     return await command.run(cli) ?? EXIT.done;
   } catch (error) {
-    throw isLauncher(cli.name) ? error : await withCause(error, cli);
+    if (isLauncher(cli.name)) throw error;
+    // Imported dynamically, because nodes and launchers don't need the client library.
+    const { withCause } = await import("./monitor.ts");
+    throw await withCause(error, cli);
   }
 }
 

@@ -131,6 +131,7 @@ async function build(out: string): Promise<string[]> {
     writeJson(`${dkv}/deno.json`, denoConfig(project));
     copy("scripts/pack/client_readme.md", `${client}/README.md`);
     copy("scripts/pack/dkv_readme.md", `${dkv}/README.md`);
+    copy("cli/launch/exec.sh", `${dkv}/bin/exec.sh`);
     Deno.mkdirSync(`${dkv}/config`);
     copy("config/nodes.json", `${dkv}/config/nodes.json`);
     copy("config/nodes.schema.json", `${dkv}/config/nodes.schema.json`);

@@ -9,8 +9,14 @@ import { Logger } from "../../base/log.ts";
 import { command } from "../command.ts";
 import { UsageError } from "../exit.ts";
 import { number, text, toggle, type ValuesOf, variableOf } from "../flags.ts";
-import { certificatesBeside, mayRunDeno } from "../installation.ts";
+import {
+  certificatesBeside,
+  executable,
+  fetchPackages,
+  mayRunDeno,
+} from "../installation.ts";
 import type { Invocation } from "../invocation.ts";
+import { EXEC_CODE, EXEC_VARIABLE, execScript } from "../launch/exec.ts";
 import type { NodeSpec } from "../launch/launcher.ts";
 import { NODE_VARIABLES } from "../launch/node_flags.ts";
 import { NODE_FLAGS, SHARED_FLAGS } from "../launch/node_options.ts";
@@ -48,8 +54,10 @@ export const node = command({
     const { id, data = `data/${id}` } = cli.flags;
     if (id === undefined) throw new UsageError("node needs --id ID");
     cli.expect();
+    const { configOf } = await import("../launch/node_config.ts").catch(
+      explainImport,
+    );
     const { nodeOf } = await import("../../base/config.ts");
-    const { configOf } = await import("../launch/node_config.ts");
     const spec = {
       id,
       config: configOf(cli),
@@ -68,9 +76,24 @@ export const node = command({
       Deno.permissions.querySync({ name: "ffi" }).state === "granted";
     if (!mayRunDeno() || isUnrestricted) return await runInProcess(spec, cli);
     const { nodeArgs, runInForeground } = await import("../launch/launcher.ts");
-    return await runInForeground(nodeArgs(spec), NODE_VARIABLES);
+    const args = nodeArgs(spec);
+    if (!readVariable(EXEC_VARIABLE)) {
+      return await runInForeground(args, NODE_VARIABLES);
+    }
+    const script = execScript([executable(), ...args], NODE_VARIABLES);
+    await cli.out.write(new TextEncoder().encode(script));
+    return EXEC_CODE;
   },
 });
+
+/**
+ * Throws the reason why a launcher's first import has failed. That import downloads all packages of
+ * the lock file, for the nodes as well. If it can't, Deno's own message gives no advice.
+ */
+async function explainImport(error: unknown): Promise<never> {
+  if (mayRunDeno()) await fetchPackages();
+  throw error;
+}
 
 async function runInProcess(
   { id, config, dataDir, certificates }: NodeSpec,
@@ -148,7 +171,9 @@ export const cluster = command({
   async run(cli) {
     cli.expect();
     refuseOtherVariables();
-    const { runCluster } = await import("../launch/cluster.ts");
+    const { runCluster } = await import("../launch/cluster.ts").catch(
+      explainImport,
+    );
     return await runCluster({
       count: cli.flags.nodes ?? null,
       data: cli.flags.data,
@@ -192,7 +217,7 @@ export const demo = command({
     if (endpoints) {
       cli.refuse(["private"], "cannot be combined with --endpoints");
     }
-    const { runDemo } = await import("../demo/demo.ts");
+    const { runDemo } = await import("../demo/demo.ts").catch(explainImport);
     return await runDemo({ endpoints, isPrivate }, cli.flagWords());
   },
 });

@@ -12,6 +12,7 @@ import { makeDirectory } from "../../base/files.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import type { GivenFlags } from "../arguments.ts";
 import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
+import { quoteForShell } from "./exec.ts";
 import { hideFromGit } from "./git_ignore.ts";
 import {
   BECAME_LEADER,
@@ -264,11 +265,6 @@ function nodeOptions({ spec }: NodeProcess): string {
   if (config.path !== defaultConfig()) options.push(`--config ${config.path}`);
   if (dataDir !== `${DEFAULT_DATA}/${id}`) options.push(`--data ${dataDir}`);
   return [...options, ...extraArgs.map(quoteForShell)].join(" ");
-}
-
-function quoteForShell(word: string): string {
-  if (/^[\w=:,./-]+$/.test(word)) return word;
-  return `'${word.replaceAll("'", "'\\''")}'`;
 }
 
 function print(text: string): void {

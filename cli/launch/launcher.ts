@@ -3,7 +3,7 @@
  * The tasks, the demo and the tests all start nodes through this module, so they use the same
  * flags.
  *
- *     launcher ──── deno run <nodeFlags> cli/main.ts node --id node1 … ──▶ node1
+ *     launcher ──── deno run <nodeFlags> cli/node_main.ts node … ────────▶ node1
  *        ▲ └─────── SIGTERM, and SIGKILL if that takes too long ────────────┤
  *        └────────── stdout and stderr, line by line ───────────────────────┘
  *
@@ -80,7 +80,7 @@ export interface NodeSpec {
   readonly certificates?: string | CertificatePaths | undefined;
   /** Additional arguments for `dkv node`. */
   readonly extraArgs?: readonly string[];
-  /** Replaces `cli/main.ts` in tests of the launcher. */
+  /** Replaces `cli/node_main.ts` in tests of the launcher. */
   readonly program?: string | undefined;
   /** The absolute path of another checkout of dkv, whose code the node runs. */
   readonly checkout?: string | undefined;
@@ -134,12 +134,12 @@ export function nodeArgs(spec: NodeSpec): string[] {
     ...["--data", realPath(dataDir), ...extraArgs],
   ];
   if (Deno.build.standalone) return command;
-  const { flags, main } = programOf(spec.checkout);
+  const { flags, nodeMain } = programOf(spec.checkout);
   return [
     ...["run", "--quiet", "--no-prompt", ...flags, "--cached-only"],
     `--v8-flags=${NODE_V8_FLAGS}${heapFlag(spec.config)}`,
     ...nodeFlags(spec),
-    spec.program ?? main,
+    spec.program ?? nodeMain,
     ...command,
   ];
 }

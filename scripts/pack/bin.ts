@@ -20,6 +20,7 @@ import { constants } from "node:os";
 import { delimiter, dirname } from "node:path";
 import process from "node:process";
 import { KEY_COMMANDS } from "../../cli/commands/keys.ts";
+import { EXEC_CODE, EXEC_VARIABLE, execScript } from "../../cli/launch/exec.ts";
 import {
   NODE_VARIABLES,
   PARENT_POLL_MS,
@@ -115,23 +116,31 @@ async function runOnDeno(args: readonly string[]): Promise<void> {
     );
     process.exit(1);
   }
-  const { spawn } = await import("node:child_process");
   const launcher = LAUNCHERS.get(args[0] ?? "");
   const deno = findDeno(PACKAGE_ROOT);
   // The first lines of the bundle hide NODE_EXTRA_CA_CERTS from Node: see `bundle.ts`.
   const { PATH = "", DKV_HIDDEN_CA_CERTS: caCerts, ...env } = process.env;
   const path = launcher ? `${dirname(deno)}${delimiter}${PATH}` : PATH;
-  const child = spawn(deno, [
+  const variables = { ...NODE_VARIABLES, PATH: path };
+  const command = [
+    ...args[0] === "node" ? ["/bin/sh", `${PACKAGE_ROOT}bin/exec.sh`] : [],
+    deno,
     ...runArguments(PACKAGE_ROOT, launcher ?? "dkv"),
-    `${PACKAGE_ROOT}lib/main.js`,
+    `${PACKAGE_ROOT}lib/${launcher ? "launcher_main" : "main"}.js`,
     ...args,
-  ], {
+  ];
+  if (env[EXEC_VARIABLE]) {
+    process.stdout.write(execScript(command, variables));
+    process.exitCode = EXEC_CODE;
+    return;
+  }
+  const { spawn } = await import("node:child_process");
+  const child = spawn(command[0]!, command.slice(1), {
     stdio: "inherit",
     env: {
       ...env,
       ...caCerts && { NODE_EXTRA_CA_CERTS: caCerts },
-      ...NODE_VARIABLES,
-      PATH: path,
+      ...variables,
       [PARENT_VARIABLE]: `${process.pid}`,
     },
   });

@@ -11,6 +11,7 @@ import { generateDtsBundle } from "dts-bundle-generator";
 import * as esbuild from "esbuild";
 import typescript from "typescript";
 import { assert } from "../../base/errors.ts";
+import { EXEC_CODE, EXEC_VARIABLE } from "../../cli/launch/exec.ts";
 import { CLIENT_ENTRIES } from "../client_entries.ts";
 import config from "./deno.json" with { type: "json" };
 import { FALLBACKS } from "./fallback_options.ts";
@@ -37,7 +38,9 @@ const CHILD_NODE = "scripts/pack/child_node.ts";
 /** The programs of `dkv`, its workers and `startNode`'s node: all that is loaded by its path. */
 const PROGRAMS: readonly string[] = [
   "base/freeze_worker.ts",
+  "cli/launcher_main.ts",
   "cli/main.ts",
+  "cli/node_main.ts",
   "cluster/disk/checkpoint_worker.ts",
   "cluster/disk/snapshot_worker.ts",
   "node.ts",
@@ -195,8 +198,12 @@ const PACKAGE_ROOT = pathOfUrl(new URL(".", import.meta.url));`,
  * root certificates at its start, which takes longer than `dkv get`. `bin.ts` passes the variable
  * on to Deno. Only the version of Node that has packed the command uses the bytecode; other
  * versions compile the source.
+ *
+ * `dkv node` and `dkv cluster` run for long, so Node only prints how to start Deno, and the shell
+ * becomes Deno: see `cli/launch/exec.ts`. Under npx, Node stays, to notice when npx has exited.
  */
 const BIN_START = `#!/usr/bin/env sh
+":" //; [ "$npm_lifecycle_event" = npx ] || case "$1" in node | cluster) dkv_script=$(${EXEC_VARIABLE}=1 NODE_EXTRA_CA_CERTS= node "$0" "$@"); code=$?; [ $code = ${EXEC_CODE} ] && eval "$dkv_script"; exit $code ;; esac
 ":" //; export DKV_HIDDEN_CA_CERTS="$NODE_EXTRA_CA_CERTS"; unset NODE_EXTRA_CA_CERTS; exec node "$0" "$@"
 const { readFileSync } = require("node:fs");
 const { Script } = require("node:vm");
@@ -254,8 +261,8 @@ async function bundleDkv(dir: string): Promise<void> {
     outdir: `${dir}/lib`,
     splitting: true,
     target: DENO_TARGET,
-    // The console's libraries are imported as text.
-    supported: { "import-attributes": true },
+    // The console's libraries are imported as text, and others are loaded on first use.
+    supported: { "import-attributes": true, "import-defer": true },
     alias: LINKS,
     plugins: [IMPORT_SHARED],
     write: false,

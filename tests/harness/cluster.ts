@@ -70,7 +70,7 @@ export interface TestClusterOptions {
   readonly extraArgs?: readonly string[];
   /** Returns the data directory of a node. Default: a directory in the test's directory. */
   readonly dataDir?: (id: string) => string;
-  /** The program to run instead of `cli/main.ts`. */
+  /** The program to run instead of `cli/node_main.ts`. */
   readonly program?: string;
   /** See {@linkcode NodeSpec.wrapper}. */
   readonly wrapper?: readonly string[];

@@ -214,6 +214,19 @@ async function checkNode({ path: cwd }: PackedProject): Promise<void> {
     await wrapper.waitForLine("stopped");
     await wrapper.exited;
   }
+  // Without a wrapper, the command becomes the node.
+  await using direct = new Subprocess("bash", {
+    args: ["-c", `exec node_modules/.bin/dkv ${node.join(" ")}`],
+    env: { npm_lifecycle_event: "" },
+    cwd,
+  });
+  await direct.waitForLine(LISTENING);
+  const { stdout } = await outcomeOf(
+    ["-c", `cat /proc/${direct.pid}/cmdline`],
+    { command: "bash" },
+  );
+  assertStringIncludes(stdout, "--allow-net=127.");
+  assertEquals((await direct.stop()).code, 0, direct.output);
 }
 
 /** Runs `pack/start_node.mjs` with a runtime. */

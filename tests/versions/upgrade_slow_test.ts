@@ -34,7 +34,10 @@ needs(
       checkout: (id) => upgraded.has(id) ? dir.path : undefined,
     });
     const args = nodeArgs(cluster.node("node1").spec);
-    assert(args.includes(`${dir.path}/cli/main.ts`), "runs the next release");
+    assert(
+      args.includes(`${dir.path}/cli/node_main.ts`),
+      "runs the next release",
+    );
     await upgrade(cluster, upgraded).then(() => finalize(cluster, upgraded))
       .catch((cause) => {
         const message = `After ${upgraded.size} upgrades: ${cause}`;

@@ -1,6 +1,6 @@
 /**
  * The launcher: the flags of a node, its output, and how it is stopped. A small program replaces
- * `cli/main.ts`; `deno`, its permissions and signals are real.
+ * `cli/node_main.ts`; `deno`, its permissions and signals are real.
  *
  * @module
  */
