@@ -238,3 +238,7 @@ Deno.test("cron: lists, ranges and steps agree with a walk over real time, in al
     }
   }
 });
+
+Deno.test("cron: dkv's copy of the zones names the release that it holds", () => {
+  assertEquals(BUILT_IN_ZONES.version, moment.tz.dataVersion);
+});
