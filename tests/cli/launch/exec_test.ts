@@ -1,12 +1,14 @@
 /** A launcher that replaces itself, and the modules that launchers and nodes leave out. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertStringIncludes } from "@std/assert";
 import {
   EXEC_CODE,
   EXEC_VARIABLE,
   execScript,
 } from "../../../cli/launch/exec.ts";
 import { Subprocess } from "../../../cli/launch/launcher.ts";
+import { NODE_V8_FLAGS } from "../../../cli/launch/node_flags.ts";
+import manifest from "../../../deno.json" with { type: "json" };
 import { importsOf } from "../../harness/imports.ts";
 import { needs, ROOT } from "../../harness/needs.ts";
 import { programTest } from "../../harness/programs.ts";
@@ -39,6 +41,12 @@ programTest(["bash"], "exec: other output is printed, not run", async () => {
     await using shell = launch("exit 9", code);
     assertEquals((await shell.exited).code, code);
     assertEquals(shell.output, "exit 9\n");
+  }
+});
+
+Deno.test("start: launchers have a node's flags, and so share its compiled code", () => {
+  for (const { command } of [manifest.tasks.node, manifest.tasks.cluster]) {
+    assertStringIncludes(command, ` --v8-flags=${NODE_V8_FLAGS} `);
   }
 });
 
