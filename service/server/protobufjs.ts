@@ -5,10 +5,11 @@
  * @module
  */
 
+import type protobuf from "protobufjs";
 import defer * as library from "protobufjs";
 
 /** The exports of protobufjs. */
-export function protobufjs(): typeof library {
-  // The package is CommonJS, so its exports are in `default`, which its types don't declare.
+export function protobufjs(): typeof protobuf {
+  // The package is CommonJS, so its exports are in `default`, which not all type checkers know.
   return Reflect.get(library, "default");
 }
