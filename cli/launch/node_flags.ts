@@ -34,6 +34,9 @@ export const NODE_VARIABLES: Readonly<Record<string, string>> = {
  *   buffers toward the next collection, so with a heap of 30 MB, marking took a third of a leader's
  *   CPU time during large responses. Together with the thresholds above, the flag made lists of
  *   1 MB twice as fast. A busy node with few keys has up to 80 MB more resident memory for it.
+ * - The last three flags make V8 use its quick optimizer, Maglev, ten times sooner, and its costly
+ *   optimizer, TurboFan, ten times later. At 200 requests a second, a fresh node would otherwise
+ *   run unoptimized code for minutes, and take a tenth more CPU time.
  */
 export const NODE_V8_FLAGS = [
   "--heap-growing-percent=80",
@@ -41,6 +44,9 @@ export const NODE_V8_FLAGS = [
   "--no-parallel-scavenge",
   "--no-allocation-site-pretenuring",
   "--initial-old-space-size=80",
+  "--invocation-count-for-maglev=40",
+  "--minimum-invocations-after-ic-update=50",
+  "--invocation-count-for-turbofan=30000",
 ].join();
 
 /**
