@@ -137,11 +137,18 @@ export function nodeArgs(spec: NodeSpec): string[] {
   const { flags, nodeMain } = programOf(spec.checkout);
   return [
     ...["run", "--quiet", "--no-prompt", ...flags, "--cached-only"],
-    `--v8-flags=${NODE_V8_FLAGS}${heapFlag(spec.config)}`,
+    `--v8-flags=${v8FlagsOf(spec)}${heapFlag(spec.config)}`,
     ...nodeFlags(spec),
     spec.program ?? nodeMain,
     ...command,
   ];
+}
+
+/** Another checkout runs with its own flags, or a benchmark against it would hide their effect. */
+function v8FlagsOf({ checkout }: NodeSpec): string {
+  if (checkout === undefined) return NODE_V8_FLAGS;
+  const tasks = Deno.readTextFileSync(`${checkout}/deno.json`);
+  return tasks.match(/--v8-flags=(\S+)/)?.[1] ?? NODE_V8_FLAGS;
 }
 
 /** The size up to which V8 lets the heap grow by default, whatever the limit of the container. */
