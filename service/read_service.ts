@@ -175,10 +175,10 @@ export class ReadService {
     options: CallOptions,
   ): Promise<ResultOf<"query">> {
     checkQuery(request);
-    const { serializable } = request;
+    const { serializable, revision } = request;
     const arrivedMs = performance.now();
     const access = recordsAccess(request.range.index);
-    await waitAt(this.#gate, access, { ...options, serializable });
+    await waitAt(this.#gate, access, { ...options, serializable, revision });
     const views = this.#openForQuery(request, options.caller);
     return await this.#queryInSteps(request, views, { ...options, arrivedMs });
   }

@@ -127,7 +127,7 @@ export function keyAccess(key: Key): KeyAccess {
 export interface BatchedRead {
   /** The key of a get, or all records of an index. */
   readonly target: Key | KeyRange;
-  readonly request: Pick<Consistency, "serializable">;
+  readonly request: Pick<Consistency, "serializable" | "revision">;
   readonly timeoutMs: number | null;
 }
 
@@ -170,13 +170,15 @@ export class ReadGate {
     const ready: Read[] = [];
     const byTimeout = new Map<number | null, Read[]>();
     for (const batched of reads) {
-      const { timeoutMs, target, request: { serializable } } = batched;
+      const { timeoutMs, target } = batched;
+      const { serializable, revision } = batched.request;
       const access = readAccess(target);
       const mayBeUnfit = serializable &&
         (!this.#replica.isFilled || this.#options.isBehindSplit() ||
+          this.#lacksRevision(revision) ||
           typeof target !== "string" && this.#replica.clock.hasExpired());
       if (mayBeUnfit || !this.#admission.isAllowed(access, caller)) {
-        const reader = { caller, timeoutMs, serializable };
+        const reader = { caller, timeoutMs, serializable, revision };
         this.wait(access, reader, (error) => done([batched], error));
       } else if (serializable) ready.push(batched);
       else {
@@ -234,8 +236,9 @@ export class ReadGate {
   }
 
   /**
-   * A serializable read waits in only three cases. A new replica would report that the database is
-   * empty. A replica that has missed a split would show keys that the new shard shows, too. And if
+   * A serializable read waits in only four cases. A new replica would report that the database is
+   * empty. A replica that has missed a split would show keys that the new shard shows, too. A
+   * follower would refuse the revision of a write that the leader has just acknowledged. And if
    * more keys have expired than the gate can hide, a leader can delete them.
    */
   #waitIfUnfit(
@@ -249,9 +252,14 @@ export class ReadGate {
         done(error?.code === "NO_LEADER" ? this.#notFilled(error) : error);
       return this.#catchUp(undefined, reader, explain);
     }
-    const canHide = this.#expiredFor(access, reader) !== "tooMany";
-    if (canHide || !this.#options.hasLeader()) return done(null);
+    const isFit = !this.#lacksRevision(reader.revision) &&
+      this.#expiredFor(access, reader) !== "tooMany";
+    if (isFit || !this.#options.hasLeader()) return done(null);
     this.#catchUp(undefined, reader, done);
+  }
+
+  #lacksRevision(revision = 0): boolean {
+    return revision > this.#replica.store.revision;
   }
 
   #notFilled(cause: DkvError): DkvError {

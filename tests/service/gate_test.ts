@@ -83,6 +83,22 @@ Deno.test("gate: a serializable read waits while the replica lacks a listed spli
   assertEquals(passAtOnce(), ["single", "batch"]);
 });
 
+Deno.test("gate: a serializable read catches up only for a revision that the replica lacks", () => {
+  const { group, gate, write } = startShard();
+  const passed: number[] = [];
+  for (const ahead of [1, 0]) {
+    const revision = group.store.revision + ahead;
+    const request = { serializable: true, revision };
+    const read = { ...request, caller: TRUSTED, timeoutMs: null };
+    const pass = () => passed.push(ahead);
+    gate.wait(readAccess(ALL), read, pass);
+    gate.waitForBatch([{ ...read, target: "ann", request }], TRUSTED, pass);
+  }
+  assertEquals(passed, [0, 0]);
+  write(put("ann"));
+  assertEquals(passed, [0, 0, 1, 1]);
+});
+
 Deno.test("gate: views from before a split keep their keys, and refuse the newest state", () => {
   const { gate, split } = startShard();
   using views = gate.open(readAccess(ALL), { caller: STALE });

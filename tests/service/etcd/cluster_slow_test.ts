@@ -40,12 +40,16 @@ async function maintenance(
   const idOf = new Map(members.map(({ name, ID }) => [name, ID]));
   const status = await client.call("Maintenance.Status");
   assertEquals(status["leader"], idOf.get(leader));
+  // The follower must serve a revision that only the leader knows to be committed.
+  const { header } = await atLeader.call("KV.Put", { key: name });
+  const { revision } = header as { revision: string };
   const hashes = await Promise.all(
     [client, atLeader].map(async (one) =>
-      (await one.call("Maintenance.HashKV"))["hash"]
+      (await one.call("Maintenance.HashKV", { revision }))["hash"]
     ),
   );
   assertEquals(hashes[0], hashes[1]);
+  await client.call("KV.DeleteRange", { key: name });
   await refused(
     client.call("Maintenance.MoveLeader", { targetID: idOf.get(leader) }),
     "etcdserver: not leader",
