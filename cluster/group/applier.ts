@@ -258,6 +258,8 @@ export class Applier {
     disk.isInEntry = !done;
     if (done && entry.type === "configuration") {
       disk.saveConfiguration(entry.configuration, index);
+      // Each node lists the members from its own state, and the operator may ask any node next.
+      this.#options.pacing.clientsWait();
     }
     if (done) disk.rows.endEntry(store.state);
     // A watcher that has lost its permission in this step must not get the events of the step.

@@ -1159,6 +1159,13 @@ Deno.test("group: a commit index waits for the next entry or heartbeat", () => {
   assertEquals(lags(), [0, 0]);
 });
 
+Deno.test("group: a change of the members doesn't wait for a heartbeat", () => {
+  const { world, leader, prompt, other } = paced();
+  leader.membership.request({ remove: [other.member] });
+  world.run({ announce: false });
+  assert(!isVoter(prompt.configuration, other.member));
+});
+
 Deno.test("group: the first read of a tick replaces the heartbeats, and the others ask only a majority", () => {
   const { world, prompt, other, read, sentTo } = paced();
   world.tick(1);
