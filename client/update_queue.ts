@@ -26,8 +26,10 @@ import { watchDeadlines } from "./transport/deadline_watcher.ts";
  * One in this many updates gives way: it lets the client's calls that have lost a conflict on the
  * key go first, and then reads the key, which leaves a gap for other clients. A queue that never
  * runs empty could otherwise keep all transactions and asynchronous functions from committing.
+ * Another client's transaction has to hit such a gap with one of the few dozen attempts that fit
+ * into its timeout, so the gaps must not be much rarer.
  */
-const GIVE_WAY_EVERY = 32;
+const GIVE_WAY_EVERY = 10;
 
 /** What an update needs to know of its key; null if the key doesn't exist. @internal */
 export type KeyState = Pick<Entry, "value" | "modRevision" | "lease"> | null;

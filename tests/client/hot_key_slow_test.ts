@@ -170,9 +170,11 @@ clientSteps("hot key", {
         async (value) => (await other.get("n"), plusOne(value)),
         options,
       );
-      await kv.transaction(async (tx) =>
-        tx.put("n", plusOne((await tx.get("n"))!.value))
-      );
+      for (const client of [kv, other]) {
+        await client.transaction(async (tx) =>
+          tx.put("n", plusOne((await tx.get("n"))!.value))
+        );
+      }
     } finally {
       isDone = true;
     }
