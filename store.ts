@@ -39,6 +39,7 @@ import {
 } from "./store/queues/schedules.ts";
 import { QueueReader } from "./store/queues/reader.ts";
 import { MessageIndex } from "./store/queues/message_index.ts";
+import type { MessageObserver } from "./store/queues/changes.ts";
 import { Queues } from "./store/queues/queues.ts";
 import {
   isWithin,
@@ -132,6 +133,7 @@ export interface StoreOptions {
   readonly loader?: KeyLoader | undefined;
   /** Absent in a database without shards. Ignored once the state has a `shard`. */
   readonly initialShard?: InitialShard | undefined;
+  readonly messageObserver?: MessageObserver;
 }
 
 export class Store {
@@ -217,7 +219,7 @@ export class Store {
       ownership,
     };
     const keys = new Keys(parts);
-    const queues = new Queues({ ...parts, keys });
+    const queues = new Queues({ ...parts, keys }, options.messageObserver);
     const kinds = kindsOf({ ...parts, keys, queues, visible });
     this.#parts = {
       ...parts,

@@ -143,8 +143,8 @@ export const ERROR_TABLE = {
     advice: "nothing: another delivery has the message",
   },
   /**
-   * There is no result to wait for: the queue keeps no completed messages, or doesn't have this
-   * message.
+   * There is no result: the message doesn't exist, was cancelled, is no longer kept, or was
+   * completed without a result.
    */
   MESSAGE_NOT_KEPT: {
     class: "precondition",

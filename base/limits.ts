@@ -81,6 +81,8 @@ export const LIMITS = {
   messageProgressBytesMax: 4 * KIB,
   /** The completed messages that a queue may be set to keep. */
   keptBytesMax: 256 * MIB,
+  /** The results of one database's jobs that a node holds until their waiters have read them. */
+  heldResultBytesMax: 64 * MIB,
   /** The deliveries that the rate limit of a queue may allow in its period. */
   rateCountMax: 1_000_000,
   /** The shortest period of a queue's rate limit. */

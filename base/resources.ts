@@ -150,6 +150,8 @@ export class GroupBudgets {
   /** Reads that wait for their read index. */
   readonly reads: Budget;
   readonly watches: Budget;
+  /** The ends of jobs that haven't been sent to the programs that wait for them. */
+  readonly resultBytes: Budget;
   /**
    * Slots for callers that seem to lack a permission. Such a caller waits until this node has
    * caught up, because the permission may have just been granted. Without a free slot, the caller
@@ -175,6 +177,7 @@ export class GroupBudgets {
     );
     this.reads = budget("reads", LIMITS.pendingReadsMax);
     this.watches = budget("watches", LIMITS.watchersMax);
+    this.resultBytes = budget("resultBytes", LIMITS.heldResultBytesMax);
     this.unverified = budget("unverified", UNVERIFIED_MAX);
   }
 }

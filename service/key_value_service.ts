@@ -53,6 +53,7 @@ import {
   ownStatement,
   type ParallelReader,
 } from "../cluster/group/parallel_read.ts";
+import type { MessageWaiters } from "../cluster/group/message_waiters.ts";
 import type { QueueSignals } from "../cluster/group/queue_signals.ts";
 import type { ReadGate, WaitingReader } from "../cluster/group/read_gate.ts";
 import { gateOf, type ReadableReplica, sharedCatchUp, waitAt } from "./gate.ts";
@@ -75,6 +76,8 @@ export interface ReplicaHandle {
   readonly store: Pick<Store, "appliedIndex" | "revision">;
   /** Tells streams when queues have changed. */
   readonly queueSignals: Pick<QueueSignals, "subscribe">;
+  /** Tells streams how messages have ended. A stream must check the permission itself. */
+  readonly messageWaiters: Pick<MessageWaiters, "add" | "endFor">;
   /** `wallMs` is the Unix time by which keys expire; 0 if the group has no time of day. */
   readonly clock: { readonly wallMs: number };
   readonly requests: {

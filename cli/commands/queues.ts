@@ -17,7 +17,7 @@ import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { v8Text } from "../denokv_text.ts";
 import { notFound, UsageError } from "../exit.ts";
-import { choice, number, text, toggle } from "../flags.ts";
+import { choice, durationText, number, text, toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
 import { listQueues } from "../queue_list.ts";
 import {
@@ -100,6 +100,9 @@ export const queue = command({
         "configure needs a setting, such as --rate or --keep",
       );
     }
+    if (verb !== "list" || name === "") {
+      cli.refuse(["state", "limit"], "requires list with a NAME");
+    }
     if (name.includes("/")) {
       throw new UsageError("The NAME of a queue has no /. Use --prefix");
     }
@@ -169,7 +172,7 @@ async function show(
   if (!message) return notFound(`The queue ${queue.name} has no message ${id}`);
   const json = jsonOf(message);
   const { state, attempts, priority, key, holder, errors } = json;
-  const { progress, result } = message;
+  const { progress, result, waitedMs, ranMs } = message;
   const time = state === "dead"
     ? "died"
     : state === "completed"
@@ -179,6 +182,8 @@ async function show(
     ...{ id, state, attempts, priority, key, holder },
     enqueued: formatTime(message.enqueuedAtMs),
     [time]: formatTime(message.dueAtMs),
+    waited: waitedMs === null ? null : durationText(waitedMs),
+    ran: ranMs === null ? null : durationText(ranMs),
     value: valueText(queue, message),
     progress: progress && printable(progress),
     result: result && printable(result),

@@ -258,10 +258,12 @@ export class Queue<Input = Value, Output = Uint8Array>
 
   /**
    * Waits until the message with this id is completed, and returns the message with its `result`.
-   * It waits through retries and outages. The queue needs the setting `keep`.
+   * It waits through retries and outages. A connected waiter gets the end whatever the queue keeps;
+   * a program that asks or reconnects after the end needs the setting `keep`. If only the id is
+   * kept by then, the message is completed, but has an empty value and no result.
    *
-   * @throws {DkvError} MESSAGE_FAILED for a dead letter, with the handler's error as its `cause`;
-   *   MESSAGE_NOT_KEPT if the queue has no `keep`, or the message doesn't exist (any more);
+   * @throws {DkvError} MESSAGE_FAILED if the message won't be retried, with the handler's error as
+   *   its `cause`; MESSAGE_NOT_KEPT if the message is cancelled, or doesn't exist (any more);
    *   DEADLINE_EXCEEDED after `timeoutMs`.
    */
   async result(id: string, options: ResultOptions = {}): Promise<QueueMessage> {

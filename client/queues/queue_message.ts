@@ -4,6 +4,7 @@
  * @module
  */
 
+import { DkvError } from "../../base/errors.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { checkArgument, type OptionKinds } from "../arguments.ts";
 import type { Key, Value } from "../keys.ts";
@@ -24,7 +25,7 @@ export interface MessageOptions {
   readonly id?: string;
   /**
    * Only with `id`: milliseconds for which the id stays in use after the message is completed.
-   * Default: an hour.
+   * Default: as long as the message is kept, or an hour in a queue without `keep`.
    */
   readonly keepIdMs?: number;
   /** Milliseconds before the first delivery, by the cluster's clock. Default: 0. */
@@ -53,7 +54,7 @@ export interface MessageOptions {
   /**
    * Only with `id`: this value runs even if the id is in use. It replaces a waiting, dead or
    * completed message. If the message is running, it runs once more afterwards, with the value and
-   * the options of the last such enqueue. Default: false.
+   * the options of the last such enqueue. It is due after its own `delayMs`. Default: false.
    */
   readonly rerun?: boolean;
 }
@@ -148,6 +149,13 @@ export class QueueMessage {
    * When the last delivery began, as Unix time in milliseconds; null unless running or completed.
    */
   readonly deliveredAtMs: number | null;
+  /**
+   * Milliseconds from the enqueue to the last delivery, with delays and earlier attempts; null
+   * unless the message is running or completed.
+   */
+  readonly waitedMs: number | null;
+  /** Milliseconds from the last delivery to the completion; null unless it is completed. */
+  readonly ranMs: number | null;
 
   /** @internal */
   constructor(message: api.QueueMessage, value: Uint8Array = message.value) {
@@ -173,11 +181,22 @@ export class QueueMessage {
     this.result = message.result ?? null;
     this.timeLimitMs = message.timeoutMs ?? 0;
     this.deliveredAtMs = message.deliveredAtMs ?? null;
+    this.waitedMs = spanMs(message.enqueuedAtMs, message.deliveredAtMs);
+    this.ranMs = message.state === "completed"
+      ? spanMs(message.deliveredAtMs, message.dueAtMs)
+      : null;
   }
 
-  /** Decodes the value, or another part, as UTF-8. A part that is null gives empty text. */
+  /**
+   * Decodes the value, or another part, as UTF-8. A progress that is null gives empty text.
+   *
+   * @throws {DkvError} MESSAGE_NOT_KEPT for a result that doesn't exist.
+   */
   text(part: MessagePart = "value"): string {
     checkArgument("part", { kind: "part", value: part });
+    if (part === "result" && this.result === null) {
+      throw missingPart(this, part);
+    }
     const bytes = this[part] ?? undefined;
     return DECODER.decode(bytes);
   }
@@ -187,10 +206,29 @@ export class QueueMessage {
    * checks it.
    *
    * @throws {SyntaxError} if it isn't valid JSON.
+   * @throws {DkvError} MESSAGE_NOT_KEPT for a result or a progress that doesn't exist.
    */
   json<Type = unknown>(part: MessagePart = "value"): Type {
+    if (this[part] === null) throw missingPart(this, part);
     return JSON.parse(this.text(part));
   }
+}
+
+/** The time between two Unix times; null if one is unknown, and 0 if the clocks were set back. */
+function spanMs(startMs = 0, endMs = 0): number | null {
+  return startMs > 0 && endMs > 0 ? Math.max(0, endMs - startMs) : null;
+}
+
+/** The error for reading a part that a message doesn't have. @internal */
+export function missingPart(
+  { id, state }: QueueMessage,
+  part: MessagePart,
+): DkvError {
+  const reason = state === "completed"
+    ? "it has succeeded, but its handler gave none, or only its id is kept"
+    : `it is ${state}`;
+  const text = `The message ${JSON.stringify(id)} has no ${part}: ${reason}`;
+  return new DkvError("MESSAGE_NOT_KEPT", text);
 }
 
 /**

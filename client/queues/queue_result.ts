@@ -63,13 +63,23 @@ export async function awaitResult(
   });
   if (last === null) {
     const text =
-      `${name} doesn't exist, was cancelled, or is too old or too large for the queue's setting keep`;
+      `${name} doesn't exist, was cancelled, or has ended before this wait and isn't kept`;
     throw new DkvError("MESSAGE_NOT_KEPT", text);
   }
   const message = new QueueMessage(last);
   if (message.state === "completed") return message;
-  const text = `${name} is a dead letter: ${message.lastError}`;
+  const text = `${name} has failed for good: ${message.lastError}`;
   throw new DkvError("MESSAGE_FAILED", text, { cause: message.error });
+}
+
+/** The message after a response, which leaves out what the stream has sent before. */
+function updated(
+  known: api.QueueMessage | null,
+  { message, hasSameValue, progress }: api.WatchMessageResponse,
+): api.QueueMessage | null {
+  if (known === null) return message;
+  if (progress !== undefined) return { ...known, progress };
+  return message && hasSameValue ? { ...message, value: known.value } : message;
 }
 
 /** One call of `WatchMessage`. Returns the message once it is completed or dead; null if absent. */
@@ -82,11 +92,12 @@ function watchUntilEnd(
   },
 ): Promise<api.QueueMessage | null> {
   const { writeRequest, readResponse } = QUEUES_WATCH_MESSAGE;
+  let message: api.QueueMessage | null = null;
   return new Promise((resolve, reject) => {
     const call = endpoint.open(QUEUES_WATCH_MESSAGE, {
       onMessage(bytes) {
         try {
-          const { message } = readResponse(responseReader(bytes));
+          message = updated(message, readResponse(responseReader(bytes)));
           if (message !== null) onChange(message);
           const state = message?.state;
           if (state && state !== "completed" && state !== "dead") return;

@@ -46,7 +46,7 @@ export interface QueueConfiguration {
   readonly rateLimit?: RateLimit | null;
   /** Replaces all defaults. The messages that exist already keep their options. */
   readonly defaults?: MessageDefaults | null;
-  /** Keeps completed messages with their results, which {@linkcode Queue.result} needs. */
+  /** Keeps completed messages with their results, for programs that ask after the end. */
   readonly keep?: Retention | null;
   /**
    * Not a part of the configuration: use {@linkcode Queue.pause}. Without this field, passing the

@@ -28,6 +28,7 @@ import type { Job, Jobs } from "./jobs.ts";
 import type { LogClock } from "./log_clock.ts";
 import type { Pacing } from "./pacing.ts";
 import type { Proposals } from "./proposals.ts";
+import { MessageWaiters } from "./message_waiters.ts";
 import { QueueSignals } from "./queue_signals.ts";
 
 /** A step applies entries until their size reaches this, unless an entry pauses before. */
@@ -39,7 +40,7 @@ export interface ApplierOptions {
   readonly settings: Settings;
   readonly stepLimits?: StepLimits | undefined;
   readonly initialShard?: InitialShard | undefined;
-  readonly budgets: Pick<GroupBudgets, "watches">;
+  readonly budgets: Pick<GroupBudgets, "watches" | "resultBytes">;
   readonly disk: Pick<
     ReplicaStorage,
     | "rows"
@@ -74,6 +75,7 @@ export interface ApplierOptions {
 export class Applier {
   readonly watchers: Watchers;
   readonly queueSignals = new QueueSignals();
+  readonly messageWaiters: MessageWaiters;
   readonly #options: ApplierOptions;
   readonly #stepLimits: StepLimits;
   #store: Store;
@@ -94,6 +96,7 @@ export class Applier {
     const { disk, settings, budgets } = options;
     this.#options = options;
     this.#stepLimits = options.stepLimits ?? STEP_LIMITS;
+    this.messageWaiters = new MessageWaiters(budgets.resultBytes);
     this.#store = this.#loadStore(loader);
     this.#appliedTerm = disk.storeState.appliedTerm;
     const limits = { ...LIMITS, ...settings };
@@ -187,13 +190,20 @@ export class Applier {
     logClock.set(this.#store.state.timeMs);
     this.watchers.replaceStore(this.#store);
     this.queueSignals.publishAll();
+    this.messageWaiters.wakeAll();
     outputs.usersChanged();
     proposals.settleSubmittedUnknown();
   }
 
   #loadStore(loader: KeyLoader | undefined): Store {
     const { disk: { rows, storeState: state }, initialShard } = this.#options;
-    return new Store(rows, { state, limits: LIMITS, loader, initialShard });
+    return new Store(rows, {
+      state,
+      limits: LIMITS,
+      loader,
+      initialShard,
+      messageObserver: this.messageWaiters,
+    });
   }
 
   /**

@@ -38,6 +38,7 @@ import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";
 import type { RowRemoval } from "./compaction.ts";
+import type { MessageWaiters } from "./message_waiters.ts";
 import type { QueueSignals } from "./queue_signals.ts";
 import { refusalError } from "./forwarded_proposals.ts";
 import {
@@ -84,6 +85,8 @@ export class Group {
   >;
   readonly watchers: Watchers;
   readonly queueSignals: QueueSignals;
+  /** Holds the ends of messages for the streams that wait for them. */
+  readonly messageWaiters: MessageWaiters;
   readonly rowRemoval: RowRemoval;
   readonly stateCheck: StateCheck;
   readonly leadership: Leadership;
@@ -129,6 +132,7 @@ export class Group {
     this.clock = parts.clock;
     this.watchers = parts.applier.watchers;
     this.queueSignals = parts.applier.queueSignals;
+    this.messageWaiters = parts.applier.messageWaiters;
     this.rowRemoval = parts.housekeeping.rowRemoval;
     this.stateCheck = parts.stateCheck;
     this.leadership = parts.leadership;

@@ -3117,7 +3117,10 @@ export interface EnqueueRequest {
    * Absent for the queue's default, or else 100, 1000, 5000, 30,000 and 60,000 ms, as in Deno KV.
    */
   readonly backoff?: Backoff | undefined;
-  /** Only with `id`. Absent for the queue's default, or else one hour. */
+  /**
+   * Only with `id`. Absent for the queue's default. Without that, the id is in use for as long as
+   * the queue keeps the message, or for one hour if the queue doesn't have the setting `keep`.
+   */
   readonly keepIdMs?: number | undefined;
   /**
    * Only in the queue of Deno KV, as Deno encodes them. Instead of becoming dead, the message is
@@ -3133,9 +3136,9 @@ export interface EnqueueRequest {
   readonly timeoutMs?: number | undefined;
   /**
    * Only with `id`: this value runs even if the id is in use. It replaces a dead, completed or
-   * waiting message, and takes a waiting message's turn and due time if both have the same order
-   * key. If the message is running, this value runs after that delivery, however the delivery ends,
-   * unless a later `rerun` replaces it.
+   * waiting message, and is due after its own `delay_ms`. It takes a waiting message's place in
+   * line if both have the same order key. If the message is running, this value runs after that
+   * delivery, however the delivery ends, unless a later `rerun` replaces it.
    */
   readonly rerun?: boolean | undefined;
   /** The span of the enqueue, as the header traceparent of W3C Trace Context. At most 255 bytes. */
@@ -3259,8 +3262,8 @@ export interface FinishRequest {
    */
   readonly retryAfterMs?: number | undefined;
   /**
-   * Only without `errors`: what the job has produced, at most 1 MiB. The store drops it unless the
-   * queue has the setting `keep`.
+   * Only without `errors`: what the job has produced, at most 1 MiB. Open calls of WatchMessage get
+   * it. The store keeps it only if the queue has the setting `keep`.
    */
   readonly result?: string | undefined;
 }

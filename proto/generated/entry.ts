@@ -4156,6 +4156,11 @@ export interface MessageHead {
   readonly keptUntilMs: number;
   /** True if the message is blocked behind the running message with the same id. */
   readonly isSuccessor: boolean;
+  /**
+   * True if the sender has chosen the id, and nobody has chosen `keep_id_ms`. In a queue with
+   * `keep`, the id is then in use for as long as the message is kept.
+   */
+  readonly idFollowsKeep: boolean;
 }
 
 export function readMessageHead(reader: pb.Reader): MessageHead {
@@ -4183,6 +4188,7 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
   let $keepIdMs: MessageHead["keepIdMs"] = 0;
   let $keptUntilMs: MessageHead["keptUntilMs"] = 0;
   let $isSuccessor: MessageHead["isSuccessor"] = false;
+  let $idFollowsKeep: MessageHead["idFollowsKeep"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4281,10 +4287,14 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
         $isSuccessor = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24]);
+      case 208: {
+        $idFollowsKeep = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26]);
     }
   }
-  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, timeoutAtMs: $timeoutAtMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor };
+  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, timeoutAtMs: $timeoutAtMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep };
 }
 
 export function writeMessageHead(writer: pb.Writer, message: MessageHead): void {
@@ -4359,6 +4369,9 @@ export function writeMessageHead(writer: pb.Writer, message: MessageHead): void 
   }
   if (message.isSuccessor !== false) {
     writer.boolean(24, message.isSuccessor);
+  }
+  if (message.idFollowsKeep !== false) {
+    writer.boolean(26, message.idFollowsKeep);
   }
 }
 

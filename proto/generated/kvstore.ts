@@ -282,16 +282,18 @@ export const QUEUES_GET_MESSAGE: pb.ServerMethod<GetMessageRequest, GetMessageRe
 };
 
 /**
- * Returns a message, and returns it again when it has changed; quick changes may become one
- * response. The stream ends after a response in which the message is completed, dead or absent.
- * Fails with MESSAGE_NOT_KEPT if the queue doesn't have the setting `keep`, or loses it. If the
- * stream breaks, call it again on any node.
+ * Follows the newest message with an id to its end; quick changes may become one response. The
+ * stream ends after a response in which the message is completed, dead or absent. An open stream
+ * gets that end, with the result, whatever the queue keeps. If the stream breaks, call it again on
+ * any node. If only the id is kept by then, the message is completed, without value or result. If a
+ * `rerun` replaces the message while it waits, the stream follows the new message. A message that
+ * fails while a `rerun` waits behind it is never retried, so the stream reports it as dead.
  */
-export const QUEUES_WATCH_MESSAGE: pb.ServerMethod<GetMessageRequest, GetMessageResponse, "stream"> = {
+export const QUEUES_WATCH_MESSAGE: pb.ServerMethod<GetMessageRequest, WatchMessageResponse, "stream"> = {
   path: "/kvstore.v1.Queues/WatchMessage",
   kind: "stream",
   readRequest: readGetMessageRequest,
-  writeResponse: writeGetMessageResponse,
+  writeResponse: writeWatchMessageResponse,
 };
 
 /**
@@ -8298,7 +8300,10 @@ export interface EnqueueRequest {
    * Absent for the queue's default, or else 100, 1000, 5000, 30,000 and 60,000 ms, as in Deno KV.
    */
   readonly backoff: Backoff | null;
-  /** Only with `id`. Absent for the queue's default, or else one hour. */
+  /**
+   * Only with `id`. Absent for the queue's default. Without that, the id is in use for as long as
+   * the queue keeps the message, or for one hour if the queue doesn't have the setting `keep`.
+   */
   readonly keepIdMs?: number | undefined;
   /**
    * Only in the queue of Deno KV, as Deno encodes them. Instead of becoming dead, the message is
@@ -8314,9 +8319,9 @@ export interface EnqueueRequest {
   readonly timeoutMs?: number | undefined;
   /**
    * Only with `id`: this value runs even if the id is in use. It replaces a dead, completed or
-   * waiting message, and takes a waiting message's turn and due time if both have the same order
-   * key. If the message is running, this value runs after that delivery, however the delivery ends,
-   * unless a later `rerun` replaces it.
+   * waiting message, and is due after its own `delay_ms`. It takes a waiting message's place in
+   * line if both have the same order key. If the message is running, this value runs after that
+   * delivery, however the delivery ends, unless a later `rerun` replaces it.
    */
   readonly rerun?: boolean | undefined;
   /** The span of the enqueue, as the header traceparent of W3C Trace Context. At most 255 bytes. */
@@ -8538,8 +8543,8 @@ export interface FinishRequest {
    */
   readonly retryAfterMs?: number | undefined;
   /**
-   * Only without `errors`: what the job has produced, at most 1 MiB. The store drops it unless the
-   * queue has the setting `keep`.
+   * Only without `errors`: what the job has produced, at most 1 MiB. Open calls of WatchMessage get
+   * it. The store keeps it only if the queue has the setting `keep`.
    */
   readonly result?: Uint8Array | undefined;
 }
@@ -10419,6 +10424,69 @@ export function writeGetMessageResponse(writer: pb.Writer, message: GetMessageRe
     const opened = writer.open(2, message.message.value.length + 2);
     writeQueueMessage(writer, message.message);
     writer.close(opened);
+  }
+}
+
+/** Has `message` or `progress`. With neither, the message doesn't exist, or was cancelled. */
+export interface WatchMessageResponse {
+  readonly header?: Header | undefined;
+  /** In the first response, and after each change of the state. */
+  readonly message: QueueMessage | null;
+  /** True if `message` leaves out its value, because the previous `message` had the same value. */
+  readonly hasSameValue: boolean;
+  /** The new progress of the previous `message`. */
+  readonly progress?: Uint8Array | undefined;
+}
+
+export function readWatchMessageResponse(reader: pb.Reader): WatchMessageResponse {
+  let $header: WatchMessageResponse["header"];
+  let $message: WatchMessageResponse["message"] | null = null;
+  let $hasSameValue: WatchMessageResponse["hasSameValue"] = false;
+  let $progress: WatchMessageResponse["progress"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $message = readQueueMessage(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 24: {
+        $hasSameValue = reader.bool();
+        break;
+      }
+      case 34: {
+        $progress = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { header: $header, message: $message, hasSameValue: $hasSameValue, progress: $progress };
+}
+
+export function writeWatchMessageResponse(writer: pb.Writer, message: WatchMessageResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.message !== null) {
+    const opened = writer.open(2, message.message.value.length + 2);
+    writeQueueMessage(writer, message.message);
+    writer.close(opened);
+  }
+  if (message.hasSameValue !== false) {
+    writer.boolean(3, message.hasSameValue);
+  }
+  if (message.progress !== undefined) {
+    writer.bytes(4, message.progress);
   }
 }
 

@@ -56,7 +56,8 @@ const CELLS = {
   Key: ({ orderKey }) => code(null, orderKey),
   "#Priority": ({ priority }) => priority,
   "#Deliveries": deliveriesOf,
-  "#Time": runTimeOf,
+  "#Waited": waitTimeOf,
+  "#Ran": runTimeOf,
   Progress: ({ progress }) => progressView(progress),
   Listener: ({ holder }) => holder,
   Result: ({ result = "" }) => code(null, lineOf(result, PREVIEW_CHARACTERS)),
@@ -68,8 +69,8 @@ const COLUMNS: Readonly<Record<State, readonly (keyof typeof CELLS)[]>> = {
   delayed: ["Due", "#Deliveries", "Last error"],
   blocked: ["Enqueued", "Key"],
   ready: ["Due", "#Priority", "#Deliveries", "Last error"],
-  running: ["Listener", "#Deliveries", "#Time", "Progress"],
-  completed: ["Ended", "#Deliveries", "#Time", "Result"],
+  running: ["Listener", "#Deliveries", "#Ran", "Progress"],
+  completed: ["Ended", "#Deliveries", "#Waited", "#Ran", "Result"],
   dead: ["Ended", "#Deliveries", "Last error"],
 };
 
@@ -174,7 +175,8 @@ function factsOf(message: QueueMessage): ComponentChildren {
     Priority: message.priority,
     Key: message.orderKey,
     Listener: message.holder,
-    Time: runTimeOf(message),
+    Waited: waitTimeOf(message),
+    Ran: runTimeOf(message),
     "Time limit": timeoutMs ? spanText(timeoutMs) : null,
     Progress: progressView(message.progress),
   });
@@ -187,6 +189,11 @@ function hasEnded(state: State): boolean {
 /** How often a message has gone to a listener. `attempt` also counts a delivery to come. */
 function deliveriesOf({ state, attempt }: QueueMessage): number {
   return state === "running" || state === "completed" ? attempt : attempt - 1;
+}
+
+/** The time from the enqueue to the last delivery. */
+function waitTimeOf({ enqueuedAtMs, deliveredAtMs }: QueueMessage): string {
+  return deliveredAtMs ? spanText(deliveredAtMs - enqueuedAtMs) : "";
 }
 
 /** How long the last delivery took, or has taken so far. */

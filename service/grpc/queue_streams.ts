@@ -8,18 +8,14 @@
 
 import { randomInt } from "node:crypto";
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
+import type { MessageWaiter } from "../../cluster/group/message_waiters.ts";
 import type { Views } from "../../cluster/group/views.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { readQueue } from "../../store/operations/queue.ts";
-import { printable } from "../../store/validate.ts";
-import {
-  baseOf,
-  KIND,
-  listenerOf,
-  MESSAGE_OVERHEAD_BYTES,
-} from "../../store/queues/keys.ts";
-import type { QueueReader } from "../../store/queues/reader.ts";
+import { baseOf, KIND, listenerOf } from "../../store/queues/keys.ts";
+import { sizeOf } from "../../store/queues/whole_message.ts";
 import { TOPIC } from "../../store/queues/topics.ts";
 import { type Key, rangeOf } from "../../store/range.ts";
 import type { KeyValueService } from "../key_value_service.ts";
@@ -44,12 +40,9 @@ export interface QueueCall {
 /** About how much memory messages take, for the budget of responses that clients haven't read. */
 export function bytesOf(messages: readonly api.QueueMessage[]): number {
   let bytes = 0;
-  for (const { valueBytes, progress, result, errors } of messages) {
-    bytes += MESSAGE_OVERHEAD_BYTES + valueBytes + (progress?.length ?? 0) +
-      (result?.length ?? 0);
-    for (const { name, message, stack } of errors) {
-      bytes += name.length + message.length + stack.length;
-    }
+  for (const message of messages) {
+    // A value that a request has cut keeps the whole value in memory.
+    bytes += sizeOf(message) + message.valueBytes - message.value.length;
   }
   return bytes;
 }
@@ -82,7 +75,7 @@ export async function* listen(
     changes.end(hasLeft ? null : new DkvError("LEASE_NOT_FOUND", text));
   }
 
-  const readUnsent = (queues: QueueReader) =>
+  const readUnsent = ({ queues }: Views) =>
     queues.deliveries(queue, lease, {
       after: sentThrough,
       bytesMax: RESPONSE_BYTES,
@@ -138,37 +131,68 @@ export async function* awaitReady(
   }
 }
 
-/**
- * Serves a call of `WatchMessage`: returns the message after each change, or null if it is absent.
- *
- * @throws {DkvError} MESSAGE_NOT_KEPT
- */
+/** Serves a call of `WatchMessage`: returns what is new about a message, until its end. */
 export async function* watchMessage(
   target: QueueCall,
   id: string,
-): AsyncGenerator<api.QueueMessage | null> {
+): AsyncGenerator<Omit<api.WatchMessageResponse, "header">> {
   const { service, queue, call } = target;
+  const { messageWaiters } = service.replica;
   using changes = new QueueChanges(target);
+  // The wait begins at once, because the message may end while the replica catches up.
+  const waiter: MessageWaiter = {
+    since: null,
+    sentNumber: 0,
+    wake: changes.wake,
+  };
+  using _waiting = messageWaiters.add({ queue, id }, waiter);
   // The replica must have caught up. Otherwise, a message that was just enqueued would be absent.
   await service.admit(readQueue(queue), call);
-  changes.subscribe(TOPIC.message(queue, id));
   changes.watch(KIND.settings, changes.wake);
+  const since = waiter.since = newestNumber();
 
-  function readMessage(queues: QueueReader): { messages: api.QueueMessage[] } {
-    if (queues.settings(queue).keep === null) {
-      const text = `The queue ${printable(queue)} keeps no completed messages`;
-      throw new DkvError("MESSAGE_NOT_KEPT", text);
+  function newestNumber(): number {
+    using views = changes.openViews();
+    return views.queues.newestNumber(queue, id);
+  }
+
+  /** The state and the delivery of the last message that was sent. */
+  let sentStage = "";
+  let isOver = false;
+
+  function readNews(views: Views) {
+    const found = messageWaiters.endFor(waiter) ??
+      views.queues.messageSince(queue, { id, since });
+    isOver = found === undefined || hasEnded(found.message);
+    if (found === undefined) return { messages: [] };
+    const { number, message } = found;
+    const hasSameValue = number === waiter.sentNumber;
+    const stage = `${message.state} ${message.delivery}`;
+    if (hasSameValue && stage === sentStage && message.progress) {
+      return { messages: [], progress: message.progress };
     }
-    const message = queues.message(queue, id);
-    return { messages: message === null ? [] : [message] };
+    sentStage = stage;
+    waiter.sentNumber = number;
+    const value = hasSameValue ? NO_BYTES : message.value;
+    return { messages: [{ ...message, value }], hasSameValue };
   }
 
-  while (await changes.next()) {
-    const { messages: [message] } = await changes.read(readMessage);
-    yield message ?? null;
-    if (message === undefined) return;
-    if (message.state === "completed" || message.state === "dead") return;
+  // An end that has come is sent even if the shard has split, or the node was cut off, since then.
+  while (!isOver) {
+    const hasNews = await changes.next().catch((error) => {
+      if (messageWaiters.endFor(waiter) === undefined) throw error;
+      return true;
+    });
+    if (!hasNews) return;
+    const { messages, progress, hasSameValue = false } = await changes.read(
+      readNews,
+    );
+    yield { message: messages[0] ?? null, hasSameValue, progress };
   }
+}
+
+function hasEnded({ state }: api.QueueMessage): boolean {
+  return state === "completed" || state === "dead";
 }
 
 /** Lets a stream wait until there may be something new for it in a queue, or until it must end. */
@@ -255,14 +279,14 @@ class QueueChanges implements Disposable {
 
   /** Reads messages as soon as the client has taken enough of its earlier responses. */
   read<Result extends { readonly messages: readonly api.QueueMessage[] }>(
-    read: (queues: QueueReader) => Result,
+    read: (views: Views) => Result,
   ): Promise<Result> {
     const { service, queue, call: { reader } } = this.#target;
     return service.readQueue.run(() => {
       this.#isStale = false;
       using views = this.openViews();
       views.check(readQueue(queue));
-      return read(views.queues);
+      return read(views);
     }, {
       kind: "push",
       reader,

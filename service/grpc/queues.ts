@@ -109,8 +109,8 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
   async *WatchMessage({ queue, id }, { service, header }, call) {
     checkQueue(queue);
     checkMessageId(id);
-    for await (const message of watchMessage({ service, queue, call }, id)) {
-      yield { header: header(), message };
+    for await (const news of watchMessage({ service, queue, call }, id)) {
+      yield { header: header(), ...news };
     }
   },
 };

@@ -1,34 +1,42 @@
 /**
  * Remembers what the current log entry has done to queues. At its end, the store hands out messages
- * only in these queues, so that idle queues cost nothing, and wakes the streams that wait for these
- * changes (`topics.ts`).
+ * only in these queues, so that idle queues cost nothing, and an observer hears of each message
+ * that a program waits for.
  *
  * @module
  */
 
+import type { QueueMessage } from "../../proto/generated/kvstore.ts";
 import type { Key } from "../range.ts";
 import type { Head, MessageIndex, QueueIndex } from "./message_index.ts";
-import type { Settings } from "./settings.ts";
-import { TOPIC, type Topics } from "./topics.ts";
+import { type NumberedMessage, readMessage } from "./whole_message.ts";
 
-/** What {@linkcode QueueChanges} needs from the other parts of the queues. */
-export interface QueueChangesNeeds {
-  readonly index: Pick<MessageIndex, "open" | "heads">;
-  readonly topics: Pick<Topics, "add">;
-  readonly settings: Pick<Settings, "of">;
+export type MessageName = Pick<Head, "queue" | "id">;
+
+/** Hears of messages in the middle of a log entry, so it must neither read nor change the store. */
+export interface MessageObserver {
+  /** The other methods are called only for the messages for which this is true. */
+  isAwaited(name: MessageName): boolean;
+  /** A message with this id was added, changed or removed. */
+  changed(name: MessageName): void;
+  /** A message is completed, or has failed for the last time. `changed` follows. */
+  ended(name: MessageName, end: NumberedMessage): void;
 }
 
+/** How a message differs after its last run. */
+type Outcome = Pick<QueueMessage, "state" | "dueAtMs" | "errors" | "result">;
+
+type Index = Pick<MessageIndex, "open" | "heads" | "body" | "note">;
+
 export class QueueChanges {
-  readonly #index: QueueChangesNeeds["index"];
-  readonly #topics: QueueChangesNeeds["topics"];
-  readonly #settings: QueueChangesNeeds["settings"];
+  readonly #index: Index;
+  readonly #observer: MessageObserver | undefined;
   /** In the order of their first changes, which is the same on all replicas. */
   readonly #queues = new Set<QueueIndex>();
 
-  constructor(parts: QueueChangesNeeds) {
-    this.#index = parts.index;
-    this.#topics = parts.topics;
-    this.#settings = parts.settings;
+  constructor(index: Index, observer?: MessageObserver) {
+    this.#index = index;
+    this.#observer = observer;
   }
 
   get isEmpty(): boolean {
@@ -43,11 +51,18 @@ export class QueueChanges {
   }
 
   /** Call after a message has been added, changed or removed. */
-  messageChanged(queue: QueueIndex, { id }: Head): void {
+  messageChanged(queue: QueueIndex, head: Head): void {
     this.#queues.add(queue);
-    // Streams can only watch messages in a queue with `keep`. Other queues need no topic.
-    if (this.#settings.of(queue.queue).keep === null) return;
-    this.#topics.add(TOPIC.message(queue.queue, id));
+    if (this.#observer?.isAwaited(head)) this.#observer.changed(head);
+  }
+
+  /** Call when the last run of a message has ended, before the message is changed or removed. */
+  messageEnds(head: Head, outcome: Outcome): void {
+    if (!this.#observer?.isAwaited(head)) return;
+    const attempts = head.attempts + Number(outcome.state === "dead");
+    const ended = { ...head, state: outcome.state, attempts };
+    const message = { ...readMessage(this.#index, ended), ...outcome };
+    this.#observer.ended(head, { number: head.number, message });
   }
 
   /**

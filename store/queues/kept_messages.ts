@@ -8,7 +8,8 @@
  * ```
  *
  * A message skips the first stage in a queue without `keep`, and the second stage if the store has
- * chosen its id, or if its `keepIdMs` has passed. So most messages are removed at once.
+ * chosen its id, or if its `keepIdMs` has passed. With `keep`, there is a second stage only if
+ * somebody has chosen a `keepIdMs`. So most messages are removed at once.
  *
  * @module
  */
@@ -49,7 +50,12 @@ export interface KeptMessagesNeeds {
 /** True if an enqueue with the id of this message is a duplicate at the Unix time `nowMs`. */
 export function isIdTaken(head: Head, nowMs: number): boolean {
   return head.state !== "completed" ||
-    head.keepIdMs > 0 && head.dueAtMs + head.keepIdMs > nowMs;
+    head.idFollowsKeep && head.keptUntilMs > 0 || isWithinKeepId(head, nowMs);
+}
+
+/** True if the `keepIdMs` of a completed message hasn't passed at the Unix time `nowMs`. */
+function isWithinKeepId(head: Head, nowMs: number): boolean {
+  return head.keepIdMs > 0 && head.dueAtMs + head.keepIdMs > nowMs;
 }
 
 export class KeptMessages {
@@ -81,6 +87,7 @@ export class KeptMessages {
       turn: index.nextSequence(),
       dueAtMs: nowMs,
       keptUntilMs: keep === null ? 0 : nowMs + keep.ageMs,
+      keepIdMs: keep !== null && head.idFollowsKeep ? 0 : head.keepIdMs,
     } as const;
     if (keep === null) return index.update(head, completed, NO_PARTS);
     const progress = index.note(head)?.progress;
@@ -90,9 +97,9 @@ export class KeptMessages {
     if (keptBytesOf(head) > keep.bytes) this.#discard(head);
   }
 
-  /** Ends the keeping of a completed message. Its id stays for as long as it is taken. */
+  /** Ends the keeping of a completed message. Its id stays until its `keepIdMs` has passed. */
   #discard(head: Head): void {
-    if (!isIdTaken(head, this.#writer.nowMs)) this.#index.remove(head);
+    if (!isWithinKeepId(head, this.#writer.nowMs)) this.#index.remove(head);
     else this.#index.update(head, { keptUntilMs: 0 }, NO_PARTS);
   }
 

@@ -147,7 +147,7 @@ export class MessageIndex {
     head.bodyBytes = body.length;
     head.noteBytes = note.length;
     this.#heads.add(head);
-    // These fields never change, so the digest of later changes leaves them out.
+    // The digest of later changes leaves these fields out. Only a completion changes `keepIdMs`.
     this.#digest.text(head.queue);
     this.#digest.text(head.id);
     this.#digest.text(head.orderKey);
@@ -193,7 +193,8 @@ export class MessageIndex {
     digest.tag("messageHead");
     digest.number(head.number);
     digest.number(
-      STATE_CODE[head.state] << 3 | Number(head.isAlone) << 1 |
+      STATE_CODE[head.state] << 3 | Number(head.idFollowsKeep) << 2 |
+        Number(head.isAlone) << 1 |
         Number(head.isSuccessor),
     );
     digest.number(head.turn);

@@ -44,8 +44,8 @@ import type { Settings } from "./settings.ts";
 /** The default pauses before the retries of a failed message, as in Deno KV. */
 const BACKOFF_MS: readonly number[] = [100, 1000, 5000, 30_000, 60_000];
 /**
- * The default of `keepIdMs`: for this long after a message with an id from its sender has
- * completed, another message with that id counts as a duplicate.
+ * The default of `keepIdMs` in a queue without `keep`: for this long after a message with an id
+ * from its sender has completed, another message with that id counts as a duplicate.
  */
 const KEEP_ID_MS = 3_600_000;
 /**
@@ -63,6 +63,7 @@ const TIMEOUT_GRACE_MS = 1000;
  * accepted even then, and whole errors would use up the space that deletes need.
  */
 const BRIEF_ERROR = { name: 40, message: 160 } as const;
+const NO_ERRORS: readonly Failure[] = [];
 const LOST: Failure = {
   name: "Error",
   message: "Its listener crashed or was cut off",
@@ -118,9 +119,7 @@ export class Messages {
     head.isSuccessor = old !== undefined &&
       (old.state === "running" || old.isSuccessor);
     if (old !== undefined && isWaiting(old) && old.orderKey === head.orderKey) {
-      // The new message takes the old one's place, or frequent reruns would keep it from running.
-      const { state, turn, arrival, dueAtMs } = old;
-      Object.assign(head, { state, turn, arrival, dueAtMs });
+      this.#takePlace(head, old);
       this.#index.remove(old);
     } else {
       if (old !== undefined && old.state !== "running") this.remove(queue, old);
@@ -130,6 +129,19 @@ export class Messages {
     this.#index.add(head, this.#bodyOf(queue, request));
     this.#changes.messageChanged(queue, head);
     return { id: head.id, isNew: true };
+  }
+
+  /**
+   * Gives a new message the place in line of the waiting message that it replaces, or frequent
+   * reruns would keep it from running. It never inherits a delay, or the pause before a retry.
+   */
+  #takePlace(head: Head, old: Head): void {
+    const isBlocked = old.state === "blocked";
+    head.state = isBlocked ? "blocked" : this.#stateUntil(head.dueAtMs);
+    head.arrival = old.arrival;
+    if (head.state !== old.state) return;
+    head.turn = old.turn;
+    if (head.state === "ready") head.dueAtMs = old.dueAtMs;
   }
 
   #bodyOf(queue: QueueIndex, request: EnqueueRequest): Uint8Array {
@@ -148,6 +160,7 @@ export class Messages {
     const { defaults } = this.#settings.of(queue.queue);
     const number = this.#index.nextSequence();
     const isChosen = request.id !== "";
+    const keepIdMs = request.keepIdMs ?? defaults?.keepIdMs;
     return {
       number,
       queue: queue.queue,
@@ -170,11 +183,10 @@ export class Messages {
       isAlone: false,
       timeoutMs: request.timeoutMs ?? defaults?.timeoutMs ?? 0,
       timeoutAtMs: 0,
-      keepIdMs: isChosen
-        ? request.keepIdMs ?? defaults?.keepIdMs ?? KEEP_ID_MS
-        : 0,
+      keepIdMs: isChosen ? keepIdMs ?? KEEP_ID_MS : 0,
       keptUntilMs: 0,
       isSuccessor: false,
+      idFollowsKeep: isChosen && keepIdMs === undefined,
     };
   }
 
@@ -278,6 +290,12 @@ export class Messages {
     result: Uint8Array | undefined,
   ): void {
     queue.state.completed++;
+    this.#changes.messageEnds(head, {
+      state: "completed",
+      dueAtMs: this.#writer.nowMs,
+      errors: NO_ERRORS,
+      result,
+    });
     noteCompletion(queue, head, this.#writer.nowMs);
     if (this.#giveWayToSuccessor(queue, head)) return;
     this.#kept.complete(queue, head, result);
@@ -296,8 +314,11 @@ export class Messages {
   ): void {
     const { errors, giveUp = false, retryAfterMs } = failure;
     queue.state.failed++;
+    // If the waiters went on to the successor, reruns that all fail would keep them for ever.
+    if (queue.successorOf(head.id) && retryAfterMs === undefined) {
+      this.#announceFailure(head, errors);
+    }
     if (this.#giveWayToSuccessor(queue, head)) return;
-    const note = this.#noteWith(head, errors);
     const ended = {
       ...NOT_RUNNING,
       attempts: head.attempts + 1,
@@ -306,10 +327,11 @@ export class Messages {
       losses: 0,
     };
     const pauseMs = giveUp ? undefined : retryAfterMs ?? this.#backoffMs(head);
-    if (pauseMs === undefined) return this.#die(queue, head, { ended, note });
+    if (pauseMs === undefined) return this.#die(queue, head, { ended, errors });
     const dueAtMs = this.#writer.nowMs + pauseMs;
     const state = this.#stateUntil(dueAtMs);
     const turn = this.#index.nextSequence();
+    const note = this.#noteWith(head, errors);
     this.#index.update(head, { ...ended, state, turn, dueAtMs }, { note });
     this.#changes.messageChanged(queue, head);
   }
@@ -348,13 +370,12 @@ export class Messages {
     } else if (reason === "stopped") {
       this.#index.update(head, { ...ready, attempts });
     } else {
-      const note = this.#noteWith(head, [LOST]);
       const crashes = head.crashes + (reason === "crashed" ? 1 : 0);
       const ended = { ...ready, attempts, crashes, losses: head.losses + 1 };
       if (crashes >= CRASHES_MAX) {
-        return this.#die(queue, head, { ended, note });
+        return this.#die(queue, head, { ended, errors: [LOST] });
       }
-      this.#index.update(head, ended, { note });
+      this.#index.update(head, ended, { note: this.#noteWith(head, [LOST]) });
     }
     this.#changes.messageChanged(queue, head);
   }
@@ -406,22 +427,29 @@ export class Messages {
 
   /**
    * Gives up on a running message. It stays in the queue as dead, with the changes `ended` and the
-   * encoded `note`, unless its value goes to keys of Deno KV instead.
+   * `errors`, unless its value goes to keys of Deno KV instead.
    */
   #die(
     queue: QueueIndex,
     head: Head,
-    { ended, note }: { ended: Partial<Head>; note: Uint8Array },
+    { ended, errors }: { ended: Partial<Head>; errors: readonly Failure[] },
   ): void {
+    this.#announceFailure(head, errors);
     // The keys come first, so that the removal is logged with their revision. A restore to the
     // revision before would otherwise have neither the message nor the keys.
     if (this.#putUndelivered(head)) return this.remove(queue, head);
     const turn = this.#index.nextSequence();
     const dueAtMs = this.#writer.nowMs;
     const dead = { ...ended, state: "dead", turn, dueAtMs } as const;
-    this.#index.update(head, dead, { note });
+    this.#index.update(head, dead, { note: this.#noteWith(head, errors) });
     this.#changes.messageChanged(queue, head);
     this.#unblock(queue, head.orderKey);
+  }
+
+  /** Tells the waiters of a running message that it has failed, and won't be retried. */
+  #announceFailure(head: Head, errors: readonly Failure[]): void {
+    const dueAtMs = this.#writer.nowMs;
+    this.#changes.messageEnds(head, { state: "dead", dueAtMs, errors });
   }
 
   /**

@@ -21,7 +21,7 @@ import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import type { StoreState } from "../rows.ts";
 import { changeMessages } from "./change_messages.ts";
-import { QueueChanges } from "./changes.ts";
+import { type MessageObserver, QueueChanges } from "./changes.ts";
 import { planHandOut } from "./hand_out.ts";
 import { KeptMessages } from "./kept_messages.ts";
 import {
@@ -68,13 +68,13 @@ export class Queues {
   readonly #changes: QueueChanges;
   readonly #kept: KeptMessages;
 
-  constructor(store: QueuesNeeds) {
+  constructor(store: QueuesNeeds, observer?: MessageObserver) {
     const { pace } = this.#keys = store.keys;
     const index = this.#index = store.messageIndex;
     const writer = this.writer = new QueueWriter(store);
     const settings = this.#settings = new Settings({ index, writer });
-    const parts = { index, writer, settings, pace, topics: this.topics };
-    const changes = this.#changes = new QueueChanges(parts);
+    const parts = { index, writer, settings, pace };
+    const changes = this.#changes = new QueueChanges(index, observer);
     const kept = this.#kept = new KeptMessages(parts);
     const messages = this.messages = new Messages({ ...parts, changes, kept });
     this.listeners = new Listeners({ ...parts, changes, messages });

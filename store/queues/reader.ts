@@ -10,7 +10,6 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
 import {
   readScheduleTimer,
@@ -35,6 +34,7 @@ import type { MessageIndex } from "./message_index.ts";
 import type { QueueIndex } from "./queue_index.ts";
 import { readSchedule } from "./schedules.ts";
 import { readSettings } from "./settings.ts";
+import { type NumberedMessage, readMessage } from "./whole_message.ts";
 
 /** The most messages in a page, and the most listeners and schedules in a list. */
 const ITEMS_MAX = 1000;
@@ -47,7 +47,6 @@ const AGED_PRIORITIES_MAX = 16;
 const FIELD_BYTES_MAX = 160;
 /** The most bytes that the `holder` of a listener takes in UTF-8. */
 const HOLDER_BYTES_MAX = 3 * LIMITS.messageIdBytesMax;
-const NO_FAILURES: readonly api.Failure[] = [];
 
 export interface QueueReaderParts {
   /** The keys after the last complete command. Listeners, schedules and settings are keys. */
@@ -161,7 +160,7 @@ export class QueueReader {
       if (messages.length === count || bytes > LIMITS.queuePageBytesMax) {
         return { messages, next: index.cursorOf(head) };
       }
-      const message = this.#read(head, this.#holderOf(head));
+      const message = this.#read(head);
       messages.push({
         ...message,
         value: message.value.subarray(0, valueBytesMax),
@@ -176,7 +175,24 @@ export class QueueReader {
     const head = this.#index.heads.queue(queue)?.find(id);
     if (head === undefined) return null;
     if (head.state === "completed" && head.keptUntilMs === 0) return null;
-    return this.#read(head, this.#holderOf(head));
+    return this.#read(head);
+  }
+
+  /** The number of the last enqueued message with this id; 0 if the queue has none. */
+  newestNumber(queue: Key, id: string): number {
+    const index = this.#index.heads.queue(queue);
+    return (index?.successorOf(id) ?? index?.find(id))?.number ?? 0;
+  }
+
+  /** The first message with this id and a number from `since` on, even if only its id is kept. */
+  messageSince(
+    queue: Key,
+    { id, since }: { id: string; since: number },
+  ): NumberedMessage | undefined {
+    const index = this.#index.heads.queue(queue);
+    const head = [index?.find(id), index?.successorOf(id)]
+      .find((head) => head !== undefined && head.number >= since);
+    return head && { number: head.number, message: this.#read(head) };
   }
 
   /** True if a message waits for a listener. */
@@ -209,7 +225,7 @@ export class QueueReader {
     for (const head of heads) {
       bytes += responseBytesOf(head);
       if (bytes > bytesMax && messages.length > 0) break;
-      const message = this.#read(head, "");
+      const message = readMessage(this.#index, head);
       messages.push(
         head.isAlone ? { ...message, crashes: head.crashes } : message,
       );
@@ -228,32 +244,8 @@ export class QueueReader {
     return this.#listener(queue, holder)?.holder ?? "";
   }
 
-  /** Reads the body and the note of a message, and returns the message in the form of the API. */
-  #read(head: Head, holder: string): api.QueueMessage {
-    const { state } = head;
-    const body = this.#index.body(head);
-    const note = this.#index.note(head);
-    const value = body?.value ?? NO_BYTES;
-    const wasDelivered = state === "running" || state === "completed";
-    return {
-      id: head.id,
-      value,
-      valueBytes: value.length,
-      state,
-      attempt: head.attempts + 1,
-      enqueuedAtMs: body?.enqueuedAtMs ?? 0,
-      dueAtMs: head.dueAtMs,
-      priority: head.priority,
-      orderKey: head.orderKey,
-      errors: note?.errors ?? NO_FAILURES,
-      delivery: state === "running" ? head.delivery : 0,
-      holder,
-      progress: note?.progress,
-      result: note?.result,
-      traceParent: body?.traceParent,
-      timeoutMs: head.timeoutMs || undefined,
-      deliveredAtMs: wasDelivered ? head.deliveredAtMs : undefined,
-    };
+  #read(head: Head): api.QueueMessage {
+    return { ...readMessage(this.#index, head), holder: this.#holderOf(head) };
   }
 }
 

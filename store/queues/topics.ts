@@ -16,8 +16,6 @@ export const TOPIC = {
   delivered: (queue: Key, holder: string): string => `${queue}\0l${holder}`,
   /** A queue has ready messages that no listener has taken. */
   ready: (queue: Key): string => `${queue}\0r`,
-  /** A message has changed or is gone. Only for queues that keep their completed messages. */
-  message: (queue: Key, id: string): string => `${queue}\0m${id}`,
 } as const;
 
 const NONE: readonly string[] = [];

@@ -48,6 +48,8 @@ const WRONG_USAGE: Readonly<Record<string, RegExp>> = {
   "queue drop mail": /queue drop takes NAME and ID/,
   "queue drop mail 1 --all": /queue drop takes NAME and ID/,
   "queue list --all": /--all requires cancel/,
+  "queue cancel mail --all --state delayed": /--state requires list/,
+  "queue list --limit 1": /--limit requires list with a NAME/,
   "queue configure mail": /configure needs a setting/,
   "queue configure mail --rate 5": /--rate takes a rate such as 100\/5s, not 5/,
   "queue pause mail --keep 1h": /--keep requires configure/,

@@ -1015,6 +1015,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: 'this.#index.update(head, { state: "ready", turn }, TRANSIENT);',
   },
   {
+    name: "waiter-reads-only-kept",
+    test: "tests/client/queues/queue_result_test.ts",
+    what: "a connected waiter misses the end of a job that isn't kept",
+    file: "cluster/group/message_waiters.ts",
+    find: "for (const waiter of waiters) this.#ends.set(waiter, end);",
+    replace: "",
+  },
+  {
     name: "kept-beyond-bytes",
     test: "tests/store/queues/queue_random_test.ts",
     what: "a queue keeps more completed messages than its setting allows",

@@ -83,6 +83,10 @@ async function jobs(dkv: CommandLine, kv: Client): Promise<void> {
   await queue.result(id);
   await dkv.prints("queue list reports --state completed", /\t42 euros\n$/);
   await dkv.prints(`queue show reports ${id}`, /^result +42 euros$/m);
+  await dkv.prints(
+    `queue show reports ${id}`,
+    /^waited +\d+m?s\nran +\d+m?s$/m,
+  );
   const [{ result, attempts }] = await dkv.json(`queue show reports ${id}`);
   assertEquals([result, attempts], ["42 euros", 1]);
   await dkv.prints("queue status reports", /1 enqueued, 1 completed, 0 failed/);

@@ -147,11 +147,7 @@ clientSteps("queue controls", {
   "the wait for a result ends if there will be none, or at its timeout": async (
     kv,
   ) => {
-    const plain = kv.queue("plain");
-    await rejectsWith(
-      "MESSAGE_NOT_KEPT",
-      plain.result(await plain.enqueue("")),
-    );
+    await rejectsWith("MESSAGE_NOT_KEPT", kv.queue("plain").result("unknown"));
     const queue = await keeping(kv, "waiting");
     const id = await queue.enqueue("");
     await rejectsWith("DEADLINE_EXCEEDED", queue.result(id, { timeoutMs: 1 }));
@@ -170,6 +166,7 @@ clientSteps("queue controls", {
     );
     const { id } = await queue.result(await queue.enqueue("1"));
     const large = await queue.enqueue("2000");
+    await eventually("its end", async () => await queue.get(large) === null);
     await rejectsWith("MESSAGE_NOT_KEPT", queue.result(large));
     assertEquals((await queue.result(id)).text("result"), "x");
   },

@@ -68,10 +68,13 @@ async function listen(
 }
 
 function watchMessage(rpc: Rpc, queue: Uint8Array, id: string) {
-  const stream = rpc.list<{ message: Message | null }>("Queues.WatchMessage", {
-    queue,
-    id,
-  });
+  const stream = rpc.list<{ message: Message | null; progress?: Buffer }>(
+    "Queues.WatchMessage",
+    {
+      queue,
+      id,
+    },
+  );
   return { stream, next: async () => (await stream.expect()).message };
 }
 
@@ -220,10 +223,6 @@ export const QUEUES: Steps = {
     const [rpc] = rpcs;
     const queue = bytes("queue:followed/");
     await transact(rpc, { enqueue: { queue, id: "a" } });
-    await assertRefused(watchMessage(rpc, queue, "a").next(), {
-      code: "MESSAGE_NOT_KEPT",
-    });
-    await transact(rpc, { configureQueue: { queue, keep: KEEP } });
     const watches = rpcs.map((rpc) => watchMessage(rpc, queue, "a"));
     const expect = async (text: string) => {
       for (const watch of watches) {
@@ -236,29 +235,32 @@ export const QUEUES: Steps = {
     const delivery = held(await next());
     await expect("RUNNING");
     await transact(rpc, { report: { ...delivery, progress: bytes("half") } });
-    await expect("RUNNING half");
+    for (const { stream } of watches) {
+      const { message, progress } = await stream.expect();
+      assertEquals([message, `${progress}`], [null, "half"]);
+    }
     await transact(rpc, { finish: { ...delivery, result: bytes("42") } });
     await expect("COMPLETED half 42");
     for (const { stream } of watches) assertEquals(await stream.next(), null);
     stream.cancel();
   },
 
-  "following a message ends when it is dead or gone, or no longer kept": async (
+  "following a message ends when it is dead or gone": async (
     { rpcs: [rpc] },
   ) => {
     const queue = bytes("queue:unfollowed/");
     await transact(
       rpc,
       { configureQueue: { queue, keep: KEEP } },
-      ...["dies", "goes", "stays"].map((id) => (
+      ...["dies", "goes"].map((id) => (
         { enqueue: { queue, id, delayMs: id === "dies" ? 0 : 3_600_000 } }
       )),
     );
     const { next, held, stream } = await listen(rpc, { queue, lease: 741 });
     const finish = { ...held(await next()), errors: [FAILURE], giveUp: true };
-    const [dies, goes, stays] = ["dies", "goes", "stays"]
+    const [dies, goes] = ["dies", "goes"]
       .map((id) => watchMessage(rpc, queue, id));
-    await Promise.all([dies!.next(), goes!.next(), stays!.next()]);
+    await Promise.all([dies!.next(), goes!.next()]);
     const changeMessages = { queue, action: "CANCEL", id: "goes" };
     await transact(rpc, { finish }, { changeMessages });
     const { state, errors } = (await dies!.next())!;
@@ -266,8 +268,6 @@ export const QUEUES: Steps = {
     assertEquals(await dies!.stream.all(), []);
     assertEquals(await goes!.next(), null);
     assertEquals(await goes!.stream.all(), []);
-    await transact(rpc, { configureQueue: { queue, keep: {} } });
-    await assertRefused(stays!.next(), { code: "MESSAGE_NOT_KEPT" });
     stream.cancel();
   },
 

@@ -15,7 +15,8 @@ export interface Message {
   readonly priority: number;
   readonly orderKey: string;
   readonly timeoutMs: number;
-  readonly keepIdMs: number;
+  /** Null if nobody has chosen it, until the message is completed in a queue without `keep`. */
+  keepIdMs: number | null;
   /** Counts the enqueues. */
   readonly number: number;
   /** `idOnly` is a completed message that no reader sees, and whose id is still taken. */
@@ -197,12 +198,13 @@ export class MessageModel {
 
   /** Keeps only the id of a completed message, and only while that id is taken. */
   #discard(message: Message): void {
-    if (this.#isIdTaken(message)) message.state = "idOnly";
-    else this.#delete(message);
+    message.state = "idOnly";
+    if (!this.#isIdTaken(message)) this.#delete(message);
   }
 
   #isIdTaken({ state, keepIdMs, dueMs }: Message): boolean {
     if (state !== "completed" && state !== "idOnly") return true;
+    if (keepIdMs === null) return state === "completed";
     return keepIdMs > 0 && dueMs + keepIdMs > this.#situation.nowMs;
   }
 
@@ -223,8 +225,11 @@ export class MessageModel {
     message.isSuccessor = old?.state === "running" || old?.isSuccessor === true;
     if (old && old.state !== "running") this.#delete(old);
     if (old && isWaiting(old) && old.orderKey === message.orderKey) {
-      const { state, turn, arrival, dueMs } = old;
-      this.#messages.push({ ...message, state, turn, arrival, dueMs });
+      if (old.state !== "blocked") this.#wait(message);
+      const { turn } = old.state === message.state ? old : message;
+      const staysReady = old.state === "ready" && request.delayMs === 0;
+      const { dueMs } = staysReady ? old : message;
+      this.#messages.push({ ...message, turn, arrival: old.arrival, dueMs });
       return true;
     }
     if (old) this.#unblock(old.orderKey);
@@ -237,7 +242,7 @@ export class MessageModel {
     const { nowMs, settings: { defaults } } = this.#situation;
     const number = ++this.#turns;
     const backoff = request.backoff ?? defaults?.backoff;
-    const keepIdMs = request.keepIdMs ?? defaults?.keepIdMs ?? 3_600_000;
+    const keepIdMs = request.keepIdMs ?? defaults?.keepIdMs ?? null;
     if (request.priority === undefined && defaults?.priority) {
       this.#situation.count("defaulted");
     }
@@ -352,6 +357,7 @@ export class MessageModel {
     message.turn = ++this.#turns;
     message.dueMs = nowMs;
     message.result = result;
+    if (keep === null) message.keepIdMs ??= 3_600_000;
     message.errorLength = 0;
     const bytes = message.value.length + (result?.length ?? 0) +
       (message.progress?.length ?? 0) + KEPT_OVERHEAD_BYTES.min;

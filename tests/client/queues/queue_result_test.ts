@@ -1,0 +1,75 @@
+/** What a program sees that waits for a job. */
+
+import { assertEquals, assertThrows } from "@std/assert";
+import { DkvError } from "../../../base/errors.ts";
+import type { Queue } from "../../../client/client.ts";
+import { eventually } from "../../harness/cluster.ts";
+import { clientSteps, rejectsWith } from "../helpers.ts";
+
+const HOUR_MS = 3_600_000;
+const KEEP_NOTHING = { ageMs: HOUR_MS, bytes: 1 };
+const quiet = { onError() {} };
+
+/** Waits for the message `id`. Its handler calls `run` once the waiter is certainly connected. */
+async function follow(queue: Queue, run: () => string | Promise<string>) {
+  const connected = Promise.withResolvers<void>();
+  await using _ = await queue.listen(async (_, { progress, complete }) => {
+    await progress("begun");
+    await connected.promise;
+    await complete(await run());
+  }, quiet);
+  return await queue.result("id", { onProgress: () => connected.resolve() });
+}
+
+clientSteps("queue results", {
+  async "a connected waiter gets a result that isn't kept"(kv) {
+    const value = "v".repeat(500_000), result = "r".repeat(500_000);
+    for (const keep of [KEEP_NOTHING, null]) {
+      // The second enqueue also shows that the id of an evicted job is free.
+      const queue = kv.queue("evicted");
+      await queue.configure({ keep });
+      await queue.enqueue(value, { id: "id" });
+      const job = await follow(queue, () => result);
+      assertEquals([job.text(), job.text("result")], [value, result]);
+      assertEquals(job.waitedMs! + job.ranMs!, job.dueAtMs - job.enqueuedAtMs);
+      assertEquals(await queue.get("id"), null);
+    }
+  },
+
+  async "a kept id says that its job has succeeded, and has no result"(kv) {
+    const queue = kv.queue("id");
+    await queue.configure({ keep: KEEP_NOTHING });
+    await queue.enqueue("", { id: "id", keepIdMs: HOUR_MS });
+    await follow(queue, () => "1");
+    const job = await queue.result(await queue.enqueue("", { id: "id" }));
+    assertEquals(job.state, "completed");
+    assertThrows(() => job.json("result"), DkvError, "has no result");
+  },
+
+  async "a wait ends although each run is followed by a rerun"(kv) {
+    const queue = kv.queue("reruns");
+    const rerun = () => queue.enqueue("later", { id: "id", rerun: true });
+    await queue.enqueue("first", { id: "id" });
+    assertEquals((await follow(queue, rerun)).text(), "first");
+    const fail = () => rerun().then(() => Promise.reject(new Error("Broken")));
+    await rejectsWith("MESSAGE_FAILED", follow(queue, fail));
+  },
+
+  async "a rerun has its own delay, and inherits no backoff"(kv) {
+    const queue = kv.queue("delays");
+    const stateAfter = async (delayMs: number) => {
+      const options = { id: "id", rerun: true, backoffMs: [HOUR_MS], delayMs };
+      return (await queue.get(await queue.enqueue("", options)))?.state;
+    };
+    assertEquals(await stateAfter(0), "ready");
+    assertEquals(await stateAfter(HOUR_MS), "delayed");
+    assertEquals(await stateAfter(0), "ready");
+    const listener = await queue.listen(() => Promise.reject("Broken"), quiet);
+    await eventually(
+      "the failure",
+      async () => (await queue.status()).delayed > 0,
+    );
+    await listener.stop();
+    assertEquals(await stateAfter(0), "ready");
+  },
+});
