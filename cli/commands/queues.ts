@@ -233,7 +233,7 @@ async function listListeners(cli: Cli, queue: Queue) {
   const listeners = await queue.listeners();
   if (listeners.length === 0) {
     return notFound(
-      `The queue ${queue.name} has no listeners, or only idle ones`,
+      `The queue ${queue.name} has no listeners`,
     );
   }
   if (cli.isJson) {

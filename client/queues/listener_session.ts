@@ -1,7 +1,7 @@
 /**
  * The messages that a queue's listener holds under one lease, from their arrival until the store
- * knows how they have ended. A listener begins a new session after it has been idle, or has lost
- * its lease.
+ * knows how they have ended. A listener begins a new session after it has lost its lease, or has
+ * given back a suspect (`isolation.ts`).
  *
  * ```text
  *   receive ─▶ waiting ─▶ running ─▶ finishing ─▶ gone
@@ -69,11 +69,6 @@ export class ListenerSession {
   lease: ListenerLease | null = null;
   /** Aborted when the session takes no more messages. Its running handlers may still finish. */
   readonly closed = new AbortController();
-  /**
-   * Set by a timer twice per TTL of the lease, and cleared when a message arrives. If the timer
-   * finds it still set, and no message is held, the session closes.
-   */
-  isIdle = false;
   readonly #requests: Requests;
   readonly #options: SessionOptions;
   /** Aborted when the lease is lost or given up, so that other listeners get the held messages. */
@@ -143,7 +138,6 @@ export class ListenerSession {
         const held = { message, arrivedMs, run: null };
         this.#held.set(message.delivery, held);
         this.#waiting.push(held);
-        this.isIdle = false;
       }
       this.#options.onChange();
     };

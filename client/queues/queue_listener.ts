@@ -4,8 +4,7 @@
  * `listener_session.ts` follows each message from its arrival to its end.
  *
  * The messages that a listener is handling are tied to its lease (`listener_lease.ts`), so other
- * listeners get them if its program dies. While no messages come, the listener gives up its lease
- * and waits without a lease, so that an idle queue causes no writes.
+ * listeners get them if its program dies.
  *
  * @module
  */
@@ -19,7 +18,7 @@ import {
 import { LIMITS } from "../../base/limits.ts";
 import { LeftoverError } from "../../base/outcome.ts";
 import { encode } from "../../base/protobuf.ts";
-import { after, delay, TIMER_MS_MAX } from "../../base/timer.ts";
+import { after, delay } from "../../base/timer.ts";
 import {
   QUEUES_LISTEN,
   readListenResponse,
@@ -227,16 +226,11 @@ export class QueueListener implements AsyncDisposable {
 
   async #run(): Promise<void> {
     const { signal } = this.#stopping;
-    const { concurrency, leaseTtlMs } = this.#options;
+    const { concurrency } = this.#options;
     isolation.listeners++;
     while (!signal.aborted) {
       const session = this.#session;
-      const idleTimer = setInterval(() => {
-        if (session.isIdle && session.isEmpty) session.closed.abort();
-        session.isIdle = true;
-      }, Math.min(leaseTtlMs / 2, TIMER_MS_MAX));
       await this.#listen(session);
-      clearInterval(idleTimer);
       const reserved = session.isNextSuspect && isolation.reserved;
       await this.#leave(session);
       this.#session = this.#newSession();
@@ -247,18 +241,14 @@ export class QueueListener implements AsyncDisposable {
       await this.#state.until(() =>
         this.#handlers < concurrency || signal.aborted
       );
-      await this.#listen(null);
     }
     isolation.listeners--;
     await this.#state.until(() => this.#handlers === 0 || this.#isOverdue);
   }
 
-  /**
-   * Keeps a stream open until the session is closed. Without a session, it waits until a message is
-   * ready.
-   */
-  async #listen(session: ListenerSession | null): Promise<void> {
-    const { signal } = session?.closed ?? this.#stopping;
+  /** Keeps a stream open until the session is closed. */
+  async #listen(session: ListenerSession): Promise<void> {
+    const { signal } = session.closed;
     const owner = this.#requests.ownerOf(this.#options.queue);
     for (let attempts = 1; !signal.aborted; attempts++) {
       try {
@@ -276,7 +266,7 @@ export class QueueListener implements AsyncDisposable {
         if (this.#starting || hasCode(error, "CANCELLED")) {
           return this.#stopping.abort();
         }
-        if (session && hasCode(error, "LEASE_NOT_FOUND")) {
+        if (hasCode(error, "LEASE_NOT_FOUND")) {
           return this.#lose(session, error);
         }
         this.#onClusterError(error);
@@ -289,20 +279,19 @@ export class QueueListener implements AsyncDisposable {
   #stream(
     endpoint: Endpoint,
     { session, signal, timeoutMs }: CallLimits & {
-      session: ListenerSession | null;
+      session: ListenerSession;
     },
   ): Promise<void> {
     const { queue, concurrency, prefetch, leaseTtlMs: ttlMs } = this.#options;
-    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    const { promise, reject } = Promise.withResolvers<void>();
     const sentMs = performance.now();
-    const receive = session?.receiver();
+    const receive = session.receiver();
     const call = endpoint.open(QUEUES_LISTEN, {
       onMessage: (bytes) => {
         clearTimeout(timer);
-        if (session === null) return;
         if (session.lease === null) this.#begin(session, sentMs);
         try {
-          receive?.(readListenResponse(responseReader(bytes)).messages);
+          receive(readListenResponse(responseReader(bytes)).messages);
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           call.fail(error);
@@ -310,8 +299,7 @@ export class QueueListener implements AsyncDisposable {
       },
       onEnd: (error) => {
         clearTimeout(timer);
-        if (error === null && session === null) resolve();
-        else reject(error ?? cannotReach(endpoint.address, "the stream ended"));
+        reject(error ?? cannotReach(endpoint.address, "the stream ended"));
       },
     }, { signal });
     const timer = after(
@@ -320,13 +308,11 @@ export class QueueListener implements AsyncDisposable {
     );
     call.send(encode(QUEUES_LISTEN.writeRequest, {
       queue,
-      lease: session?.leaseId ?? 0n,
-      ttlMs: session?.lease === null ? grantedTtlMs(ttlMs) : 0,
+      lease: session.leaseId,
+      ttlMs: session.lease === null ? grantedTtlMs(ttlMs) : 0,
       concurrency,
       prefetch: prefetch === 0 ? undefined : prefetch,
       holder: holderName(),
-      // The first session of a listener begins with `start`, and each later one after a wait.
-      wasWoken: session?.lease === null && this.#starting === null || undefined,
     }));
     call.end();
     return promise;
@@ -378,7 +364,6 @@ export class QueueListener implements AsyncDisposable {
           lease: session.leaseId,
           started: session.heldIds,
           leave,
-          isIdle: leave && !this.#stopping.signal.aborted || undefined,
         },
       });
     if (!session.isEmpty) stop(false).catch(() => {});

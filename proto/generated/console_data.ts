@@ -3685,11 +3685,6 @@ export interface StopListeningRequest {
   readonly started?: readonly (string)[] | undefined;
   /** Remove the listener. The started messages become ready, too, and their attempt counts. */
   readonly leave?: boolean | undefined;
-  /**
-   * Only with `leave`: the listener goes on to wait with the lease 0. The store then wakes it
-   * before another listener gets a second message, unless the jobs are quick.
-   */
-  readonly isIdle?: boolean | undefined;
 }
 
 export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
@@ -3706,9 +3701,6 @@ export function writeStopListeningRequest(writer: pb.Writer, message: StopListen
   }
   if (message.leave !== undefined) {
     writer.boolean(4, message.leave);
-  }
-  if (message.isIdle !== undefined) {
-    writer.boolean(5, message.isIdle);
   }
 }
 

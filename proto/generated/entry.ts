@@ -4730,13 +4730,6 @@ export interface QueueState {
    * command arrives; 0 for never.
    */
   readonly wakeAtMs: number;
-  /**
-   * Until this time, idle listeners that a message has woken may still be on their way, and only
-   * listeners without a message get one.
-   */
-  readonly gatheringUntilMs: number;
-  /** True if a listener has left because it was idle, and hasn't been woken since. */
-  readonly hasIdleListeners: boolean;
 }
 
 export function readQueueState(reader: pb.Reader): QueueState {
@@ -4750,8 +4743,6 @@ export function readQueueState(reader: pb.Reader): QueueState {
   let $drainingSinceMs: QueueState["drainingSinceMs"] = 0;
   let $quickUntilMs: QueueState["quickUntilMs"] = 0;
   let $wakeAtMs: QueueState["wakeAtMs"] = 0;
-  let $gatheringUntilMs: QueueState["gatheringUntilMs"] = 0;
-  let $hasIdleListeners: QueueState["hasIdleListeners"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4814,18 +4805,10 @@ export function readQueueState(reader: pb.Reader): QueueState {
         $wakeAtMs = reader.int64("wakeAtMs");
         break;
       }
-      case 88: {
-        $gatheringUntilMs = reader.int64("gatheringUntilMs");
-        break;
-      }
-      case 96: {
-        $hasIdleListeners = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
     }
   }
-  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs, gatheringUntilMs: $gatheringUntilMs, hasIdleListeners: $hasIdleListeners };
+  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs };
 }
 
 export function writeQueueState(writer: pb.Writer, message: QueueState): void {
@@ -4866,12 +4849,6 @@ export function writeQueueState(writer: pb.Writer, message: QueueState): void {
   }
   if (message.wakeAtMs !== 0) {
     writer.int64(10, message.wakeAtMs);
-  }
-  if (message.gatheringUntilMs !== 0) {
-    writer.int64(11, message.gatheringUntilMs);
-  }
-  if (message.hasIdleListeners !== false) {
-    writer.boolean(12, message.hasIdleListeners);
   }
 }
 

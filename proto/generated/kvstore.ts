@@ -3203,7 +3203,6 @@ function readOperation_stopListening(reader: pb.Reader) {
   let $lease: StopListeningRequest["lease"] = 0n;
   const $started: StopListeningRequest["started"][number][] = [];
   let $leave: StopListeningRequest["leave"] = false;
-  let $isIdle: StopListeningRequest["isIdle"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3223,14 +3222,10 @@ function readOperation_stopListening(reader: pb.Reader) {
         $leave = reader.bool();
         break;
       }
-      case 40: {
-        $isIdle = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "stopListening" as const, queue: $queue, lease: $lease, started: $started, leave: $leave, isIdle: $isIdle };
+  return { type: "stopListening" as const, queue: $queue, lease: $lease, started: $started, leave: $leave };
 }
 
 function readOperation_schedule(reader: pb.Reader) {
@@ -9155,11 +9150,6 @@ export interface StopListeningRequest {
   readonly started: readonly (string)[];
   /** Remove the listener. The started messages become ready, too, and their attempt counts. */
   readonly leave: boolean;
-  /**
-   * Only with `leave`: the listener goes on to wait with the lease 0. The store then wakes it
-   * before another listener gets a second message, unless the jobs are quick.
-   */
-  readonly isIdle?: boolean | undefined;
 }
 
 export function readStopListeningRequest(reader: pb.Reader): StopListeningRequest {
@@ -9167,7 +9157,6 @@ export function readStopListeningRequest(reader: pb.Reader): StopListeningReques
   let $lease: StopListeningRequest["lease"] = 0n;
   const $started: StopListeningRequest["started"][number][] = [];
   let $leave: StopListeningRequest["leave"] = false;
-  let $isIdle: StopListeningRequest["isIdle"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9187,14 +9176,10 @@ export function readStopListeningRequest(reader: pb.Reader): StopListeningReques
         $leave = reader.bool();
         break;
       }
-      case 40: {
-        $isIdle = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { queue: $queue, lease: $lease, started: $started, leave: $leave, isIdle: $isIdle };
+  return { queue: $queue, lease: $lease, started: $started, leave: $leave };
 }
 
 export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
@@ -9209,9 +9194,6 @@ export function writeStopListeningRequest(writer: pb.Writer, message: StopListen
   }
   if (message.leave !== false) {
     writer.boolean(4, message.leave);
-  }
-  if (message.isIdle !== undefined) {
-    writer.boolean(5, message.isIdle);
   }
 }
 
@@ -9358,8 +9340,6 @@ export interface ListenRequest {
    * LEASE_NOT_FOUND, and the listener's messages go to other listeners. A message that was lost
    * twice may be what crashes the program, so it then runs alone on a listener. It is dead after 10
    * listeners were lost while they held only that message, or got no new messages because of it.
-   * With 0, the call only waits: it writes nothing and takes no messages, and after the first
-   * response, the stream ends as soon as a message is ready.
    */
   readonly lease: bigint;
   /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
@@ -9375,12 +9355,6 @@ export interface ListenRequest {
    * a timeout, and messages of a queue with a rate limit, are never handed out ahead.
    */
   readonly prefetch?: number | undefined;
-  /**
-   * Set it in the first call after a call with the lease 0 has ended. Other listeners may have been
-   * woken by the same messages. So for 200 ms, the store hands messages only to listeners that hold
-   * none, unless the jobs are quick. Otherwise, the fastest listener would take a whole burst.
-   */
-  readonly wasWoken?: boolean | undefined;
 }
 
 export function readListenRequest(reader: pb.Reader): ListenRequest {
@@ -9390,7 +9364,6 @@ export function readListenRequest(reader: pb.Reader): ListenRequest {
   let $concurrency: ListenRequest["concurrency"] = 0;
   let $holder: ListenRequest["holder"] = "";
   let $prefetch: ListenRequest["prefetch"];
-  let $wasWoken: ListenRequest["wasWoken"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9417,14 +9390,10 @@ export function readListenRequest(reader: pb.Reader): ListenRequest {
         $prefetch = reader.int64("prefetch");
         break;
       }
-      case 56: {
-        $wasWoken = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder, prefetch: $prefetch, wasWoken: $wasWoken };
+  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder, prefetch: $prefetch };
 }
 
 export function writeListenRequest(writer: pb.Writer, message: ListenRequest): void {
@@ -9445,9 +9414,6 @@ export function writeListenRequest(writer: pb.Writer, message: ListenRequest): v
   }
   if (message.prefetch !== undefined) {
     writer.int64(6, message.prefetch);
-  }
-  if (message.wasWoken !== undefined) {
-    writer.boolean(7, message.wasWoken);
   }
 }
 

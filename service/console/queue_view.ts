@@ -167,7 +167,6 @@ function listenerCard(listeners: readonly QueueListener[]): VNode {
     formatCount(prefetch),
   ]);
   const headings = ["Program", "#Running", "#Concurrency", "#Prefetch"];
-  const none =
-    "No listener is active. Idle listeners appear when there is work for them.";
+  const none = "No listener is connected.";
   return card("Listeners", null, grid(headings, rows, { none }));
 }

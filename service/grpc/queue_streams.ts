@@ -47,7 +47,7 @@ export function bytesOf(messages: readonly api.QueueMessage[]): number {
   return bytes;
 }
 
-/** Serves a call of `Listen` with a lease. The first response is empty. */
+/** Serves a call of `Listen`. The first response is empty. */
 export async function* listen(
   target: QueueCall,
   request: api.ListenRequest,
@@ -109,25 +109,6 @@ export async function* listen(
         { caller: TRUSTED, timeoutMs: null },
       ).catch(() => {});
     }
-  }
-}
-
-/**
- * Serves a call of `Listen` without a lease: returns one empty response, and ends as soon as a
- * message is ready.
- */
-export async function* awaitReady(
-  target: QueueCall,
-): AsyncGenerator<api.QueueMessage[]> {
-  const { service, queue, call } = target;
-  using changes = new QueueChanges(target);
-  await service.admit(readQueue(queue), call);
-  changes.subscribe(TOPIC.ready(queue));
-  changes.watch(KIND.settings, changes.wake);
-  yield [];
-  while (await changes.next()) {
-    using views = changes.openViews();
-    if (views.queues.hasReady(queue)) return;
   }
 }
 

@@ -21,7 +21,7 @@ import type { Key } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
-import { awaitReady, bytesOf, listen, watchMessage } from "./queue_streams.ts";
+import { bytesOf, listen, watchMessage } from "./queue_streams.ts";
 
 const QUEUES_PER_PAGE_MAX = 1000;
 /** The most that the numbers of a QueueStatus take in a response. */
@@ -29,10 +29,10 @@ const STATUS_BYTES = 128;
 
 export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
   async *Listen(request, { service, header }, call) {
-    const { queue, lease } = request;
+    const { queue } = request;
     checkQueue(queue);
     const target = { service, queue, call };
-    const batches = lease === 0n ? awaitReady(target) : listen(target, request);
+    const batches = listen(target, request);
     for await (const messages of batches) yield { header: header(), messages };
   },
 

@@ -48,12 +48,6 @@ const QUICK_FOR_MS = 100;
  * quick jobs.
  */
 const QUICK_BATCHES = 2;
-/**
- * Idle listeners leave their queue, and all return when a message is left ready. They get this long
- * to do so, and meanwhile only listeners without a message get one. Otherwise, the listener that is
- * there first would take as much of a burst as it can hold, and the others would find nothing.
- */
-const GATHER_MS = 200;
 
 export interface HandOutInput {
   /**
@@ -92,13 +86,6 @@ export function noteCompletion(
 ): void {
   const isQuick = nowMs - head.deliveredAtMs < QUICK_JOB_MS;
   queue.state.quickUntilMs = isQuick ? nowMs + QUICK_FOR_MS : 0;
-}
-
-/** Begins the wait for idle listeners, unless it has begun. Call it when one of them returns. */
-export function gatherListeners({ state }: QueueIndex, nowMs: number): void {
-  state.hasIdleListeners = false;
-  if (isWithin(state.gatheringUntilMs, { nowMs, spanMs: GATHER_MS })) return;
-  state.gatheringUntilMs = nowMs + GATHER_MS;
 }
 
 /**
@@ -190,27 +177,10 @@ class Plan {
           ? listeners.leastBusy("prefetch", this.#firstRank)
           : undefined);
       if (listener === undefined) break;
-      if (!areJobsQuick && listener.held > 0 && this.#awaitsIdleListeners()) {
-        break;
-      }
       if (head === this.#nextSuspect) this.#placeSuspect(listener);
       else this.#assignBatch(listener, Math.min(batchSize, left));
     }
     return this.#assignments;
-  }
-
-  /**
-   * Call before a listener gets a second message. Returns true if the next message is held back for
-   * idle listeners. That wakes them, because they wait for a ready message.
-   */
-  #awaitsIdleListeners(): boolean {
-    const { state } = this.#queue;
-    const nowMs = this.#nowMs;
-    if (state.hasIdleListeners) gatherListeners(this.#queue, nowMs);
-    const { wakeAtMs, gatheringUntilMs } = state;
-    if (!isWithin(gatheringUntilMs, { nowMs, spanMs: GATHER_MS })) return false;
-    state.wakeAtMs = Math.min(wakeAtMs || Infinity, gatheringUntilMs);
-    return true;
   }
 
   /**

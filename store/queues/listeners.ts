@@ -25,7 +25,6 @@ import type {
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import type { QueueChanges } from "./changes.ts";
-import { gatherListeners } from "./hand_out.ts";
 import { compareTexts, isSuspect } from "./head.ts";
 import {
   baseOf,
@@ -135,7 +134,6 @@ export class Listeners {
     const stored = { concurrency, prefetch, holder, stream, since };
     const queue = this.#changes.open(request.queue);
     this.#put(queue, lease, stored);
-    if (request.wasWoken) gatherListeners(queue, this.#writer.nowMs);
   }
 
   /**
@@ -172,7 +170,6 @@ export class Listeners {
       name,
       ({ id }) => ids.has(id) ? leave && "stopped" : "unstarted",
     );
-    if (leave && request.isIdle) queue.state.hasIdleListeners = true;
     if (leave) this.#remove(queue, name);
     else this.#putStopped(queue, lease, stored);
     return count;

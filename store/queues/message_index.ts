@@ -117,8 +117,6 @@ export class MessageIndex {
     digest.number(state.closedUntilMs);
     digest.number(state.drainingSinceMs);
     digest.number(state.quickUntilMs);
-    digest.number(state.gatheringUntilMs);
-    digest.number(Number(state.hasIdleListeners));
     digest.number(state.wakeAtMs);
     // Deliveries only add to the last count of the rate window, so the digest has seen the others.
     digest.number(state.windowAtMs.length);

@@ -235,7 +235,6 @@ export class Queues {
       signalled = assignment.holder;
       this.topics.add(TOPIC.delivered(queue.queue, signalled));
     }
-    if (queue.count("ready") > 0) this.topics.add(TOPIC.ready(queue.queue));
   }
 
   /** True if a queue has neither messages nor keys. */

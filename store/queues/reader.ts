@@ -195,11 +195,6 @@ export class QueueReader {
     return head && { number: head.number, message: this.#read(head) };
   }
 
-  /** True if a message waits for a listener. */
-  hasReady(queue: Key): boolean {
-    return (this.#index.heads.queue(queue)?.count("ready") ?? 0) > 0;
-  }
-
   /** The id of the stream that serves the listener with this lease; null without that listener. */
   streamOf(queue: Key, lease: bigint): number | null {
     return this.#listener(queue, listenerOf(lease))?.stream ?? null;

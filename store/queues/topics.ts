@@ -14,8 +14,6 @@ import type { Key } from "../range.ts";
 export const TOPIC = {
   /** A listener has got messages. `holder` is the listener's name: see `listenerOf`. */
   delivered: (queue: Key, holder: string): string => `${queue}\0l${holder}`,
-  /** A queue has ready messages that no listener has taken. */
-  ready: (queue: Key): string => `${queue}\0r`,
 } as const;
 
 const NONE: readonly string[] = [];

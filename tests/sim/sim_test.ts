@@ -63,7 +63,6 @@ needs(
       "held by pause",
       "held by rate",
       "kept",
-      "held for idle listeners",
       "refused for keys",
       "restored",
     ];

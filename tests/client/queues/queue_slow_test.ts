@@ -367,25 +367,15 @@ clientSteps("queue", {
     }
   },
 
-  "an idle listener gives up its lease, and returns without taking a whole burst at once":
-    async (
-      kv,
-    ) => {
-      const queue = kv.prefix("idle/").queue("rare");
-      const timesMs: number[] = [];
-      const gotBoth = Promise.withResolvers<void>();
-      await using _ = await queue.listen(({ deliveredAtMs }) => {
-        if (timesMs.push(deliveredAtMs!) === 2) gotBoth.resolve();
-        return gotBoth.promise;
-      }, { leaseTtlMs: 1000, concurrency: 2 });
-      await eventually(
-        "the queue has no listener",
-        async () => (await kv.prefix("idle/").queues().next()).done,
-      );
-      await kv.atomic().enqueue(queue, "").enqueue(queue, "").commit();
-      await gotBoth.promise;
-      assert(timesMs[1]! > timesMs[0]!, "Both came in one log entry");
-    },
+  "an idle listener stays listed for longer than its lease lasts": async (
+    kv,
+  ) => {
+    const queue = kv.queue("rare");
+    await using _ = await queue.listen(() => {}, { leaseTtlMs: 1000 });
+    await kv.queue("clock").enqueue("", { delayMs: 1500 });
+    await untilCounts(kv.queue("clock"), [1, 0, 0, 0]);
+    assertEquals((await queue.status()).listeners, 1);
+  },
 
   "a stop with a timeout gives the message to another listener, and fences its handler":
     async (kv, cluster) => {

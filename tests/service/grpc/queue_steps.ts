@@ -176,10 +176,8 @@ export const QUEUES: Steps = {
     { rpcs: [rpc] },
   ) => {
     const queue = bytes("queue:failing/");
-    const idle = await listen(rpc, { queue, lease: 0 });
     const backoff = { pausesMs: [1] };
     await transact(rpc, { enqueue: { queue, value: bytes("long"), backoff } });
-    assertEquals(await idle.stream.next(), null);
     const { next, finish, stream } = await listen(rpc, { queue, lease: 720 });
     const errors = [{ name: "Error", message: "no", stack: "at x" }];
     await transact(rpc, finish(await next(), errors));

@@ -7,7 +7,6 @@
  */
 
 import { assert } from "@std/assert";
-import { GatheringModel } from "./gathering_model.ts";
 import type {
   Delivery,
   Message,
@@ -45,7 +44,6 @@ function hasFreeHandler({ held, concurrency }: Load): boolean {
 
 export class HandOutModel {
   readonly rate: RateModel;
-  readonly gathering: GatheringModel;
   readonly #situation: Situation;
   readonly #messages: MessageModel;
   readonly #listeners: ReadonlyMap<bigint, ListenerRoom>;
@@ -65,7 +63,6 @@ export class HandOutModel {
     this.#messages = messages;
     this.#listeners = listeners;
     this.rate = new RateModel(situation);
-    this.gathering = new GatheringModel(situation);
   }
 
   /** Call when a listener completes a message. */
@@ -90,16 +87,11 @@ export class HandOutModel {
       assert(load !== undefined, `${delivery.lease} takes no messages`);
       this.#checkListener(message, load, { hasSuspects });
       this.#checkIsolation(message, load, delivery);
-      if (load.held > 0 && nowMs >= this.#quickUntilMs) {
-        this.gathering.deliverToBusyListener();
-      }
       message.state = "running";
       message.delivery = delivery;
     }
     this.#checkNothingWaitsInVain();
-    if (this.#mayGather({ hasNoOtherReason: false })) {
-      this.#drainingSinceMs = null;
-    } else this.#checkDrainEnds({ hasDelivered: deliveries.length > 0 });
+    this.#checkDrainEnds({ hasDelivered: deliveries.length > 0 });
   }
 
   /** The listeners that neither are stopping nor run a suspect alone. */
@@ -183,22 +175,8 @@ export class HandOutModel {
       first.timeoutMs === 0 &&
       loads.some((load) => load.held < load.concurrency + load.prefetch);
     if (!canRun && !canIsolate && !canPrefetch) return;
-    if (this.#mayGather({ hasNoOtherReason: rateLimit === null })) {
-      if (rateLimit === null) this.#situation.count("held for idle listeners");
-      return;
-    }
     assert(isPaused || this.rate.mayHoldBack(), `${first.id} waits in vain`);
     this.#situation.count(isPaused ? "held by pause" : "held by rate");
-  }
-
-  /** True if the ready messages may be waiting for idle listeners to return. */
-  #mayGather(options: { hasNoOtherReason: boolean }): boolean {
-    const loads = this.#loads();
-    return !this.#situation.settings.isPaused &&
-      this.#messages.inState("ready").length > 0 &&
-      loads.every(({ held }) => held > 0) &&
-      loads.some((load) => load.held < load.concurrency + load.prefetch) &&
-      this.gathering.mayHoldBack(options);
   }
 
   /** Waiting for an empty listener may hold up a suspect only for a bounded time. */

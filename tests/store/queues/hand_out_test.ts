@@ -2,11 +2,7 @@ import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
 import "../../harness/seed.ts";
 import type { QueueSettings } from "../../../proto/generated/kvstore.ts";
-import {
-  gatherListeners,
-  noteCompletion,
-  planHandOut,
-} from "../../../store/queues/hand_out.ts";
+import { noteCompletion, planHandOut } from "../../../store/queues/hand_out.ts";
 import type { Head } from "../../../store/queues/head.ts";
 import type { ListenerLimits } from "../../../store/queues/listener_loads.ts";
 import { NO_SETTINGS } from "../../../store/queues/settings.ts";
@@ -87,29 +83,6 @@ Deno.test("hand_out: a burst is spread over all listeners, and fills the least b
   dispatcher.enqueue(5);
   dispatcher.handOut();
   assertEquals(dispatcher.loads, [6, 6, 5, 6, 6, 6]);
-});
-
-Deno.test("hand_out: a burst waits briefly for the idle listeners that it has woken", () => {
-  const dispatcher = new Dispatcher(6, 20);
-  const { listeners } = dispatcher;
-  dispatcher.enqueue(36);
-  for (let count = 1; count <= 6; count++, dispatcher.nowMs += 30) {
-    dispatcher.listeners = listeners.slice(0, count);
-    gatherListeners(dispatcher.queue, dispatcher.nowMs);
-    assertEquals(dispatcher.handOut().length, 1);
-  }
-  dispatcher.nowMs = dispatcher.index.heads.nextDueMs;
-  assertEquals(dispatcher.nowMs, START_MS + 200);
-  dispatcher.handOut();
-  assertEquals(dispatcher.loads, [6, 6, 6, 6, 6, 6]);
-});
-
-Deno.test("hand_out: quick jobs don't wait for further woken listeners", () => {
-  const dispatcher = new Dispatcher(1, 20);
-  dispatcher.enqueue(10);
-  gatherListeners(dispatcher.queue, dispatcher.nowMs);
-  dispatcher.complete(dispatcher.handOut());
-  assertEquals(dispatcher.handOut().length, 9);
 });
 
 Deno.test("hand_out: idle listeners take turns with single messages", () => {

@@ -196,7 +196,6 @@ export class QueueModel {
     const totals = { enqueuedTotal: 0, completedTotal: 0, failedTotal: 0 };
     this.#messages.totals = totals;
     this.#handOut.rate.reset();
-    this.#handOut.gathering.reset();
   }
 
   // ---------------------------------------------------------------- commands
@@ -327,7 +326,6 @@ export class QueueModel {
     if (ttlMs === 0) return;
     this.#leases.set(lease, { ttlMs, endMs: this.store.timeMs + ttlMs });
     this.#setListener(lease, { concurrency, prefetch, stream });
-    if (request.wasWoken) this.#handOut.gathering.idleListenerReturned();
   }
 
   #setListener(lease: bigint, listener: Omit<Listener, "earlier">): void {
@@ -349,7 +347,7 @@ export class QueueModel {
   }
 
   #stopListening(request: api.StopListeningRequest): number {
-    const { lease, started, leave, isIdle } = request;
+    const { lease, started, leave } = request;
     const { stream } = this.#listeners.get(lease) ?? {};
     if (stream === undefined) return 0;
     const released = this.#messages.heldBy(lease)
@@ -358,7 +356,6 @@ export class QueueModel {
       const isStarted = started.includes(message.id);
       this.#messages.release(message, isStarted ? "stopped" : "unstarted");
     }
-    if (leave && isIdle) this.#handOut.gathering.idleListenerLeft();
     if (leave) this.#listeners.delete(lease);
     else this.#setListener(lease, { concurrency: 0, prefetch: 0, stream });
     return released.length;

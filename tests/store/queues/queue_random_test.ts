@@ -19,7 +19,7 @@ const COVERED = [
   ...["ready", "running", "dead", "completed"].map((at) => `rerun when ${at}`),
   ...["succeeded", "occurred", "overdue", "run now", "restored"],
   ...["refused for keys", "refused for bytes", "in margin", "beyond margin"],
-  ...["held for idle listeners", "held after election", "enqueue command"],
+  ...["held after election", "enqueue command"],
 ];
 
 /** Returns the names of what has happened. */

@@ -58,7 +58,7 @@ export class QueueWorker {
     if (kind === 3) {
       const started = this.#seen.slice(random.below(2)).map(({ id }) => id);
       const leave = random.chance(500);
-      const stop = { queue, lease, started, leave, isIdle: random.chance(700) };
+      const stop = { queue, lease, started, leave };
       return transact({ type: "stopListening", ...stop });
     }
     if (kind === 4) return transact(this.#schedule());
@@ -84,7 +84,6 @@ export class QueueWorker {
       concurrency: this.#random.between(1, 3),
       prefetch: this.#random.pick([0, 0, 2]),
       holder: `${this.#lease}`,
-      wasWoken: this.#random.chance(100),
     };
     return { type: "listen", request, stream: ++this.#stream };
   }
