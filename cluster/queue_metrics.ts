@@ -59,7 +59,7 @@ export function writeQueueMetrics(
       seriesOf(({ ageMs }) => ageMs / 1000),
     ],
     dkv_queue_listeners: [
-      "On the leader: the listeners of a queue. Idle listeners count only once there is work for them.",
+      "On the leader: the listeners of a queue.",
       seriesOf(({ listeners }) => listeners),
     ],
     dkv_queue_paused: [

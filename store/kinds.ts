@@ -65,8 +65,7 @@ function queueKind(
       const { unfinished, completed } = messageIndex.heads.totals;
       return KEYS_PER_MESSAGE * unfinished + completed;
     },
-    dueLogMs: () =>
-      messageIndex.heads.firstTimedOut(Infinity)?.timeoutAtMs ?? Infinity,
+    dueLogMs: () => Infinity,
     dueWallMs: () => messageIndex.heads.nextDueMs,
     /** Removes foreign queues from the name `start` on. */
     *trim(isOwned, start) {

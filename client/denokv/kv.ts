@@ -259,7 +259,8 @@ export class Kv implements Disposable, AsyncDisposable {
     const { serializer, concurrency } = this.#options;
     const started = this.#queue.listen(
       ({ value }) => handler(deserializeWith(serializer, value) as T),
-      { concurrency },
+      // These handlers have no signal, so a grace period would only delay `close`.
+      { concurrency, graceMs: 0 },
     );
     this.#listeners.push(started);
     await started;

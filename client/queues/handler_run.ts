@@ -1,6 +1,7 @@
 /**
  * One run of a queue's handler: the context that the handler gets, its signal, its time limit and
- * its commits.
+ * its commits. A run begins when the handler is called, and ends when the handler settles. Only a
+ * handler that outlasts the grace period after an abort is left behind.
  *
  * Each commit carries an operation on the message, and so takes effect only while the listener
  * holds the message: `finish` if the handler has asked to complete the message, and else `report`.
@@ -28,6 +29,7 @@ import type { Requests } from "../requests.ts";
 import { transaction, type Tx } from "../transaction.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { failureKindOf } from "./refused_messages.ts";
+import type { RunningHandlers } from "./running_handlers.ts";
 
 /** The builder that a handler's `atomic()` returns. */
 export interface HandlerAtomic extends Atomic<CallOptions> {
@@ -51,9 +53,10 @@ export interface HandlerTx extends Tx {
  */
 export interface MessageContext {
   /**
-   * Aborted when the handler should stop: its message has exceeded `timeLimitMs`, or another
-   * listener may have got the message. A handler that has read this signal, and ends after the
-   * abort, doesn't complete its message by returning, because it may have left its work undone.
+   * Aborted when the handler should stop: it has exceeded `timeLimitMs` or the timeout of `stop`,
+   * or another listener may have got the message. The handler then has `graceMs` to settle. A
+   * handler that has read this signal, and ends after the abort, doesn't complete its message by
+   * returning, because it may have left its work undone.
    */
   readonly signal: AbortSignal;
   /**
@@ -89,6 +92,16 @@ type Change = Extract<api.Operation, { type: "finish" | "report" }>;
 interface Holder {
   /** Why the listener may have lost its messages; null if it certainly has them. */
   readonly doubt: unknown;
+}
+
+interface RunOptions {
+  readonly name: DeliveryName;
+  readonly holder: Holder;
+  readonly running: RunningHandlers;
+  /** 0 for no limit. */
+  readonly timeLimitMs: number;
+  /** As in `ListenOptions`. */
+  readonly graceMs: number;
 }
 
 interface Commit {
@@ -143,15 +156,19 @@ export class HandlerRun {
   hasCompleted = false;
   /** True if a commit has thrown, but may have completed the message. */
   mayHaveCompleted = false;
-  /** True if the handler has read its signal, and the listener has aborted it before the end. */
+  /** True if the handler may have seen its signal aborted before its end, or was left behind. */
   isInterrupted = false;
-  /** True if the time limit has passed before the handler ended. The handler may still run. */
-  isTimedOut = false;
+  /** The TimeoutError, if the time limit has passed before the handler settled. */
+  timeout: Error | null = null;
   readonly #requests: Requests;
   readonly #name: DeliveryName;
-  readonly #holder: Holder;
-  /** Created when the handler first reads its signal, or at the time limit. */
+  readonly #options: RunOptions;
+  /** Created when the handler first reads its signal, or at an abort. */
   #abort: AbortController | undefined;
+  #hasReadSignal = false;
+  #graceTimer: ReturnType<typeof setTimeout> | undefined;
+  /** Makes `execute` throw without waiting for the handler. */
+  #leaveBehind: ((error: Error) => void) | undefined;
   /** The commits in flight. Finishing the message before they have ended would make them fail. */
   #commits: Set<Promise<unknown>> | undefined;
   /** True once the handler has returned. Its commits may still be in flight. */
@@ -159,54 +176,67 @@ export class HandlerRun {
   /** True once the listener no longer waits for the handler or its commits. */
   #isOver = false;
 
-  constructor(
-    requests: Requests,
-    { name, holder }: { name: DeliveryName; holder: Holder },
-  ) {
+  constructor(requests: Requests, options: RunOptions) {
     this.#requests = requests;
-    this.#name = name;
-    this.#holder = holder;
+    this.#name = options.name;
+    this.#options = options;
   }
 
   /**
    * Calls the handler, and waits for the handler and for the commits that it has left in flight.
    *
-   * @throws what the handler or one of these commits throws; a TimeoutError after `timeLimitMs`.
+   * @throws what the handler or one of these commits throws; {@linkcode timeout} instead, if the
+   *   handler settles after its time limit; an error that says so, if the handler is left behind.
    */
-  async execute(
-    handler: (context: MessageContext) => unknown,
-    timeLimitMs = 0,
-  ): Promise<void> {
-    let timer: ReturnType<typeof setTimeout> | undefined;
+  async execute(handler: (context: MessageContext) => unknown): Promise<void> {
+    const { running, timeLimitMs } = this.#options;
+    running.add(this, timeLimitMs);
     try {
-      if (timeLimitMs === 0) await handler(this.#context());
-      else {
-        await new Promise((resolve, reject) => {
-          timer = after(timeLimitMs, () => reject(this.#timeOut(timeLimitMs)));
-          Promise.resolve(handler(this.#context())).then(resolve, reject);
-        });
-      }
+      await new Promise((resolve, reject) => {
+        this.#leaveBehind = reject;
+        Promise.resolve(handler(this.#context()))
+          .then(resolve, (error) => reject(this.timeout ?? error));
+      });
+      if (this.timeout !== null) throw this.timeout;
       this.#hasReturned = true;
       if (this.#commits?.size) await Promise.all(this.#commits);
     } finally {
-      clearTimeout(timer);
+      running.delete(this);
+      if (this.#graceTimer !== undefined) clearTimeout(this.#graceTimer);
       this.#isOver = true;
     }
   }
 
-  /** Aborts the signal, if the handler has read it. A handler without a signal just goes on. */
+  /** Aborts the run, if the handler has read its signal. Any other handler just goes on. */
   interrupt(reason: unknown): void {
-    if (this.#abort === undefined) return;
-    this.isInterrupted ||= !this.#hasReturned;
-    this.#abort.abort(reason);
+    if (this.#hasReadSignal) this.abort(reason);
   }
 
-  #timeOut(timeLimitMs: number): Error {
+  /** Aborts and fails the run, unless the handler has returned or is aborted already. */
+  timeOut(): void {
+    if (this.#hasReturned || this.#abort?.signal.aborted) return;
+    const { timeLimitMs } = this.#options;
     const text = `The job has exceeded its time limit of ${timeLimitMs} ms`;
-    const error = new DOMException(text, "TimeoutError");
-    this.isTimedOut = this.#isOver = true;
-    (this.#abort ??= new AbortController()).abort(error);
-    return error;
+    this.timeout = new DOMException(text, "TimeoutError");
+    this.abort(this.timeout);
+  }
+
+  /** Aborts the signal, and begins the grace period. Only the first call counts. */
+  abort(reason: unknown): void {
+    this.#abort ??= new AbortController();
+    if (this.#abort.signal.aborted) return;
+    if (!this.#hasReturned && !this.#isOver) {
+      const { graceMs } = this.#options;
+      this.isInterrupted = this.#hasReadSignal;
+      this.#graceTimer = after(graceMs, () => {
+        if (this.#hasReturned) return;
+        this.isInterrupted = true;
+        const text =
+          `The handler is left behind: it still runs after its grace period of ${graceMs} ms`;
+        this.#leaveBehind!(new Error(text, { cause: reason }));
+      });
+    }
+    this.#abort.abort(reason);
   }
 
   #context(): MessageContext {
@@ -224,11 +254,12 @@ export class HandlerRun {
   }
 
   #readSignal(): AbortSignal {
-    if (this.#abort === undefined) {
-      this.#abort = new AbortController();
-      if (this.#holder.doubt !== null) this.interrupt(this.#holder.doubt);
-    }
-    return this.#abort.signal;
+    const { signal } = this.#abort ??= new AbortController();
+    const { doubt } = this.#options.holder;
+    this.#hasReadSignal = true;
+    if (doubt !== null) this.abort(doubt);
+    this.isInterrupted ||= signal.aborted && !this.#hasReturned;
+    return signal;
   }
 
   #atomic(): HandlerAtomic {
@@ -289,8 +320,8 @@ export class HandlerRun {
   async #commit(change: Change, commit: Commit): Promise<TransactResult> {
     checkOptions(commit.options ?? {}, CALL_OPTIONS);
     // The store may not know yet that this run is over, or the handler may be running again.
-    if (this.#isOver) {
-      const reason = this.isTimedOut ? "exceeded its time limit" : "ended";
+    if (this.#isOver || this.timeout !== null) {
+      const reason = this.timeout ? "exceeded its time limit" : "ended";
       const text =
         `The handler of the message ${change.id} has ${reason}. ${NOTHING_CHANGED}`;
       throw new DkvError("MESSAGE_NOT_HELD", text);
@@ -344,7 +375,9 @@ export class HandlerRun {
         if (mayRepeat) {
           await delay(backoffMs(attempts, { random: Math.random() }), signal);
         }
-        if (!mayRepeat || this.#isOver || this.#holder.doubt !== null) {
+        const isGivenUp = this.#isOver || this.#abort?.signal.aborted ||
+          this.#options.holder.doubt !== null;
+        if (!mayRepeat || isGivenUp) {
           throw unknown ?? error;
         }
       }

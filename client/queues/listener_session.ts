@@ -19,6 +19,7 @@ import type { Key } from "../keys.ts";
 import { randomLeaseId } from "../lease.ts";
 import type { Requests } from "../requests.ts";
 import { backoffMs } from "../transport/retry.ts";
+import { DeliveryAges } from "./delivery_ages.ts";
 import { GiveUpError, RetryAfterError } from "./handler_errors.ts";
 import { HandlerRun, type MessageContext } from "./handler_run.ts";
 import { runIsolated } from "./isolation.ts";
@@ -29,20 +30,24 @@ import {
   type FailureKind,
   failureKindOf,
   RefusedMessages,
+  TIMEOUTS_MAX,
 } from "./refused_messages.ts";
+import type { RunningHandlers } from "./running_handlers.ts";
 
-/**
- * The store counts a time limit from the delivery, and allows one second more. So a message with a
- * time limit that has waited longer than this for a handler goes back to the store.
- */
-const LIMITED_WAIT_MS_MAX = 500;
-/** The pause before a message with a time limit runs again after a refusal by the store. */
+/** Under a rate limit, the pause before a message runs again after a refusal by the store. */
 const LIMITED_REFUSAL_MS = 2000;
+
+/** The program's handler, bound to one message. */
+type Job = (context: MessageContext) => unknown;
 
 export interface SessionOptions {
   /** The path of the queue. */
   readonly queue: Key;
-  readonly handler: (message: QueueMessage, context: MessageContext) => unknown;
+  /** Checks a message against the queue's schema, which is no part of the run. */
+  readonly prepare: (message: QueueMessage) => Job | Promise<Job>;
+  readonly running: RunningHandlers;
+  /** As in `ListenOptions`. */
+  readonly graceMs: number;
   /** Aborted when the program stops the listener. */
   readonly stopping: AbortSignal;
   /** Called when a message has begun to wait for a handler, or is no longer held. */
@@ -59,6 +64,8 @@ interface Held {
   readonly message: api.QueueMessage;
   /** By `performance.now()`. */
   readonly arrivedMs: number;
+  /** True if the delivery allows only one start, and only while it is fresh. */
+  readonly isRateLimited: boolean;
   /** The latest run of the handler for the message; null before the first run. */
   run: HandlerRun | null;
 }
@@ -80,6 +87,9 @@ export class ListenerSession {
   /** The held messages that wait because the store has refused a call of their handler. */
   readonly #refused: RefusedMessages<Held>;
   readonly #finishes: Finishes;
+  readonly #ages = new DeliveryAges();
+  /** The messages whose runs were cut short after the session closed. They go back at its end. */
+  readonly #stoppedIds: string[] = [];
 
   constructor(requests: Requests, options: SessionOptions) {
     this.#requests = requests;
@@ -119,23 +129,27 @@ export class ListenerSession {
     return this.#waiting[0]?.message.crashes !== undefined;
   }
 
-  get heldIds(): string[] {
-    return Array.from(this.#held.values(), ({ message }) => message.id);
+  /** After {@linkcode dropUnstarted}: the unfinished messages whose attempts count. */
+  get startedIds(): string[] {
+    return Array.from(this.#held.values(), ({ message }) => message.id)
+      .concat(this.#stoppedIds);
   }
 
   /**
-   * Call before a stream opens. Returns the function that takes the messages of that stream.
+   * Call before a stream opens. Returns the function that takes the responses of that stream.
    *
    * A new stream repeats the messages that the session already holds. They are noted now, because a
    * handler may finish a message before its repetition arrives, and must not run again.
    */
-  receiver(): (messages: readonly api.QueueMessage[]) => void {
+  receiver(): (response: api.ListenResponse) => void {
     const known = new Set(this.#held.keys());
-    return (messages) => {
+    const sentMs = performance.now();
+    return ({ messages, nowMs: storeMs, isRateLimited = false }) => {
+      if (storeMs !== undefined) this.#ages.calibrate({ sentMs, storeMs });
       const arrivedMs = performance.now();
       for (const message of messages) {
         if (known.has(message.delivery)) continue;
-        const held = { message, arrivedMs, run: null };
+        const held = { message, arrivedMs, isRateLimited, run: null };
         this.#held.set(message.delivery, held);
         this.#waiting.push(held);
       }
@@ -168,26 +182,33 @@ export class ListenerSession {
   }
 
   async #handle(held: Held, nowMs: number): Promise<void> {
-    const { queue, handler, onHandlerEnd, onHandlerError } = this.#options;
+    const { queue, prepare, running, graceMs } = this.#options;
+    const { onHandlerEnd, onHandlerError } = this.#options;
     const delivered = held.message;
-    const { id, delivery, timeoutMs, crashes } = delivered;
+    const { id, delivery, timeoutMs: timeLimitMs = 0, crashes } = delivered;
     const lease = this.leaseId;
     const name = { queue, lease, id, delivery };
-    const run = new HandlerRun(this.#requests, { name, holder: this });
+    const run = new HandlerRun(this.#requests, {
+      name,
+      holder: this,
+      running,
+      timeLimitMs,
+      graceMs,
+    });
     // The handler gets a copy of the value: it may change these bytes, and then run again.
     const value = new Uint8Array(delivered.value);
     const message = new QueueMessage(delivered, value);
     const { tracing } = this.#requests.connections;
-    const execute = async () => {
-      if (timeoutMs && nowMs - held.arrivedMs > LIMITED_WAIT_MS_MAX) {
-        throw new RetryAfterError(0, { cause: "No handler was free" });
-      }
-      const handle = (context: MessageContext) => handler(message, context);
-      if (crashes === undefined) return await run.execute(handle, timeoutMs);
-      await runIsolated(crashes, async () => {
-        if (!this.isLost) await run.execute(handle, timeoutMs);
-      });
+    let isUnstarted = false;
+    const start = async () => {
+      const prepared = prepare(message);
+      const job = prepared instanceof Promise ? await prepared : prepared;
+      isUnstarted = !this.#mayStart(held, nowMs - held.arrivedMs);
+      if (!isUnstarted) await run.execute(job);
     };
+    const execute = crashes === undefined
+      ? start
+      : () => runIsolated(crashes, start);
     let thrown: { error: unknown } | null = null;
     held.run = run;
     try {
@@ -205,12 +226,21 @@ export class ListenerSession {
       errors: [],
     };
     if (run.hasCompleted || this.isLost) this.#end(held, null);
+    else if (isUnstarted) this.#end(held, { ...finish, isUnstarted });
     else if (thrown === null && !run.isInterrupted) this.#end(held, finish);
     else {
-      const error = thrown ? thrown.error : "The handler's signal was aborted";
+      const error = run.timeout ??
+        (thrown ? thrown.error : "The handler's signal was aborted");
       void this.#fail(held, { run, finish, error });
     }
     onHandlerEnd();
+  }
+
+  /** The last check before a handler is called. Nothing may be awaited between the two. */
+  #mayStart({ message, isRateLimited }: Held, waitedMs: number): boolean {
+    if (this.closed.signal.aborted || this.doubt !== null) return false;
+    if (!isRateLimited) return true;
+    return this.#ages.admit(message, { nowMs: performance.now(), waitedMs });
   }
 
   /** Decides what follows a run that has thrown `error`, or has been interrupted. */
@@ -220,10 +250,17 @@ export class ListenerSession {
   ): Promise<void> {
     const kind = kindOfEnd(run, error);
     const failure = { ...finish, errors: failuresOf(error) };
-    if (held.message.timeoutMs && kind === "refusal") {
-      // If the message waited here, its time limit would pass, and that would use up a retry.
+    const { isRateLimited, message: { id, attempt } } = held;
+    const isExcused = isRateLimited && kind === "timeout"
+      ? attempt <= TIMEOUTS_MAX
+      : this.#refused.mayWait(held, kind);
+    if (isExcused && this.closed.signal.aborted) {
+      this.#stoppedIds.push(id);
+      this.#end(held, null);
+    } else if (isExcused && isRateLimited) {
+      // Another start needs another place in the rate limit, which only the store can give.
       this.#end(held, { ...failure, retryAfterMs: LIMITED_REFUSAL_MS });
-    } else if (!held.message.timeoutMs && this.#refused.mayWait(held, kind)) {
+    } else if (isExcused) {
       const isHeld = !run.mayHaveCompleted || await this.#holds(held.message);
       if (!isHeld || !this.#refused.add(held, kind)) this.#end(held, null);
     } else if (error instanceof RetryAfterError) {
@@ -266,9 +303,10 @@ export class ListenerSession {
 
 /** Whose fault it is that a run hasn't succeeded. Only a fault always uses up a retry. */
 function kindOfEnd(run: HandlerRun, error: unknown): FailureKind {
+  if (run.timeout !== null) return "fault";
   // What a handler does after the listener has aborted its signal says nothing about the job.
   if (run.isInterrupted) return "refusal";
-  const isVerdict = run.isTimedOut || error instanceof GiveUpError ||
+  const isVerdict = error instanceof GiveUpError ||
     error instanceof RetryAfterError;
   return isVerdict ? "fault" : failureKindOf(error);
 }

@@ -35,6 +35,7 @@ import {
   type StandardSchema,
   toStored,
 } from "../views/json_schema.ts";
+import type { MessageContext } from "./handler_run.ts";
 import {
   LISTEN_OPTIONS,
   type ListenOptions,
@@ -244,14 +245,14 @@ export class Queue<Input = Value, Output = Uint8Array>
     return await QueueListener.start(this.#requests, {
       ...options,
       queue: this.path,
-      handler: (message, context) => {
+      prepare: (message) => {
         // Without a schema, the type `Output` is `Uint8Array`, so the cast is safe.
         const data = this.#schema
           ? this.#parse(message.value)
           : message.value as Output;
-        const run = (data: Output) =>
+        const bind = (data: Output) => (context: MessageContext) =>
           handler(Object.assign(message, { data }), context);
-        return data instanceof Promise ? data.then(run) : run(data);
+        return data instanceof Promise ? data.then(bind) : bind(data);
       },
     });
   }

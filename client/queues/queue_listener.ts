@@ -47,6 +47,7 @@ import {
 import { ListenerSession, type SessionOptions } from "./listener_session.ts";
 import { checkBetween } from "./queue_limits.ts";
 import type { QueueMessage } from "./queue_message.ts";
+import { RunningHandlers } from "./running_handlers.ts";
 import { claimTurn } from "./turn_budget.ts";
 
 /**
@@ -80,6 +81,12 @@ export interface ListenOptions {
    */
   readonly leaseTtlMs?: number;
   /**
+   * For how many milliseconds an aborted handler keeps its message, its `key` and its place of
+   * `concurrency`. A handler that hasn't settled by then is left behind, and `onError` says so.
+   * Default: 5000.
+   */
+  readonly graceMs?: number;
+  /**
    * Called with each error of a handler and its message, and with errors of the cluster, after
    * which the listener tries again. Only DATABASE_REPLACED is final: the listener reports it once,
    * aborts the signals of its handlers, and ends. Default: a warning of the process.
@@ -97,15 +104,17 @@ export const LISTEN_OPTIONS = {
   concurrency: "count",
   prefetch: "size",
   leaseTtlMs: "count",
+  graceMs: "duration",
   onError: "callback",
   signal: "signal",
 } as const satisfies OptionKinds<ListenOptions>;
 
-type Options = ListenOptions & Pick<SessionOptions, "queue" | "handler">;
+type Options = ListenOptions & Pick<SessionOptions, "queue" | "prepare">;
 
 const LEASE_TTL_MS = 10_000;
-/** After its timeout, `stop` waits this long for the cluster to take the messages back. */
-const STOP_GRACE_MS = 250;
+const GRACE_MS = 5000;
+/** After its aborted handlers, `stop` waits this long for the cluster to take the messages back. */
+const LEAVE_MS = 250;
 
 /** Receives messages until it is stopped. {@linkcode Queue.listen} starts one. */
 export class QueueListener implements AsyncDisposable {
@@ -120,11 +129,12 @@ export class QueueListener implements AsyncDisposable {
   readonly #finished: Promise<void>;
   #session: ListenerSession;
   /**
-   * The number of running handlers, including the handlers of earlier sessions. A handler that has
-   * exceeded its time limit no longer counts: if it hangs, it would block the listener for ever.
+   * The number of running handlers, including the handlers of earlier sessions. A handler that was
+   * left behind no longer counts: if it hangs, it would block the listener for ever.
    */
   #handlers = 0;
-  /** True once the timeout of `stop` has passed. */
+  readonly #running = new RunningHandlers();
+  /** True once `stop` has exceeded its timeout, and no longer waits for handlers. */
   #isOverdue = false;
   /** True once the listener has reported that its database was replaced. */
   #isReplaced = false;
@@ -132,9 +142,16 @@ export class QueueListener implements AsyncDisposable {
 
   private constructor(requests: Requests, options: Options) {
     const { concurrency = 1, prefetch = 0, onError = warn } = options;
-    const { leaseTtlMs = LEASE_TTL_MS } = options;
+    const { leaseTtlMs = LEASE_TTL_MS, graceMs = GRACE_MS } = options;
     this.#requests = requests;
-    this.#options = { ...options, concurrency, prefetch, leaseTtlMs, onError };
+    this.#options = {
+      ...options,
+      concurrency,
+      prefetch,
+      leaseTtlMs,
+      graceMs,
+      onError,
+    };
     this.#session = this.#newSession();
     this.#finished = this.#run();
   }
@@ -176,10 +193,11 @@ export class QueueListener implements AsyncDisposable {
 
   /**
    * Takes no more messages, and waits for the running handlers. After `timeoutMs`, it aborts their
-   * signals instead, and other listeners get their messages; it then returns within 250 ms, even
-   * without a cluster. By default, there is no timeout. If the store is down, `stop` gives up when
-   * the listener's lease would have expired. Prefetched messages go back at once. A handler must
-   * not await `stop`. Call `stop` before you close the client, which doesn't wait for handlers.
+   * signals, waits at most `graceMs` for them to settle, and gives their messages to other
+   * listeners; it then returns within 250 ms, even without a cluster. By default, there is no
+   * timeout. If the store is down, `stop` gives up when the listener's lease would have expired.
+   * Prefetched messages go back at once. A handler must not await `stop`. Call `stop` before you
+   * close the client, which doesn't wait for handlers.
    */
   async stop(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     checkOptions(options, { timeoutMs: "duration" });
@@ -188,16 +206,17 @@ export class QueueListener implements AsyncDisposable {
     this.#session.closed.abort();
     this.#session.lease?.stopOutlastingOutages();
     this.#state.notify();
-    const late = Promise.withResolvers<void>();
-    const timers = [
-      after(timeoutMs, () => {
-        this.#isOverdue = true;
-        this.#lose(this.#session, new Error("The listener was stopped"));
-      }),
-      after(timeoutMs + STOP_GRACE_MS, late.resolve),
-    ];
-    await Promise.race([this.#finished, late.promise]);
-    for (const timer of timers) clearTimeout(timer);
+    if (await resolvesWithin(this.#finished, timeoutMs)) return;
+    const reason = new Error("The listener was stopped");
+    this.#running.abortAll(reason);
+    // Each run ends its own grace period. This bound is for a schema or a commit that hangs.
+    const settled = this.#state.until(() => this.#handlers === 0);
+    await resolvesWithin(settled, this.#options.graceMs);
+    // Jobs that have ended in the grace period would run again if the listener left first.
+    if (await resolvesWithin(this.#finished, LEAVE_MS / 2)) return;
+    this.#isOverdue = true;
+    this.#lose(this.#session, reason);
+    await resolvesWithin(this.#finished, LEAVE_MS / 2);
   }
 
   /** Calls {@linkcode QueueListener.stop}, for `await using`. */
@@ -212,7 +231,9 @@ export class QueueListener implements AsyncDisposable {
     };
     return new ListenerSession(this.#requests, {
       queue: this.#options.queue,
-      handler: this.#options.handler,
+      prepare: this.#options.prepare,
+      running: this.#running,
+      graceMs: this.#options.graceMs,
       stopping: this.#stopping.signal,
       onChange,
       onHandlerEnd: () => {
@@ -243,7 +264,12 @@ export class QueueListener implements AsyncDisposable {
       );
     }
     isolation.listeners--;
-    await this.#state.until(() => this.#handlers === 0 || this.#isOverdue);
+    await this.#handlersEnded();
+    this.#running.close();
+  }
+
+  #handlersEnded(): Promise<void> {
+    return this.#state.until(() => this.#handlers === 0 || this.#isOverdue);
   }
 
   /** Keeps a stream open until the session is closed. */
@@ -291,7 +317,7 @@ export class QueueListener implements AsyncDisposable {
         clearTimeout(timer);
         if (session.lease === null) this.#begin(session, sentMs);
         try {
-          receive(readListenResponse(responseReader(bytes)).messages);
+          receive(readListenResponse(responseReader(bytes)));
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           call.fail(error);
@@ -362,12 +388,14 @@ export class QueueListener implements AsyncDisposable {
           type: "stopListening",
           queue,
           lease: session.leaseId,
-          started: session.heldIds,
+          started: session.startedIds,
           leave,
         },
       });
     if (!session.isEmpty) stop(false).catch(() => {});
     await this.#state.until(() => session.isEmpty || session.isLost);
+    // A listener that stops gives up a lease in doubt, which may yet protect its handlers' keys.
+    if (this.#stopping.signal.aborted) await this.#handlersEnded();
     // The listener first tells the queue that it leaves. If it only revoked its lease, the store
     // would treat that as a crash of its handlers.
     const hasLeft = await this.#untilAccepted(() => stop(true));
@@ -438,6 +466,17 @@ export class QueueListener implements AsyncDisposable {
     new Promise((resolve) => resolve(this.#options.onError(error, message)))
       .catch(warn);
   }
+}
+
+/** Waits for a promise, but at most for `ms`. Returns false if the time has passed first. */
+function resolvesWithin(promise: Promise<void>, ms: number): Promise<boolean> {
+  return new Promise((resolve, reject) => {
+    const timer = after(ms, () => resolve(false));
+    promise.finally(() => clearTimeout(timer)).then(
+      () => resolve(true),
+      reject,
+    );
+  });
 }
 
 function warn(error: unknown, message?: QueueMessage): void {

@@ -47,8 +47,8 @@ export interface MessageOptions {
    */
   readonly backoffMs?: readonly number[];
   /**
-   * Milliseconds that each run of a handler may take. After that, the handler's signal is aborted,
-   * and the run has failed. Default: 0, for no limit.
+   * Milliseconds that each run of a handler may take, from the call of the handler. After that,
+   * the handler's signal is aborted, and the run fails. Default: 0, for no limit.
    */
   readonly timeLimitMs?: number;
   /**

@@ -15,7 +15,10 @@ import {
 import { toDurationMs, toPriority } from "./queue_limits.ts";
 import { backoffOf, type MessageOptions } from "./queue_message.ts";
 
-/** At most `count` deliveries of a queue, retries included, begin in any period of `perMs`. */
+/**
+ * At most `count` handlers of a queue, retries included, start in any period of `perMs`. A start
+ * may be up to 100 ms later than its place in that period: see `docs/queues.md`.
+ */
 export interface RateLimit {
   /** From 1 to 1,000,000. */
   readonly count: number;
@@ -42,7 +45,7 @@ export type MessageDefaults = Pick<
 
 /** What {@linkcode Queue.configure} changes. An absent setting stays, and null removes one. */
 export interface QueueConfiguration {
-  /** Limits how fast the listeners of the queue, all together, get messages. */
+  /** Limits how fast the listeners of the queue, all together, start jobs. */
   readonly rateLimit?: RateLimit | null;
   /** Replaces all defaults. The messages that exist already keep their options. */
   readonly defaults?: MessageDefaults | null;

@@ -17,7 +17,7 @@ import { MirrorTooLargeError } from "../recipes/mirror.ts";
  * How many timeouts of one delivery are treated like refusals. A timeout may come from an outage,
  * but also from a handler that is always too slow, and whose message would otherwise wait forever.
  */
-const TIMEOUTS_MAX = 3;
+export const TIMEOUTS_MAX = 3;
 
 /** The search for a refusal looks at this many errors at most, because causes can form a cycle. */
 const ERRORS_MAX = 10_000;

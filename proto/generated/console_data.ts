@@ -150,19 +150,22 @@ export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageRe
  * TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send
  * `finish`. The same commit hands the next message to the listener. Writes that come before the end
  * of the job go into a transaction with `report`, which commits only while the listener still holds
- * the message. 4. To stop, send `stop_listening`. If the store refuses a write of a job, as with
- * QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or NO_LEADER, don't send `finish` with that error: it would
- * use up a retry. Go on renewing the lease, and try the job again after a pause. A listener may
- * hold a message for any time, and `stop_listening` gives it back without using up a retry. Put the
- * job's writes into the transaction of its `finish`: a transaction that completes a message, or has
- * a `report`, may go 12 MiB and 10,000 keys beyond a used-up quota or a full disk. So may Listen.
- * An outage of the cluster doesn't count against a lease. So retry KeepAlive and `finish` until
- * they succeed, or until the store answers LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a
- * message takes no revision, and no watch reports it. Every response of this service is smaller
- * than 4 MiB, the default limit of gRPC's clients. The field `queue` is always PREFIX +
- * "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions and the
- * shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the clocks of
- * the nodes.
+ * the message. 4. To stop, send `stop_listening`. The store knows only the lease, and not when a
+ * job starts or ends. So the listener measures the `timeout_ms` of a message, and gives back late
+ * deliveries under a rate limit (ListenResponse). It sends `finish`, or leaves, only when the job
+ * has ended, also if it has aborted the job: the next message with the same order key may start at
+ * once. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or
+ * NO_LEADER, don't send `finish` with that error: it would use up a retry. Go on renewing the
+ * lease, and try the job again after a pause. A listener may hold a message for any time, and
+ * `stop_listening` gives it back without using up a retry. Put the job's writes into the
+ * transaction of its `finish`: a transaction that completes a message, or has a `report`, may go 12
+ * MiB and 10,000 keys beyond a used-up quota or a full disk. So may Listen. An outage of the
+ * cluster doesn't count against a lease. So retry KeepAlive and `finish` until they succeed, or
+ * until the store answers LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a message takes no
+ * revision, and no watch reports it. Every response of this service is smaller than 4 MiB, the
+ * default limit of gRPC's clients. The field `queue` is always PREFIX + "queue:NAME/", with any
+ * PREFIX that doesn't contain "/\0". A queue has the permissions and the shard of the keys that
+ * begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes.
  */
 export const QUEUES_METHODS: {
   readonly ListQueues: typeof QUEUES_LIST_QUEUES;
@@ -3128,10 +3131,9 @@ export interface EnqueueRequest {
    */
   readonly keysIfUndelivered?: readonly (string)[] | undefined;
   /**
-   * How long each delivery may take; 0 for no limit. Absent for the queue's default, or else 0.
-   * After this time, the listener should stop the job and send `finish` with an error. One second
-   * later, the store fails the delivery itself. Time in which the cluster is down doesn't count. If
-   * the listener's stream has ended by then, the message counts as lost, and uses up no retry.
+   * How long each run may take; 0 for no limit. Absent for the queue's default, or else 0. The
+   * store only passes it on. The listener counts from the start of the job, aborts the job after
+   * this time, waits for its end, and sends `finish` with an error.
    */
   readonly timeoutMs?: number | undefined;
   /**
@@ -3266,6 +3268,11 @@ export interface FinishRequest {
    * it. The store keeps it only if the queue has the setting `keep`.
    */
   readonly result?: string | undefined;
+  /**
+   * Not with `errors` or `result`: the listener hasn't started the job, and gives the message back
+   * instead of completing it. The delivery counts neither as an attempt nor against a rate limit.
+   */
+  readonly isUnstarted?: boolean | undefined;
 }
 
 export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
@@ -3296,6 +3303,9 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
   }
   if (message.result !== undefined) {
     writer.latin1(8, message.result);
+  }
+  if (message.isUnstarted !== undefined) {
+    writer.boolean(9, message.isUnstarted);
   }
 }
 
@@ -3427,7 +3437,10 @@ export function readQueueSettings(reader: pb.Reader): QueueSettings {
   return { isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep };
 }
 
-/** At most `count` deliveries of a queue, retries included, begin in any period of `per_ms`. */
+/**
+ * At most `count` deliveries of a queue, retries included, begin in any period of `per_ms`.
+ * ListenResponse says how a listener makes that true for the starts of its jobs.
+ */
 export interface RateLimit {
   /** From 1 to 1,000,000. */
   readonly count: number;
@@ -3809,7 +3822,7 @@ export interface QueueMessage {
   readonly result?: string | undefined;
   /** As in EnqueueRequest. */
   readonly traceParent?: string | undefined;
-  /** How long each delivery may take; absent for no limit. */
+  /** How long each run may take, which the listener must measure; absent for no limit. */
   readonly timeoutMs?: number | undefined;
   /** Only for a running or completed message: when its last delivery began. */
   readonly deliveredAtMs?: number | undefined;

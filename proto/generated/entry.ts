@@ -4097,7 +4097,7 @@ export function writePlannedOccurrence(writer: pb.Writer, message: PlannedOccurr
  * message runs next. Backups contain the messages from here to ScheduleTimer, so their fields must
  * stay. EnqueueRequest and QueueMessage say more about the fields with the same names. `number`,
  * `turn`, `arrival` and `delivery` are values of one counter of the store, its sequence. Times are
- * Unix times, except for `timeout_at_ms`.
+ * Unix times.
  */
 export interface MessageHead {
   /** Identifies the message in its group, and never changes. The key of its rows on disk. */
@@ -4146,10 +4146,8 @@ export interface MessageHead {
   readonly deliveredAtMs: number;
   /** True if the listener gets no further message during this delivery. */
   readonly isAlone: boolean;
-  /** How long a delivery may take; 0 for no limit. */
+  /** How long the listener lets a run take; 0 for no limit. */
   readonly timeoutMs: number;
-  /** The log time at which the store fails the current delivery; 0 for never. */
-  readonly timeoutAtMs: number;
   /** How long the id stays in use after the message is completed; 0 if the store chose the id. */
   readonly keepIdMs: number;
   /** For a completed message: until when clients can read it; 0 if only its id is kept. */
@@ -4184,7 +4182,6 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
   let $deliveredAtMs: MessageHead["deliveredAtMs"] = 0;
   let $isAlone: MessageHead["isAlone"] = false;
   let $timeoutMs: MessageHead["timeoutMs"] = 0;
-  let $timeoutAtMs: MessageHead["timeoutAtMs"] = 0;
   let $keepIdMs: MessageHead["keepIdMs"] = 0;
   let $keptUntilMs: MessageHead["keptUntilMs"] = 0;
   let $isSuccessor: MessageHead["isSuccessor"] = false;
@@ -4271,10 +4268,6 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
         $timeoutMs = reader.int64("timeoutMs");
         break;
       }
-      case 168: {
-        $timeoutAtMs = reader.int64("timeoutAtMs");
-        break;
-      }
       case 176: {
         $keepIdMs = reader.int64("keepIdMs");
         break;
@@ -4291,10 +4284,10 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
         $idFollowsKeep = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 24, 26]);
     }
   }
-  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, timeoutAtMs: $timeoutAtMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep };
+  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep };
 }
 
 export function writeMessageHead(writer: pb.Writer, message: MessageHead): void {
@@ -4357,9 +4350,6 @@ export function writeMessageHead(writer: pb.Writer, message: MessageHead): void 
   }
   if (message.timeoutMs !== 0) {
     writer.int64(20, message.timeoutMs);
-  }
-  if (message.timeoutAtMs !== 0) {
-    writer.int64(21, message.timeoutAtMs);
   }
   if (message.keepIdMs !== 0) {
     writer.int64(22, message.keepIdMs);

@@ -303,19 +303,22 @@ export const QUEUES_WATCH_MESSAGE: pb.ClientMethod<GetMessageRequest, WatchMessa
  * TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send
  * `finish`. The same commit hands the next message to the listener. Writes that come before the end
  * of the job go into a transaction with `report`, which commits only while the listener still holds
- * the message. 4. To stop, send `stop_listening`. If the store refuses a write of a job, as with
- * QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or NO_LEADER, don't send `finish` with that error: it would
- * use up a retry. Go on renewing the lease, and try the job again after a pause. A listener may
- * hold a message for any time, and `stop_listening` gives it back without using up a retry. Put the
- * job's writes into the transaction of its `finish`: a transaction that completes a message, or has
- * a `report`, may go 12 MiB and 10,000 keys beyond a used-up quota or a full disk. So may Listen.
- * An outage of the cluster doesn't count against a lease. So retry KeepAlive and `finish` until
- * they succeed, or until the store answers LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a
- * message takes no revision, and no watch reports it. Every response of this service is smaller
- * than 4 MiB, the default limit of gRPC's clients. The field `queue` is always PREFIX +
- * "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions and the
- * shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the clocks of
- * the nodes.
+ * the message. 4. To stop, send `stop_listening`. The store knows only the lease, and not when a
+ * job starts or ends. So the listener measures the `timeout_ms` of a message, and gives back late
+ * deliveries under a rate limit (ListenResponse). It sends `finish`, or leaves, only when the job
+ * has ended, also if it has aborted the job: the next message with the same order key may start at
+ * once. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or
+ * NO_LEADER, don't send `finish` with that error: it would use up a retry. Go on renewing the
+ * lease, and try the job again after a pause. A listener may hold a message for any time, and
+ * `stop_listening` gives it back without using up a retry. Put the job's writes into the
+ * transaction of its `finish`: a transaction that completes a message, or has a `report`, may go 12
+ * MiB and 10,000 keys beyond a used-up quota or a full disk. So may Listen. An outage of the
+ * cluster doesn't count against a lease. So retry KeepAlive and `finish` until they succeed, or
+ * until the store answers LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a message takes no
+ * revision, and no watch reports it. Every response of this service is smaller than 4 MiB, the
+ * default limit of gRPC's clients. The field `queue` is always PREFIX + "queue:NAME/", with any
+ * PREFIX that doesn't contain "/\0". A queue has the permissions and the shard of the keys that
+ * begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes.
  */
 export const QUEUES_METHODS: {
   readonly Listen: typeof QUEUES_LISTEN;
@@ -3118,6 +3121,7 @@ function readOperation_finish(reader: pb.Reader) {
   let $giveUp: FinishRequest["giveUp"];
   let $retryAfterMs: FinishRequest["retryAfterMs"];
   let $result: FinishRequest["result"];
+  let $isUnstarted: FinishRequest["isUnstarted"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3155,10 +3159,14 @@ function readOperation_finish(reader: pb.Reader) {
         $result = reader.textOrBytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 72: {
+        $isUnstarted = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   }
-  return { type: "finish" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result };
+  return { type: "finish" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted };
 }
 
 function readOperation_changeMessages(reader: pb.Reader) {
@@ -8305,10 +8313,9 @@ export interface EnqueueRequest {
    */
   readonly keysIfUndelivered: readonly (string | Uint8Array)[];
   /**
-   * How long each delivery may take; 0 for no limit. Absent for the queue's default, or else 0.
-   * After this time, the listener should stop the job and send `finish` with an error. One second
-   * later, the store fails the delivery itself. Time in which the cluster is down doesn't count. If
-   * the listener's stream has ended by then, the message counts as lost, and uses up no retry.
+   * How long each run may take; 0 for no limit. Absent for the queue's default, or else 0. The
+   * store only passes it on. The listener counts from the start of the job, aborts the job after
+   * this time, waits for its end, and sends `finish` with an error.
    */
   readonly timeoutMs?: number | undefined;
   /**
@@ -8541,6 +8548,11 @@ export interface FinishRequest {
    * it. The store keeps it only if the queue has the setting `keep`.
    */
   readonly result?: string | Uint8Array | undefined;
+  /**
+   * Not with `errors` or `result`: the listener hasn't started the job, and gives the message back
+   * instead of completing it. The delivery counts neither as an attempt nor against a rate limit.
+   */
+  readonly isUnstarted?: boolean | undefined;
 }
 
 export function readFinishRequest(reader: pb.Reader): FinishRequest {
@@ -8552,6 +8564,7 @@ export function readFinishRequest(reader: pb.Reader): FinishRequest {
   let $giveUp: FinishRequest["giveUp"];
   let $retryAfterMs: FinishRequest["retryAfterMs"];
   let $result: FinishRequest["result"];
+  let $isUnstarted: FinishRequest["isUnstarted"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8589,10 +8602,14 @@ export function readFinishRequest(reader: pb.Reader): FinishRequest {
         $result = reader.textOrBytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 72: {
+        $isUnstarted = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   }
-  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result };
+  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted };
 }
 
 export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
@@ -8621,6 +8638,9 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
   }
   if (message.result !== undefined) {
     writer.textOrBytes(8, message.result);
+  }
+  if (message.isUnstarted !== undefined) {
+    writer.boolean(9, message.isUnstarted);
   }
 }
 
@@ -8847,7 +8867,10 @@ export function writeQueueSettings(writer: pb.Writer, message: QueueSettings): v
   }
 }
 
-/** At most `count` deliveries of a queue, retries included, begin in any period of `per_ms`. */
+/**
+ * At most `count` deliveries of a queue, retries included, begin in any period of `per_ms`.
+ * ListenResponse says how a listener makes that true for the starts of its jobs.
+ */
 export interface RateLimit {
   /** From 1 to 1,000,000. */
   readonly count: number;
@@ -9349,8 +9372,8 @@ export interface ListenRequest {
   /**
    * How many further messages the listener holds, so that it can begin the next one without waiting
    * for the commit of a `finish`. Together with `concurrency`, at most 10,000. These messages count
-   * as running: nobody can cancel them, and a higher priority doesn't overtake them. Messages with
-   * a timeout, and messages of a queue with a rate limit, are never handed out ahead.
+   * as running: nobody can cancel them, and a higher priority doesn't overtake them. Messages of a
+   * queue with a rate limit are never handed out ahead.
    */
   readonly prefetch?: number | undefined;
 }
@@ -9419,11 +9442,25 @@ export interface ListenResponse {
   readonly header: Header | null;
   /** In the order in which the store has handed them out. */
   readonly messages: readonly (QueueMessage)[];
+  /**
+   * Only in the first response: the time of the store, by the clock of `delivered_at_ms`. This time
+   * plus the time since the listener sent its request is an upper bound of the store's present
+   * time, and so gives an upper bound of the age of each delivery.
+   */
+  readonly nowMs?: number | undefined;
+  /**
+   * True if the queue has a rate limit. Each delivery then allows one start. If the delivery is
+   * over 100 ms old by then, not counting a delay that all deliveries have, send `finish` with
+   * `is_unstarted` instead. Otherwise, deliveries that were held up would start together.
+   */
+  readonly isRateLimited?: boolean | undefined;
 }
 
 export function readListenResponse(reader: pb.Reader): ListenResponse {
   let $header: ListenResponse["header"] | null = null;
   const $messages: ListenResponse["messages"][number][] = [];
+  let $nowMs: ListenResponse["nowMs"];
+  let $isRateLimited: ListenResponse["isRateLimited"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9439,10 +9476,18 @@ export function readListenResponse(reader: pb.Reader): ListenResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $nowMs = reader.int64("nowMs");
+        break;
+      }
+      case 32: {
+        $isRateLimited = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { header: $header, messages: $messages };
+  return { header: $header, messages: $messages, nowMs: $nowMs, isRateLimited: $isRateLimited };
 }
 
 export function writeListenResponse(writer: pb.Writer, message: ListenResponse): void {
@@ -9455,6 +9500,12 @@ export function writeListenResponse(writer: pb.Writer, message: ListenResponse):
     const opened = writer.open(2, element.value.length + 2);
     writeQueueMessage(writer, element);
     writer.close(opened);
+  }
+  if (message.nowMs !== undefined) {
+    writer.int64(3, message.nowMs);
+  }
+  if (message.isRateLimited !== undefined) {
+    writer.boolean(4, message.isRateLimited);
   }
 }
 
@@ -9502,7 +9553,7 @@ export interface QueueMessage {
   readonly result?: Uint8Array | undefined;
   /** As in EnqueueRequest. */
   readonly traceParent?: string | undefined;
-  /** How long each delivery may take; absent for no limit. */
+  /** How long each run may take, which the listener must measure; absent for no limit. */
   readonly timeoutMs?: number | undefined;
   /** Only for a running or completed message: when its last delivery began. */
   readonly deliveredAtMs?: number | undefined;

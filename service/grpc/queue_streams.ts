@@ -47,11 +47,11 @@ export function bytesOf(messages: readonly api.QueueMessage[]): number {
   return bytes;
 }
 
-/** Serves a call of `Listen`. The first response is empty. */
+/** Serves a call of `Listen`. The first response has no messages. */
 export async function* listen(
   target: QueueCall,
   request: api.ListenRequest,
-): AsyncGenerator<api.QueueMessage[]> {
+): AsyncGenerator<Omit<api.ListenResponse, "header">> {
   const { service, queue, call } = target;
   const { lease } = request;
   // Tells this stream from other streams of the same listener.
@@ -75,6 +75,11 @@ export async function* listen(
     changes.end(hasLeft ? null : new DkvError("LEASE_NOT_FOUND", text));
   }
 
+  function readTimeMs(): number {
+    using views = changes.openViews();
+    return views.timeline.state.wallTimeMs;
+  }
+
   const readUnsent = ({ queues }: Views) =>
     queues.deliveries(queue, lease, {
       after: sentThrough,
@@ -92,13 +97,13 @@ export async function* listen(
     changes.subscribe(TOPIC.delivered(queue, name));
     changes.watch(KIND.listener + name, checkListener);
     checkListener();
-    yield [];
+    yield { messages: [], nowMs: readTimeMs() };
     while (await changes.next()) {
-      const { messages, hasMore } = await changes.read(readUnsent);
+      const { hasMore, ...unsent } = await changes.read(readUnsent);
       if (hasMore) changes.wake();
-      if (messages.length === 0 || changes.hasEnded) continue;
-      sentThrough = messages.at(-1)!.delivery;
-      yield messages;
+      if (unsent.messages.length === 0 || changes.hasEnded) continue;
+      sentThrough = unsent.messages.at(-1)!.delivery;
+      yield unsent;
     }
   } finally {
     // Pauses the listener, so that the store gives no further messages to a program that may be

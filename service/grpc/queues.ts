@@ -31,9 +31,9 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
   async *Listen(request, { service, header }, call) {
     const { queue } = request;
     checkQueue(queue);
-    const target = { service, queue, call };
-    const batches = listen(target, request);
-    for await (const messages of batches) yield { header: header(), messages };
+    for await (const response of listen({ service, queue, call }, request)) {
+      yield { header: header(), ...response };
+    }
   },
 
   ListQueues: (request, { service }, options) =>

@@ -244,9 +244,12 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
 };
 
 export const FINISH: OperationDefinition<api.FinishRequest> = {
-  check({ queue, errors, giveUp, retryAfterMs, result }) {
+  check({ queue, errors, giveUp, retryAfterMs, result, isUnstarted }) {
     checkQueue(queue);
     checkSize("result", result, LIMITS.messageResultBytesMax);
+    if (isUnstarted && (errors.length > 0 || result !== undefined)) {
+      throw malformed("An unstarted job has no error and no result");
+    }
     if (errors.length === 0) {
       if (!giveUp && retryAfterMs === undefined) return;
       throw malformed("give_up and retry_after_ms need an error");

@@ -173,7 +173,7 @@ class Plan {
       const head = firstReady(this.#nextUnsuspected, this.#nextSuspect);
       if (head === undefined) break;
       const listener = listeners.leastBusy("handler", this.#firstRank) ??
-        (this.#mayWait(head)
+        (this.#mayPrefetch
           ? listeners.leastBusy("prefetch", this.#firstRank)
           : undefined);
       if (listener === undefined) break;
@@ -181,14 +181,6 @@ class Plan {
       else this.#assignBatch(listener, Math.min(batchSize, left));
     }
     return this.#assignments;
-  }
-
-  /**
-   * True if a message may wait in a listener for a handler. A message with a timeout may not,
-   * because its time runs from the hand-out.
-   */
-  #mayWait(head: Head): boolean {
-    return this.#mayPrefetch && head.timeoutMs === 0;
   }
 
   /** Gives a listener the next messages, at most `countMax`, and stops before a suspect. */
@@ -200,7 +192,6 @@ class Plan {
     for (; count < countMax && count < free; count++) {
       const head = firstReady(this.#nextUnsuspected, this.#nextSuspect);
       if (head === undefined || head === this.#nextSuspect) break;
-      if (room === "prefetch" && !this.#mayWait(head)) break;
       this.#assignments.push({ head, holder, isAlone: false });
       this.#nextUnsuspected = this.#unsuspected.next().value;
     }

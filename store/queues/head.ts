@@ -83,7 +83,6 @@ export const ORDER = {
     compareTexts(a.orderKey, b.orderKey) || a.number - b.number,
   timer: (a, b) =>
     timerMsOf(a) - timerMsOf(b) || a.turn - b.turn || a.number - b.number,
-  timeout: (a, b) => a.timeoutAtMs - b.timeoutAtMs || a.number - b.number,
 } as const satisfies Record<string, HeadOrder>;
 
 /** A sorted set. The package is a CommonJS module, so its class is the property `default`. */

@@ -27,7 +27,6 @@ import type { Settings } from "./settings.ts";
 export const NOT_RUNNING = {
   holder: "",
   isAlone: false,
-  timeoutAtMs: 0,
 } as const;
 
 /**

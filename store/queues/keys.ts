@@ -128,7 +128,7 @@ export function* basesIn(
  */
 export const NO_QUEUE: Key = baseOf("/");
 
-type Clocks = Pick<StoreState, "timeMs" | "wallTimeMs">;
+type Clocks = Pick<StoreState, "wallTimeMs">;
 
 /**
  * Puts and deletes the keys of queues, and chooses the revision of each change. A key may change
@@ -157,11 +157,6 @@ export class QueueWriter {
   /** The Unix time of the log entry that is being applied. */
   get nowMs(): number {
     return this.#clocks.wallTimeMs;
-  }
-
-  /** The log time of the log entry that is being applied. It stands still during an outage. */
-  get timeMs(): number {
-    return this.#clocks.timeMs;
   }
 
   /**

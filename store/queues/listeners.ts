@@ -49,7 +49,7 @@ export interface ListenersNeeds {
   readonly changes: Pick<QueueChanges, "open">;
   readonly messages: Pick<
     Messages,
-    "complete" | "fail" | "report" | "release" | "timeOut"
+    "complete" | "fail" | "report" | "release" | "takeBack"
   >;
 }
 
@@ -188,16 +188,6 @@ export class Listeners {
     return count;
   }
 
-  /**
-   * Ends a delivery that has timed out. A listener counts as gone if it takes no more messages, as
-   * after the end of its stream.
-   */
-  timeOut(head: Head): void {
-    const queue = this.#changes.open(head.queue);
-    const holder = this.limits(queue).find(({ name }) => name === head.holder);
-    this.#messages.timeOut(queue, head, { isGone: !holder?.concurrency });
-  }
-
   /** Removes all listeners of a queue. They must hold no messages. */
   removeAll(queue: QueueIndex): void {
     for (const name of listenersOf(this.#writer.mvcc, baseOf(queue.queue))) {
@@ -210,12 +200,13 @@ export class Listeners {
     return heldMessage(this.#index.heads.queue(request.queue), request);
   }
 
-  /** Completes or fails a message. False if the listener doesn't hold it. */
+  /** Completes, fails or takes back a message. False if the listener doesn't hold it. */
   finish(request: FinishRequest): boolean {
     const queue = this.#index.heads.queue(request.queue);
     const head = heldMessage(queue, request);
     if (queue === undefined || head === undefined) return false;
     if (request.errors.length > 0) this.#messages.fail(queue, head, request);
+    else if (request.isUnstarted) this.#messages.takeBack(queue, head);
     else this.#messages.complete(queue, head, request.result);
     return true;
   }

@@ -49,7 +49,6 @@ export type HeadReader =
     | "waitingQueues"
     | "nextDueMs"
     | "firstDue"
-    | "firstTimedOut"
   >;
 
 export class MessageHeads {
@@ -58,8 +57,6 @@ export class MessageHeads {
   readonly #names = newSortedSet<Key>(compareTexts);
   /** The delayed and the completed messages, by the Unix time of their next change. */
   readonly #timers = newSortedSet<Head>(ORDER.timer);
-  /** The running messages that have a timeout, by the log time at which it ends. */
-  readonly #timeouts = newSortedSet<Head>(ORDER.timeout);
   readonly #wakes = newSortedSet<Wake>((a, b) =>
     a.atMs - b.atMs || compareTexts(a.queue.queue, b.queue.queue)
   );
@@ -155,7 +152,6 @@ export class MessageHeads {
     this.#queues.clear();
     this.#names.clear();
     this.#timers.clear();
-    this.#timeouts.clear();
     this.#wakes.clear();
     this.#wakeOf.clear();
   }
@@ -169,14 +165,12 @@ export class MessageHeads {
   #file(queue: QueueIndex, head: Head): void {
     queue.file(head);
     if (hasTimer(head)) this.#timers.set(head, undefined);
-    if (hasTimeout(head)) this.#timeouts.set(head, undefined);
     this.#count(head, 1);
   }
 
   #unfile(queue: QueueIndex, head: Head): void {
     queue.unfile(head);
     if (hasTimer(head)) this.#timers.delete(head);
-    if (hasTimeout(head)) this.#timeouts.delete(head);
     this.#count(head, -1);
   }
 
@@ -205,20 +199,10 @@ export class MessageHeads {
     if (head !== undefined && timerMsOf(head) === nextDueMs) return head;
     return this.#wakes.minKey()?.queue;
   }
-
-  /** The running message with the first timeout, if that has ended at the log time `timeMs`. */
-  firstTimedOut(timeMs: number): Head | undefined {
-    const head = this.#timeouts.minKey();
-    return head !== undefined && head.timeoutAtMs <= timeMs ? head : undefined;
-  }
 }
 
 /** The new parts of a message, of which only the sizes matter here. An absent part stays. */
 interface PartSizes {
   readonly body?: { readonly length: number } | undefined;
   readonly note?: { readonly length: number } | undefined;
-}
-
-function hasTimeout({ state, timeoutAtMs }: Head): boolean {
-  return state === "running" && timeoutAtMs > 0;
 }

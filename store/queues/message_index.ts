@@ -118,10 +118,9 @@ export class MessageIndex {
     digest.number(state.drainingSinceMs);
     digest.number(state.quickUntilMs);
     digest.number(state.wakeAtMs);
-    // Deliveries only add to the last count of the rate window, so the digest has seen the others.
     digest.number(state.windowAtMs.length);
     digest.number(state.windowAtMs.at(-1) ?? 0);
-    digest.number(state.windowCounts.at(-1) ?? 0);
+    for (const count of state.windowCounts) digest.number(count);
   }
 
   /**
@@ -205,7 +204,6 @@ export class MessageIndex {
     digest.number(head.failures);
     digest.number(head.losses);
     digest.number(head.crashes);
-    digest.number(head.timeoutAtMs);
     digest.number(head.keptUntilMs);
   }
 

@@ -7,7 +7,7 @@
  *   enqueue ──▶ blocked ──▶ delayed ──▶ ready ──▶ running ──▶ completed
  *      ▲                       ▲          ▲          │
  *      │                       │          └──────────┤ its listener stops, or is lost
- *      │                       └─────────────────────┤ it fails, or times out
+ *      │                       └─────────────────────┤ it fails
  *      └──────────retry────────── dead ◀─────────────┘ it fails or crashes once too often
  * ```
  *
@@ -39,6 +39,7 @@ import { type Assignment, noteCompletion } from "./hand_out.ts";
 import { isIdTaken, type KeptMessages, NOT_RUNNING } from "./kept_messages.ts";
 import type { QueueWriter } from "./keys.ts";
 import type { Head, MessageIndex, QueueIndex } from "./message_index.ts";
+import { forgetDelivery } from "./rate_window.ts";
 import type { Settings } from "./settings.ts";
 
 /** The default pauses before the retries of a failed message, as in Deno KV. */
@@ -53,11 +54,6 @@ const KEEP_ID_MS = 3_600_000;
  * forever.
  */
 const CRASHES_MAX = 10;
-/**
- * The store fails a delivery this long after its timeout. Until then the listener can report the
- * timeout itself, after it has stopped the job, so that the retry doesn't overlap with the job.
- */
-const TIMEOUT_GRACE_MS = 1000;
 /**
  * How many characters of an error are stored while the disk or the quota is full. Failures are
  * accepted even then, and whole errors would use up the space that deletes need.
@@ -182,7 +178,6 @@ export class Messages {
       deliveredAtMs: 0,
       isAlone: false,
       timeoutMs: request.timeoutMs ?? defaults?.timeoutMs ?? 0,
-      timeoutAtMs: 0,
       keepIdMs: isChosen ? keepIdMs ?? KEEP_ID_MS : 0,
       keptUntilMs: 0,
       isSuccessor: false,
@@ -262,15 +257,12 @@ export class Messages {
 
   /** Hands a ready message to the listener `holder`. */
   deliver(queue: QueueIndex, { head, holder, isAlone }: Assignment): void {
-    const { timeoutMs } = head;
-    const { nowMs, timeMs } = this.#writer;
     this.#index.update(head, {
       state: "running",
       holder,
       isAlone,
       delivery: this.#index.nextSequence(),
-      deliveredAtMs: nowMs,
-      timeoutAtMs: timeoutMs === 0 ? 0 : timeMs + timeoutMs + TIMEOUT_GRACE_MS,
+      deliveredAtMs: this.#writer.nowMs,
     }, TRANSIENT);
     this.#changes.messageChanged(queue, head);
   }
@@ -342,22 +334,11 @@ export class Messages {
     return (backoff?.pausesMs ?? BACKOFF_MS)[head.failures];
   }
 
-  /**
-   * Ends a delivery whose timeout its listener hasn't reported. That is a failure, unless the
-   * listener `isGone`: its process has then presumably crashed, perhaps because of another message,
-   * and all messages that it holds would use up their retries together.
-   */
-  timeOut(
-    queue: QueueIndex,
-    head: Head,
-    { isGone }: { isGone: boolean },
-  ): void {
-    if (isGone) {
-      return this.release(queue, head, head.isAlone ? "crashed" : "lost");
-    }
-    const message = `The job took longer than ${head.timeoutMs} ms`;
-    const errors = [{ name: "TimeoutError", message, stack: "" }];
-    this.fail(queue, head, { errors });
+  /** Takes back a message that its listener won't start, and frees its place in the rate limit. */
+  takeBack(queue: QueueIndex, head: Head): void {
+    const { rateLimit } = this.#settings.of(queue.queue);
+    if (rateLimit) forgetDelivery(queue.state, rateLimit, head.deliveredAtMs);
+    this.release(queue, head, "unstarted");
   }
 
   /** Makes a running message ready again, at the place that it had before its delivery. */

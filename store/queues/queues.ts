@@ -53,7 +53,7 @@ export interface QueuesNeeds {
   readonly mvcc: Mvcc;
   readonly keys: Keys;
   readonly messageIndex: MessageIndex;
-  readonly state: Pick<StoreState, "timeMs" | "wallTimeMs">;
+  readonly state: Pick<StoreState, "wallTimeMs">;
 }
 
 export class Queues {
@@ -152,23 +152,17 @@ export class Queues {
 
   /** True if {@linkcode runTimers} has work to do in the current log entry. */
   get isTimerDue(): boolean {
-    const { nowMs, timeMs } = this.writer;
-    return this.#index.heads.nextDueMs <= nowMs ||
-      this.#index.heads.firstTimedOut(timeMs) !== undefined;
+    return this.#index.heads.nextDueMs <= this.writer.nowMs;
   }
 
   /**
-   * Fails the deliveries that have timed out, makes delayed messages ready, discards completed
+   * Makes delayed messages ready, discards completed
    * messages whose time is over, and wakes the queues that were held back until now.
    */
   *runTimers(): Steps<void> {
     const index = this.#index;
     const { pace } = this.#keys;
-    const { nowMs, timeMs } = this.writer;
-    for (let head; (head = index.heads.firstTimedOut(timeMs)) !== undefined;) {
-      while (!pace.take()) yield;
-      this.listeners.timeOut(head);
-    }
+    const { nowMs } = this.writer;
     for (let count = 0; count < TIMERS_PER_ENTRY_MAX; count++) {
       const due = index.heads.firstDue(nowMs);
       if (due === undefined) break;

@@ -2,7 +2,8 @@
  * The rate limit of a queue: at most `count` deliveries begin within any `perMs` milliseconds. The
  * queue's state remembers when its recent deliveries began. Their times are rounded up to a
  * hundredth of `perMs`, so the state stays small, and a delivery counts too long rather than too
- * briefly.
+ * briefly. A listener gives back a delivery that it can't start promptly, so the limit also holds
+ * for the starts of jobs (`client/queues/delivery_ages.ts`).
  *
  * @module
  */
@@ -21,8 +22,8 @@ export type RateWindow = Mutable<
 const SLICES = 100;
 /**
  * After an election, a queue hands out nothing for this long, or for `perMs` if that is shorter.
- * The last deliveries of the old leader may only now reach their listeners, and new deliveries
- * right after them would exceed the limit there.
+ * The clock of the new leader may be ahead, so that the last deliveries of the old leader seem
+ * older than they are. No listener could notice that.
  */
 const NEW_TERM_PAUSE_MS_MAX = 1000;
 
@@ -93,6 +94,21 @@ export function countDeliveries(
     window.windowAtMs = [...windowAtMs, atMs];
     window.windowCounts = [...windowCounts, count];
   }
+}
+
+/**
+ * Stops counting a delivery that began at the Unix time `atMs`, because its job never started. If
+ * the window has no slice for that time, as after a jump of the clocks, nothing changes.
+ */
+export function forgetDelivery(
+  window: RateWindow,
+  limit: RateLimit,
+  atMs: number,
+): void {
+  const slice = window.windowAtMs.indexOf(sliceEndMs(limit, atMs));
+  const count = window.windowCounts[slice] ?? 0;
+  if (count === 0) return;
+  window.windowCounts = window.windowCounts.with(slice, count - 1);
 }
 
 /** The Unix time at which a window that allows no delivery now will allow the next delivery. */

@@ -209,7 +209,11 @@ export class QueueReader {
     queue: Key,
     lease: bigint,
     { after, bytesMax }: { after: number; bytesMax: number },
-  ): { messages: api.QueueMessage[]; hasMore: boolean } {
+  ): {
+    messages: api.QueueMessage[];
+    hasMore: boolean;
+    isRateLimited: boolean;
+  } {
     const held = this.#index.heads.queue(queue)?.heldBy(listenerOf(lease)) ??
       [];
     const heads: Head[] = [];
@@ -225,7 +229,8 @@ export class QueueReader {
         head.isAlone ? { ...message, crashes: head.crashes } : message,
       );
     }
-    return { messages, hasMore: messages.length < heads.length };
+    const isRateLimited = this.settings(queue).rateLimit !== null;
+    return { messages, hasMore: messages.length < heads.length, isRateLimited };
   }
 
   #listener(queue: Key, name: string): StoredListener | null {

@@ -2,18 +2,11 @@
  * The controls of queues, through the client. `tests/store/queues/` checks their rules in depth.
  */
 
-import {
-  assert,
-  assertEquals,
-  assertRejects,
-  assertStringIncludes,
-  assertThrows,
-} from "@std/assert";
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import {
   type Client,
   GiveUpError,
-  type MessageContext,
   type Queue,
   RetryAfterError,
 } from "../../../client/client.ts";
@@ -187,26 +180,6 @@ clientSteps("queue controls", {
     assertEquals(attempts, [1, 2, 3]);
     assertEquals(`${failed.cause}`, "GiveUpError: Hopeless");
   },
-
-  "a handler that hangs beyond its time limit is fenced, and frees its place":
-    async (kv) => {
-      const queue = await keeping(kv, "limits");
-      const contexts: MessageContext[] = [];
-      await using _ = await queue.listen((job, context) => {
-        if (job.text() === "next") return;
-        contexts.push(context);
-        return new Promise(() => {});
-      }, quiet);
-      const id = await queue.enqueue("", { timeLimitMs: 1, backoffMs: [] });
-      await rejectsWith("MESSAGE_FAILED", queue.result(id));
-      await queue.result(await queue.enqueue("next"));
-      // On a very slow machine, the store fails the message before its handler has started.
-      for (const { signal, complete } of contexts) {
-        assertEquals(signal.reason.name, "TimeoutError");
-        const refusal = await rejectsWith("MESSAGE_NOT_HELD", complete());
-        assertStringIncludes(refusal.message, "exceeded its time limit");
-      }
-    },
 
   "a running job runs once more, with the last value": async (kv) => {
     const queue = kv.queue("rerun");

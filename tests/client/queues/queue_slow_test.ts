@@ -435,7 +435,7 @@ clientSteps("queue", {
     const started = Promise.withResolvers<AbortSignal>();
     const listener = await queue.listen(
       (_, { signal }) => (started.resolve(signal), new Promise(() => {})),
-      { ...quiet, leaseTtlMs: 3_600_000 },
+      { ...quiet, leaseTtlMs: 3_600_000, graceMs: 10 },
     );
     const signal = await started.promise;
     await cluster.stop("node1");

@@ -369,6 +369,7 @@ export const QUEUES: Steps = {
       [{ finish: { ...failure, retryAfterMs: -1 } }, "retry"],
       [{ finish: { ...failure, retryAfterMs: 1, giveUp: true } }, "both"],
       [{ finish: { ...failure, result: bytes("1") } }, "no result"],
+      [{ finish: { ...failure, isUnstarted: true } }, "unstarted"],
       [configure({ queue: bytes("mail") }), "queue:NAME/"],
       [configure({ rateLimit: { perMs: 1000 } }), "count"],
       [configure({ rateLimit: { count: 1_000_001, perMs: 1000 } }), "count"],

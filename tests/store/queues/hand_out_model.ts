@@ -85,7 +85,7 @@ export class HandOutModel {
       this.#checkOrder(message);
       const load = this.#loads().find(({ lease }) => lease === delivery.lease);
       assert(load !== undefined, `${delivery.lease} takes no messages`);
-      this.#checkListener(message, load, { hasSuspects });
+      this.#checkListener(load, { hasSuspects });
       this.#checkIsolation(message, load, delivery);
       message.state = "running";
       message.delivery = delivery;
@@ -121,7 +121,6 @@ export class HandOutModel {
 
   /** With suspects in the queue, one listener may be skipped, so that it becomes empty. */
   #checkListener(
-    message: Message,
     load: Load,
     { hasSuspects }: { hasSuspects: boolean },
   ): void {
@@ -137,7 +136,6 @@ export class HandOutModel {
     assert(load.held < load.concurrency + load.prefetch, "No room");
     assert(free.length <= skippedMax, "A prefetch comes before a free handler");
     assert(settings.rateLimit === null, "A prefetch despite a rate limit");
-    assert(message.timeoutMs === 0, "A prefetch despite a timeout");
   }
 
   #checkIsolation(message: Message, load: Load, { isAlone }: Delivery): void {
@@ -172,7 +170,6 @@ export class HandOutModel {
     const canIsolate = isSuspect(first) && this.#isolated().length === 0 &&
       loads.some(({ held }) => held === 0);
     const canPrefetch = suspects === 0 && rateLimit === null &&
-      first.timeoutMs === 0 &&
       loads.some((load) => load.held < load.concurrency + load.prefetch);
     if (!canRun && !canIsolate && !canPrefetch) return;
     assert(isPaused || this.rate.mayHoldBack(), `${first.id} waits in vain`);

@@ -130,13 +130,12 @@ Deno.test("hand_out: listeners prefetch only when no handler is free", () => {
   assertEquals(dispatcher.loads, [4, 5, 0]);
 });
 
-Deno.test("hand_out: nothing is prefetched past a timeout or under a rate limit", () => {
+Deno.test("hand_out: messages with a time limit are prefetched, but none under a rate limit", () => {
   const dispatcher = new Dispatcher(1, 1, 10);
-  const first = dispatcher.enqueue(2);
-  dispatcher.enqueue(1, { timeoutMs: 100 });
-  dispatcher.enqueue(2);
+  const first = dispatcher.enqueue(3, { timeoutMs: 100 });
   assertEquals(dispatcher.handOut(), first);
   dispatcher.complete(first);
+  dispatcher.enqueue(2);
   dispatcher.limitRate(100, 1000);
   assertEquals(dispatcher.handOut().length, 1);
 });
@@ -315,7 +314,6 @@ Deno.test("hand_out: a replica that restarts before each entry makes the same ch
       fc.record({
         losses: fc.constantFrom(0, 0, 0, 0, 2, 4),
         priority: fc.nat(1),
-        timeoutMs: fc.constantFrom(0, 0, 0, 10),
       }),
       { maxLength: 6 },
     ),

@@ -107,13 +107,6 @@ function checkAnswers({ index, rows }: IndexedQueues): void {
     return state === "delayed" ? dueAtMs : Infinity;
   });
   assertEquals(index.heads.nextDueMs, Math.min(...timersMs));
-  const timedOut = heads.filter(({ state, timeoutAtMs }) =>
-    state === "running" && timeoutAtMs > 0 && timeoutAtMs <= 2
-  );
-  assertEquals(
-    index.heads.firstTimedOut(2),
-    sorted(timedOut, ({ timeoutAtMs }) => [timeoutAtMs])[0],
-  );
 }
 
 Deno.test("message_index: answers like a search through its rows, also after a reload", () => {
@@ -134,7 +127,6 @@ Deno.test("message_index: answers like a search through its rows, also after a r
       losses: fc.nat(2),
       holder: fc.constantFrom(...HOLDERS),
       delivery: fc.nat(20),
-      timeoutAtMs: fc.nat(5),
       keepIdMs: fc.nat(5),
       keptUntilMs: fc.constantFrom(0, 7, 30),
       isSuccessor: fc.boolean(),

@@ -47,15 +47,13 @@ export interface Delivery {
   readonly number: number;
   readonly lease: bigint;
   readonly isAlone: boolean;
-  /** When it began, as Unix time and as log time. */
+  /** When it began, as Unix time. */
   readonly atMs: number;
-  readonly timeMs: number;
 }
 
 /** The log entry that is being applied, and the queue's settings. */
 export interface Situation {
   readonly nowMs: number;
-  readonly timeMs: number;
   readonly isFull: boolean;
   readonly settings: api.QueueSettings;
   /** True if the store shows a completed message with this id after the entry. */
@@ -124,27 +122,9 @@ export class MessageModel {
 
   // ---------------------------------------------------------------- time
 
-  /**
-   * Lets deliveries time out, delays end, and completed messages expire. `isGone` tells whether the
-   * listener with a lease has stopped or lost its stream.
-   */
-  passTime(isGone: (lease: bigint) => boolean): void {
-    const { nowMs, timeMs } = this.#situation;
-    const endMs = ({ delivery, timeoutMs }: Message) =>
-      timeoutMs === 0 ? Infinity : delivery!.timeMs + timeoutMs + 1000;
-    const late = this.inState("running")
-      .filter((message) => endMs(message) <= timeMs)
-      .sort((a, b) => endMs(a) - endMs(b) || a.number - b.number);
-    for (const message of late) {
-      const { lease, isAlone } = message.delivery!;
-      if (isGone(lease)) {
-        this.release(message, isAlone ? "crashed" : "lost");
-        continue;
-      }
-      this.#situation.count("timed out");
-      this.fail(message, {});
-      message.errorLength = null;
-    }
+  /** Lets delays end, and completed messages expire. */
+  passTime(): void {
+    const { nowMs } = this.#situation;
     for (const message of this.inState("delayed")) {
       if (message.dueMs > nowMs) break;
       message.state = "ready";

@@ -20,8 +20,6 @@ interface Fleet {
   readonly jobMs: number;
   /** The TTL of the workers' leases. Default: `LEASE_TTL_MS`. */
   readonly ttlMs?: number;
-  /** The time limit of every message. Default: none. */
-  readonly timeoutMs?: number;
   /** How long a poisonous job runs before it crashes its worker. Default: 0. */
   readonly crashAfterMs?: number;
   /** The number of poisonous messages. Every fifth of the first messages is one. Default: 1. */
@@ -55,7 +53,7 @@ class Run {
       lease: 0n,
       endsMs: new Map(),
     }));
-    const defaults = { backoff: { pausesMs: [] }, timeoutMs: fleet.timeoutMs };
+    const defaults = { backoff: { pausesMs: [] } };
     const settings = { rateLimit: null, keep: null, defaults };
     this.#apply([
       transact({ type: "configureQueue", queue, ...settings }),
@@ -155,8 +153,6 @@ const FLEETS: readonly Fleet[] = [
   { workers: 1, concurrency: 5, prefetch: 0, jobMs: 500 },
   { workers: 1, concurrency: 1, prefetch: 5, jobMs: 500 },
   { workers: 4, concurrency: 3, prefetch: 0, jobMs: 1000 },
-  // The time limits of a crashed worker's messages end before its lease does.
-  { workers: 1, concurrency: 4, prefetch: 0, jobMs: 500, timeoutMs: 1200 },
   // No listener becomes empty within the usual wait.
   { workers: 1, concurrency: 8, prefetch: 0, jobMs: 3000, ttlMs: 13_000 },
   { workers: 3, concurrency: 8, prefetch: 0, jobMs: 10_000 },

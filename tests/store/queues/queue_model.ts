@@ -99,7 +99,6 @@ export class QueueModel {
   readonly counts = new Map<string, number>();
   readonly #situation = {
     nowMs: 0,
-    timeMs: 0,
     isFull: false as boolean,
     settings: NO_SETTINGS,
     isKept: (id: string): boolean =>
@@ -128,15 +127,13 @@ export class QueueModel {
     const applied = this.store.apply(entry);
     const { timeMs, wallTimeMs: nowMs } = this.store;
     const isFull = entry.batch?.isFull ?? false;
-    Object.assign(this.#situation, { nowMs, timeMs, isFull });
+    Object.assign(this.#situation, { nowMs, isFull });
     const ended = [...this.#leases]
       .filter(([, { endMs }]) => endMs <= timeMs)
       .sort(([a, x], [b, y]) => x.endMs - y.endMs || Number(a - b));
     for (const [lease] of ended) this.#endLease(lease);
     if (entry.batch !== null) {
-      this.#messages.passTime((lease) =>
-        this.#listeners.get(lease)!.concurrency === 0
-      );
+      this.#messages.passTime();
       this.#schedule.passTime();
     }
     for (const [at, command] of entry.batch?.commands.entries() ?? []) {
@@ -289,6 +286,11 @@ export class QueueModel {
 
   #finish(message: Message, request: api.FinishRequest): void {
     if (request.errors.length > 0) return this.#messages.fail(message, request);
+    if (request.isUnstarted) {
+      this.#situation.count("given back");
+      this.#handOut.rate.giveBack(message.delivery!.atMs);
+      return this.#messages.release(message, "unstarted");
+    }
     this.#situation.count(COMPLETED);
     this.#handOut.completed(message);
     this.#messages.complete(message, request.result);
@@ -377,7 +379,7 @@ export class QueueModel {
 
   /** The deliveries that the store has begun in this entry, in their order. */
   #newDeliveries(stored: readonly MessageRow[]): [Message, Delivery][] {
-    const { nowMs: atMs, timeMs } = this.#situation;
+    const { nowMs: atMs } = this.#situation;
     const alone = stored.filter(({ head }) => head.isAlone)
       .map(({ head }) => head.delivery);
     return messagesIn(this.store, "running").flatMap((running) => {
@@ -391,7 +393,6 @@ export class QueueModel {
         lease: BigInt(holder),
         isAlone,
         atMs,
-        timeMs,
       }]];
     });
   }

@@ -11,7 +11,7 @@ const ENTRIES = 250;
 
 /** What the runs must cover together, by the names under which the models count it. */
 const COVERED = [
-  ...["completed", "retried", "postponed", "gave up", "timed out", "dead"],
+  ...["completed", "retried", "postponed", "gave up", "given back", "dead"],
   ...["cancel", "drop", "retry", "duplicate", "unblocked", "not held"],
   ...["unstarted", "stopped", "lost", "crashed", "isolated", "prefetched"],
   ...["held by pause", "held by rate", "defaulted", "progress"],

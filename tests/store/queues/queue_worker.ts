@@ -106,6 +106,9 @@ export class QueueWorker {
       ]);
       return [{ type: "finish", ...held, errors: ERRORS, ...how }];
     }
+    if (random.chance(100)) {
+      return [{ type: "finish", ...held, errors: [], isUnstarted: true }];
+    }
     const result = random.chance(500) ? { result: this.#bytes(500) } : {};
     return [
       { type: "finish", ...held, errors: [], ...result },

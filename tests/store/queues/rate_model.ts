@@ -68,6 +68,14 @@ export class RateModel {
     this.#pausesLeft = 0;
   }
 
+  /**
+   * Call when a delivery from `atMs` returns unstarted. The store may free a place of that time.
+   */
+  giveBack(atMs: number): void {
+    const at = this.#certainMs.findLastIndex((ms) => ms < atMs + ROUNDING_MS);
+    if (at >= 0) this.#certainMs.splice(at, 1);
+  }
+
   /** True during the pause after an election, in which the old leader's deliveries may arrive. */
   #mustAwaitOldLeader(perMs: number): boolean {
     return (this.#deliveryTerm ?? this.#term) !== this.#term &&

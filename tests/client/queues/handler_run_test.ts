@@ -1,0 +1,135 @@
+/** When runs begin and end, as their handlers see it. */
+
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { z } from "zod";
+import { DkvError } from "../../../base/errors.ts";
+import { delay } from "../../../base/timer.ts";
+import type { MessageContext, Queue } from "../../../client/client.ts";
+import { eventually } from "../../harness/cluster.ts";
+import { aborted, clientSteps, rejectsWith } from "../helpers.ts";
+
+const DAY_MS = 86_400_000;
+const PATIENT = { graceMs: DAY_MS, onError() {} };
+
+/** Waits until all messages are completed or dead, and returns the number of dead letters. */
+async function drained(queue: Pick<Queue, "status">): Promise<number> {
+  const { dead } = await eventually("the end of the backlog", async () => {
+    const status = await queue.status();
+    const { ready, blocked, delayed, running } = status;
+    return ready + blocked + delayed + running === 0 && status;
+  });
+  return dead;
+}
+
+clientSteps("handler_run", {
+  "a time limit counts neither the wait for a handler nor the schema": async (
+    kv,
+  ) => {
+    await kv.queue("limits").enqueue("0");
+    await kv.queue("limits").enqueue("1", { timeLimitMs: 100, backoffMs: [] });
+    const queue = kv.queue(
+      "limits",
+      z.number().refine(() => delay(120).then(() => true)),
+    );
+    await using _ = await queue.listen(() => delay(30), {
+      ...PATIENT,
+      prefetch: 1,
+    });
+    assertEquals(await drained(queue), 0);
+  },
+
+  "a late delivery goes back, and uses no attempt and no place of the rate limit":
+    async (kv) => {
+      const queue = kv.queue("rate");
+      await queue.configure({ rateLimit: { count: 2, perMs: DAY_MS } });
+      for (const text of "ab") await queue.enqueue(text, { backoffMs: [] });
+      const starts: { attempt: number; deliveredAtMs: number | null }[] = [];
+      await using _ = await queue.listen((job) => {
+        if (starts.push(job) > 1) return;
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 150);
+      }, { concurrency: 2 });
+      await drained(queue);
+      assertEquals(starts.map(({ attempt }) => attempt), [1, 1]);
+      assert(starts[1]!.deliveredAtMs! > starts[0]!.deliveredAtMs!);
+    },
+
+  "a refused job needs another place of the rate limit, but no retry": async (
+    kv,
+  ) => {
+    const queue = kv.queue("refused");
+    await queue.configure({ rateLimit: { count: 1, perMs: DAY_MS } });
+    const id = await queue.enqueue("", { backoffMs: [] });
+    let starts = 0;
+    await using _ = await queue.listen(() => {
+      starts++;
+      throw new DkvError("OVERLOADED", "Too many");
+    }, PATIENT);
+    await eventually(
+      "its return",
+      async () => (await queue.get(id))?.attempt === 2,
+    );
+    assertEquals([starts, (await queue.status()).dead], [1, 0]);
+  },
+
+  "a handler beyond its time limit keeps its key and its id until it settles":
+    async (kv) => {
+      for (const shared of [{ key: "ann" }, { id: "page", rerun: true }]) {
+        const queue = kv.queue("copies");
+        await queue.enqueue("old", {
+          ...shared,
+          timeLimitMs: 1,
+          backoffMs: [],
+        });
+        const copied: string[] = [];
+        await using _ = await queue.listen(async (job, { signal }) => {
+          if (job.text() === "old") {
+            await queue.enqueue("new", shared);
+            await aborted(signal);
+            await delay(100);
+          }
+          copied.push(job.text());
+        }, { ...PATIENT, concurrency: 2 });
+        await drained(queue);
+        assertEquals(copied, ["old", "new"]);
+      }
+    },
+
+  "a handler that outlasts its grace period is reported and fenced, and frees its place":
+    async (kv) => {
+      const queue = kv.queue("hanging");
+      const id = await queue.enqueue("", { timeLimitMs: 1, backoffMs: [] });
+      await queue.enqueue("next");
+      const contexts: MessageContext[] = [];
+      const errors: unknown[] = [];
+      await using _ = await queue.listen(
+        (_, context) => contexts.push(context) > 1 || new Promise(() => {}),
+        { graceMs: 10, onError: (error) => errors.push(error) },
+      );
+      assertEquals(await drained(queue), 1);
+      assertMatch(`${errors}`, /left behind/);
+      assertEquals((await queue.get(id))?.error?.name, "TimeoutError");
+      assertEquals(contexts[0]!.signal.reason.name, "TimeoutError");
+      await rejectsWith("MESSAGE_NOT_HELD", contexts[0]!.complete());
+    },
+
+  "stop waits for an aborted handler, which keeps its message meanwhile":
+    async (kv) => {
+      const queue = kv.queue("imports");
+      const id = await queue.enqueue("", { backoffMs: [] });
+      const started = Promise.withResolvers<void>();
+      let state: string | undefined;
+      const listener = await queue.listen(async (_, { signal }) => {
+        started.resolve();
+        await aborted(signal);
+        await delay(50);
+        state = (await queue.get(id))?.state;
+      }, PATIENT);
+      await started.promise;
+      await listener.stop({ timeoutMs: 0 });
+      assertEquals(state, "running");
+      await eventually(
+        "its return",
+        async () => (await queue.status()).ready === 1,
+      );
+    },
+});
