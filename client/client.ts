@@ -135,6 +135,12 @@ export type {
 } from "./queues/queue_message.ts";
 export type { ResultOptions } from "./queues/queue_result.ts";
 export type {
+  CompletedMessage,
+  PlainResults,
+  ResultTypes,
+  TypedResults,
+} from "./queues/result_types.ts";
+export type {
   MessageDefaults,
   QueueConfiguration,
   QueueSettings,

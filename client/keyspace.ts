@@ -14,7 +14,7 @@ import {
 } from "./arguments.ts";
 import { Indexes } from "./indexes.ts";
 import { KeyValue } from "./key_value.ts";
-import type { Key } from "./keys.ts";
+import type { Key, Value } from "./keys.ts";
 import { Cache, type CacheOptions } from "./recipes/cache.ts";
 import { contestOf, WAIT_OPTIONS, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
@@ -26,6 +26,7 @@ import { Lock, type LockOptions } from "./recipes/lock.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
 import { Queue, queuesOf } from "./queues/queue.ts";
 import { checkQueueName } from "./queues/queue_message.ts";
+import type { ResultTypes, TypedResults } from "./queues/result_types.ts";
 import type { Requests } from "./requests.ts";
 
 /**
@@ -159,14 +160,32 @@ export class Keyspace extends KeyValue {
     name: string,
     schema: StandardSchema<Input, Output>,
   ): Queue<Input, Output>;
-  queue<Input, Output>(
+  /**
+   * Returns a queue whose results are JSON, too: what a handler returns is the result of its job.
+   * If `schema` is undefined, the values are text or bytes.
+   */
+  queue<
+    Input = Value,
+    Output = Uint8Array,
+    ResultInput = never,
+    ResultOutput = ResultInput,
+  >(
+    name: string,
+    schema: StandardSchema<Input, Output> | undefined,
+    options: { readonly result: StandardSchema<ResultInput, ResultOutput> },
+  ): Queue<Input, Output, TypedResults<ResultInput, ResultOutput>>;
+  queue<Input, Output, Results extends ResultTypes>(
     name: string,
     schema?: StandardSchema<Input, Output>,
-  ): Queue<Input, Output> {
+    options: { readonly result?: StandardSchema } = {},
+  ): Queue<Input, Output, Results> {
     checkQueueName(name);
     checkSchema(schema);
+    checkOptions(options, { result: "any" });
+    const { result: resultSchema } = options;
+    checkSchema(resultSchema);
     const path = this.#requests.prefix.add(queuePath(name));
-    return new Queue(this.#requests, { name, path, schema });
+    return new Queue(this.#requests, { name, path, schema, resultSchema });
   }
 
   /**

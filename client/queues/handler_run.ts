@@ -32,18 +32,18 @@ import { failureKindOf } from "./refused_messages.ts";
 import type { RunningHandlers } from "./running_handlers.ts";
 
 /** The builder that a handler's `atomic()` returns. */
-export interface HandlerAtomic extends Atomic<CallOptions> {
+export interface HandlerAtomic<Input = Value> extends Atomic<CallOptions> {
   /**
    * Makes the commit complete the message, so that its writes happen exactly once. `result` is as
    * in {@linkcode MessageContext.complete}.
    */
-  complete(result?: Value): this;
+  complete(result?: Input): this;
 }
 
 /** What the function of a handler's `transaction` gets. */
-export interface HandlerTx extends Tx {
+export interface HandlerTx<Input = Value> extends Tx {
   /** Like {@linkcode HandlerAtomic.complete}. */
-  complete(result?: Value): void;
+  complete(result?: Input): void;
 }
 
 /**
@@ -51,7 +51,7 @@ export interface HandlerTx extends Tx {
  * the message is lost, has exceeded its time limit, or is completed already. Without a `timeoutMs`
  * of its own, a commit waits for the end of an outage of the store.
  */
-export interface MessageContext {
+export interface MessageContext<Input = Value> {
   /**
    * Aborted when the handler should stop: it has exceeded `timeLimitMs` or the timeout of `stop`,
    * or another listener may have got the message. The handler then has `graceMs` to settle. A
@@ -63,19 +63,19 @@ export interface MessageContext {
    * Begins a transaction like `Client.atomic`, which commits only while this handler holds the
    * message. If a check fails, the handler keeps the message, and can begin another transaction.
    */
-  readonly atomic: () => HandlerAtomic;
+  readonly atomic: () => HandlerAtomic<Input>;
   /** Like `Client.transaction`, but it commits only while this handler holds the message. */
   readonly transaction: <Result>(
-    run: (tx: HandlerTx) => Result | Promise<Result>,
+    run: (tx: HandlerTx<Input>) => Result | Promise<Result>,
     options?: CallOptions,
   ) => Promise<Result>;
   /** Stores how far the job is, in at most 4 KiB. */
   readonly progress: (progress: Value, options?: CallOptions) => Promise<void>;
   /**
-   * Completes the message now, with a result of at most 1 MiB. The store drops the result unless
-   * the queue has the setting `keep`.
+   * Completes the message now, with a result of at most 1 MiB. The result is text or bytes, or
+   * the input of the queue's schema for results.
    */
-  readonly complete: (result?: Value, options?: CallOptions) => Promise<void>;
+  readonly complete: (result?: Input, options?: CallOptions) => Promise<void>;
 }
 
 /** The fields by which the store recognizes one delivery of a message to one listener. */
@@ -86,7 +86,16 @@ export interface DeliveryName {
   readonly delivery: number;
 }
 
-type Change = Extract<api.Operation, { type: "finish" | "report" }>;
+type Change = Extract<api.Operation, { type: "finish" | "report" }> & {
+  /** Stands for `result` while an asynchronous schema checks it. */
+  readonly lateResult?: Promise<Value>;
+};
+
+/** A context that checks its results when it gets them. `Queue.listen` narrows their type. */
+export type RunContext = MessageContext<unknown>;
+
+/** Checks a result with its schema, and returns what the queue stores. */
+export type ResultEncoder = (result: unknown) => Value | Promise<Value>;
 
 /** The listener that holds the message. */
 interface Holder {
@@ -97,6 +106,10 @@ interface Holder {
 interface RunOptions {
   readonly name: DeliveryName;
   readonly holder: Holder;
+  /** Null if the queue has no schema for results. */
+  readonly encodeResult: ResultEncoder | null;
+  /** As in `FinishRequest`. */
+  readonly waitedMs: number | undefined;
   readonly running: RunningHandlers;
   /** 0 for no limit. */
   readonly timeLimitMs: number;
@@ -122,7 +135,7 @@ const READ_SIGNAL = Symbol("readSignal");
  * A handler's context, whose signal is created when the handler first reads it. All contexts share
  * one getter. An object literal with a getter of its own would be several times slower to create.
  */
-class Context implements MessageContext {
+class Context implements RunContext {
   /** Defined on each context, not on the prototype, so that `{ ...context }` has the signal too. */
   static readonly #SIGNAL: PropertyDescriptor = {
     enumerable: true,
@@ -132,15 +145,15 @@ class Context implements MessageContext {
     },
   };
   declare readonly signal: AbortSignal;
-  readonly atomic: MessageContext["atomic"];
-  readonly transaction: MessageContext["transaction"];
-  readonly progress: MessageContext["progress"];
-  readonly complete: MessageContext["complete"];
+  readonly atomic: RunContext["atomic"];
+  readonly transaction: RunContext["transaction"];
+  readonly progress: RunContext["progress"];
+  readonly complete: RunContext["complete"];
   readonly [READ_SIGNAL]: () => AbortSignal;
 
   constructor(
     readSignal: () => AbortSignal,
-    functions: Omit<MessageContext, "signal">,
+    functions: Omit<RunContext, "signal">,
   ) {
     this[READ_SIGNAL] = readSignal;
     this.atomic = functions.atomic;
@@ -184,15 +197,16 @@ export class HandlerRun {
 
   /**
    * Calls the handler, and waits for the handler and for the commits that it has left in flight.
+   * With a schema for results, it then completes the message with what the handler has returned.
    *
    * @throws what the handler or one of these commits throws; {@linkcode timeout} instead, if the
    *   handler settles after its time limit; an error that says so, if the handler is left behind.
    */
-  async execute(handler: (context: MessageContext) => unknown): Promise<void> {
+  async execute(handler: (context: RunContext) => unknown): Promise<void> {
     const { running, timeLimitMs } = this.#options;
     running.add(this, timeLimitMs);
     try {
-      await new Promise((resolve, reject) => {
+      const returned = await new Promise((resolve, reject) => {
         this.#leaveBehind = reject;
         Promise.resolve(handler(this.#context()))
           .then(resolve, (error) => reject(this.timeout ?? error));
@@ -200,6 +214,10 @@ export class HandlerRun {
       if (this.timeout !== null) throw this.timeout;
       this.#hasReturned = true;
       if (this.#commits?.size) await Promise.all(this.#commits);
+      const isOpen = !this.hasCompleted && !this.isInterrupted;
+      if (isOpen && this.#options.encodeResult !== null) {
+        await this.#commit(this.#completion(returned), {});
+      }
     } finally {
       running.delete(this);
       if (this.#graceTimer !== undefined) clearTimeout(this.#graceTimer);
@@ -239,7 +257,7 @@ export class HandlerRun {
     this.#abort.abort(reason);
   }
 
-  #context(): MessageContext {
+  #context(): RunContext {
     return new Context(() => this.#readSignal(), {
       atomic: () => this.#atomic(),
       transaction: (run, options) => this.#transaction(run, options),
@@ -262,14 +280,14 @@ export class HandlerRun {
     return signal;
   }
 
-  #atomic(): HandlerAtomic {
+  #atomic(): HandlerAtomic<unknown> {
     let change: Change = this.#report();
-    const atomic: HandlerAtomic = Object.assign(
+    const atomic: HandlerAtomic<unknown> = Object.assign(
       new Atomic<CallOptions>((transaction, options) =>
         this.#commit(change, { transaction, options })
       ),
       {
-        complete: (result?: Value) => {
+        complete: (result?: unknown) => {
           change = this.#completion(result);
           return atomic;
         },
@@ -279,7 +297,7 @@ export class HandlerRun {
   }
 
   async #transaction<Result>(
-    body: (tx: HandlerTx) => Result | Promise<Result>,
+    body: (tx: HandlerTx<unknown>) => Result | Promise<Result>,
     options?: CallOptions,
   ): Promise<Result> {
     checkArgument("function", { kind: "callback", value: body });
@@ -288,7 +306,7 @@ export class HandlerRun {
     // After a conflict, the function runs again, and decides anew whether to complete the message.
     const run = (tx: Tx) => {
       change = this.#report();
-      const complete = (result?: Value) => {
+      const complete = (result?: unknown) => {
         tx.run.use(this.#name.queue);
         change = this.#completion(result);
         tx.run.changesQueue = true;
@@ -311,9 +329,22 @@ export class HandlerRun {
     return { type: "report", ...this.#name };
   }
 
-  #completion(result: Value | undefined): Change {
-    if (result !== undefined) checkBytes("result", result);
-    return { type: "finish", ...this.#name, errors: [], result };
+  #completion(given: unknown): Change {
+    const { encodeResult, waitedMs } = this.#options;
+    const finish = {
+      type: "finish",
+      ...this.#name,
+      errors: [],
+      waitedMs,
+    } as const;
+    if (encodeResult === null) {
+      if (given !== undefined) checkBytes("result", given);
+      return { ...finish, result: given };
+    }
+    const result = encodeResult(given);
+    if (!(result instanceof Promise)) return { ...finish, result };
+    result.catch(() => {}); // The commit throws the error.
+    return { ...finish, lateResult: result };
   }
 
   /** Commits a transaction together with `change`, and notes what has become of the message. */
@@ -327,7 +358,12 @@ export class HandlerRun {
       throw new DkvError("MESSAGE_NOT_HELD", text);
     }
     const completes = change.type === "finish";
-    const sent = this.#send(change, commit);
+    const { lateResult, ...operation } = change;
+    const sent = lateResult && operation.type === "finish"
+      ? lateResult.then((result) =>
+        this.#send({ ...operation, result }, commit)
+      )
+      : this.#send(operation, commit);
     // A job that is done must not fail, and run again, because its last progress was lost.
     const awaited = "progress" in change ? sent.catch(() => {}) : sent;
     (this.#commits ??= new Set()).add(awaited);

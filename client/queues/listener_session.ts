@@ -21,7 +21,11 @@ import type { Requests } from "../requests.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { DeliveryAges } from "./delivery_ages.ts";
 import { GiveUpError, RetryAfterError } from "./handler_errors.ts";
-import { HandlerRun, type MessageContext } from "./handler_run.ts";
+import {
+  HandlerRun,
+  type ResultEncoder,
+  type RunContext,
+} from "./handler_run.ts";
 import { runIsolated } from "./isolation.ts";
 import { type Finish, Finishes } from "./listener_finishes.ts";
 import type { ListenerLease } from "./listener_lease.ts";
@@ -38,11 +42,13 @@ import type { RunningHandlers } from "./running_handlers.ts";
 const LIMITED_REFUSAL_MS = 2000;
 
 /** The program's handler, bound to one message. */
-type Job = (context: MessageContext) => unknown;
+type Job = (context: RunContext) => unknown;
 
 export interface SessionOptions {
   /** The path of the queue. */
   readonly queue: Key;
+  /** Null if the queue has no schema for results. */
+  readonly encodeResult: ResultEncoder | null;
   /** Checks a message against the queue's schema, which is no part of the run. */
   readonly prepare: (message: QueueMessage) => Job | Promise<Job>;
   readonly running: RunningHandlers;
@@ -188,9 +194,13 @@ export class ListenerSession {
     const { id, delivery, timeoutMs: timeLimitMs = 0, crashes } = delivered;
     const lease = this.leaseId;
     const name = { queue, lease, id, delivery };
+    const waitedMs = Math.floor(Math.max(0, nowMs - held.arrivedMs)) ||
+      undefined;
     const run = new HandlerRun(this.#requests, {
       name,
       holder: this,
+      encodeResult: this.#options.encodeResult,
+      waitedMs,
       running,
       timeLimitMs,
       graceMs,
@@ -224,6 +234,7 @@ export class ListenerSession {
       id,
       delivery,
       errors: [],
+      waitedMs,
     };
     if (run.hasCompleted || this.isLost) this.#end(held, null);
     else if (isUnstarted) this.#end(held, { ...finish, isUnstarted });

@@ -35,7 +35,7 @@ import {
   type StandardSchema,
   toStored,
 } from "../views/json_schema.ts";
-import type { MessageContext } from "./handler_run.ts";
+import type { RunContext } from "./handler_run.ts";
 import {
   LISTEN_OPTIONS,
   type ListenOptions,
@@ -47,6 +47,7 @@ import {
   MESSAGE_OPTIONS,
   type MessageOptions,
   type MessageState,
+  missingPart,
   QueueMessage,
   type QueueTarget,
 } from "./queue_message.ts";
@@ -57,6 +58,11 @@ import {
   type QueueSettings,
   settingsOf,
 } from "./queue_settings.ts";
+import type {
+  CompletedMessage,
+  PlainResults,
+  ResultTypes,
+} from "./result_types.ts";
 
 /** How many messages a queue has in each state, at one moment. */
 export interface QueueStatus extends Readonly<Record<MessageState, number>> {
@@ -166,14 +172,18 @@ const ENQUEUE_OPTIONS = { ...MESSAGE_OPTIONS, ...CALL_OPTIONS } as const;
  * one shard. Every method throws PERMISSION_DENIED unless the user may use the keys that begin with
  * its `path`.
  */
-export class Queue<Input = Value, Output = Uint8Array>
-  implements QueueTarget<Input> {
+export class Queue<
+  Input = Value,
+  Output = Uint8Array,
+  Results extends ResultTypes = PlainResults,
+> implements QueueTarget<Input> {
   /** The name that was passed to `Client.queue`. */
   readonly name: string;
   /** See {@linkcode QueueTarget.path}. */
   readonly path: Key;
   readonly #requests: Requests;
   readonly #schema: StandardSchema<Input, Output> | undefined;
+  readonly #resultSchema: StandardSchema | undefined;
 
   /**
    * Use `Client.queue`. The transactions of handlers have the prefix of `requests`.
@@ -182,14 +192,16 @@ export class Queue<Input = Value, Output = Uint8Array>
    */
   constructor(
     requests: Requests,
-    { name, path, schema }: Pick<Queue, "name" | "path"> & {
+    { name, path, schema, resultSchema }: Pick<Queue, "name" | "path"> & {
       schema?: StandardSchema<Input, Output> | undefined;
+      resultSchema?: StandardSchema | undefined;
     },
   ) {
     this.name = name;
     this.path = path;
     this.#requests = requests;
     this.#schema = schema;
+    this.#resultSchema = resultSchema;
   }
 
   /** See {@linkcode QueueTarget.encode}. With a schema, the queue stores the schema's output. */
@@ -198,10 +210,7 @@ export class Queue<Input = Value, Output = Uint8Array>
       checkBytes("value", value);
       return value;
     }
-    const stored = toStored({ key: this.name, value }, this.#schema);
-    return stored instanceof Promise
-      ? stored.then(({ text }) => text)
-      : stored.text;
+    return this.#toJson(value, this.#schema);
   }
 
   /**
@@ -237,20 +246,24 @@ export class Queue<Input = Value, Output = Uint8Array>
    * @throws {DkvError} DEADLINE_EXCEEDED if the cluster doesn't respond within `leaseTtlMs`.
    */
   async listen(
-    handler: MessageHandler<Output>,
+    handler: MessageHandler<Output, Results>,
     options: ListenOptions = {},
   ): Promise<QueueListener> {
     checkArgument("handler", { kind: "callback", value: handler });
     checkOptions(options, LISTEN_OPTIONS);
+    const resultSchema = this.#resultSchema;
     return await QueueListener.start(this.#requests, {
       ...options,
       queue: this.path,
+      encodeResult: resultSchema
+        ? (result) => this.#toJson(result, resultSchema)
+        : null,
       prepare: (message) => {
         // Without a schema, the type `Output` is `Uint8Array`, so the cast is safe.
         const data = this.#schema
           ? this.#parse(message.value)
           : message.value as Output;
-        const bind = (data: Output) => (context: MessageContext) =>
+        const bind = (data: Output) => (context: RunContext) =>
           handler(Object.assign(message, { data }), context);
         return data instanceof Promise ? data.then(bind) : bind(data);
       },
@@ -265,14 +278,28 @@ export class Queue<Input = Value, Output = Uint8Array>
    *
    * @throws {DkvError} MESSAGE_FAILED if the message won't be retried, with the handler's error as
    *   its `cause`; MESSAGE_NOT_KEPT if the message is cancelled, or doesn't exist (any more);
-   *   DEADLINE_EXCEEDED after `timeoutMs`.
+   *   VALUE_INVALID if the result doesn't match its schema; DEADLINE_EXCEEDED after `timeoutMs`.
    */
-  async result(id: string, options: ResultOptions = {}): Promise<QueueMessage> {
+  async result(
+    id: string,
+    options: ResultOptions = {},
+  ): Promise<CompletedMessage<Results["output"]>> {
     checkArgument("id", { kind: "name", value: id });
     checkOptions(options, { ...CALL_OPTIONS, onProgress: "callback" });
     const owner = this.#requests.ownerOf(this.path);
     const request = { queue: this.path, id };
-    return await awaitResult(owner, { ...options, request });
+    const message = await awaitResult(owner, { ...options, request });
+    const { result } = message;
+    const output = result && this.#resultSchema
+      ? await parseJson({ key: this.name, value: result }, this.#resultSchema)
+      : result;
+    // Not enumerable, so that copying or printing a message without a result doesn't throw.
+    return Object.defineProperty(message, "output", {
+      get() {
+        if (result === null) throw missingPart(message, "result");
+        return output;
+      },
+    }) as CompletedMessage<Results["output"]>;
   }
 
   /**
@@ -510,6 +537,13 @@ export class Queue<Input = Value, Output = Uint8Array>
     const queue = this.path;
     const change = { type: "configureQueue", queue, ...changes } as const;
     await this.#requests.changeQueue(queue, { ...options, change });
+  }
+
+  #toJson(value: unknown, schema: StandardSchema): string | Promise<string> {
+    const stored = toStored({ key: this.name, value }, schema);
+    return stored instanceof Promise
+      ? stored.then(({ text }) => text)
+      : stored.text;
   }
 
   #parse(value: Uint8Array): Output | Promise<Output> {

@@ -47,21 +47,25 @@ import {
 import { ListenerSession, type SessionOptions } from "./listener_session.ts";
 import { checkBetween } from "./queue_limits.ts";
 import type { QueueMessage } from "./queue_message.ts";
+import type { PlainResults, ResultTypes } from "./result_types.ts";
 import { RunningHandlers } from "./running_handlers.ts";
 import { claimTurn } from "./turn_budget.ts";
 
 /**
- * Handles one message, and completes it by returning. The returned value is ignored: pass a result
- * to `complete`. If the handler throws or rejects, the message is retried, unless the error is a
- * {@linkcode GiveUpError}. That uses up no retry if the error is a {@linkcode RetryAfterError}, or
- * if the error, or its `cause`, is a refusal by the store, such as QUOTA_EXCEEDED, DISK_FULL or
- * NO_LEADER. `data` is the output that the queue's schema had at the enqueue; without a schema, it
- * is the bytes.
+ * Handles one message, and completes it by returning. The returned value is the result if the
+ * queue has a schema for results, and else ignored. If the handler throws or rejects, the message
+ * is retried, unless the error is a {@linkcode GiveUpError}. That uses up no retry if the error is
+ * a {@linkcode RetryAfterError}, or if the error, or its `cause`, is a refusal by the store, such
+ * as QUOTA_EXCEEDED, DISK_FULL or NO_LEADER. `data` is the output that the queue's schema had at
+ * the enqueue; without a schema, it is the bytes.
  */
-export type MessageHandler<Data = Uint8Array> = (
+export type MessageHandler<
+  Data = Uint8Array,
+  Results extends ResultTypes = PlainResults,
+> = (
   message: QueueMessage & { readonly data: Data },
-  context: MessageContext,
-) => unknown;
+  context: MessageContext<Results["input"]>,
+) => Results["returned"];
 
 /** Options of {@linkcode Queue.listen}. */
 export interface ListenOptions {
@@ -109,7 +113,9 @@ export const LISTEN_OPTIONS = {
   signal: "signal",
 } as const satisfies OptionKinds<ListenOptions>;
 
-type Options = ListenOptions & Pick<SessionOptions, "queue" | "prepare">;
+type Options =
+  & ListenOptions
+  & Pick<SessionOptions, "queue" | "encodeResult" | "prepare">;
 
 const LEASE_TTL_MS = 10_000;
 const GRACE_MS = 5000;
@@ -231,6 +237,7 @@ export class QueueListener implements AsyncDisposable {
     };
     return new ListenerSession(this.#requests, {
       queue: this.#options.queue,
+      encodeResult: this.#options.encodeResult,
       prepare: this.#options.prepare,
       running: this.#running,
       graceMs: this.#options.graceMs,

@@ -141,20 +141,21 @@ export class QueueMessage {
   readonly lastError: string | null;
   /** What a handler has last passed to `progress`; null if nothing. */
   readonly progress: Uint8Array | null;
-  /** What the handler has passed to `complete`; null if nothing, and in other states. */
+  /** The result of a completed message, as bytes; null if it has none, and in other states. */
   readonly result: Uint8Array | null;
   /** See {@linkcode MessageOptions.timeLimitMs}; 0 if it has none. */
   readonly timeLimitMs: number;
   /**
    * When the last delivery began, as Unix time in milliseconds; null unless running or completed.
+   * For a completed message, it is when the handler began.
    */
   readonly deliveredAtMs: number | null;
   /**
-   * Milliseconds from the enqueue to the last delivery, with delays and earlier attempts; null
+   * Milliseconds from the enqueue to the last run, with delays and earlier attempts; null
    * unless the message is running or completed.
    */
   readonly waitedMs: number | null;
-  /** Milliseconds from the last delivery to the completion; null unless it is completed. */
+  /** Milliseconds from the start of the last run to the completion; null unless it is completed. */
   readonly ranMs: number | null;
 
   /** @internal */

@@ -3273,6 +3273,11 @@ export interface FinishRequest {
    * instead of completing it. The delivery counts neither as an attempt nor against a rate limit.
    */
   readonly isUnstarted?: boolean | undefined;
+  /**
+   * How long the message has waited in the listener before the job began, as after a prefetch. A
+   * completion adds it to `delivered_at_ms`, so that the wait doesn't count as time of the run.
+   */
+  readonly waitedMs?: number | undefined;
 }
 
 export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
@@ -3306,6 +3311,9 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
   }
   if (message.isUnstarted !== undefined) {
     writer.boolean(9, message.isUnstarted);
+  }
+  if (message.waitedMs !== undefined) {
+    writer.int64(10, message.waitedMs);
   }
 }
 
@@ -3824,7 +3832,10 @@ export interface QueueMessage {
   readonly traceParent?: string | undefined;
   /** How long each run may take, which the listener must measure; absent for no limit. */
   readonly timeoutMs?: number | undefined;
-  /** Only for a running or completed message: when its last delivery began. */
+  /**
+   * Only for a running or completed message: when its last delivery began. For a completed message,
+   * the `waited_ms` of its FinishRequest is added.
+   */
   readonly deliveredAtMs?: number | undefined;
   /**
    * Only in a ListenResponse, for a message that runs alone because its listeners were lost

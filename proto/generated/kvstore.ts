@@ -3125,6 +3125,7 @@ function readOperation_finish(reader: pb.Reader) {
   let $retryAfterMs: FinishRequest["retryAfterMs"];
   let $result: FinishRequest["result"];
   let $isUnstarted: FinishRequest["isUnstarted"];
+  let $waitedMs: FinishRequest["waitedMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3162,14 +3163,18 @@ function readOperation_finish(reader: pb.Reader) {
         $result = reader.bytes();
         break;
       }
+      case 80: {
+        $waitedMs = reader.int64("waitedMs");
+        break;
+      }
       case 72: {
         $isUnstarted = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9]);
     }
   }
-  return { type: "finish" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted };
+  return { type: "finish" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs };
 }
 
 function readOperation_changeMessages(reader: pb.Reader) {
@@ -8554,6 +8559,11 @@ export interface FinishRequest {
    * instead of completing it. The delivery counts neither as an attempt nor against a rate limit.
    */
   readonly isUnstarted?: boolean | undefined;
+  /**
+   * How long the message has waited in the listener before the job began, as after a prefetch. A
+   * completion adds it to `delivered_at_ms`, so that the wait doesn't count as time of the run.
+   */
+  readonly waitedMs?: number | undefined;
 }
 
 export function readFinishRequest(reader: pb.Reader): FinishRequest {
@@ -8566,6 +8576,7 @@ export function readFinishRequest(reader: pb.Reader): FinishRequest {
   let $retryAfterMs: FinishRequest["retryAfterMs"];
   let $result: FinishRequest["result"];
   let $isUnstarted: FinishRequest["isUnstarted"];
+  let $waitedMs: FinishRequest["waitedMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8603,14 +8614,18 @@ export function readFinishRequest(reader: pb.Reader): FinishRequest {
         $result = reader.bytes();
         break;
       }
+      case 80: {
+        $waitedMs = reader.int64("waitedMs");
+        break;
+      }
       case 72: {
         $isUnstarted = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9]);
     }
   }
-  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted };
+  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs };
 }
 
 export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
@@ -8642,6 +8657,9 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
   }
   if (message.isUnstarted !== undefined) {
     writer.boolean(9, message.isUnstarted);
+  }
+  if (message.waitedMs !== undefined) {
+    writer.int64(10, message.waitedMs);
   }
 }
 
@@ -9557,7 +9575,10 @@ export interface QueueMessage {
   readonly traceParent?: string | undefined;
   /** How long each run may take, which the listener must measure; absent for no limit. */
   readonly timeoutMs?: number | undefined;
-  /** Only for a running or completed message: when its last delivery began. */
+  /**
+   * Only for a running or completed message: when its last delivery began. For a completed message,
+   * the `waited_ms` of its FinishRequest is added.
+   */
   readonly deliveredAtMs?: number | undefined;
   /**
    * Only in a ListenResponse, for a message that runs alone because its listeners were lost

@@ -191,7 +191,7 @@ function deliveriesOf({ state, attempt }: QueueMessage): number {
   return state === "running" || state === "completed" ? attempt : attempt - 1;
 }
 
-/** The time from the enqueue to the last delivery. */
+/** The time from the enqueue to the last run. */
 function waitTimeOf({ enqueuedAtMs, deliveredAtMs }: QueueMessage): string {
   return deliveredAtMs ? spanText(deliveredAtMs - enqueuedAtMs) : "";
 }

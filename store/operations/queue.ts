@@ -244,8 +244,11 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
 };
 
 export const FINISH: OperationDefinition<api.FinishRequest> = {
-  check({ queue, errors, giveUp, retryAfterMs, result, isUnstarted }) {
+  check(
+    { queue, errors, giveUp, retryAfterMs, waitedMs = 0, result, isUnstarted },
+  ) {
     checkQueue(queue);
+    checkBetween("wait in the listener in ms", waitedMs, DURATION_MS);
     checkSize("result", result, LIMITS.messageResultBytesMax);
     if (isUnstarted && (errors.length > 0 || result !== undefined)) {
       throw malformed("An unstarted job has no error and no result");

@@ -24,7 +24,10 @@ export interface MessageObserver {
 }
 
 /** How a message differs after its last run. */
-type Outcome = Pick<QueueMessage, "state" | "dueAtMs" | "errors" | "result">;
+type Outcome = Pick<
+  QueueMessage,
+  "state" | "dueAtMs" | "deliveredAtMs" | "errors" | "result"
+>;
 
 type Index = Pick<MessageIndex, "open" | "heads" | "body" | "note">;
 

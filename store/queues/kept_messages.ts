@@ -74,7 +74,10 @@ export class KeptMessages {
   complete(
     queue: QueueIndex,
     head: Head,
-    result: Uint8Array | undefined,
+    { result, deliveredAtMs }: {
+      result: Uint8Array | undefined;
+      deliveredAtMs: number;
+    },
   ): void {
     const index = this.#index;
     const { keep } = this.#settings.of(queue.queue);
@@ -85,6 +88,7 @@ export class KeptMessages {
       state: "completed",
       turn: index.nextSequence(),
       dueAtMs: nowMs,
+      deliveredAtMs,
       keptUntilMs: keep === null ? 0 : nowMs + keep.ageMs,
       keepIdMs: keep !== null && head.idFollowsKeep ? 0 : head.keepIdMs,
     } as const;

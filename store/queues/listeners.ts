@@ -207,7 +207,7 @@ export class Listeners {
     if (queue === undefined || head === undefined) return false;
     if (request.errors.length > 0) this.#messages.fail(queue, head, request);
     else if (request.isUnstarted) this.#messages.takeBack(queue, head);
-    else this.#messages.complete(queue, head, request.result);
+    else this.#messages.complete(queue, head, request);
     return true;
   }
 

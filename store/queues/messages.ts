@@ -279,18 +279,20 @@ export class Messages {
   complete(
     queue: QueueIndex,
     head: Head,
-    result: Uint8Array | undefined,
+    { result, waitedMs = 0 }: Pick<FinishRequest, "result" | "waitedMs">,
   ): void {
+    const deliveredAtMs = head.deliveredAtMs + waitedMs;
     queue.state.completed++;
     this.#changes.messageEnds(head, {
       state: "completed",
       dueAtMs: this.#writer.nowMs,
+      deliveredAtMs,
       errors: NO_ERRORS,
       result,
     });
     noteCompletion(queue, head, this.#writer.nowMs);
     if (this.#giveWayToSuccessor(queue, head)) return;
-    this.#kept.complete(queue, head, result);
+    this.#kept.complete(queue, head, { result, deliveredAtMs });
     this.#changes.messageChanged(queue, head);
     this.#unblock(queue, head.orderKey);
   }

@@ -47,7 +47,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
 
 /** Classes, and the two interfaces whose objects programs get without a class. */
 const CLASS =
-  /^export (?:(?:abstract )?class|interface(?= Driver | MessageContext )) (\w+)(?:.*\{\}$|[^]*?^\})/gm;
+  /^export (?:(?:abstract )?class|interface(?= Driver | MessageContext<)) (\w+)(?:.*\{\}$|[^]*?^\})/gm;
 /** A method or a property that is a function, with its docstring. */
 const METHOD =
   /^(?: {2}\/\*\*((?:(?!\*\/)[^])*)\*\/\n)? {2}(?:override |async |readonly |\*)*(\w+)(?:: )?[(<]/gm;

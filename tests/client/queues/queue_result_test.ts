@@ -1,6 +1,7 @@
 /** What a program sees that waits for a job. */
 
 import { assertEquals, assertThrows } from "@std/assert";
+import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
 import type { Queue } from "../../../client/client.ts";
 import { eventually } from "../../harness/cluster.ts";
@@ -44,6 +45,7 @@ clientSteps("queue results", {
     const job = await queue.result(await queue.enqueue("", { id: "id" }));
     assertEquals(job.state, "completed");
     assertThrows(() => job.json("result"), DkvError, "has no result");
+    assertThrows(() => job.output, DkvError, "has no result");
   },
 
   async "a wait ends although each run is followed by a rerun"(kv) {
@@ -53,6 +55,43 @@ clientSteps("queue results", {
     assertEquals((await follow(queue, rerun)).text(), "first");
     const fail = () => rerun().then(() => Promise.reject(new Error("Broken")));
     await rejectsWith("MESSAGE_FAILED", follow(queue, fail));
+  },
+
+  async "each way to complete a job checks and types its result"(kv) {
+    const plain = z.object({ at: z.date(), text: z.string().min(1) });
+    for (const result of [plain, plain.refine(() => Promise.resolve(true))]) {
+      const schema = z.object({ way: z.string(), length: z.number() });
+      const queue = kv.queue("typed", schema, { result });
+      await queue.configure({
+        keep: { ageMs: HOUR_MS, bytes: 100_000 },
+        defaults: { backoffMs: [] },
+      });
+      const at = new Date(5);
+      await using _ = await queue.listen(async ({ data }, context) => {
+        const output = { at, text: "x".repeat(data.length) };
+        if (data.way === "return") return output;
+        if (data.way === "complete") await context.complete(output);
+        if (data.way === "atomic") {
+          await context.atomic().complete(output).commit();
+        }
+        if (data.way === "tx") {
+          await context.transaction((tx) => tx.complete(output));
+        }
+      }, quiet);
+      const run = async (way: string, length: number) =>
+        await queue.result(await queue.enqueue({ way, length }));
+      for (const way of ["return", "complete", "atomic", "tx"]) {
+        assertEquals((await run(way, 1)).output.at, at);
+        await rejectsWith("MESSAGE_FAILED", run(way, 0));
+      }
+      await rejectsWith("MESSAGE_FAILED", run("return", 2 ** 20));
+      await rejectsWith("MESSAGE_FAILED", run("forget", 1));
+    }
+    const numbers = kv.queue("numbers", undefined, { result: z.number() });
+    // @ts-expect-error: the result must be a number.
+    await using _returns = await numbers.listen(() => "1");
+    // @ts-expect-error: the result must be a number.
+    await using _passes = await numbers.listen((_, job) => job.complete("1"));
   },
 
   async "a rerun has its own delay, and inherits no backoff"(kv) {

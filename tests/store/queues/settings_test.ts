@@ -127,3 +127,13 @@ Deno.test("settings: many due messages and a lowered `keep` are spread over seve
   assertEquals([catchUp(dueMs + 99), status().completed], [0, count]);
   assertEquals([catchUp(dueMs + 100), status().completed], [2, 0]);
 });
+
+Deno.test("settings: the run of a kept message begins after its wait in the listener", () => {
+  const { store } = emptyStore();
+  const keep = { ageMs: 1000, bytes: 1000 }, id = "a";
+  applyEntry(store, [configure({ keep }), LISTEN, send({ id })], NOW_MS);
+  const { delivery } = store.queues.message(queue, id)!;
+  const finish = { queue, lease: 1n, id, delivery, errors: [], waitedMs: 70 };
+  applyEntry(store, [transact({ type: "finish", ...finish })], NOW_MS + 100);
+  assertEquals(store.queues.message(queue, id)?.deliveredAtMs, NOW_MS + 70);
+});

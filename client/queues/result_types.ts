@@ -1,0 +1,46 @@
+/**
+ * The types of the results of jobs, with and without a schema.
+ *
+ * @module
+ */
+
+import type { Value } from "../keys.ts";
+import type { QueueMessage } from "./queue_message.ts";
+
+/** The types that a queue's results have on their way. `Client.queue` chooses them. */
+export interface ResultTypes {
+  /** What a handler passes to `complete`. */
+  readonly input: unknown;
+  /** What a handler returns. */
+  readonly returned: unknown;
+  /** What a waiter gets. */
+  readonly output: unknown;
+}
+
+/** The results of a queue without a schema for them. What a handler returns is ignored. */
+export interface PlainResults extends ResultTypes {
+  /** Text or bytes. */
+  readonly input: Value;
+  /** The stored bytes. */
+  readonly output: Uint8Array;
+}
+
+/** The results of a queue with a schema for them. */
+export interface TypedResults<Input, Output = Input> extends ResultTypes {
+  /** The input of the schema. */
+  readonly input: Input;
+  /** The result, or nothing if the handler has called `complete`. */
+  readonly returned: Input | void | PromiseLike<Input | void>;
+  /** The output of the schema. */
+  readonly output: Output;
+}
+
+/** A message whose job has succeeded. */
+export interface CompletedMessage<Output = Uint8Array> extends QueueMessage {
+  /**
+   * The result: the output of its schema, or else its bytes.
+   *
+   * @throws {DkvError} MESSAGE_NOT_KEPT if `result` is null.
+   */
+  readonly output: Output;
+}
