@@ -52,7 +52,7 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "run tests/torture/rollout.ts",
     ],
     queue: [
-      "passes messages through listeners while they and leaders are killed: --messages 100000 --listeners 8 --kills 20 --rate 1500",
+      "checks what handlers and waiters see while workers and leaders fail: --seconds 60 --listeners 3 --rate 40 --seed N",
       "run tests/torture/queue.ts",
     ],
     transactions: [

@@ -7,6 +7,7 @@
 import { assertEquals } from "@std/assert";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { ROOT } from "../harness/needs.ts";
+import { setTimeout as delay } from "node:timers/promises";
 
 export class Programs implements AsyncDisposable {
   readonly #args: readonly string[];
@@ -39,10 +40,23 @@ export class Programs implements AsyncDisposable {
     for (const one of this.#running) assertEquals(one.exit, null, one.output);
   }
 
-  async replaceOldest(): Promise<void> {
+  /** Ends the oldest copy with a signal, and starts another copy. Returns the old process id. */
+  async replaceOldest(signal: Deno.Signal = "SIGKILL"): Promise<number> {
     this.assertRunning();
-    await this.#running.shift()![Symbol.asyncDispose]();
+    const oldest = this.#running[0]!;
+    oldest.kill(signal);
+    await oldest.exited;
+    this.#running.shift();
     this.start();
+    return oldest.pid;
+  }
+
+  /** Suspends the oldest copy for a while. */
+  async freezeOldest(durationMs: number): Promise<void> {
+    const oldest = this.#running[0]!;
+    oldest.kill("SIGSTOP");
+    await delay(durationMs);
+    oldest.kill("SIGCONT");
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -1,24 +1,26 @@
 /**
- * `deno task torture queue`: sends messages through listeners in processes of their own, and kills
- * leaders and listeners. Fails unless the transaction of each message is applied exactly once, in
- * the order of its key, and the deliveries never exceed the queue's limit of `--rate` per second.
+ * `deno task torture queue`: sends jobs through workers in processes of their own. The workers
+ * compute, freeze and restart, and leaders freeze and are killed. The run fails unless:
  *
- *     deno task torture queue --messages 100000 --listeners 8 --kills 20 --rate 1500
+ * - the transaction of each job is applied exactly once, in the order of its key;
+ * - the handlers see the promises of `queue_runs.ts` kept;
+ * - each program that waits for a job gets its result, although the queue keeps none.
+ *
+ *     deno task torture queue --seconds 1200 --listeners 3 --rate 40 --seed 1
  *
  * @module
  */
 
-import {
-  assertEquals,
-  assertGreaterOrEqual,
-  assertLessOrEqual,
-} from "@std/assert";
+import { assertEquals, assertLessOrEqual } from "@std/assert";
+import { setTimeout as delay } from "node:timers/promises";
 import { connect, type Keyspace } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
-import { optionsOf } from "../harness/options.ts";
+import { NEW_SEED, optionsOf } from "../harness/options.ts";
 import { keysOf } from "./keyspaces.ts";
 import { Programs } from "./programs.ts";
 import { Workplace } from "./splits.ts";
+import { Random } from "../sim/random.ts";
+import { PERIOD_MS, Runs } from "./queue_runs.ts";
 
 const SENDERS = 64;
 const KEYS = 500;
@@ -28,8 +30,22 @@ const KEYS = 500;
  */
 const RUN_MESSAGES = 4;
 const TIMEOUT_MS = 120_000;
-/** The period of the rate limit. */
-const PERIOD_MS = 1000;
+/** Each round sends the messages for this many periods of the rate limit. */
+const ROUND_PERIODS = 10;
+/** The waiters of each round. */
+const WAITERS = 8;
+const FREEZE_MS = { min: 1200, max: 3000 };
+
+/** With `splits`, the workload runs in a shard that is split this often meanwhile. */
+interface QueueTorture {
+  /** No further round begins after this time. */
+  readonly seconds: number;
+  readonly listeners: number;
+  readonly splits: number;
+  /** The rate limit, per second. */
+  readonly rate: number;
+  readonly seed: number;
+}
 
 function keyOf(message: number): string {
   return `${Math.floor(message / RUN_MESSAGES) % KEYS}`;
@@ -57,59 +73,98 @@ async function send(
   }));
 }
 
-/** The largest number of these times that lie within one period of the rate limit. */
-function peakOf(timesMs: readonly number[]): number {
-  const sorted = Float64Array.from(timesMs).sort();
-  let [first, peak] = [0, 0];
-  for (const [last, timeMs] of sorted.entries()) {
-    while (timeMs - sorted[first]! >= PERIOD_MS) first++;
-    peak = Math.max(peak, last - first + 1);
-  }
-  return peak;
+/** Enqueues a question and waits for it. The waiter is connected once it has seen progress. */
+async function ask(kv: Keyspace, awaitedKey: string) {
+  const queue = kv.queue("questions");
+  const id = await queue.enqueue(awaitedKey, { backoffMs: Array(10).fill(10) });
+  const connected = Promise.withResolvers<unknown>();
+  const answer = queue.result(id, {
+    timeoutMs: TIMEOUT_MS,
+    onProgress: connected.resolve,
+  })
+    .then((job) => job.text("result"), String);
+  await Promise.race([connected.promise, answer]);
+  return { id, answer };
 }
 
-/** The times of all deliveries that reached a handler, from the lines that the listeners print. */
-class Deliveries {
-  /** By the clock of the cluster, which the rate limit follows. */
-  readonly #deliveredMs: number[] = [];
-  /** By the clocks of the listeners. A handler may begin late, so these may bunch up. */
-  readonly #beganMs: number[] = [];
-
-  add(line: string): void {
-    const [, deliveredMs, beganMs] = line.match(/^began (\d+) (\d+)$/) ?? [];
-    if (deliveredMs === undefined) return;
-    this.#deliveredMs.push(Number(deliveredMs));
-    this.#beganMs.push(Number(beganMs));
+async function failNode(
+  cluster: TestCluster,
+  id: string,
+  random: Random,
+): Promise<void> {
+  if (random.chance(1, 4)) {
+    await cluster.kill(id);
+    cluster.launch(id);
+  } else {
+    cluster.freeze(id);
+    await delay(random.between(FREEZE_MS.min, FREEZE_MS.max));
+    cluster.thaw(id);
   }
+  await cluster.ready(id);
+}
 
-  /** Fails if the limit was exceeded. Returns a sentence with the highest rates. */
-  check({ messages, rate }: { messages: number; rate: number }): string {
-    assertGreaterOrEqual(this.#deliveredMs.length, messages);
-    const peak = peakOf(this.#deliveredMs);
-    assertLessOrEqual(peak, rate, `${peak} deliveries in a second`);
-    // A store could keep the limit on paper by dating its deliveries into the future.
-    const isEarly = (beganMs: number, at: number) =>
-      beganMs < this.#deliveredMs[at]! - PERIOD_MS;
-    assertEquals(this.#beganMs.filter(isEarly), []);
-    return `With a limit of ${rate}, the busiest second had ${peak} deliveries, ` +
-      `and ${peakOf(this.#beganMs)} starts of handlers`;
+async function failWorkers(
+  workers: Programs,
+  runs: Runs,
+  random: Random,
+): Promise<void> {
+  await workers.freezeOldest(random.between(FREEZE_MS.min, FREEZE_MS.max));
+  const pid = await workers.replaceOldest(
+    random.pick(["SIGKILL", "SIGTERM"] as const),
+  );
+  runs.killed(pid, Date.now());
+}
+
+/** Makes the leader fail while programs on another node wait for jobs, which end meanwhile. */
+async function failLeaderOfWaiters(
+  cluster: TestCluster,
+  { workplace, random }: { workplace: Workplace; random: Random },
+): Promise<void> {
+  const { database } = workplace;
+  const leader = await workplace.leader();
+  const follower = random.pick(cluster.ids.filter((id) => id !== leader));
+  await using client = await connect(cluster.address(follower), {
+    database,
+    timeoutMs: TIMEOUT_MS,
+    followMembers: false,
+  });
+  const kv = keysOf(client, database);
+  const awaitedKey = `answers/${random.hex(8)}`;
+  const waiters = await Promise.all(
+    Array.from({ length: WAITERS }, () => ask(kv, awaitedKey)),
+  );
+  await Promise.all([
+    kv.put(awaitedKey, ""),
+    failNode(cluster, leader, random),
+  ]);
+  for (const { id, answer } of waiters) assertEquals(await answer, id);
+}
+
+async function checkCommits(kv: Keyspace, messages: number): Promise<void> {
+  await eventually("an empty queue", async () => {
+    const { ready, delayed, running } = await kv.queue("jobs").status();
+    return ready + delayed + running === 0;
+  }, TIMEOUT_MS);
+  assertEquals(await counter(kv, "handled"), messages);
+  for (const [key, numbers] of Map.groupBy(Array(messages).keys(), keyOf)) {
+    const order = (await kv.get(`order/${key}`))?.text();
+    assertEquals(order, `${numbers.join(" ")} `, `The order of key ${key}`);
   }
 }
 
-/**
- * Returns a line with the figures. Each of the `kills` hits a listener, and every other one the
- * leader, too. With `splits`, the workload runs in a shard that is split this often meanwhile.
- */
+function checkRuns(runs: Runs, { rate, listeners }: QueueTorture): void {
+  assertEquals(runs.retriesWithoutStart, []);
+  assertEquals(runs.overlaps, []);
+  // A worker can be suspended between the call of its handler and the handler's look at the clock.
+  assertLessOrEqual(runs.peak, rate + listeners);
+}
+
+/** Runs rounds, each with faults of the workers and the leader. Returns a line with the figures. */
 export async function tortureQueue(
   cluster: TestCluster,
-  size: {
-    messages: number;
-    listeners: number;
-    kills: number;
-    splits: number;
-    rate: number;
-  },
+  size: QueueTorture,
 ): Promise<string> {
+  const random = new Random(size.seed);
   const workplace = await Workplace.open(cluster, {
     name: "queue",
     splits: size.splits,
@@ -120,63 +175,60 @@ export async function tortureQueue(
     timeoutMs: TIMEOUT_MS,
   });
   const kv = keysOf(client, database);
-  const rateLimit = { count: size.rate, perMs: PERIOD_MS };
-  await kv.queue("jobs").configure({ rateLimit });
-  const deliveries = new Deliveries();
-  await using listeners = new Programs("queue_worker.ts", [
+  await kv.queue("jobs").configure({
+    rateLimit: { count: size.rate, perMs: PERIOD_MS },
+    defaults: { timeLimitMs: 1000, backoffMs: Array(10).fill(10) },
+  });
+  await kv.queue("questions").configure({ keep: { ageMs: 1, bytes: 1 } });
+  const runs = new Runs();
+  await using workers = new Programs("queue_worker.ts", [
     cluster.addresses.join(),
     database,
-  ], { onLine: (line) => deliveries.add(line) });
-  for (let at = 0; at < size.listeners; at++) listeners.start();
+  ], {
+    onLine: (line) => line.startsWith("{") && runs.add(JSON.parse(line)),
+  });
+  for (let at = 0; at < size.listeners; at++) workers.start();
   const startMs = performance.now();
-  const sentAfter = (round: number) =>
-    Math.ceil(size.messages * round / size.kills);
-  for (let round = 1; round <= size.kills; round++) {
-    const [start, end] = [sentAfter(round - 1), sentAfter(round)];
-    const sent = send(kv, { start, end });
+  const passedPart = () =>
+    Math.min(1, (performance.now() - startMs) / 1000 / size.seconds);
+  let [rounds, messages] = [0, 0];
+  do {
+    const start = messages;
+    messages += ROUND_PERIODS * size.rate;
+    await send(kv, { start, end: messages });
+    await failLeaderOfWaiters(cluster, { workplace, random });
+    await workplace.splitUpTo(passedPart());
+    await failWorkers(workers, runs, random);
     await eventually(
-      "a third of the round is handled",
-      async () => await counter(kv, "handled") >= start + (end - start) / 3,
+      "the workers have reached this round",
+      async () => await counter(kv, "handled") > start,
       TIMEOUT_MS,
     );
-    await workplace.splitUpTo(round / size.kills);
-    await listeners.replaceOldest();
-    if (round % 2 === 1) {
-      const leader = await workplace.leader();
-      await cluster.kill(leader);
-      cluster.launch(leader);
-      await cluster.ready(leader);
-    }
-    await sent;
-  }
+    // The next waiters must stay connected, and a split would end their streams.
+    await workplace.awaitSplit();
+    rounds++;
+  } while (passedPart() < 1);
   await workplace.finishSplits();
-  await eventually("an empty queue", async () => {
-    const { ready, delayed, running } = await kv.queue("jobs").status();
-    return ready + delayed + running === 0;
-  }, TIMEOUT_MS);
-  // Waits for the last lines of the listeners.
-  await listeners[Symbol.asyncDispose]();
-  assertEquals(await counter(kv, "handled"), size.messages);
-  const expected = Map.groupBy(Array(size.messages).keys(), keyOf);
-  for (const [key, messages] of expected) {
-    const order = (await kv.get(`order/${key}`))?.text();
-    assertEquals(order, `${messages.join(" ")} `, `The order of key ${key}`);
-  }
-  const seconds = ((performance.now() - startMs) / 1000).toFixed(0);
-  const repeated = await counter(kv, "repeated");
-  return `${size.messages} messages in ${seconds} s, each committed once and in the order of its key; ` +
-    `${repeated} were delivered again, after ${size.kills} kills of listeners. ` +
-    deliveries.check(size);
+  await checkCommits(kv, messages);
+  // Waits for the last lines of the workers.
+  await workers[Symbol.asyncDispose]();
+  checkRuns(runs, size);
+  return `${messages} jobs in ${runs.all.length} runs, each committed once and in the order of its key, ` +
+    `through ${rounds} rounds of faults. At most ${runs.peak} starts in a period, at a limit of ${size.rate}. ` +
+    `No overlap, no retry without a start, and all ${
+      rounds * WAITERS
+    } waiters have their results`;
 }
 
 if (import.meta.main) {
   const size = optionsOf({
-    messages: 100_000,
-    listeners: 8,
-    kills: 20,
+    seconds: 60,
+    listeners: 3,
     splits: 0,
-    rate: 1500,
+    rate: 40,
+    seed: NEW_SEED,
   });
+  console.log(`seed ${size.seed}`);
   await using cluster = await TestCluster.start();
   console.log(await tortureQueue(cluster, size));
 }

@@ -1,25 +1,86 @@
 /**
- * A listener of `queue.ts`. Each message is a number. Its handler counts it, and appends it to the
- * list of its key, in the commit that completes the message. It also prints when the store
- * delivered the message and when the handler began, so that deliveries count even if this process
- * is killed before their commit.
+ * A worker of `queue.ts`, which serves two queues.
+ *
+ * Each message of `jobs` is a number. Its handler counts it, and appends it to the list of its key,
+ * in the commit that completes the message. Some handlers block the event loop, and some outlast
+ * their time limit and then clean up. Each run prints its start and its end at once, so that it
+ * counts even if this process is killed.
+ *
+ * A job of `questions` reports progress, and ends when the key that its value names exists.
  *
  * @module
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import { connect } from "../../client/client.ts";
+import { connect, type QueueMessage } from "../../client/client.ts";
 import { keysOf } from "./keyspaces.ts";
+import type { RunEvent } from "./queue_runs.ts";
+
+/** Longer than the time limit of a job, and than the period of the rate limit. */
+const BLOCK_MS = 1500;
+const CLEANUP_MS = 150;
+const POLL_MS = 250;
+/** The lease and the grace period outlast all faults but a kill, so the promises must hold. */
+const OPTIONS = { leaseTtlMs: 12_000, graceMs: 60_000, onError() {} };
 
 const [endpoints, database = ""] = Deno.args;
 const client = await connect(endpoints, { database, timeoutMs: 60_000 });
 const kv = keysOf(client, database);
+let runs = 0;
 
-await kv.queue("jobs").listen(async (message, { atomic }) => {
-  console.log(`began ${message.deliveredAtMs} ${Date.now()}`);
-  await delay(Number(message.text()) % 10);
-  await atomic().increment("handled")
-    .increment("repeated", { by: message.attempt > 1 ? 1 : 0 })
-    .append(`order/${message.key}`, `${message.text()} `)
-    .complete().commit();
-}, { concurrency: 32, leaseTtlMs: 3000, onError: () => {} });
+/** Prints the start of a run, and its end on disposal. */
+function record({ id, key, error }: QueueMessage): Disposable {
+  const run = {
+    pid: Deno.pid,
+    run: runs++,
+    id,
+    key: key!,
+    hasFailed: error !== null && !error.message.includes("listener crashed"),
+  };
+  const print = (type: RunEvent["type"]) =>
+    console.log(JSON.stringify({ ...run, type, atMs: Date.now() }));
+  print("start");
+  return { [Symbol.dispose]: () => print("end") };
+}
+
+/** The part of a job that another system would see. */
+async function work(message: QueueMessage, signal: AbortSignal): Promise<void> {
+  using _ = record(message);
+  const number = Number(message.text());
+  const isFirst = message.error === null;
+  if (isFirst && number % 200 === 13) {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, BLOCK_MS);
+  }
+  if (isFirst && number % 20 === 5) {
+    await delay(OPTIONS.graceMs, null, { signal }).finally(() =>
+      delay(CLEANUP_MS)
+    );
+  }
+  await delay(number % 10);
+}
+
+const jobs = await kv.queue("jobs").listen(
+  async (message, { atomic, signal }) => {
+    await work(message, signal);
+    await atomic().increment("handled")
+      .append(`order/${message.key}`, `${message.text()} `)
+      .complete().commit();
+  },
+  { ...OPTIONS, concurrency: 64 },
+);
+
+const questions = await kv.queue("questions").listen(
+  async (message, context) => {
+    await context.progress("waiting");
+    while (await kv.get(message.text()) === null) await delay(POLL_MS);
+    await context.complete(message.id);
+  },
+  { ...OPTIONS, concurrency: 64 },
+);
+
+Deno.addSignalListener("SIGTERM", async () => {
+  await Promise.all(
+    [jobs, questions].map((one) => one.stop({ timeoutMs: 100 })),
+  );
+  Deno.exit();
+});

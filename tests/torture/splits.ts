@@ -100,6 +100,16 @@ export class Workplace {
     }, WAIT_MS_MAX);
   }
 
+  /** Waits until no split is running. */
+  async awaitSplit(): Promise<void> {
+    if (this.#splits === 0) return;
+    await eventually(
+      "the split has ended",
+      async () => (await this.#describe()).splittingShard === undefined,
+      WAIT_MS_MAX,
+    );
+  }
+
   /** Waits until all splits are done, and repeats a split that a kill has aborted. */
   async finishSplits(): Promise<void> {
     if (this.#splits === 0) return;

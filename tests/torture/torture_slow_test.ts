@@ -52,11 +52,11 @@ clusterTest(
   {},
   async (cluster) => {
     await tortureQueue(cluster, {
-      messages: 2000,
+      seconds: 1,
       listeners: 2,
-      kills: 2,
       splits: 0,
-      rate: 1000,
+      rate: 20,
+      seed: 1,
     });
     await tortureTransactions(cluster, {
       changes: 600,
