@@ -37,6 +37,8 @@ interface Load {
   readonly concurrency: number;
   /** Of each listener of dkv. BullMQ has no such option. */
   readonly prefetch?: number;
+  /** Of each job of dkv. BullMQ has no such option. */
+  readonly timeLimitMs?: number;
 }
 
 /** A queue with running listeners. Disposing of it waits until their jobs are deleted. */
@@ -68,6 +70,12 @@ const LOADS: Readonly<Record<string, Load>> = {
     listeners: 1,
     concurrency: 64,
   },
+  "64 senders, 64 handlers with time limits": {
+    ...MANY,
+    listeners: 1,
+    concurrency: 64,
+    timeLimitMs: 30_000,
+  },
   "64 senders, 8 listeners of 16": MANY,
 };
 
@@ -77,7 +85,7 @@ const openDkv =
       const open = async () =>
         stack.use(await connect(addresses, { database, timeoutMs }))
           .queue("jobs");
-      const { concurrency, prefetch = 0 } = load;
+      const { concurrency, prefetch = 0, timeLimitMs = 0 } = load;
       const listeners = await Promise.all(
         (await Promise.all(Array.from({ length: load.listeners }, open))).map((
           queue,
@@ -93,7 +101,9 @@ const openDkv =
         void await Promise.all(listeners.map((one) => one.stop()))
       );
       const queue = await open();
-      return { enqueue: () => queue.enqueue(JSON.stringify(JOB)) };
+      return {
+        enqueue: () => queue.enqueue(JSON.stringify(JOB), { timeLimitMs }),
+      };
     });
 
 /** Only the primary has a job on disk when BullMQ goes on; dkv waits for two nodes. */
@@ -316,9 +326,10 @@ async function afterManyJobs(
 
 export const queue: Benchmark = {
   usage:
-    `jobs per second and traffic, against BullMQ on Valkey (about 5 minutes)
+    `jobs per second and traffic, against BullMQ on Valkey (about 3 minutes)
   --rounds N       number of rounds, after one to warm up (9)
   --memory         instead, the memory of the nodes after 100,000 and a million jobs
+  --strain         instead, the rate with a backlog of a million jobs, and with 100 listeners
   --quick          with few jobs, only to see that it works
   --out DIR        directory whose README.md gets the table of rates (scripts/bench)`,
   async run(options, cleanup) {
@@ -331,15 +342,16 @@ export const queue: Benchmark = {
       await report.print(await afterManyJobs(setting));
       return;
     }
+    if (options.flag("strain")) {
+      await report.print(await underStrain(setting));
+      return;
+    }
     const valkey = await cleanup.own(async () => {
       const deployed = await deployValkey();
       if (deployed !== null) return deployed;
       throw new BadOption("This benchmark needs valkey-server");
     });
-    const tables = {
-      ...await againstBullMq(setting, `127.0.0.1:${valkey.port}`),
-      ...await underStrain(setting),
-    };
+    const tables = await againstBullMq(setting, `127.0.0.1:${valkey.port}`);
     const conditions = await report.print(tables, [
       `${BULLMQ.slice(4)} on ${valkey.version}, ${setting.rounds} rounds.`,
     ]);
