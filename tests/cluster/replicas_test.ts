@@ -201,6 +201,22 @@ Deno.test("replicas: replicas of removed nodes no longer count toward the majori
   assertEquals(placement().replicas.length, 3);
 });
 
+Deno.test("replicas: a node that crashes right after deleting a replica doesn't create it again", () => {
+  const { cluster, machines, a, run } = clusterOf(3);
+  cluster.operator.change({ type: "deleteDatabase", name: "orders" });
+  const endMs = cluster.clock.nowMs + 5000;
+  while (a.directory.files.has("g1")) assert(cluster.clock.step(endMs));
+  // No other node can tell the restarted node of the deletion.
+  for (const machine of machines) machine.crash("the power fails", NEVER_MS);
+  a.start();
+  run(5000);
+  assertEquals(
+    a.process!.host!.replicas.defaultGroup.catalogue.group("g1"),
+    null,
+  );
+  assertEquals(a.directory.files.has("g1"), false);
+});
+
 Deno.test("replicas: a move that fails is undone if it can't go to another node", () => {
   const { cluster, a, b, c, d, until, remove, place, placement } = clusterOf(
     4,

@@ -380,8 +380,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "frame-counted-early",
-    options: "--groups 1 --only crash",
-    seed: 69,
+    test: "tests/cluster/disk/journal_test.ts",
     what: "a node reports a frame of its journal before it is durable",
     file: "cluster/disk/journal.ts",
     find: "return this.#durableFrame;",
@@ -750,8 +749,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "replica-returns",
-    options: "--groups 4 --only move,crashInWrite",
-    seed: 3,
+    test: "tests/cluster/replicas_test.ts",
     what: "a node deletes a replica before it has stored the newest catalogue",
     file: "cluster/replicas.ts",
     find: "const isStored = this.list.storeCatalogue();",
