@@ -205,7 +205,7 @@ Deno.test("replicas: a node that crashes right after deleting a replica doesn't 
   const { cluster, machines, a, run } = clusterOf(3);
   cluster.operator.change({ type: "deleteDatabase", name: "orders" });
   const endMs = cluster.clock.nowMs + 5000;
-  while (a.directory.files.has("g1")) assert(cluster.clock.step(endMs));
+  while (a.directory.list!.has("g1")) assert(cluster.clock.step(endMs));
   // No other node can tell the restarted node of the deletion.
   for (const machine of machines) machine.crash("the power fails", NEVER_MS);
   a.start();
@@ -214,7 +214,7 @@ Deno.test("replicas: a node that crashes right after deleting a replica doesn't 
     a.process!.host!.replicas.defaultGroup.catalogue.group("g1"),
     null,
   );
-  assertEquals(a.directory.files.has("g1"), false);
+  assertEquals(a.directory.list!.has("g1"), false);
 });
 
 Deno.test("replicas: a move that fails is undone if it can't go to another node", () => {

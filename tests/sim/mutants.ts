@@ -213,6 +213,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "steps-visible",
+    seed: 2,
     what: "reads see a part of a revision between two steps",
     file: "store/reads/visible_keys.ts",
     find: "this.#isPaused ? this.#complete.revision : this.#mvcc.revision",
@@ -220,6 +221,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "leader-skips-read-index",
+    seed: 4,
     options: "--groups 1 --only partition,suspend",
     what: "a leader serves a linearizable read without asking a majority",
     file: "cluster/group/read_gate.ts",
@@ -230,6 +232,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "commit-between-steps",
+    seed: 3,
     what: "a part of an entry becomes durable",
     file: "cluster/group/applier.ts",
     find: "disk.isInEntry = !done;",
@@ -280,8 +283,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "read-round-reused",
+    seed: 19,
     options: "--groups 1 --only suspend,partition",
-    seed: 17,
     what: "all read rounds have the same number",
     file: "replicate/read_index.ts",
     find: "this.#round += 1;",
@@ -304,8 +307,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "read-without-majority",
+    seed: 19,
     options: "--groups 1 --only suspend,partition",
-    seed: 17,
     what: "reads need no confirmation by a majority",
     file: "replicate/read_index.ts",
     find: "if (this.#waiting.length === 0) return [];",
@@ -314,7 +317,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "few-revisions-stay",
-    seed: 3,
+    seed: 7,
     what: "old history is only compacted if it has many revisions",
     file: "cluster/group/compaction.ts",
     find: "if (target <= done) return null;",
@@ -347,8 +350,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "tombstone-dropped",
+    seed: 20,
     options: "--groups 1 --only partition --watches 16 --clients 6",
-    seed: 12,
     what: "compaction drops a delete that a watch can start at",
     file: "store/key_index/key_index.ts",
     find: "if (revision >= before) return null",
@@ -462,7 +465,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "no-op-forgotten",
-    seed: 2,
+    seed: 3,
     what: "a write that changed nothing can take effect when retried",
     file: "store.ts",
     find: "sessions.remember(writeId, { result, at });",
@@ -471,7 +474,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "administration-repeated",
-    seed: 2,
+    seed: 33,
     what: "a retried change of users is applied again",
     file: "store.ts",
     find: "earlier ?? this.#applyRequest(command, at)",
@@ -480,7 +483,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "active-session-replaced",
-    seed: 27,
+    seed: 51,
     what: "a new client replaces the session of one that may still retry",
     file: "store/sessions.ts",
     find:
@@ -542,8 +545,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "log-time-ignored",
+    seed: 51,
     options: "--groups 1 --only partition,crash,transfer",
-    seed: 18,
     what: "a follower ignores the log time in the entries",
     file: "cluster/group/log_clock.ts",
     find: 'if (newest?.type === "batch") this.set(batchTimeMs(newest.data));',
@@ -577,8 +580,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "unchecked-frames",
+    seed: 63,
     options: "--groups 1 --only damage",
-    seed: 45,
     what: "checksums of the journal are not verified",
     file: "cluster/disk/journal_frame.ts",
     find: "if (crc !== buffer.readUInt32LE(at + AT.crc)) return null;",
@@ -586,8 +589,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "damage-treated-as-crash",
+    seed: 54,
     options: "--groups 1 --only damage",
-    seed: 52,
     what: "a damaged journal is cut off before the damage",
     file: "cluster/disk/journal.ts",
     find: "if (!hasFrameFrom(bytes, { salt, at: live.end })) return;",
@@ -623,8 +626,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "vote-left-in-old-frames",
+    seed: 5,
     options: "--groups 1 --only crashInWrite",
-    seed: 4,
     what: "a commit omits the term and vote of the frames it covers",
     file: "cluster/disk/replica_storage.ts",
     find: 'this.rows.save("hard", this.#hardState);',
@@ -641,7 +644,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "local-read",
-    seed: 15,
+    seed: 19,
     what: "a linearizable read doesn't wait for its read index to be applied",
     file: "cluster/group/pending_reads.ts",
     find: "round.index = index;",
@@ -808,6 +811,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "ready-before-vote",
+    seed: 4,
     options: "--groups 1 --only rollout",
     what: "a replacement is ready before it votes in default",
     file: "cluster/health.ts",
@@ -860,8 +864,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "divergence-unreported",
+    seed: 36,
     options: "--groups 3 --only diverge",
-    seed: 32,
     what: "a node reports different data only for default",
     file: "cluster/health.ts",
     find: "this.#warning = this.#findWarning();",
@@ -869,8 +873,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "diverged-replica-serves",
+    seed: 30,
     options: "--groups 3 --only diverge",
-    seed: 25,
     what: "a replica that is known to differ serves reads",
     file: "cluster/group/group.ts",
     find: "if (this.stateCheck.isDiverged) throw this.divergence;",
@@ -878,6 +882,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "only-default-verified",
+    seed: 5,
     options: "--groups 6 --only damage --clients 6 --no-noise",
     what: "a node verifies only the file of default",
     file: "cluster/replicas.ts",
@@ -1165,7 +1170,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "foreign-past-shown",
-    seed: 9,
+    seed: 14,
     options: "--splits --only crash --clients 3 --watches 2",
     what: "a read of an old revision shows the keys of the other shard",
     file: "store/ownership.ts",
@@ -1201,7 +1206,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "stale-name-writes",
-    seed: 64,
+    seed: 65,
     options: "--splits --only transfer --clients 3 --watches 0",
     what: "a shard applies the writes of a client that has missed its split",
     file: "store/ownership.ts",
@@ -1211,7 +1216,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "trim-takes-own-locks",
-    seed: 63,
+    seed: 64,
     options: "--splits --only transfer --clients 3 --watches 0",
     what: "after a split, a shard deletes the candidates for its own locks",
     file: "store/kinds.ts",
@@ -1220,8 +1225,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "trim-keeps-locks",
-    seed: 64,
-    options: "--splits --only transfer --clients 3 --watches 0",
+    test: "tests/store/split_test.ts",
     what: "after a split, a shard keeps the locks that it has given away",
     file: "store/kinds.ts",
     find: "isBookkeeping(start) ? null : FIRST_LOCK",
@@ -1313,6 +1317,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "transaction-writes-duplicates",
+    seed: 19,
     options: "--groups 1 --indexes",
     what: "one transaction may give two records the same unique value",
     file: "store/indexes/write_check.ts",
@@ -1329,6 +1334,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "build-skips-cursor",
+    seed: 2,
     options: "--groups 1 --indexes",
     what: "a step of a build skips the record at its cursor",
     file: "store/indexes/build.ts",
@@ -1337,6 +1343,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "build-accepts-duplicates",
+    seed: 13,
     options: "--groups 1 --indexes",
     what: "a unique index gets ready over duplicates",
     file: "store/indexes/build.ts",
@@ -1345,6 +1352,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "build-forgotten-at-load",
+    seed: 25,
     options: "--groups 1 --indexes --only crash,crashAll",
     what: "after a restart, writes don't update an index that is being built",
     file: "store/indexes/definitions.ts",
@@ -1354,6 +1362,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "indexes-forgotten-at-load",
+    seed: 2,
     options: "--groups 1 --indexes --only crash",
     what: "after a restart, writes update no index",
     file: "store/indexes/definitions.ts",
@@ -1362,6 +1371,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "discarded-id-used-again",
+    seed: 13,
     options: "--groups 1 --indexes",
     what: "a new index takes over the entries that a dropped index has left",
     file: "store/indexes/lifecycle.ts",
