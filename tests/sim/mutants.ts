@@ -1380,6 +1380,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "comparison-ignores-record",
+    seed: 6,
     options: "--groups 1 --indexes",
     what: "a change of a field without an index is no conflict for a query",
     file: "store/reads/index_query.ts",
