@@ -73,10 +73,7 @@ export interface QueueStatus extends Readonly<Record<MessageState, number>> {
   readonly ageMs: number;
   /** True between {@linkcode Queue.pause} and {@linkcode Queue.resume}. */
   readonly isPaused: boolean;
-  /**
-   * The number of listeners that {@linkcode Queue.listeners} would return. A listener that has had
-   * no message for about its `leaseTtlMs` isn't counted until there is work for it.
-   */
+  /** The number of listeners, idle or not. */
   readonly listeners: number;
   /**
    * The messages that were ever enqueued. The totals are for computing rates: they begin at 0 again
@@ -332,7 +329,7 @@ export class Queue<
     return settingsOf((await this.#describe(options)).settings);
   }
 
-  /** Returns the first 1000 listeners. A listener that has been idle for a while isn't listed. */
+  /** Returns the first 1000 listeners, idle or not. */
   async listeners(
     options: CallOptions = {},
   ): Promise<readonly ListenerStatus[]> {

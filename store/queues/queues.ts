@@ -156,8 +156,8 @@ export class Queues {
   }
 
   /**
-   * Makes delayed messages ready, discards completed
-   * messages whose time is over, and wakes the queues that were held back until now.
+   * Makes delayed messages ready, discards completed messages whose time is over, and wakes the
+   * queues that were held back until now.
    */
   *runTimers(): Steps<void> {
     const index = this.#index;
