@@ -133,8 +133,6 @@ export function planHandOut(
 class Plan {
   readonly #queue: QueueIndex;
   readonly #nowMs: number;
-  /** A rate limit is meant for the starts of jobs, so its messages must not wait in a listener. */
-  readonly #mayPrefetch: boolean;
   /** Of equally busy listeners, the listener with this rank is served first. */
   readonly #firstRank: number;
   readonly #assignments: Assignment[] = [];
@@ -145,10 +143,9 @@ class Plan {
   /** The first unassigned message of `#suspects`; undefined once the plan skips the suspects. */
   #nextSuspect: Head | undefined;
 
-  constructor(queue: QueueIndex, { settings, nowMs, rotation }: HandOutInput) {
+  constructor(queue: QueueIndex, { nowMs, rotation }: HandOutInput) {
     this.#queue = queue;
     this.#nowMs = nowMs;
-    this.#mayPrefetch = !settings.rateLimit;
     // Scrambles the rotation. If it grew in steps of the number of listeners, the same listener
     // would always be first.
     this.#firstRank = (Math.imul(rotation, 0x9e3779b1) >>> 16) %
@@ -173,9 +170,7 @@ class Plan {
       const head = firstReady(this.#nextUnsuspected, this.#nextSuspect);
       if (head === undefined) break;
       const listener = listeners.leastBusy("handler", this.#firstRank) ??
-        (this.#mayPrefetch
-          ? listeners.leastBusy("prefetch", this.#firstRank)
-          : undefined);
+        listeners.leastBusy("prefetch", this.#firstRank);
       if (listener === undefined) break;
       if (head === this.#nextSuspect) this.#placeSuspect(listener);
       else this.#assignBatch(listener, Math.min(batchSize, left));

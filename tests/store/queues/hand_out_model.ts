@@ -124,7 +124,7 @@ export class HandOutModel {
     load: Load,
     { hasSuspects }: { hasSuspects: boolean },
   ): void {
-    const { nowMs, settings } = this.#situation;
+    const { nowMs } = this.#situation;
     const skippedMax = hasSuspects ? 1 : 0;
     const free = this.#loads().filter(hasFreeHandler);
     if (hasFreeHandler(load)) {
@@ -135,7 +135,6 @@ export class HandOutModel {
     this.#situation.count("prefetched");
     assert(load.held < load.concurrency + load.prefetch, "No room");
     assert(free.length <= skippedMax, "A prefetch comes before a free handler");
-    assert(settings.rateLimit === null, "A prefetch despite a rate limit");
   }
 
   #checkIsolation(message: Message, load: Load, { isAlone }: Delivery): void {
@@ -159,7 +158,7 @@ export class HandOutModel {
   }
 
   #checkNothingWaitsInVain(): void {
-    const { isPaused, rateLimit } = this.#situation.settings;
+    const { isPaused } = this.#situation.settings;
     const ready = this.#messages.inState("ready");
     const [first] = ready;
     if (first === undefined) return;
@@ -169,7 +168,7 @@ export class HandOutModel {
       loads.filter(hasFreeHandler).length > Math.min(suspects, 1);
     const canIsolate = isSuspect(first) && this.#isolated().length === 0 &&
       loads.some(({ held }) => held === 0);
-    const canPrefetch = suspects === 0 && rateLimit === null &&
+    const canPrefetch = suspects === 0 &&
       loads.some((load) => load.held < load.concurrency + load.prefetch);
     if (!canRun && !canIsolate && !canPrefetch) return;
     assert(isPaused || this.rate.mayHoldBack(), `${first.id} waits in vain`);

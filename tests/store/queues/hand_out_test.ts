@@ -130,14 +130,14 @@ Deno.test("hand_out: listeners prefetch only when no handler is free", () => {
   assertEquals(dispatcher.loads, [4, 5, 0]);
 });
 
-Deno.test("hand_out: messages with a time limit are prefetched, but none under a rate limit", () => {
+Deno.test("hand_out: messages are prefetched with a time limit, and as far as a rate limit allows", () => {
   const dispatcher = new Dispatcher(1, 1, 10);
   const first = dispatcher.enqueue(3, { timeoutMs: 100 });
   assertEquals(dispatcher.handOut(), first);
   dispatcher.complete(first);
-  dispatcher.enqueue(2);
-  dispatcher.limitRate(100, 1000);
-  assertEquals(dispatcher.handOut().length, 1);
+  dispatcher.enqueue(5);
+  dispatcher.limitRate(3, 1000);
+  assertEquals(dispatcher.handOut().length, 3);
 });
 
 Deno.test("hand_out: a paused queue hands out nothing until it is resumed", () => {
