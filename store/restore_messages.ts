@@ -78,6 +78,9 @@ function problemOfHead(head: MessageHead): string | null {
   if (isSuccessor && state !== "blocked") {
     return "a predecessor, but isn't blocked";
   }
+  if (head.hasSucceeded && state !== "running") {
+    return "a final result, but isn't running";
+  }
   const isStuck = state === "blocked" && !isSuccessor && orderKey === "";
   return isStuck ? "nothing that blocks it" : null;
 }

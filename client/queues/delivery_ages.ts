@@ -16,7 +16,7 @@ import { LIMITS } from "../../base/limits.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 
 /** A delivery may start this much later than a prompt delivery. */
-const TOLERANCE_MS = 100;
+export const TOLERANCE_MS = 100;
 /**
  * If this many deliveries of one message are late in a row, the quickest of them sets the base.
  * Otherwise, no job would ever start behind a slow network or a slow schema, or after the clocks

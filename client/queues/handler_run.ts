@@ -73,7 +73,8 @@ export interface MessageContext<Input = Value> {
   readonly progress: (progress: Value, options?: CallOptions) => Promise<void>;
   /**
    * Completes the message now, with a result of at most 1 MiB. The result is text or bytes, or
-   * the input of the queue's schema for results.
+   * the input of the queue's schema for results. A message with a `key` keeps the key, and counts
+   * as running, until the handler settles.
    */
   readonly complete: (result?: Input, options?: CallOptions) => Promise<void>;
 }
@@ -110,6 +111,8 @@ interface RunOptions {
   readonly encodeResult: ResultEncoder | null;
   /** As in `FinishRequest`. */
   readonly waitedMs: number | undefined;
+  /** True if the message has a `key`, which it must keep until the handler settles. */
+  readonly hasKey: boolean;
   readonly running: RunningHandlers;
   /** 0 for no limit. */
   readonly timeLimitMs: number;
@@ -169,6 +172,8 @@ export class HandlerRun {
   hasCompleted = false;
   /** True if a commit has thrown, but may have completed the message. */
   mayHaveCompleted = false;
+  /** True if completions have `goesOn`, so that the store waits for the run's end. */
+  keepsKey = false;
   /** True if the handler may have seen its signal aborted before its end, or was left behind. */
   isInterrupted = false;
   /** The TimeoutError, if the time limit has passed before the handler settled. */
@@ -330,12 +335,14 @@ export class HandlerRun {
   }
 
   #completion(given: unknown): Change {
-    const { encodeResult, waitedMs } = this.#options;
+    const { encodeResult, waitedMs, hasKey } = this.#options;
+    this.keepsKey ||= hasKey && !this.#hasReturned;
     const finish = {
       type: "finish",
       ...this.#name,
       errors: [],
       waitedMs,
+      goesOn: this.keepsKey || undefined,
     } as const;
     if (encodeResult === null) {
       if (given !== undefined) checkBytes("result", given);

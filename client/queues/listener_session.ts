@@ -19,7 +19,7 @@ import type { Key } from "../keys.ts";
 import { randomLeaseId } from "../lease.ts";
 import type { Requests } from "../requests.ts";
 import { backoffMs } from "../transport/retry.ts";
-import { DeliveryAges } from "./delivery_ages.ts";
+import { DeliveryAges, TOLERANCE_MS } from "./delivery_ages.ts";
 import { GiveUpError, RetryAfterError } from "./handler_errors.ts";
 import {
   HandlerRun,
@@ -30,6 +30,7 @@ import { runIsolated } from "./isolation.ts";
 import { type Finish, Finishes } from "./listener_finishes.ts";
 import type { ListenerLease } from "./listener_lease.ts";
 import { failuresOf, QueueMessage } from "./queue_message.ts";
+import { RecentStarts } from "./recent_starts.ts";
 import {
   type FailureKind,
   failureKindOf,
@@ -38,8 +39,8 @@ import {
 } from "./refused_messages.ts";
 import type { RunningHandlers } from "./running_handlers.ts";
 
-/** Under a rate limit, the pause before a message runs again after a refusal by the store. */
-const LIMITED_REFUSAL_MS = 2000;
+/** The pause before a message runs again that has gone back to the store after a refusal. */
+const REFUSAL_PAUSE_MS = 2000;
 
 /** The program's handler, bound to one message. */
 type Job = (context: RunContext) => unknown;
@@ -70,8 +71,8 @@ interface Held {
   readonly message: api.QueueMessage;
   /** By `performance.now()`. */
   readonly arrivedMs: number;
-  /** True if the delivery allows only one start, and only while it is fresh. */
-  readonly isRateLimited: boolean;
+  /** Under a rate limit, the delivery allows only one start, and only while it is fresh. */
+  readonly rateLimit: api.RateLimit | null;
   /** The latest run of the handler for the message; null before the first run. */
   run: HandlerRun | null;
 }
@@ -94,6 +95,7 @@ export class ListenerSession {
   readonly #refused: RefusedMessages<Held>;
   readonly #finishes: Finishes;
   readonly #ages = new DeliveryAges();
+  readonly #starts = new RecentStarts();
   /** The messages whose runs were cut short after the session closed. They go back at its end. */
   readonly #stoppedIds: string[] = [];
 
@@ -150,12 +152,12 @@ export class ListenerSession {
   receiver(): (response: api.ListenResponse) => void {
     const known = new Set(this.#held.keys());
     const sentMs = performance.now();
-    return ({ messages, nowMs: storeMs, isRateLimited = false }) => {
+    return ({ messages, nowMs: storeMs, rateLimit }) => {
       if (storeMs !== undefined) this.#ages.calibrate({ sentMs, storeMs });
       const arrivedMs = performance.now();
       for (const message of messages) {
         if (known.has(message.delivery)) continue;
-        const held = { message, arrivedMs, isRateLimited, run: null };
+        const held = { message, arrivedMs, rateLimit, run: null };
         this.#held.set(message.delivery, held);
         this.#waiting.push(held);
       }
@@ -201,6 +203,7 @@ export class ListenerSession {
       holder: this,
       encodeResult: this.#options.encodeResult,
       waitedMs,
+      hasKey: delivered.orderKey !== "",
       running,
       timeLimitMs,
       graceMs,
@@ -213,8 +216,11 @@ export class ListenerSession {
     const start = async () => {
       const prepared = prepare(message);
       const job = prepared instanceof Promise ? await prepared : prepared;
-      isUnstarted = !this.#mayStart(held, nowMs - held.arrivedMs);
+      const timing = this.#admit(held, nowMs - held.arrivedMs);
+      isUnstarted = timing !== "on time";
       if (!isUnstarted) await run.execute(job);
+      // Without a pause, the message would go back and forth at the rate of commits.
+      if (timing === "early") await delay(TOLERANCE_MS);
     };
     const execute = crashes === undefined
       ? start
@@ -236,7 +242,8 @@ export class ListenerSession {
       errors: [],
       waitedMs,
     };
-    if (run.hasCompleted || this.isLost) this.#end(held, null);
+    if (this.isLost) this.#end(held, null);
+    else if (run.hasCompleted) this.#end(held, run.keepsKey ? finish : null);
     else if (isUnstarted) this.#end(held, { ...finish, isUnstarted });
     else if (thrown === null && !run.isInterrupted) this.#end(held, finish);
     else {
@@ -248,10 +255,16 @@ export class ListenerSession {
   }
 
   /** The last check before a handler is called. Nothing may be awaited between the two. */
-  #mayStart({ message, isRateLimited }: Held, waitedMs: number): boolean {
-    if (this.closed.signal.aborted || this.doubt !== null) return false;
-    if (!isRateLimited) return true;
-    return this.#ages.admit(message, { nowMs: performance.now(), waitedMs });
+  #admit(
+    { message, rateLimit }: Held,
+    waitedMs: number,
+  ): "early" | "on time" | "late" {
+    if (this.closed.signal.aborted || this.doubt !== null) return "late";
+    if (rateLimit === null) return "on time";
+    const nowMs = performance.now();
+    if (!this.#ages.admit(message, { nowMs, waitedMs })) return "late";
+    const start = { startMs: nowMs, deliveredAtMs: message.deliveredAtMs ?? 0 };
+    return this.#starts.admit(start, rateLimit) ? "on time" : "early";
   }
 
   /** Decides what follows a run that has thrown `error`, or has been interrupted. */
@@ -261,16 +274,19 @@ export class ListenerSession {
   ): Promise<void> {
     const kind = kindOfEnd(run, error);
     const failure = { ...finish, errors: failuresOf(error) };
-    const { isRateLimited, message: { id, attempt } } = held;
-    const isExcused = isRateLimited && kind === "timeout"
+    const { id, attempt } = held.message;
+    // Only the store can give another place in a rate limit. And only the store knows whether a
+    // message that keeps its key has succeeded, because it counts as running either way.
+    const goesBack = held.rateLimit !== null ||
+      run.keepsKey && run.mayHaveCompleted;
+    const isExcused = goesBack && kind === "timeout"
       ? attempt <= TIMEOUTS_MAX
       : this.#refused.mayWait(held, kind);
     if (isExcused && this.closed.signal.aborted) {
       this.#stoppedIds.push(id);
       this.#end(held, null);
-    } else if (isExcused && isRateLimited) {
-      // Another start needs another place in the rate limit, which only the store can give.
-      this.#end(held, { ...failure, retryAfterMs: LIMITED_REFUSAL_MS });
+    } else if (isExcused && goesBack) {
+      this.#end(held, { ...failure, retryAfterMs: REFUSAL_PAUSE_MS });
     } else if (isExcused) {
       const isHeld = !run.mayHaveCompleted || await this.#holds(held.message);
       if (!isHeld || !this.#refused.add(held, kind)) this.#end(held, null);

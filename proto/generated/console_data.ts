@@ -3278,6 +3278,12 @@ export interface FinishRequest {
    * completion adds it to `delivered_at_ms`, so that the wait doesn't count as time of the run.
    */
   readonly waitedMs?: number | undefined;
+  /**
+   * Only for a completion: the job's code still runs. The completion is final, but the message
+   * keeps its order key and counts as running, until a `finish` without this field, or until its
+   * listener leaves or is lost. Other requests for the message fail with MESSAGE_NOT_HELD.
+   */
+  readonly goesOn?: boolean | undefined;
 }
 
 export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
@@ -3314,6 +3320,9 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
   }
   if (message.waitedMs !== undefined) {
     writer.int64(10, message.waitedMs);
+  }
+  if (message.goesOn !== undefined) {
+    writer.boolean(11, message.goesOn);
   }
 }
 

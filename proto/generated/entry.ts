@@ -4159,6 +4159,11 @@ export interface MessageHead {
    * `keep`, the id is then in use for as long as the message is kept.
    */
   readonly idFollowsKeep: boolean;
+  /**
+   * True if a running message was completed with `goes_on`. Its note has the result, and its state
+   * becomes `completed` however its delivery ends.
+   */
+  readonly hasSucceeded: boolean;
 }
 
 export function readMessageHead(reader: pb.Reader): MessageHead {
@@ -4186,6 +4191,7 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
   let $keptUntilMs: MessageHead["keptUntilMs"] = 0;
   let $isSuccessor: MessageHead["isSuccessor"] = false;
   let $idFollowsKeep: MessageHead["idFollowsKeep"] = false;
+  let $hasSucceeded: MessageHead["hasSucceeded"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4284,10 +4290,14 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
         $idFollowsKeep = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 24, 26]);
+      case 216: {
+        $hasSucceeded = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 24, 26, 27]);
     }
   }
-  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep };
+  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep, hasSucceeded: $hasSucceeded };
 }
 
 export function writeMessageHead(writer: pb.Writer, message: MessageHead): void {
@@ -4362,6 +4372,9 @@ export function writeMessageHead(writer: pb.Writer, message: MessageHead): void 
   }
   if (message.idFollowsKeep !== false) {
     writer.boolean(26, message.idFollowsKeep);
+  }
+  if (message.hasSucceeded !== false) {
+    writer.boolean(27, message.hasSucceeded);
   }
 }
 

@@ -3123,6 +3123,7 @@ function readOperation_finish(reader: pb.Reader) {
   let $result: FinishRequest["result"];
   let $isUnstarted: FinishRequest["isUnstarted"];
   let $waitedMs: FinishRequest["waitedMs"];
+  let $goesOn: FinishRequest["goesOn"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3168,10 +3169,14 @@ function readOperation_finish(reader: pb.Reader) {
         $isUnstarted = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9]);
+      case 88: {
+        $goesOn = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9, 11]);
     }
   }
-  return { type: "finish" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs };
+  return { type: "finish" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs, goesOn: $goesOn };
 }
 
 function readOperation_changeMessages(reader: pb.Reader) {
@@ -8563,6 +8568,12 @@ export interface FinishRequest {
    * completion adds it to `delivered_at_ms`, so that the wait doesn't count as time of the run.
    */
   readonly waitedMs?: number | undefined;
+  /**
+   * Only for a completion: the job's code still runs. The completion is final, but the message
+   * keeps its order key and counts as running, until a `finish` without this field, or until its
+   * listener leaves or is lost. Other requests for the message fail with MESSAGE_NOT_HELD.
+   */
+  readonly goesOn?: boolean | undefined;
 }
 
 export function readFinishRequest(reader: pb.Reader): FinishRequest {
@@ -8576,6 +8587,7 @@ export function readFinishRequest(reader: pb.Reader): FinishRequest {
   let $result: FinishRequest["result"];
   let $isUnstarted: FinishRequest["isUnstarted"];
   let $waitedMs: FinishRequest["waitedMs"];
+  let $goesOn: FinishRequest["goesOn"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8621,10 +8633,14 @@ export function readFinishRequest(reader: pb.Reader): FinishRequest {
         $isUnstarted = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9]);
+      case 88: {
+        $goesOn = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9, 11]);
     }
   }
-  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs };
+  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs, goesOn: $goesOn };
 }
 
 export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
@@ -8659,6 +8675,9 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
   }
   if (message.waitedMs !== undefined) {
     writer.int64(10, message.waitedMs);
+  }
+  if (message.goesOn !== undefined) {
+    writer.boolean(11, message.goesOn);
   }
 }
 
@@ -9390,8 +9409,7 @@ export interface ListenRequest {
   /**
    * How many further messages the listener holds, so that it can begin the next one without waiting
    * for the commit of a `finish`. Together with `concurrency`, at most 10,000. These messages count
-   * as running: nobody can cancel them, and a higher priority doesn't overtake them. Messages of a
-   * queue with a rate limit are never handed out ahead.
+   * as running: nobody can cancel them, and a higher priority doesn't overtake them.
    */
   readonly prefetch?: number | undefined;
 }
@@ -9467,18 +9485,18 @@ export interface ListenResponse {
    */
   readonly nowMs?: number | undefined;
   /**
-   * True if the queue has a rate limit. Each delivery then allows one start. If the delivery is
+   * Present if the queue has a rate limit. Each delivery then allows one start. If the delivery is
    * over 100 ms old by then, not counting a delay that all deliveries have, send `finish` with
    * `is_unstarted` instead. Otherwise, deliveries that were held up would start together.
    */
-  readonly isRateLimited?: boolean | undefined;
+  readonly rateLimit: RateLimit | null;
 }
 
 export function readListenResponse(reader: pb.Reader): ListenResponse {
   let $header: ListenResponse["header"] | null = null;
   const $messages: ListenResponse["messages"][number][] = [];
   let $nowMs: ListenResponse["nowMs"];
-  let $isRateLimited: ListenResponse["isRateLimited"];
+  let $rateLimit: ListenResponse["rateLimit"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9498,14 +9516,16 @@ export function readListenResponse(reader: pb.Reader): ListenResponse {
         $nowMs = reader.int64("nowMs");
         break;
       }
-      case 32: {
-        $isRateLimited = reader.bool();
+      case 34: {
+        const outer = reader.enter();
+        $rateLimit = readRateLimit(reader);
+        reader.leave(outer);
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { header: $header, messages: $messages, nowMs: $nowMs, isRateLimited: $isRateLimited };
+  return { header: $header, messages: $messages, nowMs: $nowMs, rateLimit: $rateLimit };
 }
 
 export function writeListenResponse(writer: pb.Writer, message: ListenResponse): void {
@@ -9522,8 +9542,10 @@ export function writeListenResponse(writer: pb.Writer, message: ListenResponse):
   if (message.nowMs !== undefined) {
     writer.int64(3, message.nowMs);
   }
-  if (message.isRateLimited !== undefined) {
-    writer.boolean(4, message.isRateLimited);
+  if (message.rateLimit !== null) {
+    const opened = writer.open(4);
+    writeRateLimit(writer, message.rateLimit);
+    writer.close(opened);
   }
 }
 

@@ -244,14 +244,17 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
 };
 
 export const FINISH: OperationDefinition<api.FinishRequest> = {
-  check(
-    { queue, errors, giveUp, retryAfterMs, waitedMs = 0, result, isUnstarted },
-  ) {
+  check(request) {
+    const { queue, errors, giveUp, retryAfterMs, result } = request;
+    const { waitedMs = 0, isUnstarted, goesOn } = request;
     checkQueue(queue);
     checkBetween("wait in the listener in ms", waitedMs, DURATION_MS);
     checkSize("result", result, LIMITS.messageResultBytesMax);
     if (isUnstarted && (errors.length > 0 || result !== undefined)) {
       throw malformed("An unstarted job has no error and no result");
+    }
+    if (goesOn && (errors.length > 0 || isUnstarted)) {
+      throw malformed("goes_on is only for a completion");
     }
     if (errors.length === 0) {
       if (!giveUp && retryAfterMs === undefined) return;
@@ -280,7 +283,8 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
   },
 
   apply(request, execution) {
-    if (!execution.queues.listeners.held(request)) return notHeld(request);
+    const head = execution.queues.listeners.held(request);
+    if (!head || head.hasSucceeded && request.goesOn) return notHeld(request);
     return execution.changeQueues(
       { type: "finish", count: 0 },
       ({ listeners }) => ({ count: Number(listeners.finish(request)) }),
@@ -299,7 +303,8 @@ export const REPORT: OperationDefinition<api.ReportRequest> = {
 
   apply(request, execution) {
     const { listeners } = execution.queues;
-    if (!listeners.held(request)) return notHeld(request);
+    const head = listeners.held(request);
+    if (!head || head.hasSucceeded) return notHeld(request);
     return execution.changeQueues(
       { type: "report", count: 0 },
       () => ({ count: Number(listeners.report(request)) }),

@@ -27,6 +27,7 @@ import type { Settings } from "./settings.ts";
 export const NOT_RUNNING = {
   holder: "",
   isAlone: false,
+  hasSucceeded: false,
 } as const;
 
 /**

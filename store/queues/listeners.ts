@@ -49,7 +49,7 @@ export interface ListenersNeeds {
   readonly changes: Pick<QueueChanges, "open">;
   readonly messages: Pick<
     Messages,
-    "complete" | "fail" | "report" | "release" | "takeBack"
+    "complete" | "fail" | "report" | "release" | "succeed" | "takeBack"
   >;
 }
 
@@ -205,7 +205,10 @@ export class Listeners {
     const queue = this.#index.heads.queue(request.queue);
     const head = heldMessage(queue, request);
     if (queue === undefined || head === undefined) return false;
-    if (request.errors.length > 0) this.#messages.fail(queue, head, request);
+    const { errors, goesOn, result } = request;
+    if (head.hasSucceeded) this.#messages.complete(queue, head, request);
+    else if (goesOn) this.#messages.succeed(queue, head, result);
+    else if (errors.length > 0) this.#messages.fail(queue, head, request);
     else if (request.isUnstarted) this.#messages.takeBack(queue, head);
     else this.#messages.complete(queue, head, request);
     return true;
@@ -216,6 +219,7 @@ export class Listeners {
     const queue = this.#index.heads.queue(request.queue);
     const head = heldMessage(queue, request);
     if (queue === undefined || head === undefined) return false;
+    if (head.hasSucceeded) return false;
     const { progress } = request;
     if (progress !== undefined) this.#messages.report(queue, head, progress);
     return true;

@@ -190,7 +190,8 @@ export class MessageIndex {
     digest.tag("messageHead");
     digest.number(head.number);
     digest.number(
-      STATE_CODE[head.state] << 3 | Number(head.idFollowsKeep) << 2 |
+      Number(head.hasSucceeded) << 6 | STATE_CODE[head.state] << 3 |
+        Number(head.idFollowsKeep) << 2 |
         Number(head.isAlone) << 1 |
         Number(head.isSuccessor),
     );

@@ -181,6 +181,7 @@ export class Messages {
       keepIdMs: isChosen ? keepIdMs ?? KEEP_ID_MS : 0,
       keptUntilMs: 0,
       isSuccessor: false,
+      hasSucceeded: false,
       idFollowsKeep: isChosen && keepIdMs === undefined,
     };
   }
@@ -275,13 +276,23 @@ export class Messages {
     this.#changes.messageChanged(queue, head);
   }
 
+  /** Makes the success of a message final. It keeps its order key until its delivery ends. */
+  succeed(queue: QueueIndex, head: Head, result: Uint8Array | undefined): void {
+    const progress = this.#index.note(head)?.progress;
+    const note = encode(writeMessageNote, { errors: [], progress, result });
+    this.#index.update(head, { hasSucceeded: true }, { note });
+    this.#changes.messageChanged(queue, head);
+  }
+
   /** Ends a running message that its listener has completed. */
   complete(
     queue: QueueIndex,
     head: Head,
-    { result, waitedMs = 0 }: Pick<FinishRequest, "result" | "waitedMs">,
+    finish: Pick<FinishRequest, "result" | "waitedMs">,
   ): void {
-    const deliveredAtMs = head.deliveredAtMs + waitedMs;
+    const result = (head.hasSucceeded ? this.#index.note(head) : finish)
+      ?.result;
+    const deliveredAtMs = head.deliveredAtMs + (finish.waitedMs ?? 0);
     queue.state.completed++;
     this.#changes.messageEnds(head, {
       state: "completed",
@@ -343,8 +354,9 @@ export class Messages {
     this.release(queue, head, "unstarted");
   }
 
-  /** Makes a running message ready again, at the place that it had before its delivery. */
+  /** Makes a running message ready again at its former place, unless it has succeeded. */
   release(queue: QueueIndex, head: Head, reason: Release): void {
+    if (head.hasSucceeded) return this.complete(queue, head, {});
     if (this.#giveWayToSuccessor(queue, head)) return;
     const ready = { ...NOT_RUNNING, state: "ready" } as const;
     const attempts = head.attempts + 1;

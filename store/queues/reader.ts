@@ -212,12 +212,14 @@ export class QueueReader {
   ): {
     messages: api.QueueMessage[];
     hasMore: boolean;
-    isRateLimited: boolean;
+    rateLimit: api.RateLimit | null;
   } {
     const held = this.#index.heads.queue(queue)?.heldBy(listenerOf(lease)) ??
       [];
     const heads: Head[] = [];
-    for (const head of held) if (head.delivery > after) heads.push(head);
+    for (const head of held) {
+      if (head.delivery > after && !head.hasSucceeded) heads.push(head);
+    }
     heads.sort((a, b) => a.delivery - b.delivery);
     const messages: api.QueueMessage[] = [];
     let bytes = 0;
@@ -229,8 +231,8 @@ export class QueueReader {
         head.isAlone ? { ...message, crashes: head.crashes } : message,
       );
     }
-    const isRateLimited = this.settings(queue).rateLimit !== null;
-    return { messages, hasMore: messages.length < heads.length, isRateLimited };
+    const { rateLimit } = this.settings(queue);
+    return { messages, hasMore: messages.length < heads.length, rateLimit };
   }
 
   #listener(queue: Key, name: string): StoredListener | null {

@@ -999,8 +999,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/client/queues/handler_run_test.ts",
     what: "deliveries that have piled up start together, despite a rate limit",
     file: "client/queues/listener_session.ts",
-    find: "if (!isRateLimited) return true;",
-    replace: "if (message) return true;",
+    find: 'if (rateLimit === null) return "on time";',
+    replace: 'if (rateLimit === null || message.id) return "on time";',
   },
   {
     name: "abort-ends-run",

@@ -4,7 +4,11 @@ import { assert, assertEquals, assertMatch } from "@std/assert";
 import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
 import { delay } from "../../../base/timer.ts";
-import type { MessageContext, Queue } from "../../../client/client.ts";
+import {
+  connect,
+  type MessageContext,
+  type Queue,
+} from "../../../client/client.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { aborted, clientSteps, rejectsWith } from "../helpers.ts";
 
@@ -91,6 +95,34 @@ clientSteps("handler_run", {
         }, { ...PATIENT, concurrency: 2 });
         await drained(queue);
         assertEquals(copied, ["old", "new"]);
+      }
+    },
+
+  "a completed job keeps its key until its run ends, and succeeds however it ends":
+    async (kv, cluster) => {
+      for (const end of ["return", "throw", "crash"]) {
+        const queue = kv.queue(end);
+        await queue.configure({ keep: { ageMs: DAY_MS, bytes: 10_000 } });
+        const id = await queue.enqueue("", { key: "ann" });
+        const completed = Promise.withResolvers<MessageContext>();
+        const settled = Promise.withResolvers<void>();
+        await using client = await connect(cluster.addresses);
+        await using _ = await client.queue(end).listen(async (_, context) => {
+          await context.atomic().complete("sent").commit();
+          completed.resolve(context);
+          await settled.promise;
+        }, { ...PATIENT, leaseTtlMs: end === "crash" ? 1000 : DAY_MS });
+        const context = await completed.promise;
+        await queue.pause();
+        const next = await queue.enqueue("", { key: "ann" });
+        assertEquals((await queue.get(next))?.state, "blocked");
+        await rejectsWith("MESSAGE_NOT_HELD", context.complete("again"));
+        await rejectsWith("MESSAGE_NOT_HELD", context.progress("more"));
+        if (end === "crash") await client.close();
+        if (end === "throw") settled.reject(new Error("Broken"));
+        else settled.resolve();
+        assertEquals((await queue.result(id)).text("result"), "sent");
+        assertEquals((await queue.get(next))?.state, "ready");
       }
     },
 

@@ -1,0 +1,40 @@
+/**
+ * Keeps the starts of one listener within the rate limit, whatever delays its deliveries.
+ * `delivery_ages.ts` tolerates a steady delay. When such a delay ends, the last slow deliveries and
+ * the first quick deliveries arrive together, and would all start.
+ *
+ * @module
+ */
+
+import type { RateLimit } from "../../proto/generated/kvstore_client.ts";
+import { TOLERANCE_MS } from "./delivery_ages.ts";
+
+interface Start {
+  /** By `performance.now()`. */
+  readonly startMs: number;
+  /** By the store's clock. */
+  readonly deliveredAtMs: number;
+}
+
+export class RecentStarts {
+  /** The latest starts, oldest first; at most twice the `count` of the limit. */
+  #starts: Start[] = [];
+
+  /** Records a start and returns true, unless the start would exceed the limit. */
+  admit(start: Start, { count, perMs }: RateLimit): boolean {
+    const earlier = this.#starts.at(-count);
+    if (earlier !== undefined) {
+      // The deliveries are less than a period apart if the limit was set anew between them.
+      const gapMs = Math.min(
+        perMs,
+        start.deliveredAtMs - earlier.deliveredAtMs,
+      );
+      if (start.startMs - earlier.startMs < gapMs - TOLERANCE_MS) return false;
+    }
+    this.#starts.push(start);
+    if (this.#starts.length >= 2 * count) {
+      this.#starts = this.#starts.slice(-count);
+    }
+    return true;
+  }
+}
