@@ -98,6 +98,7 @@ import proto_formats_denokv_key_ts from "../../proto/formats/denokv_key.ts" with
 import proto_formats_denokv_key_text_ts from "../../proto/formats/denokv_key_text.ts" with { type: "text" };
 import proto_formats_denokv_keys_ts from "../../proto/formats/denokv_keys.ts" with { type: "text" };
 import proto_formats_denokv_value_ts from "../../proto/formats/denokv_value.ts" with { type: "text" };
+import proto_formats_extended_json_ts from "../../proto/formats/extended_json.ts" with { type: "text" };
 import proto_formats_folder_ts from "../../proto/formats/folder.ts" with { type: "text" };
 import proto_formats_heartbeat_ts from "../../proto/formats/heartbeat.ts" with { type: "text" };
 import proto_formats_index_text_ts from "../../proto/formats/index_text.ts" with { type: "text" };
@@ -132,6 +133,8 @@ import service_console_queue_samples_ts from "../../service/console/queue_sample
 import service_console_queue_text_ts from "../../service/console/queue_text.ts" with { type: "text" };
 import service_console_queue_view_ts from "../../service/console/queue_view.ts" with { type: "text" };
 import service_console_queues_ts from "../../service/console/queues.ts" with { type: "text" };
+import service_console_record_text_ts from "../../service/console/record_text.ts" with { type: "text" };
+import service_console_records_ts from "../../service/console/records.ts" with { type: "text" };
 import service_console_timeline_ts from "../../service/console/timeline.ts" with { type: "text" };
 import service_console_top_ts from "../../service/console/top.ts" with { type: "text" };
 import service_console_units_ts from "../../service/console/units.ts" with { type: "text" };
@@ -196,6 +199,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/denokv_key_text.ts": proto_formats_denokv_key_text_ts,
   "proto/formats/denokv_keys.ts": proto_formats_denokv_keys_ts,
   "proto/formats/denokv_value.ts": proto_formats_denokv_value_ts,
+  "proto/formats/extended_json.ts": proto_formats_extended_json_ts,
   "proto/formats/folder.ts": proto_formats_folder_ts,
   "proto/formats/heartbeat.ts": proto_formats_heartbeat_ts,
   "proto/formats/index_text.ts": proto_formats_index_text_ts,
@@ -230,6 +234,8 @@ export const MODULES: Readonly<Record<string, string>> = {
   "service/console/queue_text.ts": service_console_queue_text_ts,
   "service/console/queue_view.ts": service_console_queue_view_ts,
   "service/console/queues.ts": service_console_queues_ts,
+  "service/console/record_text.ts": service_console_record_text_ts,
+  "service/console/records.ts": service_console_records_ts,
   "service/console/timeline.ts": service_console_timeline_ts,
   "service/console/top.ts": service_console_top_ts,
   "service/console/units.ts": service_console_units_ts,

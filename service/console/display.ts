@@ -18,7 +18,7 @@ import { parseEntryKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvParts } from "../../proto/formats/folder.ts";
 import type { Entry } from "../../proto/generated/console_data.ts";
 import type { Bytes } from "./api.ts";
-import { currentPlace, href, hrefWith } from "./location.ts";
+import { currentPlace, href } from "./location.ts";
 import { durationText } from "./units.ts";
 import { v8Text } from "./v8_text.ts";
 import { labeled, tags } from "./view.ts";
@@ -72,7 +72,8 @@ export function keyView(key: Bytes, href?: string): VNode {
 
 /**
  * A text field for the key or prefix in a parameter of the URL. Enter navigates to the new value,
- * and drops the URL's other parameters unless `keepsOthers` is set.
+ * and drops the URL's other parameters unless `keepsOthers` is set. A table always returns to its
+ * first page.
  */
 export function keyField(
   name: string,
@@ -88,7 +89,8 @@ export function keyField(
     // Ignore Enter if the text is unchanged. A binary key is shown with escapes, and reading that
     // text back would give another key.
     if (value === shown) return;
-    location.assign(keepsOthers ? hrefWith(entered) : href(page, entered));
+    const others = keepsOthers && { ...parameters, start: undefined };
+    location.assign(href(page, { ...others, ...entered }));
   };
   const field = { key: shown, defaultValue: shown, placeholder: hint };
   const input = tags.input({ ...field, spellcheck: false });

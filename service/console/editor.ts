@@ -52,7 +52,8 @@ function rowsOf(value: string): string[] {
   return value.match(new RegExp(`[^]{1,${ROW_BYTES}}`, "g")) ?? [];
 }
 
-function hexOf(bytes: string): string {
+/** Two hexadecimal digits for each byte, with spaces between the bytes. */
+export function hexOf(bytes: string): string {
   return Array.from(
     bytes,
     (byte) => byte.charCodeAt(0).toString(16).padStart(2, "0"),

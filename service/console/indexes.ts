@@ -36,9 +36,9 @@ import {
   keyView,
   keyWord,
   lineOf,
-  preview,
 } from "./display.ts";
-import { hrefWith } from "./location.ts";
+import { hrefWith, selectionHref } from "./location.ts";
+import { entryRow, PAGE_ROWS, Records } from "./records.ts";
 import {
   badge,
   card,
@@ -46,16 +46,13 @@ import {
   grid,
   labeled,
   type PageProps,
-  quietButton,
   tags,
   useLoad,
-  when,
 } from "./view.ts";
 
 const { a, button, code, div, form, input, p, select, option } = tags;
 const { CreateIndexes, DropIndex, ListIndexes, Query } = INDEXES_METHODS;
 
-const PAGE_RECORDS = 25;
 /** The list shows at most this many indexes. A longer prefix leads to the others. */
 const SHOWN_INDEXES_MAX = 100;
 const POLL = { everyMs: 2000 };
@@ -120,13 +117,20 @@ export function Indexes(props: IndexesProps): ComponentChildren {
   const { index } = loaded.data?.find(({ index }) => idOf(index) === key) ?? {};
   return [
     list,
-    index && h(QueryCard, { key, index, shard: shardOf(index), isStale }),
+    index &&
+    div(
+      { class: "wide" },
+      h(QueryCard, { key, index, shard: shardOf(index), isStale, parameters }),
+    ),
   ];
 }
 
 function rowOf(info: IndexInfo, shard: string): ComponentChildren[] {
   const { index, state, entries } = info;
-  const link = a({ href: hrefWith({ index: idOf(index) }) }, index.name);
+  const link = a(
+    { href: hrefWith({ index: idOf(index), start: undefined }) },
+    index.name,
+  );
   return [
     [keyView(index.prefix), " ", state === "ready" ? link : index.name],
     [code(null, index.fields.join(", ")), " ", index.unique && badge("unique")],
@@ -185,7 +189,7 @@ function createAction(database: Database, prefix: Bytes): Action {
       if (info?.error) throw new Error(info.error.message);
       // The list has only the indexes of the open prefix.
       if (index.prefix.startsWith(prefix)) return;
-      location.assign(hrefWith({ folder: index.prefix }));
+      location.assign(selectionHref("folder", index.prefix));
     },
   };
 }
@@ -223,6 +227,7 @@ interface QueryProps {
   /** The database or shard with the index. */
   readonly shard: string;
   readonly isStale: boolean;
+  readonly parameters: PageProps["parameters"];
 }
 
 function QueryCard(props: QueryProps): VNode {
@@ -237,6 +242,7 @@ function QueryCard(props: QueryProps): VNode {
     event.preventDefault();
     const entered = new FormData(event.target as HTMLFormElement);
     const equals = entered.getAll("equals").map(String);
+    location.assign(hrefWith({ start: undefined }));
     setFilter({
       equals: equals.slice(0, equals.findLastIndex(Boolean) + 1),
       from: String(entered.get("from")),
@@ -262,7 +268,7 @@ function QueryCard(props: QueryProps): VNode {
       { class: "note" },
       `A value is JSON, such as 25, "25" or {"$date":"2026-12-25T10:15:00Z"}. Anything else is a text.`,
     ),
-    h(Records, { ...props, key: JSON.stringify(filter), filter }),
+    h(Results, { ...props, key: JSON.stringify(filter), filter }),
   );
 }
 
@@ -283,17 +289,22 @@ function rangeOf(index: Index, { equals, from, to }: Filter): IndexRange {
 }
 
 /** One page of the results of a query. */
-function Records(
-  { index, shard: database, isStale, filter }: QueryProps & { filter: Filter },
+function Results(
+  { index, shard: database, isStale, filter, parameters }: QueryProps & {
+    filter: Filter;
+  },
 ): ComponentChildren {
-  /** The cursor of each page up to the shown page. */
-  const [cursors, setCursors] = useState([""]);
   const { equals, from, to, reverse } = filter;
-  const cursor = cursors.at(-1)!;
+  const { start: cursor = "" } = parameters;
   const load = async (signal: AbortSignal) => {
     const range = rangeOf(index, filter);
-    const page = { limit: PAGE_RECORDS, cursor, serializable: isStale };
-    return await call(Query, { range, reverse, ...page }, { database, signal });
+    const page = { limit: PAGE_ROWS, cursor, serializable: isStale };
+    const { entries, positions, more } = await call(Query, {
+      range,
+      reverse,
+      ...page,
+    }, { database, signal });
+    return { rows: entries.map(entryRow), next: more ? positions.at(-1)! : "" };
   };
   const command = indexCommand("query", index, {
     equals,
@@ -302,25 +313,13 @@ function Records(
     reverse,
     database,
   });
-  const loaded = useLoad(load, [cursor, isStale]);
-  const records = when(loaded, ({ entries, positions, more }) => {
-    const rows = entries.map((entry) => [
-      keyView(entry.key, hrefWith({ key: entry.key })),
-      code(null, preview(entry)),
-    ]);
-    return [
-      grid(["Key", "Value"], rows, { none: "No record matches." }),
-      div(
-        { class: "buttons" },
-        cursors.length > 1 &&
-          quietButton("Previous page", () => setCursors(cursors.slice(0, -1))),
-        more &&
-          quietButton(
-            "Next page",
-            () => setCursors([...cursors, positions.at(-1)!]),
-          ),
-      ),
-    ];
+  const page = useLoad(load, [cursor, isStale]);
+  const records = h(Records, {
+    page,
+    start: cursor,
+    folder: "",
+    summary: "",
+    none: "No record matches.",
   });
   return [records, commandLine(command)];
 }

@@ -1,11 +1,12 @@
 /**
- * The page with the tree of keys, and the selected key or folder beside it.
+ * The page with the tree of keys. The selected key is beside the tree, and the records of a folder
+ * or a query are below it.
  *
  * @module
  */
 
 import { type ComponentChildren, h, type VNode } from "preact";
-import { useRef, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { hasCode } from "../../base/errors.ts";
 import { prefixEnd } from "../../base/latin1.ts";
 import { counted, formatCount } from "../../base/text.ts";
@@ -47,7 +48,14 @@ import {
   lineOf,
 } from "./display.ts";
 import { sizeText } from "./units.ts";
-import { href, hrefWith } from "./location.ts";
+import { href, selectionHref } from "./location.ts";
+import {
+  entryRow,
+  PAGE_ROWS,
+  Records,
+  type Row,
+  type RowPage,
+} from "./records.ts";
 import { EDITED_BYTES_MAX, ValueEditor, ValueView } from "./value.ts";
 import {
   badge,
@@ -75,6 +83,8 @@ interface Query {
 }
 
 const PAGE_NODES = 200;
+/** The table of a folder shows only the size of a larger value, and doesn't download it. */
+const TABLE_VALUE_BYTES_MAX = 512 * 1024;
 /**
  * How often the page looks for changes. A search reads through all keys, so it is repeated less
  * often.
@@ -140,7 +150,7 @@ async function permitted(
 }
 
 export function Keys(props: PageProps): ComponentChildren {
-  const { prefix = "", search = "", key, folder } = props.parameters;
+  const { prefix = "", search = "", key, folder, index } = props.parameters;
   const keepsOthers = true;
   const fields = [
     keyField("Prefix", "prefix", { hint: "all keys", keepsOthers }),
@@ -152,23 +162,27 @@ export function Keys(props: PageProps): ComponentChildren {
     ),
   ];
   const top = h(Level, { ...props, prefix, search, isTop: true });
+  const tree = section(
+    { class: "card", "aria-label": "Tree" },
+    div({ class: "bar fields" }, fields),
+    div({ class: "tree" }, ul(null, top)),
+  );
+  if (key !== undefined) {
+    const panel = h(KeyPanel, { ...props, key, selected: key });
+    return div({ class: "columns browser" }, tree, panel);
+  }
+  // A typed prefix counts as a folder, unless it only narrows a search.
+  const selected = folder ?? (search === "" && prefix || undefined);
+  const hint = "Select a key to see its value, or a folder to see its records.";
   return div(
     { class: "columns browser" },
-    section(
-      { class: "card", "aria-label": "Tree" },
-      div({ class: "bar fields" }, fields),
-      div({ class: "tree" }, ul(null, top)),
-    ),
-    key !== undefined ? h(KeyPanel, { ...props, key, selected: key }) : div(
-      { class: "stack" },
-      folder !== undefined
-        ? h(FolderPanel, { ...props, selected: folder })
-        : section(
-          { class: "card hint" },
-          empty("Select a key to see its value."),
-        ),
-      h(IndexCards, { ...props, prefix: folder ?? prefix }),
-    ),
+    tree,
+    h(IndexCards, { ...props, prefix: folder ?? prefix }),
+    index === undefined &&
+      (selected === undefined ? p({ class: "note hint" }, hint) : div(
+        { class: "wide" },
+        h(FolderPanel, { ...props, key: selected, selected }),
+      )),
   );
 }
 
@@ -218,20 +232,24 @@ function Branch(
   { node, parent, ...props }: LevelProps & { node: TreeNode; parent: Bytes },
 ): VNode {
   const { key, folder } = props.parameters;
-  const [isOpen, setOpen] = useState(
-    node.isFolder && (key ?? folder ?? "").startsWith(node.key),
-  );
+  const selected = key ?? folder ?? "";
+  const hasSelection = node.isFolder && selected.startsWith(node.key);
+  const [isOpen, setOpen] = useState(hasSelection);
+  // A row of the table can select something within a closed folder.
+  useEffect(() => setOpen((isOpen) => isOpen || hasSelection), [selected]);
   const name = keyText(node.key, parent) || "(this prefix)";
   const expiry = expiryText(node.lease);
   const kind = node.isFolder ? "folder" : "key";
   const count = node.isFolder && node.keys > 0 && counted(node.keys, "key");
   const size = `${node.isEstimate ? "~" : ""}${sizeText(node.bytes)}`;
+  const isCurrent = node.key === props.parameters[kind];
+  const onClick = () => setOpen(!isOpen || !isCurrent);
   const row = a(
     {
-      href: hrefWith({ key: undefined, folder: undefined, [kind]: node.key }),
-      "aria-current": node.key === props.parameters[kind],
-      ...node.isFolder &&
-        { "aria-expanded": isOpen, onClick: () => setOpen(!isOpen) },
+      href: selectionHref(kind, node.key),
+      "aria-current": isCurrent,
+      ref: isCurrent ? reveal : null,
+      ...node.isFolder && { "aria-expanded": isOpen, onClick },
     },
     code(null, name),
     expiry && badge(expiry),
@@ -240,6 +258,11 @@ function Branch(
   );
   const below = { ...props, prefix: node.key, start: "", isTop: false };
   return li(null, row, isOpen && ul(null, h(Level, below)));
+}
+
+/** Keeps the selected row in sight, because the tree gets shorter when a table appears. */
+function reveal(row: HTMLElement | null): void {
+  row?.scrollIntoView({ block: "nearest" });
 }
 
 /**
@@ -323,9 +346,40 @@ async function countKeys(
   return counts.reduce((sum, { count }) => sum + count, 0);
 }
 
-function FolderPanel(
-  { database, isStale, selected: prefix }: PageProps & { selected: Bytes },
-): VNode {
+/** One page of the keys and subfolders that are directly in a folder. */
+async function folderRows(
+  props: PageProps,
+  query: Query,
+  signal: AbortSignal,
+): Promise<RowPage> {
+  const { nodes, next } = await browse(props, query, signal);
+  const rowsOf = async (node: TreeNode): Promise<Row[]> => {
+    const { key, isFolder, keys, bytes } = node;
+    if (isFolder) {
+      return [{
+        kind: "folder",
+        key,
+        content: `Folder with ${counted(keys, "key")}`,
+      }];
+    }
+    if (bytes > TABLE_VALUE_BYTES_MAX) {
+      return [{ kind: "key", key, content: `Value of ${sizeText(bytes)}` }];
+    }
+    const [database = ""] = shardsOf(props.database, keyRange(key));
+    const get = { key, serializable: props.isStale };
+    const { entry } = await inTurn(() => call(Get, get, { database, signal }));
+    return entry === null ? [] : [entryRow(entry)];
+  };
+  const rows = await Promise.all(nodes.slice(0, PAGE_ROWS).map(rowsOf));
+  return { rows: rows.flat(), next: nodes[PAGE_ROWS]?.key ?? next };
+}
+
+function FolderPanel(props: PageProps & { selected: Bytes }): VNode {
+  const { database, isStale, selected: prefix } = props;
+  const { start = "" } = props.parameters;
+  const loadPage = (signal: AbortSignal) =>
+    folderRows(props, { prefix, start }, signal);
+  const page = useLoad(loadPage, [start, isStale]);
   const range = folderRange(prefix);
   const shards = shardsOf(database, range);
   const load = (signal: AbortSignal) =>
@@ -338,8 +392,13 @@ function FolderPanel(
     keys > 0 &&
     actionButton("Delete", deleteFolderAction(prefix, { database, keys }), ""),
   ];
-  const text = `This folder has ${counted(keys, "key")}.`;
-  return cardOf({ title: keyView(prefix), tools }, loaded, () => empty(text));
+  const summary = `This folder has ${counted(keys, "key")}.`;
+  const none = "There are no keys here.";
+  return cardOf(
+    { title: keyView(prefix), tools },
+    loaded,
+    () => h(Records, { page, start, folder: prefix, summary, none }),
+  );
 }
 
 const TTL: Question = {
@@ -377,7 +436,7 @@ function createAction(database: Database, prefix: Bytes): Action {
         key,
         refusal: "This key already exists. Select it to edit its value.",
       });
-      location.assign(hrefWith({ key, folder: undefined }));
+      location.assign(selectionHref("key", key));
     },
   };
 }
@@ -423,7 +482,7 @@ function renameAction({ key, modRevision }: Entry, database: string): Action {
         key,
         refusal: "The new name is taken, or somebody has changed this key.",
       });
-      location.assign(hrefWith({ key: to }));
+      location.assign(selectionHref("key", to));
     },
   };
 }

@@ -50,6 +50,12 @@ export function hrefWith(parameters: Parameters): string {
   return href(current.page, { ...current.parameters, ...parameters });
 }
 
+/** The URL that selects a key or a folder on the page Keys, and leaves the tree as it is. */
+export function selectionHref(kind: "key" | "folder", key: Bytes): string {
+  const { prefix, search } = currentPlace().parameters;
+  return href("keys", { prefix, search, [kind]: key });
+}
+
 function escaped(value: Bytes): string {
   return value.replace(
     /[^\w./:~-]/g,

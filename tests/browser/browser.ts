@@ -34,7 +34,8 @@ const WATCH_CANVASES = `{
 
 /**
  * Runs in the page. Returns the texts that the window or a box cuts off. A box may scroll down, or
- * end its line with an ellipsis. Only editors and dumps of bytes may scroll sideways.
+ * end its line with an ellipsis. Only editors, dumps of bytes and the table of records may scroll
+ * sideways.
  */
 const CLIPPED_TEXTS = `{
   const clipped = [...clippedLabels];
@@ -50,7 +51,7 @@ const CLIPPED_TEXTS = `{
     for (let box = parent; box; box = box.parentElement) {
       const { overflowX, overflowY, textOverflow } = getComputedStyle(box);
       if (overflowX === "visible" && box !== document.documentElement) continue;
-      if (textOverflow === "ellipsis") break;
+      if (textOverflow === "ellipsis" || box.matches(".records") && box.clientWidth > 480) break;
       const edge = box.getBoundingClientRect();
       mayScrollDown ||= overflowY !== "hidden";
       if (

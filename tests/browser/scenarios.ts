@@ -123,6 +123,64 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     assertEquals(await tab.page.locator(".tree a").count(), 14);
   },
 
+  async "read a folder as a table, and open its records"({ kv, tab }) {
+    const fields = Array.from({ length: 210 }, (_, at) => [`field${at}`, at]);
+    const values = {
+      a: '{"id":1234567890123456789,"at":{"$date":"2026-01-15T10:00:00Z"}}',
+      b: `{"${MARKUP}":"${MARKUP}","id":99999999999999.99,"at":null}`,
+      "c/1": '{"inner":true}',
+      d: "no JSON",
+      e: "x".repeat(2 ** 20),
+      z: JSON.stringify(Object.fromEntries(fields)),
+    };
+    const fillers = Array.from(
+      { length: 20 },
+      (_, at) => [`f${at}`, "{}"] as const,
+    );
+    await Promise.all(
+      [...Object.entries(values), ...fillers].map(([name, value]) =>
+        kv.put(`crm/${name}`, value)
+      ),
+    );
+    await tab.go("keys?folder=crm/");
+    const table = tab.page.getByRole("table", { name: "Records" });
+    await tab.see("no JSON", table);
+    const rows = (await table.getByRole("row").all()).slice(0, 6);
+    assertEquals(
+      await Promise.all(
+        rows.map((row) => row.locator("th, td").allTextContents()),
+      ),
+      [
+        ["Key", "id", "at", MARKUP],
+        ["a", "1234567890123456789", "2026-01-15T10:00:00Z", ""],
+        ["b", "99999999999999.99", "null", MARKUP],
+        ["c/", "Folder with 1 key"],
+        ["d", "no JSON"],
+        ["e", "Value of 1.0 MiB"],
+      ],
+    );
+    const { width } = (await table.boundingBox())!;
+    assertLess(0.9 * tab.page.viewportSize()!.width, width);
+    await tab.assertAccessible();
+
+    await tab.press("Next page");
+    await tab.see("10 further fields");
+    await tab.checkClipping();
+    await table.getByRole("cell", { name: "199" }).click();
+    await tab.see('"field209": 209');
+    await tab.page.goBack();
+    await tab.press("First page");
+    await table.getByRole("link", { name: "a", exact: true }).focus();
+    for (const key of ["ArrowDown", "ArrowDown", "Enter"]) {
+      await tab.page.keyboard.press(key);
+    }
+    await tab.see("inner", table);
+    await kv.put("crm/c/1", '{"changed":true}');
+    await tab.press("Refresh");
+    await tab.see("changed", table);
+    await kv.delete({ prefix: "crm/" });
+  },
+
   async "create, edit with a conflict, and delete"({ kv, tab }) {
     await kv.put("motd", "\ufeffone\r\ntwo\r\n", { ttlMs: 3_600_000 });
     const { lease } = (await kv.get("motd"))!;
@@ -177,6 +235,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see("failed");
     await tab.follow(/^badge$/);
     await tab.see("staff/124");
+    await tab.page.getByRole("columnheader", { name: "badge" }).waitFor();
     await tab.press("Next page");
     await tab.see("staff/129");
     await tab.fill("team equals", "ops");

@@ -24,10 +24,23 @@ const NARROW = { width: 390, height: 760 };
 const DOCUMENTED = [
   "overview-light",
   "keys-dark",
+  "records-light",
   "history-light",
   "live-dark",
   "queues-light",
 ];
+
+function orderOf(at: number) {
+  return json({
+    customer: `${NAMES[at % 5]}@example.com`,
+    placed: { $date: new Date(Date.UTC(2026, 10, 2, 9, 7 * at)) },
+    total: 19.5 + at * 37 % 90,
+    items: ["pear", "plum", "fig"].slice(at % 3),
+    address: { city: at % 2 ? "Oslo" : "Lisbon" },
+    parcel: at % 4 ? { $numberLong: `3400434161094${100_000 + at}` } : null,
+    isPaid: at % 4 > 0,
+  });
+}
 
 async function fill(kv: Client): Promise<void> {
   await kv.databases.create("sessions");
@@ -38,7 +51,7 @@ async function fill(kv: Client): Promise<void> {
   await Promise.all(
     Array.from(
       { length: 12_480 },
-      (_, at) => kv.put(`orders/${100_000 + at}`, json({ at, total: 19.5 })),
+      (_, at) => kv.put(`orders/${100_000 + at}`, orderOf(at)),
     ),
   );
   for (const name of NAMES) {
@@ -160,6 +173,7 @@ async function visitPages(
   const places = {
     overview: ["", "became leader"],
     keys: ["keys?key=config/checkout", "freeShippingFrom"],
+    records: ["keys?folder=orders/", "customer"],
     history: [`history?prefix=config/&at=${atMs}`, "1 created"],
     versions: [`history?key=config/checkout&at=${atMs}`, "retries"],
     live: ["live", "stock/"],

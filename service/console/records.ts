@@ -1,0 +1,165 @@
+/**
+ * Shows the records of a folder or a query as a table, with a column for each field, page by page.
+ *
+ * @module
+ */
+
+import type { ComponentChildren, VNode } from "preact";
+import { useMemo, useState } from "preact/hooks";
+import { counted } from "../../base/text.ts";
+import type { Entry } from "../../proto/generated/console_data.ts";
+import type { Bytes } from "./api.ts";
+import { keyText, preview } from "./display.ts";
+import { hrefWith, selectionHref } from "./location.ts";
+import { cellLine, cellOf, fieldsOf } from "./record_text.ts";
+import { empty, type Loaded, note, reload, tags, when } from "./view.ts";
+
+const { a, button, code, div, table, tbody, td, th, thead, tr } = tags;
+
+export const PAGE_ROWS = 25;
+/** Records that use ids as the names of fields would otherwise make thousands of columns. */
+const COLUMNS_MAX = 200;
+
+export interface Row {
+  readonly kind: "key" | "folder";
+  readonly key: Bytes;
+  /** The JSON of each field, or a text that spans all columns. */
+  readonly content: ReadonlyMap<string, string> | string;
+}
+
+export interface RowPage {
+  readonly rows: readonly Row[];
+  /** Where the next page starts; empty after the last page. */
+  readonly next: Bytes;
+}
+
+export function entryRow(entry: Entry): Row {
+  const fields = fieldsOf(entry.value);
+  const content = fields?.size ? fields : preview(entry);
+  return { kind: "key", key: entry.key, content };
+}
+
+export interface RecordsProps {
+  readonly page: Loaded<RowPage>;
+  /** Where the page starts, which is the parameter `start` of the URL. */
+  readonly start: Bytes;
+  /** The table leaves this prefix out of its keys. */
+  readonly folder: Bytes;
+  /** The text above the table. */
+  readonly summary: string;
+  /** The text for a page without rows. */
+  readonly none: string;
+}
+
+export function Records(
+  { page, start, folder, summary, none }: RecordsProps,
+): ComponentChildren {
+  /** By the start of a page, the start of the page before it. Nodes only lead forward. */
+  const [earlier] = useState(() => new Map<Bytes, Bytes>());
+  const { rows = [], next = "" } = page.data ?? {};
+  if (next !== "") earlier.set(next, start);
+  const shown = useMemo(
+    () => rows.length > 0 ? tableOf(rows, folder) : empty(none),
+    [page.data],
+  );
+  const back = start === "" || earlier.has(start) ? "Previous" : "First";
+  return [
+    div(
+      { class: "buttons pages" },
+      note(summary),
+      button({ class: "quiet", onClick: reload }, "Refresh"),
+      pageButton(back, start === "" ? null : earlier.get(start) ?? ""),
+      pageButton("Next", next || null),
+    ),
+    when(page, () => shown),
+  ];
+}
+
+/** Without a `start`, the button does nothing. With `disabled`, it would also lose the focus. */
+function pageButton(name: string, start: Bytes | null): VNode {
+  const onClick = () =>
+    start !== null && location.assign(hrefWith({ start: start || undefined }));
+  const state = { "aria-disabled": start === null };
+  return button({ class: "quiet", ...state, onClick }, `${name} page`);
+}
+
+interface Column {
+  readonly name: string;
+  /** Aligns a column that has only numbers and nulls to the right. */
+  readonly class: "number" | undefined;
+}
+
+function tableOf(rows: readonly Row[], folder: Bytes): ComponentChildren {
+  const records = rows.map(({ content }) => content)
+    .filter((content) => typeof content !== "string");
+  const names = [...new Set(records.flatMap((fields) => [...fields.keys()]))];
+  const columns = names.slice(0, COLUMNS_MAX).map((name): Column => {
+    const isNumeric = records.map((fields) => fields.get(name) ?? "null")
+      .every((json) => json === "null" || cellOf(json).kind === "number");
+    return { name, class: isNumeric ? "number" : undefined };
+  });
+  const headings = columns.map(({ name, ...style }) =>
+    th(style, cellLine(name) || '""')
+  );
+  const head = tr(
+    null,
+    th(null, "Key"),
+    headings.length > 0 ? headings : th(null, "Value"),
+  );
+  const body = rows.map((row) => rowView(row, { columns, folder }));
+  const further = names.length - columns.length;
+  return [
+    div(
+      { class: "scrolls records", tabIndex: 0, onKeyDown: moveFocus },
+      table({ "aria-label": "Records" }, thead(null, head), tbody(null, body)),
+    ),
+    further > 0 &&
+    note(`Open the records to see ${counted(further, "further field")}.`),
+  ];
+}
+
+function rowView(
+  { kind, key, content }: Row,
+  { columns, folder }: { columns: readonly Column[]; folder: Bytes },
+): VNode {
+  const href = selectionHref(kind, key);
+  const name = keyText(key, folder) || "(this prefix)";
+  const onClick = ({ target }: Event) => {
+    // A drag that selects a value for copying also ends with a click.
+    const isSelecting = getSelection()?.isCollapsed === false;
+    if (!isSelecting && !(target as Element).closest("a")) {
+      location.assign(href);
+    }
+  };
+  return tr(
+    { onClick },
+    th({ scope: "row" }, a({ href, title: name }, code(null, name))),
+    typeof content === "string"
+      ? td(
+        { class: "whole", colSpan: columns.length || 1 },
+        code(null, content),
+      )
+      : columns.map((column) => cellView(column, content.get(column.name))),
+  );
+}
+
+/** The cell of a missing field is empty. */
+function cellView({ name, ...style }: Column, json: string | undefined): VNode {
+  if (json === undefined) return td(null);
+  const { kind, text } = cellOf(json);
+  const cell = { ...style, "data-heading": cellLine(name) };
+  const value = { "data-kind": kind, title: text };
+  return td(cell, code(value, text));
+}
+
+/** The arrow keys for up and down move the focus from row to row. */
+function moveFocus(event: KeyboardEvent): void {
+  const step = { ArrowUp: -1, ArrowDown: 1 }[event.key];
+  if (step === undefined) return;
+  const box = event.currentTarget as Element;
+  const links = Array.from(box.querySelectorAll("a"));
+  const next = links[links.findIndex((link) => link === event.target) + step];
+  if (next === undefined) return;
+  event.preventDefault();
+  next.focus();
+}
