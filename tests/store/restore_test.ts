@@ -420,6 +420,7 @@ Deno.test("restore: refuses a message that the queues couldn't handle, and loads
     rowOf({ dueAtMs: -1 }),
     rowOf({ turn: 2 ** 52 }),
     rowOf({ isSuccessor: true }),
+    rowOf({ hasSucceeded: true }),
     rowOf({ state: "blocked" }),
     rowOf({}, { head: null }),
     rowOf({}, { body: bytes("") }),
@@ -438,8 +439,10 @@ Deno.test("restore: refuses a message that the queues couldn't handle, and loads
       `${at}`,
     );
   }
-  // Both valid messages have the same number in the backup.
-  assertEquals(apply({ ...LOAD, block: 1, messages: [rowOf({})] }), "ok");
+  // The valid messages have the same number in the backup. A job that has succeeded is completed.
+  const succeeded = rowOf({ id: "c", state: "running", hasSucceeded: true });
+  const messages = [rowOf({}), succeeded];
+  assertEquals(apply({ ...LOAD, block: 1, messages }), "ok");
   assertEquals(apply({ ...COMMIT, blocks: 2 }), "ok");
   assertEquals(rows.messages.heads(0, 9).map(({ id }) => id), ["a", "b"]);
   assertGreater(store.state.sequence, 70);
