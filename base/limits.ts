@@ -129,9 +129,9 @@ export const LIMITS = {
   indexesMax: 10_000,
   /** The indexes that cover one key. Each write of the key must update them all. */
   indexesPerKeyMax: 32,
-  /** The fields of one index. */
+  /** The fields of one index, and also its conditions. */
   indexFieldsMax: 16,
-  /** The prefix, the name and the fields of an index together. */
+  /** The prefix, the name, the fields and the conditions of an index together. */
   indexDefinitionBytesMax: 2 * KIB,
   /** The values in one entry of an index. The entries of all indexes are kept in memory. */
   indexTupleBytesMax: 4 * KIB,
@@ -141,6 +141,12 @@ export const LIMITS = {
   indexBytesPerRecordMax: 512 * KIB,
   /** The index entries of all records that one write or transaction puts, counted the same way. */
   indexBytesPerWriteMax: 16 * MIB,
+  /** The alternatives of one query of an index, in `anyOf`. */
+  indexQueryAlternativesMax: 1000,
+  /** The values of one query. The values outside of `anyOf` count once for each alternative. */
+  indexQueryBytesMax: 1 * MIB,
+  /** The records with arrays that one query remembers. It reads further records to count them. */
+  indexQueryRecordsSeenMax: 200_000,
   /** The records that one step of the build of an index reads. Writes wait for such a step. */
   indexBuildStepRecords: 500,
   /** The entries of a dropped index that one step deletes. */

@@ -72,6 +72,7 @@ export type {
   FieldValue,
   IndexDefinition,
   IndexFilter,
+  QueryDeleteResult,
   QueryOperation,
   QueryResult,
 } from "./index_query.ts";
@@ -224,9 +225,11 @@ export type { Tx, TxFunction, TxListOptions } from "./transaction.ts";
 export type {
   CheckedIndex,
   CheckedIndexes,
+  CheckedOptions,
   CheckedPath,
   ElementOf,
   Equals,
+  EqualsOption,
   IndexDeclarations,
   IndexEquals,
   IndexName,
@@ -234,6 +237,10 @@ export type {
   IndexRange,
   IndexValue,
   IndexValues,
+  LeadingValues,
+  NextValues,
+  NullAt,
+  QueryValue,
   ValueAt,
   ValueRange,
 } from "./views/json_index_types.ts";

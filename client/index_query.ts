@@ -7,6 +7,8 @@
 
 import { isBytes } from "../base/is_bytes.ts";
 import { encodeExtendedJson } from "../proto/formats/extended_json.ts";
+import { isSameIndex } from "../proto/formats/index_definition.ts";
+import { IndexSelection } from "../proto/formats/index_selection.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   checkArgument,
@@ -16,12 +18,12 @@ import {
   type OptionKinds,
 } from "./arguments.ts";
 import { type Key, nameOf } from "./keys.ts";
-import type { Prefix } from "./prefix.ts";
+import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 
 /**
- * An index of the JSON objects below a prefix. Two indexes are the same only if all four properties
- * are equal.
+ * An index of the JSON objects below a prefix. Two indexes are the same only if all their
+ * properties are equal.
  */
 export interface IndexDefinition {
   /** The index covers the keys that start with this prefix. */
@@ -35,6 +37,13 @@ export interface IndexDefinition {
   readonly fields?: readonly string[] | undefined;
   /** No two records may have the same values. Default: false. */
   readonly unique?: boolean | undefined;
+  /** Texts that differ only in case are equal, by the case folding of Unicode. Default: false. */
+  readonly ignoreCase?: boolean | undefined;
+  /**
+   * The index has only the records with these values, by path: `{ deletedAt: null }`. Null also
+   * stands for a missing field. Default: all records.
+   */
+  readonly where?: { readonly [path: string]: FieldValue } | undefined;
 }
 
 /** What an index can sort. The types sort in this order; numbers and bigints sort together. */
@@ -49,8 +58,12 @@ export type FieldValue =
 
 /** The records that a query selects. By default, all records that are in the index. */
 export interface IndexFilter {
-  /** The values of the first fields. */
+  /** The values of the first fields. Null also finds the records that lack the field. */
   readonly equals?: readonly FieldValue[] | undefined;
+  /** Up to 1000 alternatives for the next field, or as arrays, for several next fields. */
+  readonly anyOf?: readonly (FieldValue | readonly FieldValue[])[] | undefined;
+  /** Instead of `range`: the text with which the next field begins. */
+  readonly startsWith?: string | undefined;
   /** The values of the next field. With only one bound, only values of its type match. */
   readonly range?: {
     /** The lowest value. */
@@ -70,7 +83,7 @@ export interface QueryOperation extends IndexFilter {
   readonly limit?: number | undefined;
   /** Start at the last record. */
   readonly reverse?: boolean | undefined;
-  /** Start after this position, from the `positions` of an earlier result. */
+  /** Start after this position, from the `positions` of an earlier result of the same query. */
   readonly after?: string | undefined;
   /** Return no records, only their `count`. */
   readonly countOnly?: boolean | undefined;
@@ -80,7 +93,7 @@ export interface QueryOperation extends IndexFilter {
 export interface QueryResult {
   /** The revision that was read. */
   readonly revision: number;
-  /** The records. A record comes once for each element of an array that matches. */
+  /** The records. A record comes once, even if several elements of an array match. */
   readonly entries: readonly Entry[];
   /** For each record, its position in the index, as a string with one character per byte. */
   readonly positions: readonly string[];
@@ -90,6 +103,12 @@ export interface QueryResult {
   readonly count: number;
   /** See `QueryResponse` in `proto/kvstore.proto`. @internal */
   readonly hiddenUntilMs?: number | undefined;
+}
+
+/** The result of deleting by a query. */
+export interface QueryDeleteResult {
+  /** How many records were deleted. */
+  readonly deleted: number;
 }
 
 /**
@@ -114,10 +133,14 @@ const DEFINITION = {
   name: "name",
   fields: "array",
   unique: "boolean",
+  ignoreCase: "boolean",
+  where: "object",
 } as const satisfies OptionKinds<IndexDefinition>;
 
 export const FILTER = {
   equals: "array",
+  anyOf: "array",
+  startsWith: "text",
   range: "object",
 } as const satisfies OptionKinds<IndexFilter>;
 
@@ -139,14 +162,73 @@ export function checkQuery({ index, range }: QueryOperation): void {
   if (range !== undefined) checkOptions(range, BOUNDS);
 }
 
+/**
+ * Refuses a filter that may select more than the program means, because a value is undefined: a
+ * program that has lost a customer's name must not get, or delete, the orders of everyone.
+ */
+export function checkDefined(
+  filter: { readonly range?: object | undefined },
+): void {
+  const parts = Object.entries(filter).filter(([name]) =>
+    name in FILTER && name !== "range"
+  );
+  for (
+    const [name, value] of [...parts, ...Object.entries(filter.range ?? {})]
+  ) {
+    if (value !== undefined) continue;
+    throw new TypeError(`The option ${name} of a query is undefined`);
+  }
+}
+
+/** Refuses to delete all records of an index, unless the program says so with an empty range. */
+export function checkHasFilter(
+  { equals = [], anyOf, range, startsWith }: IndexFilter,
+): void {
+  if (equals.length > 0 || (anyOf ?? range ?? startsWith) !== undefined) return;
+  throw new TypeError(
+    "A delete needs equals, anyOf, range or startsWith. For all records, pass { range: {} }",
+  );
+}
+
+/** @throws {TypeError} if a condition has a value that no index can have. */
 export function toIndex(index: IndexDefinition, prefix: Prefix): api.Index {
-  const { name, fields = [], unique = false } = index;
-  return { prefix: nameOf(prefix.add(index.prefix)), name, fields, unique };
+  const { name, fields = [], unique = false, ignoreCase, where } = index;
+  return {
+    prefix: nameOf(prefix.add(index.prefix)),
+    name,
+    fields,
+    unique,
+    ignoreCase: ignoreCase || undefined,
+    where: where && Object.entries(where).map(([field, value]) => (
+      { field, equals: encodeFieldValue(value) }
+    )),
+  };
+}
+
+/** True if two definitions with `fields` mean the same index. */
+export function isSameDefinition(
+  a: IndexDefinition,
+  b: IndexDefinition,
+): boolean {
+  const none = new Prefix("");
+  return isSameIndex(toIndex(a, none), toIndex(b, none));
+}
+
+/** What a query selects. Its index must have the whole definition. */
+export function selectionOf(
+  query: QueryOperation,
+  prefix: Prefix,
+): IndexSelection {
+  const range = toIndexRange(query, prefix);
+  return new IndexSelection(range.index, {
+    range,
+    reverse: query.reverse === true,
+  });
 }
 
 /** @throws {TypeError} for a value that no index can have. */
 export function toIndexRange(
-  { index, equals = [], range }: Pick<
+  { index, equals = [], anyOf, range, startsWith }: Pick<
     QueryOperation,
     "index" | keyof IndexFilter
   >,
@@ -155,6 +237,10 @@ export function toIndexRange(
   return {
     index: toIndex(index, prefix),
     equals: [...equals].map(encodeFieldValue),
+    anyOf: anyOf && { alternatives: [...anyOf].map(toAlternative) },
+    startsWith: startsWith === undefined
+      ? undefined
+      : encodeFieldValue(startsWith),
     start: range?.start === undefined
       ? undefined
       : encodeFieldValue(range.start),
@@ -171,11 +257,18 @@ export function toQueriedRange(
   return { range, reverse, cursor, last, count, revision };
 }
 
+function toAlternative(
+  values: FieldValue | readonly FieldValue[],
+): api.IndexAlternative {
+  const all = Array.isArray(values) ? [...values] : [values];
+  return { equals: all.map(encodeFieldValue) };
+}
+
 function encodeFieldValue(value: FieldValue): string {
   if (isFieldValue(value)) return encodeExtendedJson(value);
   const given = value instanceof Date ? "an invalid Date" : describe(value);
   throw new TypeError(
-    `A value of a query must be null, a boolean, a finite number, a bigint, text, a valid Date or a Uint8Array, not ${given}`,
+    `A value of a query or condition must be null, a boolean, a finite number, a bigint, text, a valid Date or a Uint8Array, not ${given}`,
   );
 }
 

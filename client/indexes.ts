@@ -9,6 +9,7 @@ import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { afterChange, LeftoverError } from "../base/outcome.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { delay } from "../base/timer.ts";
+import { decodeExtendedJson } from "../proto/formats/extended_json.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   INDEXES_CREATE_INDEXES,
@@ -22,17 +23,23 @@ import {
   type OptionKinds,
 } from "./arguments.ts";
 import {
+  checkDefined,
+  checkHasFilter,
   checkIndex,
   checkQuery,
+  type FieldValue,
   FILTER,
   type IndexDefinition,
   type IndexFilter,
+  isSameDefinition,
+  type QueryDeleteResult,
   type QueryOperation,
   toIndex,
 } from "./index_query.ts";
 import { fromBase64Url, type Key, nameOf, toBase64Url } from "./keys.ts";
 import type { Page } from "./list.ts";
 import { GET_OPTIONS, type GetOptions } from "./operation.ts";
+import { deleteMatches } from "./query_delete.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 import type { Shard } from "./shards.ts";
@@ -189,10 +196,7 @@ export class Indexes {
       const pause = delay(ms, deadline.left().signal);
       await deadline.wait(pause, "The build did not end");
       const namesakes = await this.list({ prefix, name, ...deadline.left() });
-      const info = namesakes.find(({ fields, unique }) =>
-        unique === index.unique &&
-        JSON.stringify(fields) === JSON.stringify(index.fields)
-      );
+      const info = namesakes.find((other) => isSameDefinition(other, index));
       if (info === undefined) {
         const text = `The index ${
           JSON.stringify(name)
@@ -249,7 +253,7 @@ export class Indexes {
 
   /**
    * Iterates over the matching records in the order of the index, all at one revision. A record
-   * comes once for each element of an array that matches. Like a list, the query sees the writes
+   * comes once, at the first matching element of an array. Like a list, the query sees the writes
    * that were awaited. The timeout applies to each 1000 records.
    *
    * @throws {DkvError} INDEX_NOT_FOUND; INDEX_NOT_READY during the build; the error of a failed
@@ -274,6 +278,8 @@ export class Indexes {
    * Like {@linkcode Indexes.query}, for one page and the cursor of the next. A cursor contains the
    * indexed values and the key of the page's last record. It may come back from an untrusted user:
    * no cursor reaches beyond the query.
+   *
+   * @throws {DkvError} also MALFORMED for the cursor of another index, filter or direction.
    */
   async page(
     index: IndexDefinition,
@@ -303,15 +309,60 @@ export class Indexes {
     return (await this.#requests.query(query)).count;
   }
 
+  /**
+   * Deletes the matching records, however many, in batches that each have the whole timeout. A
+   * record that stops matching meanwhile stays, and a record that begins to match may stay. To
+   * delete all records of the index, pass `{ range: {} }`.
+   *
+   * @throws {DkvError} like {@linkcode Indexes.query} and `Client.delete`; OUTCOME_UNKNOWN if some
+   *   records may have been deleted. Call it again to delete the rest.
+   */
+  async delete(
+    index: IndexDefinition,
+    options: IndexFilter & CallOptions,
+  ): Promise<QueryDeleteResult> {
+    checkOptions(options, { ...CALL_OPTIONS, ...FILTER });
+    checkDefined(options);
+    checkHasFilter(options);
+    const query = queryOf(index, options);
+    if (!index.fields?.length) index = await this.#onlyNamesake(index, options);
+    return await deleteMatches(this.#requests, { ...query, index });
+  }
+
+  /** The whole definition of the only index with a prefix and a name. */
+  async #onlyNamesake(
+    { prefix, name }: IndexDefinition,
+    { timeoutMs, signal }: CallOptions,
+  ): Promise<IndexInfo> {
+    const found = await this.list({ prefix, name, timeoutMs, signal });
+    if (found.length === 1) return found[0]!;
+    const what = `index ${JSON.stringify(name)} with this prefix`;
+    if (found.length === 0) {
+      throw new DkvError("INDEX_NOT_FOUND", `There is no ${what}`);
+    }
+    throw new DkvError(
+      "INDEX_INVALID",
+      `There are ${found.length} definitions of the ${what}. Name the fields and the options`,
+    );
+  }
+
   #infoOf(
     { index, state, entries, progress, error }: api.IndexInfo,
   ): IndexInfo {
     const bytes = this.#requests.prefix.strip(fromLatin1(index.prefix));
     const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes);
     const prefix = nameOf(text) === nameOf(bytes) ? text : bytes;
+    const { name, fields, unique, ignoreCase, where } = index;
+    const conditions = where?.map(({ field, equals }) =>
+      [field, decodeExtendedJson(equals) as FieldValue] as const
+    );
     return {
-      ...index,
       prefix,
+      name,
+      fields,
+      unique,
+      ...ignoreCase && { ignoreCase },
+      ...conditions && { where: Object.fromEntries(conditions) },
       state,
       entries,
       progress,

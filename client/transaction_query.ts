@@ -6,15 +6,7 @@
  */
 
 import { toLatin1 } from "../base/latin1.ts";
-import {
-  isUnindexable,
-  parseRecord,
-  pathsOf,
-  positionOf,
-  positionsOf,
-  tuplesOf,
-} from "../proto/formats/index_entry.ts";
-import { type QueryOperation, toIndexRange } from "./index_query.ts";
+import { type QueryOperation, selectionOf } from "./index_query.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 
@@ -40,22 +32,17 @@ export function matchesAmong(
 ): Match[] {
   if (records.length === 0) return [];
   const { after, reverse = false } = query;
-  const range = toIndexRange(query, new Prefix(""));
-  const { prefix, fields } = range.index;
-  const { start, end } = positionsOf(range, fields);
-  const paths = pathsOf(fields);
+  const selection = selectionOf(query, new Prefix(""));
   const matches: Match[] = [];
   for (const entry of records) {
-    const key = toLatin1(entry.keyBytes);
-    const tuples = tuplesOf(parseRecord(entry.value), paths);
-    // No index will ever hold such a record, because the commit refuses it.
-    if (isUnindexable(tuples)) continue;
-    for (const tuple of tuples) {
-      const position = positionOf(tuple, key, prefix);
-      if (position < start || position >= end) continue;
-      if (!after || precedes(after, position, reverse)) {
-        matches.push({ entry, position });
-      }
+    const found = selection.positionOfRecord(
+      toLatin1(entry.keyBytes),
+      entry.value,
+    );
+    if (found === undefined) continue;
+    const position = selection.cursorOf(found);
+    if (!after || precedes(after, position, reverse)) {
+      matches.push({ entry, position });
     }
   }
   return matches.sort((a, b) =>

@@ -10,7 +10,7 @@ import { compareBytes } from "../base/byte_order.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
-import { positionsOf } from "../proto/formats/index_entry.ts";
+import { rangesOf } from "../proto/formats/index_selection.ts";
 import type { Compare, QueriedRange } from "../proto/generated/kvstore.ts";
 import type { Access } from "./footprint.ts";
 import type { KeyRecord } from "./key_index/key_index.ts";
@@ -58,7 +58,7 @@ function checkQueried(
   checkCount("count", count);
   checkRevision(revision);
   // Without fields, only the state tells which values are valid. Others then compare as false.
-  if (range.index.fields.length > 0) positionsOf(range, range.index.fields);
+  if (range.index.fields.length > 0) rangesOf(range, range.index);
 }
 
 export function comparedRange({ key, end }: Compare): KeyRange {

@@ -14,9 +14,12 @@ import {
   checkOptions,
   describe,
 } from "../arguments.ts";
-import type { IndexDefinition } from "../index_query.ts";
+import {
+  type IndexDefinition,
+  isSameDefinition,
+  toIndex,
+} from "../index_query.ts";
 import { Indexes, type IndexInfo } from "../indexes.ts";
-import { nameOf } from "../keys.ts";
 import { Requests } from "../requests.ts";
 import type { Shards } from "../shards.ts";
 import type { Deadline } from "../transport/deadline.ts";
@@ -65,7 +68,9 @@ export function declareIndexes(
   shards.checkShardKeys([prefix.range({ prefix: "" })]);
   const ofClient = known.get(shards) ?? new Map<string, DeclaredIndexes>();
   known.set(shards, ofClient);
-  const id = JSON.stringify([nameOf(prefix.add("")), declarations]);
+  const id = JSON.stringify(
+    declarations.map((index) => toIndex(index, prefix)),
+  );
   let declared = ofClient.get(id);
   if (declared === undefined) {
     if (ofClient.size >= KNOWN_MAX) {
@@ -81,14 +86,20 @@ function declarationsOf(indexes: object): Declaration[] {
     ([name, options]: [string, IndexOptions]) => {
       checkArgument("The name of an index", { kind: "name", value: name });
       checkArgument(name, { kind: "object", value: options });
-      checkOptions(options, { fields: "array", unique: "boolean" });
-      const { fields = [name], unique = false } = options;
+      checkOptions(options, {
+        fields: "array",
+        unique: "boolean",
+        ignoreCase: "boolean",
+        where: "object",
+      });
+      const { fields = [name], unique = false, ignoreCase } = options;
+      const where = options.where && { ...options.where };
       if (fields.length === 0) {
         throw new TypeError(
           `The index ${describe(name)} needs at least one field`,
         );
       }
-      for (const field of fields) {
+      for (const field of [...fields, ...Object.keys(where ?? {})]) {
         if (typeof field === "string" && !field.split(".").includes("")) {
           continue;
         }
@@ -98,7 +109,14 @@ function declarationsOf(indexes: object): Declaration[] {
           } must be a path such as "profile.city", not ${describe(field)}`,
         );
       }
-      return { prefix: "", name, fields: [...fields], unique };
+      return {
+        prefix: "",
+        name,
+        fields: [...fields],
+        unique,
+        ignoreCase,
+        where,
+      };
     },
   );
 }
@@ -230,7 +248,7 @@ export class DeclaredIndexes {
     const missing: Declaration[] = [];
     const failed: IndexInfo[] = [];
     for (const declared of this.#declarations) {
-      const info = stored.find((index) => isSame(index, declared));
+      const info = stored.find((index) => isSameDefinition(index, declared));
       if (info === undefined) missing.push(declared);
       else (info.state === "failed" ? failed : infos).push(info);
     }
@@ -257,10 +275,4 @@ function isBuildError(error: unknown): boolean {
 
 function nextPauseMs(pauseMs: number): number {
   return Math.min(2 * pauseMs || PAUSE_MS.first, PAUSE_MS.max);
-}
-
-function isSame(a: IndexInfo, b: Declaration): boolean {
-  return a.name === b.name && a.unique === b.unique &&
-    a.fields.length === b.fields.length &&
-    a.fields.every((field, at) => field === b.fields[at]);
 }

@@ -18,6 +18,13 @@ export interface IndexOptions {
   readonly fields?: readonly string[];
   /** No two records may have the same values in all these fields. Default: false. */
   readonly unique?: boolean;
+  /** Texts that differ only in case are equal, by the case folding of Unicode. Default: false. */
+  readonly ignoreCase?: boolean;
+  /**
+   * The index has only the records with these values, by path: `{ deletedAt: null }`. Null also
+   * stands for a missing field. Default: all records.
+   */
+  readonly where?: { readonly [path: string]: IndexValue | null };
 }
 
 /**
@@ -52,10 +59,21 @@ export type CheckedIndex<Output, Name, Options> = Options extends
     readonly fields:
       & { readonly [At in keyof Fields]: CheckedPath<Output, Fields[At]> }
       & (Fields extends readonly [] ? never : unknown);
-    readonly unique?: boolean;
-  }
+  } & CheckedOptions<Output, Options>
   : [ValueAt<Output, Name>] extends [never] ? CheckedPath<Output, Name>
-  : { readonly fields?: never; readonly unique?: boolean };
+  : { readonly fields?: never } & CheckedOptions<Output, Options>;
+
+/**
+ * The options of a declaration besides its fields. If the view's type has only the names of its
+ * indexes, a condition can't name a nested field.
+ */
+export interface CheckedOptions<Output, Options>
+  extends Pick<IndexOptions, "unique" | "ignoreCase"> {
+  /** Each condition needs a path of the records, and a value that this field can have. */
+  readonly where?: Options extends { readonly where: infer Where }
+    ? { readonly [Path in keyof Where]: QueryValue<Output, Path> }
+    : { readonly [Path in keyof Output]?: QueryValue<Output, Path> };
+}
 
 /** `Path` if an index can sort by that field of `Output`; otherwise a sentence that says so. */
 export type CheckedPath<Output, Path> = [ValueAt<Output, Path>] extends [never]
@@ -86,19 +104,39 @@ export type ValueAt<Parent, Path> = unknown extends Parent ? IndexValue
     : Extract<ElementOf<Parent[Path]>, IndexValue>
   : never;
 
+/** `null` if the field at a path can be null, missing or an empty array; otherwise `never`. */
+export type NullAt<Parent, Path> = unknown extends Parent ? null
+  : Path extends `${infer Field}.${infer Rest}` ? Field extends keyof Parent ?
+        | NullAt<NonNullable<ElementOf<Parent[Field]>>, Rest>
+        | ([ValueAt<Parent, Path>] extends [never] ? never
+          : NullAt<Parent, Field>)
+    : [ValueAt<Parent, Path>] extends [never] ? never
+    : null
+  : Path extends keyof Parent ? string extends keyof Parent ? null
+    : [Extract<null | undefined | never[], Parent[Path]>] extends [never]
+      ? never
+    : null
+  : [ValueAt<Parent, Path>] extends [never] ? never
+  : null;
+
+/** What a query or a condition can compare with the field at a path. */
+export type QueryValue<Parent, Path> =
+  | ValueAt<Parent, Path>
+  | NullAt<Parent, Path>;
+
 /**
- * The types of the fields of the index `Name`, as a tuple. A field after the first may be null.
- * A query for null also finds the records that lack the field.
+ * The types of the fields of the index `Name`, as a tuple. A field after the first may always be
+ * null. A query for null also finds the records that lack the field.
  */
 export type IndexValues<Output, Declared, Name> = Name extends keyof Declared
   ? Declared[Name] extends
     { readonly fields: infer Fields extends readonly string[] } ? {
       -readonly [At in keyof Fields]:
-        | ValueAt<Output, Fields[At]>
+        | QueryValue<Output, Fields[At]>
         | (At extends "0" ? never : null);
     }
-  : [ValueAt<Output, Name>]
-  : [ValueAt<Output, Name>];
+  : [QueryValue<Output, Name>]
+  : [QueryValue<Output, Name>];
 
 /** The values of a field from `start` (inclusive) to `end` (exclusive). */
 export interface ValueRange<Value> {
@@ -113,26 +151,55 @@ export type Equals<Values extends readonly unknown[]> = Values extends
   readonly [infer Only] ? Only | readonly [Only]
   : Readonly<Values>;
 
+/** The option `equals` for fields with the types `Values`; no such option if there are none. */
+export type EqualsOption<Values extends readonly unknown[]> = Values extends
+  readonly [] ? { readonly equals?: never }
+  : { readonly equals: Equals<Values> };
+
+/** Values for the first fields: `equals` for the fields `Before`, and `anyOf` for the others. */
+export type LeadingValues<
+  Values extends readonly unknown[],
+  Before extends readonly unknown[] = [],
+> = Values extends readonly [infer Next, ...infer Rest] ?
+    | EqualsOption<Before> & { readonly anyOf: readonly Equals<Values>[] }
+    | LeadingValues<Rest, [...Before, Next]>
+  : EqualsOption<Before> & { readonly anyOf?: never };
+
 /**
- * Which records of an index to read: those whose first fields have the values of `equals`, and
- * whose next field is in `range`. Default: all. `Values` are the types of the fields, and `Before`
- * the types of the fields that `equals` already has.
+ * A range of a field with the type `Value`, or for a field with text, what the text begins with.
+ */
+export type NextValues<Value> =
+  | {
+    readonly range?: ValueRange<NonNullable<Value>>;
+    readonly startsWith?: never;
+  }
+  | (Value extends string
+    ? { readonly startsWith: string; readonly range?: never }
+    : never);
+
+/**
+ * Which records of an index to read: those whose first fields have the values of `equals`, whose
+ * next fields have one of the values of `anyOf`, and whose next field is in `range` or begins with
+ * `startsWith`. Default: all. `Values` are the types of the fields, and `Before` the types of the
+ * fields that already have values.
  */
 export type IndexRange<
   Values extends readonly unknown[],
   Before extends readonly unknown[] = [],
 > = number extends Values["length"] ? {
-    readonly equals?: IndexValue | readonly (IndexValue | null)[];
-    readonly range?: ValueRange<IndexValue>;
-  }
+    readonly equals?: IndexValue | null | readonly (IndexValue | null)[];
+    readonly anyOf?:
+      readonly (IndexValue | null | readonly (IndexValue | null)[])[];
+  } & NextValues<IndexValue>
   : Values extends readonly [infer Next, ...infer Rest] ?
-      | (Before extends readonly [] ? { readonly equals?: never }
-        : { readonly equals: Equals<Before> })
-        & { readonly range?: ValueRange<NonNullable<Next>> }
+      | LeadingValues<Before> & NextValues<Next>
       | IndexRange<Rest, [...Before, Next]>
-  : { readonly equals: Equals<Before>; readonly range?: never };
+  : LeadingValues<Before> & {
+    readonly range?: never;
+    readonly startsWith?: never;
+  };
 
-/** What `equals` can be for an index whose fields have the types `Values`. */
+/** What a lookup can search for in an index whose fields have the types `Values`. */
 export type IndexEquals<Values extends readonly unknown[]> = NonNullable<
   IndexRange<Values>["equals"]
 >;

@@ -4,10 +4,18 @@
  * @module
  */
 
-import { checkOptions, describe } from "../arguments.ts";
-import type { FieldValue, QueryOperation } from "../index_query.ts";
+import { CALL_OPTIONS, checkOptions, describe } from "../arguments.ts";
+import {
+  checkDefined,
+  checkHasFilter,
+  type FieldValue,
+  FILTER as INDEX_FILTER,
+  type QueryDeleteResult,
+  type QueryOperation,
+} from "../index_query.ts";
 import { positionOf } from "../indexes.ts";
 import type { GetOptions } from "../operation.ts";
+import { deleteMatches } from "../query_delete.ts";
 import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
@@ -17,11 +25,15 @@ import type { Declaration, DeclaredIndexes } from "./json_index.ts";
 /** A query, with the options of its read. @internal */
 export type Query = QueryOperation & GetOptions;
 
-/** Reads the indexes of a view. Each method waits until the index is ready. @internal */
+/** Queries the indexes of a view. Each method waits until the index is ready. @internal */
 export interface IndexSource {
   /** The first record that matches, if there is one. */
   first(query: Query): Promise<Entry | undefined>;
   count(query: Query): Promise<number>;
+  delete(
+    index: Declaration,
+    options: UncheckedQuery,
+  ): Promise<QueryDeleteResult>;
   /** The caller may stop at any time, and will probably do so after `expected` matches. */
   matches(query: Query, expected: number): AsyncIterable<Match>;
 }
@@ -29,42 +41,41 @@ export interface IndexSource {
 /** The options of a query as a program may pass them, before they are checked. @internal */
 export interface UncheckedQuery extends GetOptions {
   readonly equals?: unknown;
+  readonly anyOf?: readonly unknown[];
+  readonly startsWith?: string;
   readonly range?: { readonly start?: unknown; readonly end?: unknown };
   readonly limit?: number;
   readonly reverse?: boolean;
   readonly cursor?: string | null;
 }
 
+/** In a view, a single value of `equals` needs no array. @internal */
+export const FILTER = { ...INDEX_FILTER, equals: "any" } as const;
 const BOUNDS = { start: "any", end: "any" } as const;
 
 /**
- * Turns the options of a call into a query. Unlike other options, `equals` and the bounds must not
- * be `undefined`: a program that has lost a customer's name must not get the orders of everyone.
+ * Turns the options of a call into a query.
  *
  * @throws {TypeError}
  * @internal
  */
 export function queryOf(index: Declaration, options: UncheckedQuery): Query {
-  const { range, reverse, cursor, timeoutMs, signal } = options;
+  const { anyOf, range, startsWith, reverse, cursor, timeoutMs, signal } =
+    options;
   const { revision = 0, serializable = false } = options;
   const refuse = (text: string) =>
     new TypeError(`A query of the index ${describe(index.name)} ${text}`);
+  checkDefined(options);
   let equals: FieldValue[] = [];
   if ("equals" in options) {
     equals = Array.isArray(options.equals)
       ? [...options.equals]
       : [options.equals];
-    if (equals[0] === undefined || equals[0] === null) {
-      throw refuse(`needs a value for its first field, not ${equals[0]}`);
-    }
+    if (equals.length === 0) throw refuse("needs a value for its first field");
   }
-  if (range !== undefined) {
-    checkOptions(range, BOUNDS);
-    if (Object.values(range).includes(undefined)) {
-      throw refuse("has a bound that is undefined");
-    }
-  }
-  const used = equals.length + (range === undefined ? 0 : 1);
+  if (range !== undefined) checkOptions(range, BOUNDS);
+  const used = equals.length + (anyOf?.slice(0, 1).flat().length ?? 0) +
+    ((range ?? startsWith) === undefined ? 0 : 1);
   if (used > index.fields.length) {
     throw refuse(
       `has values for ${used} fields, but the index has only ${
@@ -78,6 +89,8 @@ export function queryOf(index: Declaration, options: UncheckedQuery): Query {
     equals,
     // The types of the values are checked when the query is encoded.
     range: range as Query["range"],
+    anyOf: anyOf as Query["anyOf"],
+    startsWith,
     reverse,
     after: cursor ? positionOf(cursor) : undefined,
     revision,
@@ -118,6 +131,17 @@ export class ClientIndexSource implements IndexSource {
         yield { entry, position: positions[at]! };
       }
     }
+  }
+
+  async delete(
+    index: Declaration,
+    options: UncheckedQuery,
+  ): Promise<QueryDeleteResult> {
+    checkOptions(options, { ...FILTER, ...CALL_OPTIONS });
+    const query = queryOf(index, options);
+    checkHasFilter(query);
+    await this.first(query); // Creates the index if necessary, and waits until it is ready.
+    return await deleteMatches(this.#requests, query);
   }
 
   #read(query: Query) {
@@ -168,6 +192,24 @@ export class TxIndexSource implements IndexSource {
     } catch (error) {
       await this.#runAgainWhenReady(query, error);
     }
+  }
+
+  delete(
+    index: Declaration,
+    options: UncheckedQuery,
+  ): Promise<QueryDeleteResult> {
+    const deleteAll = async () => {
+      checkOptions(options, FILTER);
+      const query = queryOf(index, options);
+      checkHasFilter(query);
+      const keys: Uint8Array[] = [];
+      for await (const { entry } of this.matches(query, Infinity)) {
+        keys.push(entry.keyBytes);
+      }
+      for (const key of keys) this.#tx.delete(key);
+      return { deleted: keys.length };
+    };
+    return this.#tx.run.track(deleteAll());
   }
 
   /**

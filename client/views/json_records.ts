@@ -12,6 +12,7 @@ import {
   checkOptions,
   type Kinds,
 } from "../arguments.ts";
+import type { QueryDeleteResult } from "../index_query.ts";
 import { cursorOf } from "../indexes.ts";
 import { checkKeys, KEYS } from "../keys.ts";
 import {
@@ -39,6 +40,7 @@ import type {
   IndexValues,
 } from "./json_index_types.ts";
 import {
+  FILTER,
   type IndexSource,
   type Query,
   queryOf,
@@ -74,7 +76,7 @@ export type IndexListOptions<
 
 /**
  * The records in the order of an index's fields, whose types are `Values`, and then of their keys.
- * A record comes once for each element of an array that matches. Each call reads one revision.
+ * A record comes once, at the first matching element of an array. Each call reads one revision.
  *
  * While the index is being built, the calls wait, and throw INDEX_NOT_READY once their time is up.
  * If the build has failed, they throw its error.
@@ -86,16 +88,28 @@ export interface JsonIndex<
 > {
   /** The first record with this value, or with these values of the first fields; null if none. */
   get(value: IndexEquals<Values>, options?: Read): Promise<Output | null>;
+  /** Like `get`, but returns the record with its key. */
+  getRecord(
+    value: IndexEquals<Values>,
+    options?: Read,
+  ): Promise<JsonRecord<Output> | null>;
   /** Iterates over the records. */
   list(
     options?: IndexListOptions<Values, Read>,
   ): AsyncGenerator<JsonRecord<Output>, void, undefined>;
-  /** Returns a page of records, like `Client.page`. */
+  /** Returns a page of records, like `Client.page`. Another query's cursor throws MALFORMED. */
   page(
     options?: IndexListOptions<Values, Read> & Pick<PageOptions, "cursor">,
   ): Promise<Page<JsonRecord<Output>>>;
   /** Counts the records that `list` would return. */
   count(options?: IndexRange<Values> & Read): Promise<number>;
+  /**
+   * Deletes the records that `list` would return, in batches, like `Indexes.delete`. In a
+   * transaction, each record is one of its writes; await the call before you use these records.
+   */
+  delete(
+    options: IndexRange<Values> & Omit<Read, "revision" | "serializable">,
+  ): Promise<QueryDeleteResult>;
 }
 
 /** A {@linkcode JsonIndex} at run time, when its arguments can be anything. */
@@ -106,6 +120,11 @@ interface UncheckedIndex<Output> {
   ): AsyncGenerator<JsonRecord<Output>, void, undefined>;
   page(options?: UncheckedQuery): Promise<Page<JsonRecord<Output>>>;
   count(options?: UncheckedQuery): Promise<number>;
+  getRecord(
+    value: unknown,
+    options?: GetOptions,
+  ): Promise<JsonRecord<Output> | null>;
+  delete(options: UncheckedQuery): Promise<QueryDeleteResult>;
 }
 
 /** @internal */
@@ -135,7 +154,6 @@ export interface Source {
   readonly tracing?: Tracing | null;
 }
 
-const FILTER = { equals: "any", range: "object" } as const;
 const LIST = { limit: "number", reverse: "boolean" } as const;
 const PAGE = { ...LIST, limit: "count", cursor: "cursor" } as const;
 const PUT = { ...EXPIRY, keepTtl: "boolean" } as const;
@@ -236,25 +254,38 @@ export class JsonReader<
       checkOptions(options, { ...FILTER, ...kinds, ...this.#readKinds });
       return queryOf(index, options);
     };
-    const reads: UncheckedIndex<Output> = {
-      get: async (equals, options = {}) => {
-        checkOptions(options, this.#readKinds);
-        const entry = await source.first(
-          queryOf(index, { ...options, equals }),
+    const first = (equals: unknown, options: GetOptions) => {
+      checkOptions(options, this.#readKinds);
+      // A request without a token must not find a user without a token.
+      if (equals === null) {
+        throw new TypeError(
+          "A lookup needs a value. To find a null, pass [null]",
         );
+      }
+      return source.first(queryOf(index, { ...options, equals }));
+    };
+    const calls: UncheckedIndex<Output> = {
+      get: async (equals, options = {}) => {
+        const entry = await first(equals, options);
         return entry ? await this.#valueOf(entry, options) : null;
+      },
+      getRecord: async (equals, options = {}) => {
+        const entry = await first(equals, options);
+        if (entry === undefined) return null;
+        return { key: entry.key, value: await this.#valueOf(entry, options) };
       },
       list: (options = {}) =>
         this.#listIndex(checked(LIST, options), options.limit),
       page: async (options = {}) =>
         await this.#pageOfIndex(checked(PAGE, options), options.limit),
       count: async (options = {}) => await source.count(checked({}, options)),
+      delete: (options) => source.delete(index, options),
     };
-    this.#source.tracing?.instrument(reads, {
+    this.#source.tracing?.instrument(calls, {
       kind: "view.by",
-      methods: ["get", "list", "page", "count"],
+      methods: ["get", "getRecord", "list", "page", "count", "delete"],
     });
-    return reads;
+    return calls;
   }
 
   async *#listIndex(

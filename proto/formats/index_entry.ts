@@ -20,14 +20,13 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { type Key, prefixEnd } from "../../base/latin1.ts";
+import type { Key } from "../../base/latin1.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { foldCase } from "./case_folding.ts";
 import {
   encodeValue,
   isNullAt,
-  NULL,
   parseExactly,
-  typeRangeOf,
   valueEnd,
 } from "./index_value.ts";
 
@@ -39,6 +38,30 @@ export type Tuple = string;
 
 /** The field of an index as the names of nested properties: `["profile", "city"]`. */
 export type Path = readonly string[];
+
+/** The parts of the message `Index` on which the entries of a record depend. */
+export interface IndexShape {
+  readonly fields: readonly string[];
+  readonly ignoreCase?: boolean | undefined;
+  readonly where?:
+    | readonly { readonly field: string; readonly equals: string }[]
+    | undefined;
+}
+
+/** An {@linkcode IndexShape}, parsed once for all records. */
+export interface EntryRules {
+  readonly paths: readonly Path[];
+  readonly ignoreCase: boolean;
+  readonly conditions: readonly Condition[];
+}
+
+/** A condition of a partial index: a field, and the encoded value that the field must have. */
+interface Condition {
+  readonly path: Path;
+  readonly value: string;
+}
+
+type Collation = Pick<IndexShape, "ignoreCase">;
 
 /** Why a record can't be in an index. */
 export interface Unindexable {
@@ -52,14 +75,29 @@ export interface PositionRange {
   readonly end: string;
 }
 
+/**
+ * The version of these rules. The store rebuilds an index of an older version, as from a backup.
+ */
+export const INDEX_FORMAT = 1;
+
 const NO_TUPLES: readonly Tuple[] = [];
 /** What a JSON object can begin with: a brace, white space, or the byte order mark of an editor. */
 const FIRST_BYTES: readonly number[] = [0x7b, 0x20, 0x09, 0x0a, 0x0d, 0xef];
 
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
-export function pathsOf(fields: readonly string[]): Path[] {
-  return fields.map((field) => field.split("."));
+/** @throws {DkvError} INDEX_INVALID if a condition has a value that no index can have. */
+export function rulesOf(
+  { fields, ignoreCase = false, where = [] }: IndexShape,
+): EntryRules {
+  return {
+    paths: fields.map((field) => field.split(".")),
+    ignoreCase,
+    conditions: where.map(({ field, equals }) => ({
+      path: field.split("."),
+      value: encodeQueryValue(equals),
+    })),
+  };
 }
 
 /** Parses a stored value. Returns null if it isn't a JSON object; such a value has no entries. */
@@ -76,16 +114,20 @@ export function parseRecord(value: Uint8Array): ParsedRecord | null {
 }
 
 /**
- * The tuples of a record's entries in an index with these fields, sorted and distinct.
+ * The tuples of a record's entries in an index with these rules, sorted and distinct.
  *
- * A record whose first field is missing or null has no entry; a later missing field counts as
- * null. An array on a path gives one tuple for each element, and an empty array counts as missing.
+ * An array on a path gives one tuple for each element. A missing field and an empty array count as
+ * null.
  */
 export function tuplesOf(
   record: ParsedRecord | null,
-  paths: readonly Path[],
+  rules: EntryRules,
 ): readonly Tuple[] | Unindexable {
   if (record === null) return NO_TUPLES;
+  const { paths, conditions } = rules;
+  for (const condition of conditions) {
+    if (!meets(record, condition)) return NO_TUPLES;
+  }
   // At most one field has several values. `before` and `after` are the fields around that field.
   let before = "";
   let elements: string[] | undefined;
@@ -93,10 +135,9 @@ export function tuplesOf(
   let after = "";
   for (let at = 0; at < paths.length; at++) {
     const path = paths[at]!;
-    const found = valuesAt(record, path);
+    const found = valuesAt(record, path, rules);
     if (found === null) return notIndexable(path);
     if (typeof found === "string") {
-      if (at === 0 && found === NULL) return NO_TUPLES;
       if (elements === undefined) before += found;
       else after += found;
       continue;
@@ -104,11 +145,6 @@ export function tuplesOf(
     if (arrayPath !== undefined) {
       const names = `${quoted(arrayPath)} and ${quoted(path)}`;
       return { reason: `the fields ${names} are both arrays` };
-    }
-    if (at === 0) found.delete(NULL);
-    if (found.size === 0) {
-      if (at === 0) return NO_TUPLES;
-      found.add(NULL);
     }
     if (found.size > LIMITS.indexEntriesPerRecordMax) return tooMany(path);
     elements = [...found].sort();
@@ -154,68 +190,44 @@ export function recordKeyOf(
 }
 
 /**
- * The positions that a query selects in an index with these fields. The values are texts in
- * Extended JSON, as in the message `IndexRange`. A range with one bound ends where the values of
- * that bound's type end, so that "from 10" finds no texts.
- *
- * @throws {DkvError} INDEX_INVALID, RANGE_INVERTED
- */
-export function positionsOf(
-  { equals, start, end }: {
-    readonly equals: readonly string[];
-    readonly start?: string | undefined;
-    readonly end?: string | undefined;
-  },
-  fields: readonly string[],
-): PositionRange {
-  const hasBound = start !== undefined || end !== undefined;
-  const used = equals.length + (hasBound ? 1 : 0);
-  if (used > fields.length) {
-    throw new DkvError(
-      "INDEX_INVALID",
-      `The query has values for ${used} fields, but the index has only ${fields.length}: ${
-        fields.join(", ")
-      }`,
-    );
-  }
-  let head = "";
-  for (const text of equals) head += encodeQueryValue(text);
-  if (!hasBound) return { start: head, end: prefixEnd(head) || "\xff" };
-  const lower = start === undefined ? undefined : encodeQueryValue(start);
-  const upper = end === undefined ? undefined : encodeQueryValue(end);
-  const type = typeRangeOf(lower ?? upper!);
-  const range = {
-    start: head + (lower ?? type.start),
-    end: head + (upper ?? type.end),
-  };
-  if (range.start <= range.end) return range;
-  throw new DkvError(
-    "RANGE_INVERTED",
-    `The range ends at ${shortened(end!)}, before its start ${
-      shortened(start!)
-    }`,
-  );
-}
-
-/**
  * Encodes a value of a query, which is a text in Extended JSON such as `"ann"` or `25`.
  *
  * @throws {DkvError} INDEX_INVALID
  */
-export function encodeQueryValue(text: string): string {
-  let encoded: string | null = null;
-  try {
-    encoded = encodeValue(parseExactly(text));
-  } catch (error) {
-    if (!(error instanceof SyntaxError)) throw error;
-  }
+export function encodeQueryValue(text: string, collation?: Collation): string {
+  const encoded = encodeJson(text, collation);
   if (encoded !== null) return encoded;
   throw new DkvError(
     "INDEX_INVALID",
-    `A value of a query must be null, a boolean, a number, a text, a date or bytes in Extended JSON, not ${
+    `A value of a query or condition must be null, a boolean, a number, a text, a date or bytes in Extended JSON, not ${
       shortened(text)
     }`,
   );
+}
+
+/** Like {@linkcode encodeQueryValue}, but returns null instead of throwing. */
+export function encodeJson(
+  text: string,
+  collation: Collation = {},
+): string | null {
+  try {
+    return encodeField(parseExactly(text), collation);
+  } catch (error) {
+    if (error instanceof SyntaxError) return null;
+    throw error;
+  }
+}
+
+function encodeField(value: unknown, { ignoreCase }: Collation): string | null {
+  const folds = ignoreCase && typeof value === "string";
+  return encodeValue(folds ? foldCase(value) : value);
+}
+
+function meets(record: ParsedRecord, { path, value }: Condition): boolean {
+  for (const element of elementsAt([record], path)) {
+    if (encodeValue(element) === value) return true;
+  }
+  return false;
 }
 
 /**
@@ -225,26 +237,35 @@ export function encodeQueryValue(text: string): string {
 function valuesAt(
   record: ParsedRecord,
   path: Path,
+  collation: Collation,
 ): string | Set<string> | null {
   let value: unknown = record;
-  for (let depth = 0; depth < path.length; depth++) {
-    value = propertyOf(value, path[depth]!);
-    if (Array.isArray(value)) return elementsAt(value, path, depth + 1);
+  let depth = 0;
+  while (depth < path.length && !Array.isArray(value)) {
+    value = propertyOf(value, path[depth++]!);
   }
-  return encodeValue(value);
+  if (!Array.isArray(value)) return encodeField(value, collation);
+  const found = new Set<string>();
+  for (const element of elementsAt(value, path.slice(depth))) {
+    const encoded = encodeField(element, collation);
+    if (encoded === null) return null;
+    found.add(encoded);
+    // The caller refuses this number of values.
+    if (found.size > LIMITS.indexEntriesPerRecordMax) break;
+  }
+  return found;
 }
 
 /**
- * Like {@linkcode valuesAt}, for the rest of a path from `depth` on, in all elements of an array.
- * It keeps its own stack: with recursion, deeply nested arrays would overflow the call stack.
+ * The values at a path in all elements of an array, or one null if there are no values. It keeps
+ * its own stack: with recursion, deeply nested arrays would overflow the call stack.
  */
-function elementsAt(
+function* elementsAt(
   array: readonly unknown[],
   path: Path,
-  depth: number,
-): Set<string> | null {
-  const found = new Set<string>();
-  const arrays = [{ array, depth }];
+): Generator<unknown> {
+  let isEmpty = true;
+  const arrays = [{ array, depth: 0 }];
   for (let next = arrays.pop(); next !== undefined; next = arrays.pop()) {
     for (let value of next.array) {
       let { depth } = next;
@@ -255,14 +276,11 @@ function elementsAt(
         arrays.push({ array: value, depth });
         continue;
       }
-      const encoded = encodeValue(value);
-      if (encoded === null) return null;
-      found.add(encoded);
-      // The caller refuses this number of values, even after it has removed a null.
-      if (found.size > LIMITS.indexEntriesPerRecordMax + 1) return found;
+      isEmpty = false;
+      yield value;
     }
   }
-  return found;
+  if (isEmpty) yield null;
 }
 
 /** A property of an object; null if it is missing, or if the value is no object. */
@@ -302,6 +320,7 @@ function quoted(path: Path): string {
   return JSON.stringify(path.join("."));
 }
 
-function shortened(text: string): string {
+/** Cuts a long value for a message. */
+export function shortened(text: string): string {
   return text.length > 60 ? `${text.slice(0, 60)}…` : text;
 }

@@ -19,7 +19,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { isPlainObject, unwrap } from "./extended_json.ts";
 
 /** The encoding of null, and of a missing field. */
-export const NULL = "N";
+const NULL = "N";
 const BOOLEAN = "O";
 const NUMBER = "P";
 const TEXT = "Q";
@@ -77,6 +77,11 @@ export function valueEnd(encoded: string, start: number): number {
 
 export function isNullAt(encoded: string, start: number): boolean {
   return encoded[start] === NULL;
+}
+
+/** What the encodings of all texts that begin with an encoded text share; null for other types. */
+export function textPrefixOf(encoded: string): string | null {
+  return encoded[0] === TEXT ? encoded.slice(0, -1) : null;
 }
 
 /** The bounds of all encoded values that have the same type as `encoded`. `end` is exclusive. */

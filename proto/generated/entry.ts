@@ -5035,6 +5035,15 @@ export interface StoredIndex {
   readonly error?: imported.Error | undefined;
   /** The records that the error names. Another build would fail again until one of them changes. */
   readonly culprits: readonly (string)[];
+  /**
+   * True once a record has had several entries. Queries must then look out for repeated records.
+   */
+  readonly isMultikey: boolean;
+  /**
+   * The version of the rules by which the entries were made: INDEX_FORMAT in
+   * proto/formats/index_entry.ts.
+   */
+  readonly format: number;
 }
 
 export function readStoredIndex(reader: pb.Reader): StoredIndex {
@@ -5045,6 +5054,8 @@ export function readStoredIndex(reader: pb.Reader): StoredIndex {
   let $builtRevision: StoredIndex["builtRevision"] = 0;
   let $error: StoredIndex["error"];
   const $culprits: StoredIndex["culprits"][number][] = [];
+  let $isMultikey: StoredIndex["isMultikey"] = false;
+  let $format: StoredIndex["format"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5080,11 +5091,19 @@ export function readStoredIndex(reader: pb.Reader): StoredIndex {
         $culprits.push(reader.latin1());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        $isMultikey = reader.bool();
+        break;
+      }
+      case 72: {
+        $format = reader.int64("format");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   }
   $index ??= reader.absent(imported.readIndex);
-  return { index: $index, id: $id, state: $state, cursor: $cursor, builtRevision: $builtRevision, error: $error, culprits: $culprits };
+  return { index: $index, id: $id, state: $state, cursor: $cursor, builtRevision: $builtRevision, error: $error, culprits: $culprits, isMultikey: $isMultikey, format: $format };
 }
 
 export function writeStoredIndex(writer: pb.Writer, message: StoredIndex): void {
@@ -5112,6 +5131,12 @@ export function writeStoredIndex(writer: pb.Writer, message: StoredIndex): void 
   }
   for (const element of message.culprits) {
     writer.latin1(7, element);
+  }
+  if (message.isMultikey !== false) {
+    writer.boolean(8, message.isMultikey);
+  }
+  if (message.format !== 0) {
+    writer.int64(9, message.format);
   }
 }
 

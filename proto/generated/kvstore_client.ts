@@ -370,7 +370,9 @@ export const INDEXES_LIST_INDEXES: pb.ClientMethod<ListIndexesRequest, ListIndex
 /**
  * Returns one page of the records in a range of an index, or counts them. The user must be allowed
  * to read the whole prefix. Fails with INDEX_NOT_FOUND, with INDEX_NOT_READY during the build, and
- * with the error of the build if that has failed.
+ * with the error of the build if that has failed. To delete by a query, read up to 128 records, and
+ * send a Transact that compares their QueriedRange and deletes their keys. Repeat that until the
+ * query returns no record.
  */
 export const INDEXES_QUERY: pb.ClientMethod<QueryRequest, QueryResponse, "unary"> = {
   path: "/kvstore.v1.Indexes/Query",
@@ -7422,10 +7424,10 @@ export function writeLockCandidate(writer: pb.Writer, message: LockCandidate): v
 
 /**
  * A secondary index of the JSON objects below a prefix. The store changes its entries together with
- * every change of such a record. Two indexes are the same only if all four fields are equal. A
- * record has no entry if its first field is missing or null, and one entry for each distinct
- * element if a field is an array. Values sort as null < booleans < numbers and bigints < text <
- * dates < bytes. Dates, bigints and bytes are written in MongoDB's Extended JSON.
+ * every change of such a record. Two indexes are the same only if all their fields are equal. A
+ * missing field and an empty array count as null. A record has one entry for each distinct element
+ * if a field is an array. Values sort as null < booleans < numbers and bigints < text < dates <
+ * bytes. Dates, bigints and bytes are written in MongoDB's Extended JSON.
  */
 export interface Index {
   /**
@@ -7442,6 +7444,10 @@ export interface Index {
   readonly fields: readonly (string)[];
   /** Refuse a write after which two records have the same values, unless one of these is null. */
   readonly unique: boolean;
+  /** Compare and sort the texts in `fields` by their full case folding in Unicode 17.0. */
+  readonly ignoreCase?: boolean | undefined;
+  /** Makes a partial index, which has only the records that meet all these conditions. */
+  readonly where?: readonly (IndexCondition)[] | undefined;
 }
 
 export function readIndex(reader: pb.Reader): Index {
@@ -7449,6 +7455,8 @@ export function readIndex(reader: pb.Reader): Index {
   let $name: Index["name"] = "";
   const $fields: Index["fields"][number][] = [];
   let $unique: Index["unique"] = false;
+  let $ignoreCase: Index["ignoreCase"];
+  let $where: NonNullable<Index["where"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -7468,10 +7476,21 @@ export function readIndex(reader: pb.Reader): Index {
         $unique = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $ignoreCase = reader.bool();
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        reader.countElement($where ??= []);
+        $where.push(readIndexCondition(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { prefix: $prefix, name: $name, fields: $fields, unique: $unique };
+  return { prefix: $prefix, name: $name, fields: $fields, unique: $unique, ignoreCase: $ignoreCase, where: $where };
 }
 
 export function writeIndex(writer: pb.Writer, message: Index): void {
@@ -7486,6 +7505,54 @@ export function writeIndex(writer: pb.Writer, message: Index): void {
   }
   if (message.unique !== false) {
     writer.boolean(4, message.unique);
+  }
+  if (message.ignoreCase !== undefined) {
+    writer.boolean(5, message.ignoreCase);
+  }
+  if (message.where !== undefined) {
+    for (const element of message.where) {
+      const opened = writer.open(6);
+      writeIndexCondition(writer, element);
+      writer.close(opened);
+    }
+  }
+}
+
+/**
+ * Holds if a field of a record has a value, or is an array with that value. Case always matters.
+ */
+export interface IndexCondition {
+  /** A path, as in `Index.fields`. */
+  readonly field: string;
+  /** A text in Extended JSON. `null` also stands for a missing field. */
+  readonly equals: string;
+}
+
+export function readIndexCondition(reader: pb.Reader): IndexCondition {
+  let $field: IndexCondition["field"] = "";
+  let $equals: IndexCondition["equals"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $field = reader.string();
+        break;
+      }
+      case 18: {
+        $equals = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { field: $field, equals: $equals };
+}
+
+export function writeIndexCondition(writer: pb.Writer, message: IndexCondition): void {
+  if (message.field !== "") {
+    writer.string(1, message.field);
+  }
+  if (message.equals !== "") {
+    writer.string(2, message.equals);
   }
 }
 
@@ -7583,21 +7650,25 @@ export function numberOfIndexInfoState(name: IndexInfoState): number {
 }
 
 /**
- * Entries of an index that are next to each other. Each value is a text in Extended JSON, such as
+ * One or several ranges of the entries of an index. Each value is a text in Extended JSON, such as
  * `"ann"` with the quotes, `25` or `{"$date":"2026-01-01T00:00:00Z"}`.
  */
 export interface IndexRange {
   /** Without `fields`, the only index with that prefix and name. */
   readonly index: Index;
-  /** The values of the first fields. */
+  /** The values of the first fields. `null` also finds the records that lack the field. */
   readonly equals: readonly (string)[];
   /**
-   * The lowest value of the field after `equals`. If only one of `start` and `end` is set, the
-   * range has only values of that bound's type.
+   * The lowest value of the field after `equals` and `any_of`. If only one of `start` and `end` is
+   * set, the range has only values of that bound's type.
    */
   readonly start?: string | undefined;
   /** Exclusive. */
   readonly end?: string | undefined;
+  /** The values that the fields after `equals` may have. */
+  readonly anyOf?: IndexAlternatives | undefined;
+  /** Instead of `start` and `end`: a text with which that field begins, such as `"an"`. */
+  readonly startsWith?: string | undefined;
 }
 
 export function readIndexRange(reader: pb.Reader): IndexRange {
@@ -7605,6 +7676,8 @@ export function readIndexRange(reader: pb.Reader): IndexRange {
   const $equals: IndexRange["equals"][number][] = [];
   let $start: IndexRange["start"];
   let $end: IndexRange["end"];
+  let $anyOf: IndexRange["anyOf"];
+  let $startsWith: IndexRange["startsWith"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -7626,11 +7699,21 @@ export function readIndexRange(reader: pb.Reader): IndexRange {
         $end = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        const outer = reader.enter();
+        $anyOf = readIndexAlternatives(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 50: {
+        $startsWith = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
   $index ??= reader.absent(readIndex);
-  return { index: $index, equals: $equals, start: $start, end: $end };
+  return { index: $index, equals: $equals, start: $start, end: $end, anyOf: $anyOf, startsWith: $startsWith };
 }
 
 export function writeIndexRange(writer: pb.Writer, message: IndexRange): void {
@@ -7647,6 +7730,72 @@ export function writeIndexRange(writer: pb.Writer, message: IndexRange): void {
   }
   if (message.end !== undefined) {
     writer.string(4, message.end);
+  }
+  if (message.anyOf !== undefined) {
+    const opened = writer.open(5);
+    writeIndexAlternatives(writer, message.anyOf);
+    writer.close(opened);
+  }
+  if (message.startsWith !== undefined) {
+    writer.string(6, message.startsWith);
+  }
+}
+
+/** A record must match one of the alternatives. If there are none, no record matches. */
+export interface IndexAlternatives {
+  /** At most 1000, in any order. All have the same number of values. */
+  readonly alternatives: readonly (IndexAlternative)[];
+}
+
+export function readIndexAlternatives(reader: pb.Reader): IndexAlternatives {
+  const $alternatives: IndexAlternatives["alternatives"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($alternatives);
+        $alternatives.push(readIndexAlternative(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { alternatives: $alternatives };
+}
+
+export function writeIndexAlternatives(writer: pb.Writer, message: IndexAlternatives): void {
+  for (const element of message.alternatives) {
+    const opened = writer.open(1);
+    writeIndexAlternative(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** One alternative of a query. */
+export interface IndexAlternative {
+  /** The values of one or more successive fields, as in `IndexRange.equals`. */
+  readonly equals: readonly (string)[];
+}
+
+export function readIndexAlternative(reader: pb.Reader): IndexAlternative {
+  const $equals: IndexAlternative["equals"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        reader.countElement($equals);
+        $equals.push(reader.string());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { equals: $equals };
+}
+
+export function writeIndexAlternative(writer: pb.Writer, message: IndexAlternative): void {
+  for (const element of message.equals) {
+    writer.string(1, element);
   }
 }
 
@@ -7793,14 +7942,15 @@ export interface QueryRequest {
   /** Return the records in descending order. */
   readonly reverse: boolean;
   /**
-   * Begin after this position, which an earlier response has returned; empty for the first page.
+   * Begin after this position, which an earlier response has returned; empty for the first page. A
+   * position from a query with another `range` or `reverse` fails with MALFORMED.
    */
   readonly cursor: string;
   /** The revision to read; 0 for the current one. */
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly serializable: boolean;
-  /** Return no records, but the number of entries after `cursor`, regardless of `limit`. */
+  /** Return no records, but the number of records after `cursor`, regardless of `limit`. */
   readonly countOnly: boolean;
   /**
    * For a call that continues a query at its `revision`: the `hidden_until_ms` of its first page.
@@ -7895,8 +8045,8 @@ export interface QueryResponse {
   /** The revision that was read. Pass it with the next cursor, so that all pages fit together. */
   readonly revision: number;
   /**
-   * The records in the order of the index. A record comes once for each of its entries in the
-   * range, so several times if several elements of an array match.
+   * The records in the order of the index. A record with several matching elements of an array
+   * comes once in all pages, at the first of these elements in the direction of the query.
    */
   readonly entries: readonly (Entry)[];
   /** For each record: its position in the index, to be used as a `cursor`. */
@@ -7989,7 +8139,7 @@ export function writeQueryResponse(writer: pb.Writer, message: QueryResponse): v
 
 /**
  * The part of an index that queries have returned. As a comparison, it holds if that part still has
- * `count` entries, and none of their records has changed after `revision`, in any field. It doesn't
+ * `count` records, and none of these records has changed after `revision`, in any field. It doesn't
  * hold if the index has been dropped since.
  */
 export interface QueriedRange {

@@ -81,7 +81,7 @@ const KVSTORE: Target = {
   ],
   required:
     /^DropIndexRequest\.index$|^(?!Delete|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$|^Index(Info|Range)\.index$/,
-  optional: /\.(header|writeId|enqueues|cuts)$/,
+  optional: /\.(header|writeId|where|enqueues|cuts)$/,
 };
 
 const PEER: Target = {
@@ -108,7 +108,7 @@ const FOR_BROWSERS: Omit<Target, "name"> = {
   ]],
   required:
     /^((Status|Watch)Response\.header|Event\.entry|Database\.quota|Permission\.range|GetQueueResponse\.(status|settings)|Index(Info|Range)\.index)$/,
-  optional: /^(\w+Request|Compare|CreateDatabase|AddUser)\./,
+  optional: /^(\w+Request|Compare|CreateDatabase|AddUser)\.|^Index\.where$/,
 };
 
 export const TARGETS: readonly Target[] = [
@@ -129,7 +129,7 @@ export const TARGETS: readonly Target[] = [
     ],
     required:
       /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest|QueryRequest|QueriedRange)\.range|GetQueueResponse\.status|Index(Info|Range)\.index)$/,
-    optional: /\.(writeId|enqueues|cuts)$|^RevertRequest\.keys$/,
+    optional: /\.(writeId|where|enqueues|cuts)$|^RevertRequest\.keys$/,
   },
   {
     ...FOR_BROWSERS,

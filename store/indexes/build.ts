@@ -9,7 +9,11 @@
 
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { isUnindexable, parseRecord } from "../../proto/formats/index_entry.ts";
+import {
+  isUnindexable,
+  parseRecord,
+  type Tuple,
+} from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
@@ -76,8 +80,11 @@ export function* buildStep(
       { key, value: values[at]!, revision },
       store,
     );
-    if (typeof added === "number") entryBytes += added;
-    else refusals.push(added);
+    if ("code" in added) refusals.push(added);
+    else {
+      entryBytes += entriesBytes(key, added);
+      if (added.length > 1) stored = { ...stored, isMultikey: true };
+    }
   }
   if (refusals.length === 0 && cursor !== null) return { ...stored, cursor };
   const ended = { ...stored, cursor: "", builtRevision: revision };
@@ -113,13 +120,13 @@ export function nextRecords(
 }
 
 /**
- * Adds the entries of a record. Returns their size, or the error if the index refuses the record.
+ * Adds the entries of a record. Returns their tuples, or the error with which the index refuses it.
  */
 function addEntries(
   index: ActiveIndex,
   { key, value, revision }: { key: Key; value: Uint8Array; revision: number },
   { mvcc, writer, pace }: BuildNeeds,
-): number | ErrorResult {
+): readonly Tuple[] | ErrorResult {
   pace.spend(value.length / VALUE_BYTES_PER_KEY);
   const tuples = tuplesIn(index, key, parseRecord(value));
   if (isUnindexable(tuples)) return unindexableError(index, key, tuples);
@@ -132,7 +139,7 @@ function addEntries(
     }
     writer.add(entryKeyOf(index, tuple, key), revision);
   }
-  return entriesBytes(key, tuples);
+  return tuples;
 }
 
 /**

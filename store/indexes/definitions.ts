@@ -7,7 +7,7 @@
  */
 
 import { encode } from "../../base/protobuf.ts";
-import { type Path, pathsOf } from "../../proto/formats/index_entry.ts";
+import { type EntryRules, rulesOf } from "../../proto/formats/index_entry.ts";
 import {
   type StoredIndex,
   writeStoredIndex,
@@ -23,7 +23,7 @@ import { definitionKey, definitionsRange, entryKey } from "./layout.ts";
 /** An index whose entries the store keeps up to date: it is ready, or is being built. */
 export interface ActiveIndex extends Index {
   readonly id: number;
-  readonly paths: readonly Path[];
+  readonly rules: EntryRules;
   /** What the keys of all its entries begin with. */
   readonly entryPrefix: Key;
 }
@@ -112,6 +112,14 @@ export class Definitions {
     this.#remember(key, stored, revision);
   }
 
+  /** Notes that a record has several entries in an index. */
+  markMultikey(index: ActiveIndex, revision: number): void {
+    const stored = this.get(index)!;
+    if (!stored.isMultikey) {
+      this.save({ ...stored, isMultikey: true }, revision);
+    }
+  }
+
   delete(index: Index, revision: number): void {
     const key = definitionKey(index);
     this.#writer.delete(key, revision);
@@ -142,7 +150,9 @@ export class Definitions {
     if (stored.state === "building") this.#building.set(key, revision);
     else this.#building.delete(key);
     const isActive = stored.state !== "failed";
-    if (isActive === this.#active.has(key)) return;
+    if (this.#active.get(key)?.id === (isActive ? stored.id : undefined)) {
+      return;
+    }
     if (isActive) this.#active.set(key, activeIndexOf(stored));
     else this.#active.delete(key);
     this.#coverage = null;
@@ -152,8 +162,5 @@ export class Definitions {
 export function activeIndexOf(
   { index, id }: Pick<StoredIndex, "index" | "id">,
 ): ActiveIndex {
-  const { prefix, name, fields, unique } = index;
-  const paths = pathsOf(fields);
-  const entryPrefix = entryKey(id, "");
-  return { prefix, name, fields, unique, id, paths, entryPrefix };
+  return { ...index, id, rules: rulesOf(index), entryPrefix: entryKey(id, "") };
 }

@@ -35,7 +35,7 @@ export function tuplesIn(
   key: Key,
   record: ParsedRecord | null,
 ): readonly Tuple[] | Unindexable {
-  const tuples = tuplesOf(record, index.paths);
+  const tuples = tuplesOf(record, index.rules);
   if (isUnindexable(tuples)) return tuples;
   const bytes = entriesBytes(key, tuples);
   const max = LIMITS.indexBytesPerRecordMax;

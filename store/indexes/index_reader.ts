@@ -7,6 +7,8 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { textOfKey } from "../../base/latin1.ts";
+import { isSameIndex } from "../../proto/formats/index_definition.ts";
+import { INDEX_FORMAT } from "../../proto/formats/index_entry.ts";
 import {
   readStoredIndex,
   type StoredIndex,
@@ -63,9 +65,7 @@ export class IndexReader {
       "INDEX_INVALID",
       `There are ${namesakes.length} definitions of the ${
         describeIndex(index)
-      }: ${
-        describeNamesakes(namesakes)
-      }. Name the fields, and whether it is unique`,
+      }: ${describeNamesakes(namesakes)}. Name the fields and the options`,
     );
   }
 
@@ -124,8 +124,11 @@ export class IndexReader {
   }
 }
 
+/** An index in an older format would give wrong answers, so it counts as not yet built. */
 export function decodeDefinition(value: Uint8Array): StoredIndex {
-  return decodeRow(readStoredIndex, value);
+  const stored = decodeRow(readStoredIndex, value);
+  if (stored.format >= INDEX_FORMAT || stored.state === "failed") return stored;
+  return { ...stored, state: "building", cursor: stored.index.prefix };
 }
 
 /** Names an index in a message: `index "email" of "users/"`. */
@@ -138,8 +141,15 @@ export function describeIndex(
 }
 
 /** Says what tells an index from other indexes with its prefix and name: `city,age (unique)`. */
-function describeFields({ fields, unique }: Index): string {
-  return `${fields.join()} (${unique ? "unique" : "not unique"})`;
+function describeFields(
+  { fields, unique, ignoreCase, where = [] }: Index,
+): string {
+  const options = [unique ? "unique" : "not unique"];
+  if (ignoreCase) options.push("ignores case");
+  for (const { field, equals } of where) {
+    options.push(`where ${field}=${equals}`);
+  }
+  return `${fields.join()} (${options.join(", ")})`;
 }
 
 function describeNamesakes(namesakes: readonly StoredIndex[]): string {
@@ -160,10 +170,4 @@ function notFoundError(
   if (index.fields.length > 0) text += ` on ${describeFields(index)}`;
   if (namesakes.length > 0) text += `, only on ${describeNamesakes(namesakes)}`;
   return new DkvError("INDEX_NOT_FOUND", text);
-}
-
-function isSameIndex(a: Index, b: Index): boolean {
-  return a.name === b.name && a.prefix === b.prefix && a.unique === b.unique &&
-    a.fields.length === b.fields.length &&
-    a.fields.every((field, at) => field === b.fields[at]);
 }

@@ -3,7 +3,7 @@
  *
  * ```text
  *   kind         rest of the key                value
- *   definition   prefix, name, unique, fields   StoredIndex (`proto/entry.proto`)
+ *   definition   prefix, name, options, fields  StoredIndex (`proto/entry.proto`)
  *   entry        id, position                   none
  *   discarded    id                             none
  * ```
@@ -17,6 +17,7 @@
 
 import { prefixEnd } from "../../base/latin1.ts";
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
+import { variantOf } from "../../proto/formats/index_definition.ts";
 import {
   type PositionRange,
   recordKeyOf,
@@ -52,9 +53,7 @@ export function prefixRange(prefix: Key): KeyRange {
 }
 
 export function definitionKey(index: Index): Key {
-  let key = namesakesPrefix(index) + (index.unique ? "u" : "-");
-  for (const field of index.fields) key += terminatedText(field);
-  return key;
+  return namesakesPrefix(index) + variantOf(index);
 }
 
 /** The definitions of the indexes that have this prefix and this name. */

@@ -21,6 +21,7 @@
 
 import { KIB, LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { INDEX_FORMAT } from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { Index, IndexCounts } from "../../proto/generated/kvstore.ts";
 import type { Mvcc } from "../mvcc.ts";
@@ -130,14 +131,7 @@ export class IndexLifecycle implements IndexWork {
     if (error !== null) return error;
     const revision = this.#store.mvcc.revision + 1;
     for (const index of wanted) {
-      yield* this.#build({
-        index,
-        id: this.#freeId(),
-        state: "building",
-        cursor: index.prefix,
-        builtRevision: 0,
-        culprits: [],
-      }, revision);
+      yield* this.#build(this.#unbuilt(index), revision);
     }
     return indexes.map((index) => this.#definitions.get(index)!);
   }
@@ -166,7 +160,25 @@ export class IndexLifecycle implements IndexWork {
       }
     }
     const next = isFull ? undefined : this.#definitions.nextToBuild();
-    if (next !== undefined) yield* this.#build(next, revision);
+    if (next === undefined) return;
+    if (next.format >= INDEX_FORMAT) return yield* this.#build(next, revision);
+    // The entries were made by older rules, so the index starts over with another id.
+    this.#definitions.save(this.#unbuilt(next.index), revision);
+    this.#discard(next.id, revision);
+  }
+
+  /** The definition of an index before the first step of its build. */
+  #unbuilt(index: Index): StoredIndex {
+    return {
+      index,
+      id: this.#freeId(),
+      state: "building",
+      cursor: index.prefix,
+      builtRevision: 0,
+      culprits: [],
+      isMultikey: false,
+      format: INDEX_FORMAT,
+    };
   }
 
   /**

@@ -39,7 +39,10 @@ export interface RecordEntries {
 /** What {@linkcode IndexUpkeep} needs from the store. */
 export interface IndexUpkeepNeeds {
   readonly mvcc: Pick<Mvcc, "read">;
-  readonly definitions: Pick<Definitions, "covering" | "hasActive">;
+  readonly definitions: Pick<
+    Definitions,
+    "covering" | "hasActive" | "markMultikey"
+  >;
   readonly writer: Pick<IndexWriter, "add" | "delete">;
   readonly pace: Pick<Pace, "spend">;
 }
@@ -91,6 +94,9 @@ export class IndexUpkeep {
   ): void {
     if (old !== undefined) this.#deleteStale(old, indexes, tuples, revision);
     for (let at = 0; at < indexes.length; at++) {
+      if (tuples[at]!.length > 1) {
+        this.#definitions.markMultikey(indexes[at]!, revision);
+      }
       for (const tuple of tuples[at]!) {
         this.#writer.add(entryKeyOf(indexes[at]!, tuple, key), revision);
       }

@@ -7,6 +7,7 @@
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
+import { rulesOf } from "../../proto/formats/index_entry.ts";
 import type { AdvanceIndexes } from "../../proto/generated/entry.ts";
 import type {
   CreateIndexesRequest,
@@ -95,12 +96,14 @@ function accessOf(
   };
 }
 
-function checkNames({ prefix, name, fields }: Index): void {
-  const bytes = prefix.length + encoder.encode(name + fields.join()).length;
+function checkNames({ prefix, name, fields, where = [] }: Index): void {
+  const conditions = where.map(({ field, equals }) => field + equals);
+  const bytes = prefix.length +
+    encoder.encode(name + fields.join() + conditions.join()).length;
   const max = LIMITS.indexDefinitionBytesMax;
   if (bytes > max) {
     throw invalid(
-      `The prefix, name and fields of an index have ${bytes} bytes, at most ${max}`,
+      `The prefix, name, fields and conditions of an index have ${bytes} bytes, at most ${max}`,
     );
   }
   if (name === "") throw invalid("The name of an index is empty");
@@ -112,12 +115,22 @@ function checkNames({ prefix, name, fields }: Index): void {
 }
 
 function checkFields(index: Index): void {
-  const { fields } = index;
+  const { fields, where = [] } = index;
   const name = describeIndex(index);
   const max = LIMITS.indexFieldsMax;
   if (fields.length === 0 || fields.length > max) {
     throw invalid(`The ${name} has ${fields.length} fields, not 1 to ${max}`);
   }
+  if (where.length > max) {
+    throw invalid(`The ${name} has ${where.length} conditions, at most ${max}`);
+  }
+  checkPaths(fields, name);
+  checkPaths(where.map(({ field }) => field), name);
+  rulesOf(index); // Throws for an invalid value of a condition.
+}
+
+/** `name` describes the index. */
+function checkPaths(fields: readonly string[], name: string): void {
   for (const [at, field] of fields.entries()) {
     const quoted = JSON.stringify(field);
     if (field.split(".").includes("")) {

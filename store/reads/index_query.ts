@@ -1,10 +1,10 @@
 /**
- * Reads a range of a secondary index (`store/indexes/`) in steps. The entries of an index are
+ * Reads ranges of a secondary index (`store/indexes/`) in steps. The entries of an index are
  * keys without values, so a query searches only the key index in memory, and reads nothing from the
- * disk but the records that it returns.
+ * disk but the records that it returns. Only an index of arrays can need more: see `#isFirstEntry`.
  *
  * ```text
- *   values of the query ─▶ range of entries ─▶ keys of their records ─▶ values of the records
+ *   values of the query ─▶ ranges of entries ─▶ keys of their records ─▶ values of the records
  * ```
  *
  * The same code serves a view, and a transaction that the store is applying.
@@ -15,7 +15,7 @@
 import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { positionsOf } from "../../proto/formats/index_entry.ts";
+import { IndexSelection } from "../../proto/formats/index_selection.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type {
   Index,
@@ -31,6 +31,7 @@ import {
   type ReadPoint,
 } from "../range.ts";
 import { ENTRY_OVERHEAD_BYTES, type ResultOf } from "../result.ts";
+import { VALUE_BYTES_PER_KEY } from "../indexes/entries.ts";
 import {
   entriesRange,
   positionOfEntry,
@@ -74,11 +75,11 @@ export function stepsOf(entriesMax: number): StepCounter {
 }
 
 /**
- * Reads one page of a query, or counts its entries. Of the request's options for consistency, it
+ * Reads one page of a query, or counts its records. Of the request's options for consistency, it
  * knows only what the source shows.
  *
- * @throws {DkvError} INDEX_NOT_FOUND, INDEX_NOT_READY, INDEX_INVALID, RANGE_INVERTED, or the error
- *   with which the build has failed
+ * @throws {DkvError} INDEX_NOT_FOUND, INDEX_NOT_READY, INDEX_INVALID, RANGE_INVERTED, MALFORMED,
+ *   or the error with which the build has failed
  */
 export function* queryIndex(
   request: QueryRequest,
@@ -100,7 +101,7 @@ export function* queryIndex(
       records.length > 0 && bytes > LIMITS.listPageBytes;
     if (more) return false;
     records.push(record);
-    positions.push(position);
+    positions.push(walk.selection.cursorOf(position));
     return true;
   };
   const count = request.countOnly ? yield* walk.count(isStepOver) : 0;
@@ -121,7 +122,7 @@ export function* queryIndex(
  * True if the queries that have read a range would have the same result now.
  *
  * An entry only changes together with its record. So if no record in the range has changed, the
- * range has gained no entry, and if it also has as many entries as before, it has lost none.
+ * range has gained no record, and if it also has as many records as before, it has lost none.
  */
 export function* isUnchanged(
   queried: QueriedRange,
@@ -164,34 +165,55 @@ type Bounds =
   & Pick<QueriedRange, "range" | "reverse" | "cursor">
   & Partial<Pick<QueriedRange, "last">>;
 
-/** The entries of an index within some bounds, in the direction of the query. */
+/** The records of a query within some bounds, each once, in the direction of the query. */
 class EntryWalk {
+  readonly selection: IndexSelection;
   readonly #source: IndexSource;
   readonly #index: Index;
   readonly #reverse: boolean;
-  /** The keys of the entries; null if the bounds leave none. */
-  readonly #keys: KeyRange | null;
+  /** The keys of the entries, in the order of the walk. */
+  readonly #ranges: KeyRange[] = [];
+  /** The row positions of records that the walk has met; null if no record can come twice. */
+  readonly #seen: Set<number> | null;
+  /** True while `#seen` has the record of every earlier entry of the query. */
+  #hasSeenAll: boolean;
+  /** The work that the walk has done to read records, and not yet reported; in entries. */
+  #readCost = 0;
 
-  /** A cursor can only narrow the range, so it does no harm if it comes from an untrusted user. */
   constructor(source: IndexSource, stored: StoredIndex, bounds: Bounds) {
-    const { range, reverse, cursor, last = "" } = bounds;
-    let { start, end } = positionsOf(range, stored.index.fields);
+    const { reverse } = bounds;
+    const selection = new IndexSelection(stored.index, bounds);
+    const cursor = selection.positionOfCursor(bounds.cursor);
+    const last = selection.positionOfCursor(bounds.last ?? "");
     const lowest = reverse ? last : cursor && keyAfter(cursor);
     const beyond = reverse ? cursor : last && keyAfter(last);
-    if (lowest > start) start = lowest;
-    if (beyond !== "" && beyond < end) end = beyond;
+    for (let { start, end } of selection.ranges) {
+      if (lowest > start) start = lowest;
+      if (beyond !== "" && beyond < end) end = beyond;
+      if (start < end) {
+        this.#ranges.push(entriesRange(stored.id, { start, end }));
+      }
+    }
+    if (reverse) this.#ranges.reverse();
+    this.selection = selection;
     this.#source = source;
     this.#index = stored.index;
     this.#reverse = reverse;
-    this.#keys = start < end ? entriesRange(stored.id, { start, end }) : null;
+    this.#seen = stored.isMultikey && !selection.isOneTuple ? new Set() : null;
+    this.#hasSeenAll = cursor === "";
   }
 
-  /** The number of entries, if the key index can tell it without visiting them; otherwise null. */
+  /** The number of records, if the key index can tell it without visiting them; otherwise null. */
   get knownCount(): number | null {
     const source = this.#source;
-    if (this.#keys === null) return 0;
-    if (source.hiddenUntilMs !== undefined) return null;
-    return source.countIfCurrent(this.#keys, source.point);
+    if (this.#seen !== null || source.hiddenUntilMs !== undefined) return null;
+    let sum = 0;
+    for (const range of this.#ranges) {
+      const count = source.countIfCurrent(range, source.point);
+      if (count === null) return null;
+      sum += count;
+    }
+    return sum;
   }
 
   *count(isStepOver: StepCounter): Steps<number> {
@@ -202,23 +224,47 @@ class EntryWalk {
     return count;
   }
 
-  /** Visits the record of each entry. Returns false if the visitor has ended the walk. */
+  /** Visits each record. Returns false if the visitor has ended the walk. */
   *visit(visit: Visitor, isStepOver: StepCounter): Steps<boolean> {
     const at = this.#source.point;
     const reverse = this.#reverse;
-    let keysMax = PART_ENTRIES.first;
-    for (let rest = this.#keys; rest !== null;) {
-      if (isStepOver(keysMax)) yield;
-      const part = this.#source.scan(rest, { at, keysMax, reverse });
-      const wantsMore = part.metas.every(({ key }) => {
-        const record = this.#recordOf(key);
-        return record === undefined || visit(record, positionOfEntry(key));
-      });
-      if (!wantsMore) return false;
-      rest = part.rest;
-      keysMax = Math.min(4 * keysMax, PART_ENTRIES.max);
+    for (const range of this.#ranges) {
+      let keysMax = PART_ENTRIES.first;
+      for (let rest: KeyRange | null = range; rest !== null;) {
+        if (isStepOver(keysMax)) yield;
+        const part = this.#source.scan(rest, { at, keysMax, reverse });
+        for (const { key } of part.metas) {
+          if (this.#readCost > 0 && isStepOver(this.#readCost)) yield;
+          this.#readCost = 0;
+          const record = this.#recordOf(key);
+          const position = positionOfEntry(key);
+          if (!record || !this.#isFirstEntry(record, position)) continue;
+          if (!visit(record, position)) return false;
+        }
+        rest = part.rest;
+        keysMax = Math.min(4 * keysMax, PART_ENTRIES.max);
+      }
     }
     return true;
+  }
+
+  /**
+   * True unless the query has an earlier entry of the record. If the walk began at a cursor, or has
+   * forgotten records, only the value of the record can tell.
+   */
+  #isFirstEntry(record: EntryMeta, position: string): boolean {
+    const seen = this.#seen;
+    if (seen === null) return true;
+    if (seen.has(record.position)) return false;
+    if (seen.size >= LIMITS.indexQueryRecordsSeenMax) {
+      seen.clear();
+      this.#hasSeenAll = false;
+    }
+    seen.add(record.position);
+    if (this.#hasSeenAll) return true;
+    const [value] = this.#source.values([record], this.#source.point);
+    this.#readCost = 1 + Math.ceil(record.valueBytes / VALUE_BYTES_PER_KEY);
+    return this.selection.positionOfRecord(record.key, value!) === position;
   }
 
   /** Undefined if the record has expired and is hidden. */

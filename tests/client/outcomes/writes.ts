@@ -149,6 +149,16 @@ const INDEXES = scenarios(async ({ kv, cleanup }) => {
   "KeyValue.put fails with UNIQUE_VIOLATION": (kv) => kv.put("c", '{"n":1}'),
 });
 
+const QUERY_DELETE = scenarios(async ({ kv, cleanup }) => {
+  await kv.indexes.create(UNIQUE);
+  cleanup.defer(() => kv.indexes.drop(UNIQUE));
+  // One record more than a batch has.
+  await Promise.all(
+    Array.from({ length: 129 }, (_, n) => kv.put(`${n}`, `{"n":${n}}`)),
+  );
+  return [kv, () => keysOf(kv)];
+}, { "Indexes.delete": (kv) => kv.indexes.delete(UNIQUE, { range: {} }) });
+
 const LEASES = scenarios(async ({ kv, client, cleanup }) => {
   const count = async () =>
     (await client.request(KEY_VALUE_LIST_LEASES, {})).leases.length;
@@ -548,6 +558,7 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   ...VIEWS,
   ...MIGRATION,
   ...INDEXES,
+  ...QUERY_DELETE,
   ...LEASES,
   ...LOCKS,
   ...QUEUES,

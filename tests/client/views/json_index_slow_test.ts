@@ -98,7 +98,10 @@ clientSteps("indexes of views", {
     for (
       const query of [
         { equals: undefined },
-        { equals: null },
+        { anyOf: undefined },
+        { anyOf: [undefined] },
+        { startsWith: undefined },
+        { startsWith: 1 },
         { equals: [] },
         { equals: ["ann", undefined] },
         { equals: { name: "ann" } },

@@ -9,12 +9,12 @@ import {
   hasNull,
   isUnindexable,
   parseRecord,
-  pathsOf,
   positionOf,
-  positionsOf,
   recordKeyOf,
+  rulesOf,
   tuplesOf,
 } from "../../../proto/formats/index_entry.ts";
+import { rangesOf } from "../../../proto/formats/index_selection.ts";
 
 const bytesOf = (base64: string) =>
   `{"$binary":{"base64":"${base64}","subType":"00"}}`;
@@ -68,7 +68,7 @@ function tuplesIn(
   ...fields: string[]
 ): readonly string[] | string {
   const record = parseRecord(new TextEncoder().encode(json));
-  const tuples = tuplesOf(record, pathsOf(fields));
+  const tuples = tuplesOf(record, rulesOf({ fields }));
   return isUnindexable(tuples) ? tuples.reason : tuples;
 }
 
@@ -104,17 +104,20 @@ Deno.test("index entries: any two numbers sort by their size", () => {
 });
 
 Deno.test("index entries: missing fields, arrays, and values that aren't JSON objects", () => {
-  for (
-    const json of ["", "7", "[{}]", '{"a":1', "{}", '{"a":null}', '{"a":[]}']
-  ) assertEquals(tuplesIn(json, "a"), [], json);
+  for (const json of ["", "7", "[{}]", '{"a":1']) {
+    assertEquals(tuplesIn(json, "a"), [], json);
+  }
+  for (const json of ["{}", '{"a":null}', '{"a":[]}']) {
+    assertEquals(tuplesIn(json, "a"), [tuple(null)], json);
+  }
   assertEquals(parseRecord(Uint8Array.of(0x7b, 0xff)), null);
-  assertEquals(tuplesIn('{"a":"text"}', "a.length"), []);
-  assertEquals(tuplesIn("{}", "constructor"), []);
-  assertEquals(tuplesIn('{"a":{"$bigint":"1"}}', "a.$bigint"), []);
+  assertEquals(tuplesIn('{"a":"text"}', "a.length"), [tuple(null)]);
+  assertEquals(tuplesIn("{}", "constructor"), [tuple(null)]);
+  assertEquals(tuplesIn('{"a":{"$bigint":"1"}}', "a.$bigint"), [tuple(null)]);
   assertEquals(tuplesIn('\ufeff {"a":1}', "a", "b"), [tuple(1, null)]);
   assertEquals(
     tuplesIn('{"a":[{"b":[3,1]},{},[{"b":3}]],"c":"x"}', "a.b", "c"),
-    [tuple(1, "x"), tuple(3, "x")],
+    [tuple(null, "x"), tuple(1, "x"), tuple(3, "x")],
   );
   assertEquals(tuplesIn('{"a":1,"b":[]}', "a", "b"), [tuple(1, null)]);
   const deep = `{"a":${"[".repeat(50_000)}1234567890123456${
@@ -138,7 +141,7 @@ Deno.test("index entries: a refusal names the field", () => {
     const found = tuplesIn(JSON.stringify(record), "a", "b");
     assert(typeof found === "string" && found.includes(reason), reason);
   }
-  const most = { a: [null, ...numbers(indexEntriesPerRecordMax)] };
+  const most = { a: numbers(indexEntriesPerRecordMax) };
   assertEquals(
     tuplesIn(JSON.stringify(most), "a").length,
     indexEntriesPerRecordMax,
@@ -148,7 +151,9 @@ Deno.test("index entries: a refusal names the field", () => {
 Deno.test("index entries: a range with one bound stays within the type of that bound", () => {
   const values = [null, true, 1, 2, 3, "a"];
   const select = (bounds: { start?: string; end?: string }) => {
-    const range = positionsOf({ equals: ['"k"'], ...bounds }, ["a", "b"]);
+    const range = rangesOf({ equals: ['"k"'], ...bounds }, {
+      fields: ["a", "b"],
+    })[0]!;
     return ["j", "k", "kk"].flatMap((first) =>
       values.filter((value) => {
         const position = tuple(first, value) + "\xff";
@@ -162,5 +167,8 @@ Deno.test("index entries: a range with one bound stays within the type of that b
   assertEquals(select({ start: "3", end: '"b"' }), [3, "a"]);
   assertThrows(() => select({ start: "2", end: "1" }), DkvError, "before its");
   assertThrows(() => select({ start: "[1]" }), DkvError, "Extended JSON");
-  assertThrows(() => positionsOf({ equals: ["1", "2"] }, ["a"]), DkvError);
+  assertThrows(
+    () => rangesOf({ equals: ["1", "2"] }, { fields: ["a"] }),
+    DkvError,
+  );
 });

@@ -277,7 +277,7 @@ export class IndexModel implements IndexRules {
     }
   }
 
-  /** The entries that a query or a comparison selects, in its direction. */
+  /** The first entry of each record that a query or a comparison selects, in its direction. */
   #select(
     { range, reverse, cursor, last = "" }:
       & Pick<api.QueriedRange, "range" | "reverse" | "cursor">
@@ -291,10 +291,14 @@ export class IndexModel implements IndexRules {
       return (reverse ? -1 : 1) * compareRows(row, other!) > 0;
     };
     const rows = scan(range.index, records).filter((row) =>
-      isInRange(row, range) && (cursor === "" || isAfter(row, cursor)) &&
+      isInRange(row, range)
+    );
+    if (reverse) rows.reverse();
+    return rows.filter((row) =>
+      row === rows.find(({ record }) => record === row.record) &&
+      (cursor === "" || isAfter(row, cursor)) &&
       (last === "" || !isAfter(row, last))
     );
-    return reverse ? rows.reverse() : rows;
   }
 
   /** Throws unless a store has the right indexes at a revision, each equal to a scan. */
@@ -331,8 +335,9 @@ export function answerOf(request: api.QueryRequest, view: View): Answer {
   }
 }
 
-function identityOf({ prefix, name, fields, unique }: api.Index): string {
-  return JSON.stringify([prefix, name, fields, unique]);
+function identityOf(index: api.Index): string {
+  const { prefix, name, fields, unique, ignoreCase, where } = index;
+  return JSON.stringify([prefix, name, fields, unique, ignoreCase, where]);
 }
 
 /** True if an error names this index, and a record that the index really must refuse. */

@@ -156,6 +156,7 @@ function runSeed(seed: number): Iterable<string> {
   using _limits = smallerLimits({
     indexBuildStepRecords: random.pick([1, 2, 4, 100]),
     indexDeleteStepEntries: random.pick([1, 4, 100]),
+    indexQueryRecordsSeenMax: seed % 2 === 0 ? 2 : 100,
   });
   const run = new Run(random);
   try {

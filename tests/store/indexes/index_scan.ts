@@ -37,20 +37,34 @@ export function rowsOf(index: Index, record: StoredEntry): Row[] | null {
   const document = documentOf(record.value);
   if (!isObject(document)) return [];
   const columns = index.fields.map((path) => follow(document, path.split(".")));
-  if (columns[0]!.values.every((value) => value === null)) return [];
+  for (const { field, equals } of index.where ?? []) {
+    const { values } = follow(document, field.split("."));
+    const isMet = (values.length === 0 ? [null] : values).some((value) =>
+      !isObject(value) &&
+      compareFields(value as Field, parse(equals) as Field) === 0
+    );
+    if (!isMet) return [];
+  }
   if (columns.some(({ values }) => values.some(isObject))) return null;
   if (columns.filter(({ hasArray }) => hasArray).length > 1) return null;
   let tuples: Field[][] = [[]];
   for (const { values } of columns) {
-    const fields = values.length === 0 ? [null] : values as Field[];
+    const fields = values.length === 0
+      ? [null]
+      : values.map((value) => fieldOf(value, index));
     tuples = tuples.flatMap((tuple) => fields.map((last) => [...tuple, last]));
   }
   return tuples
-    .filter(([first]) => first !== null)
     .filter((tuple, at, all) =>
       all.findIndex((other) => compareTuples(tuple, other) === 0) === at
     )
     .map((fields) => ({ fields, record }));
+}
+
+/** A value as an index compares it. For the letters in the tests, this equals case folding. */
+function fieldOf(value: unknown, { ignoreCase }: Index): Field {
+  const folds = ignoreCase && typeof value === "string";
+  return folds ? value.toUpperCase().toLowerCase() : value as Field;
 }
 
 /** The other records that have the same values in a unique index as `record`. */
@@ -71,12 +85,22 @@ export function duplicatesOf(
 }
 
 /** True if an entry has the equal values of a range, and its next field is within the bounds. */
-export function isInRange({ fields }: Row, range: IndexRange): boolean {
-  const equals = range.equals.map((text) => parse(text) as Field);
-  if (compareTuples(equals, fields) !== 0) return false;
-  const next = fields[equals.length]!;
+export function isInRange(row: Row, range: IndexRange): boolean {
+  const { anyOf, ...rest } = range;
+  if (anyOf !== undefined) {
+    return anyOf.alternatives.some(({ equals }) =>
+      isInRange(row, { ...rest, equals: [...range.equals, ...equals] })
+    );
+  }
+  const read = (text: string) => fieldOf(parse(text), range.index);
+  if (compareTuples(range.equals.map(read), row.fields) !== 0) return false;
+  const next = row.fields[range.equals.length]!;
+  if (range.startsWith !== undefined) {
+    return typeof next === "string" &&
+      next.startsWith(`${read(range.startsWith)}`);
+  }
   const [start, end] = [range.start, range.end].map((text) =>
-    text === undefined ? undefined : parse(text) as Field
+    text === undefined ? undefined : read(text)
   );
   if (start === undefined) {
     return end === undefined ||

@@ -61,10 +61,15 @@ const VALUES: readonly (readonly string[])[] = [
   ]),
 ];
 
+/** Texts whose order depends on whether the index ignores case. */
+const CASED = ["", "a", "A", "Ab", "É", "s", "SS", "ß"].map((text) =>
+  `"${text}"`
+);
+
 /** Values that aren't JSON objects, and so have no entries. */
 const OTHER_VALUES = ["", "7", "null", '[{"a":1}]', '{"a":1', '{"a":"\xff"}'];
 
-/** The prefixes are nested, and two indexes have the same prefix and name. */
+/** The prefixes are nested, and several indexes have the same prefix and name. */
 const INDEXES: readonly api.Index[] = [
   { prefix: "u/", name: "a", fields: ["a"], unique: true },
   { prefix: "u/", name: "a", fields: ["a"], unique: false },
@@ -73,6 +78,21 @@ const INDEXES: readonly api.Index[] = [
   { prefix: "u/1", name: "nested", fields: ["n.x"], unique: true },
   { prefix: "v/", name: "a", fields: ["a"], unique: true },
   { prefix: "", name: "all", fields: ["b"], unique: false },
+  { prefix: "u/", name: "a", fields: ["a"], unique: true, ignoreCase: true },
+  {
+    prefix: "u/",
+    name: "a",
+    fields: ["a"],
+    unique: true,
+    where: [{ field: "b", equals: "null" }],
+  },
+  {
+    prefix: "",
+    name: "some",
+    fields: ["a", "b"],
+    unique: false,
+    where: [{ field: "n.x", equals: "false" }],
+  },
 ];
 
 /** In ascending order. */
@@ -200,6 +220,7 @@ export class IndexWorker {
   }
 
   #value(): string {
+    if (this.#random.chance(150)) return this.#random.pick(CASED);
     return this.#random.pick(this.#random.pick(this.#values));
   }
 
@@ -215,7 +236,17 @@ export class IndexWorker {
     const length = random.chance(500)
       ? 0
       : random.between(1, index.fields.length);
-    const equals = Array.from({ length }, () => this.#value());
+    const values = (length: number) =>
+      Array.from({ length }, () => this.#value());
+    const equals = values(
+      random.chance(500) ? length : random.below(length + 1),
+    );
+    const anyOf = equals.length === length ? undefined : {
+      alternatives: Array.from(
+        { length: random.below(12) },
+        () => ({ equals: values(length - equals.length) }),
+      ),
+    };
     const [start, end] = [
       random.below(VALUES.length),
       random.below(VALUES.length),
@@ -226,8 +257,11 @@ export class IndexWorker {
           ? random.pick(VALUES[at]!)
           : undefined
       );
+    const bounds = length < index.fields.length && random.chance(200)
+      ? { startsWith: random.pick(CASED) }
+      : { start, end };
     return {
-      ...queryOf({ index, equals, start, end }),
+      ...queryOf({ index, equals, anyOf, ...bounds }),
       limit: random.below(4),
       reverse: random.chance(500),
       countOnly,

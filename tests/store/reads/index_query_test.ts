@@ -12,6 +12,7 @@ import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { allSteps, type Steps } from "../../../base/scheduler.ts";
 import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
+import { IndexSelection } from "../../../proto/formats/index_selection.ts";
 import type {
   Compare,
   Index,
@@ -165,7 +166,10 @@ Deno.test("index queries: results and comparisons agree with a scan of the recor
           .flatMap(([key, { n, revision }]) =>
             n.filter((n) => n >= start && n < end)
               .map((n) => ({ order: `${n}${key}`, key, revision }))
-          ).sort((a, b) => follows(a, b) ? 1 : -1);
+          ).sort((a, b) => follows(a, b) ? 1 : -1)
+          .filter((row, _, all) =>
+            row === all.find(({ key }) => key === row.key)
+          );
 
       before.forEach(write);
       const all = indexQuery(INDEX, {
@@ -288,9 +292,11 @@ Deno.test("index queries: a page is bounded in bytes, but has at least one recor
 
 Deno.test("index queries: no cursor reaches beyond the range", () => {
   const store = filledStore(5);
-  const keysAfter = (cursor: string, reverse: boolean) =>
-    read(store, indexQuery(INDEX, { equals: ["0", "2"], cursor, reverse }))
-      .entries.map(({ key }) => key);
+  const keysAfter = (position: string, reverse: boolean) => {
+    const request = indexQuery(INDEX, { equals: ["0", "2"], reverse });
+    const cursor = new IndexSelection(INDEX, request).cursorOf(position);
+    return read(store, { ...request, cursor }).entries.map(({ key }) => key);
+  };
   assertEquals([keysAfter("\0", false), keysAfter("\xff", true)], [["r/2"], [
     "r/2",
   ]]);

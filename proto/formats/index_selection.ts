@@ -1,0 +1,217 @@
+/**
+ * What a query selects: one or several ranges of the positions of an index (`index_entry.ts`). The
+ * store and the client both use this module, so they agree on which records match, and where.
+ *
+ * ```text
+ *   equals "ann", any of "new" or "open", from 10   ─▶   "ann" "new" 10 …    "ann" "open" 10 …
+ * ```
+ *
+ * A record with an array can have several entries in these ranges. The record then belongs at its
+ * first entry in the direction of the query. That depends on no cursor, so all pages agree on it.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { type Key, prefixEnd } from "../../base/latin1.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { type IndexMessage, variantOf } from "./index_definition.ts";
+import {
+  encodeQueryValue,
+  type EntryRules,
+  type IndexShape,
+  isUnindexable,
+  parseRecord,
+  positionOf,
+  type PositionRange,
+  rulesOf,
+  shortened,
+  tuplesOf,
+} from "./index_entry.ts";
+import { textPrefixOf, typeRangeOf } from "./index_value.ts";
+
+/** The message `IndexRange` without its index. The values are texts in Extended JSON. */
+export interface Filter {
+  readonly equals: readonly string[];
+  readonly anyOf?: {
+    readonly alternatives: readonly { readonly equals: readonly string[] }[];
+  } | undefined;
+  readonly start?: string | undefined;
+  readonly end?: string | undefined;
+  readonly startsWith?: string | undefined;
+}
+
+/** The parameters of the hash function FNV-1a with 32 bits. */
+const FNV = { offset: 0x811c9dc5, prime: 0x01000193 };
+
+/** The entries that one query selects in one index, and their order. */
+export class IndexSelection {
+  /** In ascending order, without overlaps. */
+  readonly ranges: readonly PositionRange[];
+  /** True if the query has one value for each field, so that no record has two entries in it. */
+  readonly isOneTuple: boolean;
+  readonly #index: IndexMessage;
+  readonly #reverse: boolean;
+  /** The checksum of the query, with which its cursors begin. */
+  readonly #checksum: string;
+  #rules: EntryRules | undefined;
+
+  /** @throws {DkvError} INDEX_INVALID, RANGE_INVERTED */
+  constructor(
+    index: IndexMessage,
+    { range, reverse }: { readonly range: Filter; readonly reverse: boolean },
+  ) {
+    this.ranges = rangesOf(range, index);
+    this.isOneTuple = range.equals.length === index.fields.length;
+    this.#index = index;
+    this.#reverse = reverse;
+    const parts = [index.prefix, index.name, variantOf(index), `${reverse}`];
+    for (const { start, end } of this.ranges) parts.push(start, end);
+    this.#checksum = checksumOf(parts);
+  }
+
+  /** A position as callers get it. The cursors of one query sort like their positions. */
+  cursorOf(position: string): string {
+    return this.#checksum + position;
+  }
+
+  /**
+   * Reverses {@linkcode cursorOf}; an empty cursor stays empty. The checksum only detects mistakes.
+   * A forged cursor does no harm, because a position can only narrow the ranges.
+   *
+   * @throws {DkvError} MALFORMED
+   */
+  positionOfCursor(cursor: string): string {
+    if (cursor === "" || cursor.startsWith(this.#checksum)) {
+      return cursor.slice(this.#checksum.length);
+    }
+    const name = JSON.stringify(this.#index.name);
+    throw new DkvError(
+      "MALFORMED",
+      `The cursor doesn't come from a query of the index ${name} with the same values and direction`,
+    );
+  }
+
+  /** Where the query returns a record below the index's prefix; undefined if it doesn't match. */
+  positionOfRecord(key: Key, value: Uint8Array): string | undefined {
+    this.#rules ??= rulesOf(this.#index);
+    const tuples = tuplesOf(parseRecord(value), this.#rules);
+    if (isUnindexable(tuples)) return undefined;
+    const positions = tuples.map((tuple) =>
+      positionOf(tuple, key, this.#index.prefix)
+    );
+    if (this.#reverse) positions.reverse();
+    return positions.find((position) => this.#includes(position));
+  }
+
+  /** A binary search: a record can have a thousand entries, and a query a thousand ranges. */
+  #includes(position: string): boolean {
+    for (let low = 0, high = this.ranges.length; low < high;) {
+      const middle = (low + high) >> 1;
+      const { start, end } = this.ranges[middle]!;
+      if (position < start) high = middle;
+      else if (position >= end) low = middle + 1;
+      else return true;
+    }
+    return false;
+  }
+}
+
+/**
+ * The positions that a filter selects: one range for each distinct alternative, in ascending order.
+ *
+ * @throws {DkvError} INDEX_INVALID, RANGE_INVERTED
+ */
+export function rangesOf(filter: Filter, index: IndexShape): PositionRange[] {
+  const bounds = boundsOf(filter, index);
+  const alternatives = alternativesOf(filter);
+  const used = filter.equals.length + (alternatives[0]?.length ?? 0) +
+    (bounds === null ? 0 : 1);
+  if (used > index.fields.length) {
+    const { length } = index.fields, names = index.fields.join(", ");
+    throw invalid(
+      `The query has values for ${used} fields, but the index has only ${length}: ${names}`,
+    );
+  }
+  const encode = (texts: readonly string[]) =>
+    texts.map((text) => encodeQueryValue(text, index)).join("");
+  const common = encode(filter.equals);
+  const max = LIMITS.indexQueryBytesMax;
+  let bytes = 0;
+  return [...new Set(alternatives.map(encode))].sort().map((alternative) => {
+    const head = common + alternative;
+    const range = bounds === null
+      ? { start: head, end: prefixEnd(head) || "\xff" }
+      : { start: head + bounds.start, end: head + bounds.end };
+    bytes += Math.max(range.start.length, range.end.length);
+    if (bytes <= max) return range;
+    throw invalid(
+      `The values of the query take ${bytes} bytes or more, at most ${max}`,
+    );
+  });
+}
+
+/** The values of each alternative. A filter without `anyOf` has one alternative without values. */
+function alternativesOf({ anyOf }: Filter): (readonly string[])[] {
+  const all = anyOf?.alternatives.map(({ equals }) => equals) ?? [[]];
+  const max = LIMITS.indexQueryAlternativesMax;
+  if (all.length > max) {
+    throw invalid(`The query has ${all.length} alternatives, at most ${max}`);
+  }
+  const isUneven = all.some(({ length }) => length !== all[0]!.length);
+  if (isUneven || anyOf !== undefined && all[0]?.length === 0) {
+    throw invalid(
+      "All alternatives of a query need the same number of values, at least one",
+    );
+  }
+  return all;
+}
+
+/**
+ * The bounds of the last field that a filter names; null if it has none. A range with one bound
+ * ends where the values of that bound's type end, so that "from 10" finds no texts.
+ */
+function boundsOf(
+  { start, end, startsWith }: Filter,
+  index: IndexShape,
+): PositionRange | null {
+  const hasBound = start !== undefined || end !== undefined;
+  if (startsWith !== undefined) {
+    if (hasBound) throw invalid("A query has a range or a prefix, not both");
+    const prefix = textPrefixOf(encodeQueryValue(startsWith, index));
+    if (prefix !== null) return { start: prefix, end: prefixEnd(prefix) };
+    throw invalid(
+      `The prefix of a query must be a text, not ${shortened(startsWith)}`,
+    );
+  }
+  if (!hasBound) return null;
+  const [lower, upper] = [start, end].map((text) =>
+    text === undefined ? undefined : encodeQueryValue(text, index)
+  );
+  const type = typeRangeOf(lower ?? upper!);
+  const bounds = { start: lower ?? type.start, end: upper ?? type.end };
+  if (bounds.start <= bounds.end) return bounds;
+  throw new DkvError(
+    "RANGE_INVERTED",
+    `The range ends at ${shortened(end!)}, before its start ${
+      shortened(start!)
+    }`,
+  );
+}
+
+/** Four bytes that depend on all parts, and on where each part ends. */
+function checksumOf(parts: readonly string[]): string {
+  let hash = FNV.offset;
+  for (const part of parts) {
+    hash = Math.imul(hash ^ part.length, FNV.prime);
+    for (let at = 0; at < part.length; at++) {
+      hash = Math.imul(hash ^ part.charCodeAt(at), FNV.prime);
+    }
+  }
+  const byte = (shift: number) => hash >>> shift & 0xff;
+  return String.fromCharCode(byte(24), byte(16), byte(8), byte(0));
+}
+
+function invalid(text: string): DkvError {
+  return new DkvError("INDEX_INVALID", text);
+}
