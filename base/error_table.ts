@@ -202,7 +202,7 @@ export const ERROR_TABLE = {
     http: 404,
     advice: "correct the name and the fields, or create the index first",
   },
-  /** The store is still building the index, or was at the revision of the read. */
+  /** The index that a write requires isn't ready, or wasn't built yet at the revision of a read. */
   INDEX_NOT_READY: {
     class: "precondition",
     grpc: 9,

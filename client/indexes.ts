@@ -218,11 +218,7 @@ export class Indexes {
     checkOptions(options, CALL_OPTIONS);
     const request = { index: toIndex(index, this.#requests.prefix) };
     const owner = this.#requests.ownerOfIndex(request.index);
-    try {
-      await owner.write(INDEXES_DROP_INDEX, request, options);
-    } finally {
-      this.#requests.shards.indexDrops++;
-    }
+    await owner.write(INDEXES_DROP_INDEX, request, options);
   }
 
   /**

@@ -63,6 +63,7 @@ import {
   type TransactResult,
 } from "./operation.ts";
 import type { BatchOperation, Requests } from "./requests.ts";
+import { REQUIRED_INDEXES, type RequiredIndexes } from "./required_indexes.ts";
 import { transaction, type TxFunction } from "./transaction.ts";
 import { update, type Updater } from "./update.ts";
 
@@ -124,10 +125,15 @@ export class KeyValue extends KeyReader {
   async #putKeepingTtl(
     key: Key,
     value: Value,
-    options: PutOptions,
+    options: PutOptions & RequiredIndexes,
   ): Promise<PutResult> {
     const [, { keepTtl: _, ...put }] = splitOptions(options);
-    const set = { key, operand: value, returnPrevious: !!put.returnPrevious };
+    const set = {
+      key,
+      operand: value,
+      returnPrevious: !!put.returnPrevious,
+      [REQUIRED_INDEXES]: options[REQUIRED_INDEXES],
+    };
     const { revision, results: [result] } = await this.#requests.transact({
       compares: [{ key, version: 0 }],
       then: [{ type: "put", key, value, ...put }],

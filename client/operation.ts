@@ -50,6 +50,7 @@ import {
   type MessageOptions,
   type QueueTarget,
 } from "./queues/queue_message.ts";
+import { REQUIRED_INDEXES, type RequiredIndexes } from "./required_indexes.ts";
 import type { Entry } from "./result.ts";
 
 // ------------------------------------------------------------------ options
@@ -356,13 +357,14 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
       checkBytes("value", value);
     },
     writes: true,
-    request: (put, prefix) => ({
+    request: (put: PutOperation & RequiredIndexes, prefix) => ({
       type: "put",
       key: prefix.key(put.key),
       value: put.value,
       lease: toLease(put.lease) ?? 0n,
       returnPrevious: put.returnPrevious === true,
       ttlMs: toTtlMs(put.ttlMs),
+      requiredIndexes: put[REQUIRED_INDEXES],
     }),
     targets: ({ key }) => [key],
     result: ({ revision, version, previous }, prefix) => ({
@@ -475,7 +477,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
       checkArgument("operand", { kind, value: modify.operand });
     },
     writes: true,
-    request: (modify, prefix) => ({
+    request: (modify: ModifyOperation & RequiredIndexes, prefix) => ({
       type: "modify",
       key: prefix.key(modify.key),
       function: modify.function,
@@ -488,6 +490,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
       lease: toLease(modify.lease),
       returnPrevious: modify.returnPrevious === true,
       ttlMs: toTtlMs(modify.ttlMs),
+      requiredIndexes: modify[REQUIRED_INDEXES],
     }),
     targets: ({ key }) => [key],
     result: ({ revision, version, value, previous }, prefix) => ({

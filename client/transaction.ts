@@ -47,6 +47,7 @@ import {
   type QueueTarget,
 } from "./queues/queue_message.ts";
 import type { Requests } from "./requests.ts";
+import type { ViewIndexes } from "./required_indexes.ts";
 import type { Entry } from "./result.ts";
 import type { Deadline } from "./transport/deadline.ts";
 
@@ -71,9 +72,11 @@ export class Tx {
   /** @internal */
   readonly run: TransactionRun;
   readonly #prefix: Prefix;
+  readonly #indexes: ViewIndexes | undefined;
 
-  /** @internal */
-  constructor(run: TransactionRun, prefix: Prefix) {
+  /** A view passes its `indexes`, which each put then requires. @internal */
+  constructor(run: TransactionRun, prefix: Prefix, indexes?: ViewIndexes) {
+    this.#indexes = indexes;
     this.run = run;
     this.#prefix = prefix;
   }
@@ -157,7 +160,11 @@ export class Tx {
   put(key: Key, value: Value, options: Expiry = {}): void {
     checkBytes("value", value);
     checkOptions(options, EXPIRY);
-    this.run.put(this.#full(key), value, { ...options });
+    this.run.put(this.#full(key), {
+      value,
+      expiry: { ...options },
+      indexes: this.#indexes,
+    });
   }
 
   /**

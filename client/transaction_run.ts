@@ -50,6 +50,7 @@ import {
 } from "./operation.ts";
 import { PendingIncrement } from "./pending_increment.ts";
 import type { Requests } from "./requests.ts";
+import { type ViewIndexes, writeWhenReady } from "./required_indexes.ts";
 import { Entry } from "./result.ts";
 import { includes, overlap, type Span, spanOf } from "./span.ts";
 import { type Match, matchesAmong, mergeMatches } from "./transaction_query.ts";
@@ -60,7 +61,14 @@ export type Commit = (
   options: CallOptions,
 ) => Promise<TransactResult>;
 
-type Write = { readonly value: Value; readonly expiry: Expiry } | null;
+interface Put {
+  readonly value: Value;
+  readonly expiry: Expiry;
+  /** Set if a view has made the put. */
+  readonly indexes?: ViewIndexes | undefined;
+}
+
+type Write = Put | null;
 
 type Scan = Pick<ScanOptions, "expected" | "reverse" | "keysOnly">;
 
@@ -216,10 +224,10 @@ export class TransactionRun {
     this.requests.shards.checkShardKeys([this.#first ??= target, target]);
   }
 
-  put(key: Key, value: Value, expiry: Expiry): void {
+  put(key: Key, { value, ...put }: Put): void {
     this.use(key);
     const copy = typeof value === "string" ? value : new Uint8Array(value);
-    this.#write(nameOf(key), { value: copy, expiry });
+    this.#write(nameOf(key), { ...put, value: copy });
   }
 
   delete(key: Key): void {
@@ -441,14 +449,23 @@ export class TransactionRun {
       atomic.guard(compare);
     }
     for (const span of this.#cleared) this.#deleteAroundWrites(span);
+    const views = new Set<ViewIndexes>();
     for (const [name, write] of this.#writes) {
-      if (write === null) atomic.delete(keyOf(name));
-      else atomic.put(keyOf(name), write.value, write.expiry);
+      if (write === null) {
+        atomic.delete(keyOf(name));
+        continue;
+      }
+      const { value, expiry, indexes } = write;
+      atomic.put(keyOf(name), value, { ...expiry, ...indexes?.required });
+      if (indexes !== undefined) views.add(indexes);
     }
     for (const [name, { options }] of this.#increments) {
       atomic.increment(keyOf(name), options);
     }
-    const { ok } = await atomic.commit();
+    const { ok } = await writeWhenReady(() => atomic.commit(), {
+      views: [...views],
+      deadline: this.deadline,
+    });
     if (!ok && this.guards.length > 0) {
       const check = { compares: this.guards };
       const options = this.deadline.left();
@@ -631,7 +648,7 @@ export class TransactionRun {
 }
 
 /** The entry that a run shows for its own write of the key with this name. */
-function entryOf(name: string, { value, expiry }: NonNullable<Write>): Entry {
+function entryOf(name: string, { value, expiry }: Put): Entry {
   return new Entry({
     keyBytes: fromLatin1(name),
     value: new Uint8Array(toBytes(value)),

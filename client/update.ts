@@ -20,6 +20,7 @@ import { type CallOptions, checkBytes } from "./arguments.ts";
 import { describeKey, type Key, nameOf, toBytes, type Value } from "./keys.ts";
 import type { Operation, Transaction } from "./operation.ts";
 import type { Requests } from "./requests.ts";
+import type { RequiredIndexes } from "./required_indexes.ts";
 import { Deadline } from "./transport/deadline.ts";
 import { nextTurn } from "./transport/runtime.ts";
 import { keepRequestAlive } from "./transport/worker_requests.ts";
@@ -29,6 +30,11 @@ import { type KeyState, QueuePlace } from "./update_queue.ts";
  * Computes the new value of a key from the current value, which is null if the key doesn't exist.
  */
 export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
+
+interface UpdateOptions extends CallOptions {
+  readonly change: Updater;
+  readonly required?: RequiredIndexes;
+}
 
 /**
  * Runs an update until it succeeds. Without `timeoutMs`, the timeout of the client limits each
@@ -40,7 +46,7 @@ export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
 export function update(
   requests: Requests,
   key: Key,
-  options: CallOptions & { change: Updater },
+  options: UpdateOptions,
 ): Promise<Uint8Array> {
   // Copies a binary key, because the program may reuse its buffer while the update runs.
   if (typeof key !== "string") key = new Uint8Array(key);
@@ -57,12 +63,14 @@ class Update {
   readonly #name: string;
   readonly #deadline: Deadline;
   readonly #place: QueuePlace;
+  readonly #required: RequiredIndexes | undefined;
 
-  constructor(requests: Requests, key: Key, limits: CallOptions) {
+  constructor(requests: Requests, key: Key, options: UpdateOptions) {
     this.#requests = requests;
     this.#key = key;
     this.#name = nameOf(requests.prefix.key(key));
-    this.#deadline = new Deadline(limits);
+    this.#deadline = new Deadline(options);
+    this.#required = options.required;
     this.#place = new QueuePlace(requests.shards.updateQueues, this.#name);
   }
 
@@ -151,7 +159,11 @@ class Update {
   ): Promise<{ succeeded: boolean; state: KeyState }> {
     const limits = this.#deadline.left();
     const startMs = performance.now();
-    const write = compareAndWrite(this.#key, { old, value });
+    const write = compareAndWrite(this.#key, {
+      old,
+      value,
+      required: this.#required,
+    });
     this.#place.noteRequest();
     const { succeeded, revision, results: [result] } = await this.#requests
       .transact(write, limits);
@@ -173,14 +185,18 @@ class Update {
  */
 export function compareAndWrite(
   key: Key,
-  { old, value }: { old: KeyState; value: Value },
+  { old, value, required }: {
+    old: KeyState;
+    value: Value;
+    required?: RequiredIndexes | undefined;
+  },
 ): Transaction {
   const { modRevision = 0, lease = 0n } = old ?? {};
   // `set` keeps the TTL or lease that the key has at the time of the write. A put with the old
   // lease could undo a renewal of the TTL, because a renewal doesn't change `modRevision`.
   const write: Operation = lease === 0n
-    ? { type: "put", key, value }
-    : { type: "modify", function: "set", key, operand: value };
+    ? { type: "put", key, value, ...required }
+    : { type: "modify", function: "set", key, operand: value, ...required };
   return {
     compares: [{ key, modRevision }],
     then: [write],

@@ -19,6 +19,7 @@
 
 import { DkvError } from "../base/errors.ts";
 import { allSteps, type Steps } from "../base/scheduler.ts";
+import type { Index } from "../proto/generated/kvstore.ts";
 import {
   accessesOf,
   findDuplicateWrite,
@@ -96,7 +97,10 @@ export interface ExecutionNeeds {
   readonly queues: Queues;
   readonly indexReader: IndexReader;
   readonly limits: StoreLimits;
-  readonly indexUpkeep: Pick<IndexUpkeep, "hasIndexes" | "entriesOf">;
+  readonly indexUpkeep: Pick<
+    IndexUpkeep,
+    "hasIndexes" | "entriesOf" | "checkReady"
+  >;
   readonly ownership: Pick<Ownership, "currentFilter">;
 }
 
@@ -213,13 +217,17 @@ export class Execution {
   }
 
   /**
-   * Notes that an operation will put a key, and checks the key, its lease and its indexed fields.
+   * Notes that an operation will put a key, and checks the key, its lease and its indexes.
    * Returns the error if {@linkcode Execution.put} must not be called with this write, otherwise
    * null.
    */
-  announcePut(write: KeyWrite): ErrorResult | null {
+  announcePut(
+    write: KeyWrite,
+    requiredIndexes?: readonly Index[],
+  ): ErrorResult | null {
     this.#announced?.writes.push(write);
-    const error = this.keys.checkPut(write);
+    const error = this.keys.checkPut(write) ??
+      this.#indexUpkeep.checkReady(requiredIndexes);
     if (error !== null) return error;
     const entries = this.#indexUpkeep.entriesOf(write.key, write.value);
     if (entries === null || "code" in entries) return entries;

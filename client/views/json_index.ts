@@ -21,6 +21,11 @@ import {
 } from "../index_query.ts";
 import { Indexes, type IndexInfo } from "../indexes.ts";
 import { Requests } from "../requests.ts";
+import {
+  REQUIRED_INDEXES,
+  type RequiredIndexes,
+  type ViewIndexes,
+} from "../required_indexes.ts";
 import type { Shards } from "../shards.ts";
 import type { Deadline } from "../transport/deadline.ts";
 import { keepRequestAlive } from "../transport/worker_requests.ts";
@@ -41,14 +46,7 @@ const known = new WeakMap<Shards, Map<string, DeclaredIndexes>>();
 /** A client forgets the oldest declarations beyond this number, which only costs another check. */
 const KNOWN_MAX = 10_000;
 
-/**
- * How long writes rely on a check that has found the indexes. Another program may drop a unique
- * index, and a restore may remove it. Without a new check, a view that only writes would never
- * notice, and would store duplicates.
- */
-export const CHECK_VALID_MS = 30_000;
-
-/** The pause before a query asks again whether a build has ended. It doubles each time. */
+/** The pause before a call asks again whether a build has ended. It doubles each time. */
 const PAUSE_MS = { first: 10, max: 250 };
 
 /**
@@ -122,34 +120,41 @@ function declarationsOf(indexes: object): Declaration[] {
 }
 
 /**
- * Creates the declared indexes that the store lacks, and remembers for a while that it has. All
+ * Creates the declared indexes that the store lacks, and remembers that it has. All
  * views of a client that have the same prefix and declarations share one such object.
  *
  * @internal
  */
-export class DeclaredIndexes {
+export class DeclaredIndexes implements ViewIndexes {
+  readonly required: RequiredIndexes;
   readonly #declarations: readonly Declaration[];
   readonly #requests: Requests;
-  /** When the last check began, if it has found all indexes; otherwise null. */
-  #confirmed: { readonly atMs: number; readonly indexDrops: number } | null =
-    null;
+  #isConfirmed = false;
+  /** Why writes must wait, as far as the client knows: the message for their timeout. */
+  #obstacle: string | null = null;
   /** The running check of the store's indexes, which concurrent calls share. */
   #checking: Promise<readonly IndexInfo[]> | null = null;
 
   constructor(requests: Requests, declarations: readonly Declaration[]) {
     this.#declarations = declarations;
     this.#requests = requests;
+    const unique = declarations.filter((index) => index.unique)
+      .map((index) => toIndex(index, requests.prefix));
+    this.required = unique.length > 0 ? { [REQUIRED_INDEXES]: unique } : {};
   }
 
-  /**
-   * True if a recent check has found all indexes, and the unique indexes ready. Writes then needn't
-   * call `beforeWrite`.
-   */
-  get isSettled(): boolean {
-    if (this.#declarations.length === 0) return true;
-    const confirmed = this.#confirmed;
-    return confirmed?.indexDrops === this.#requests.shards.indexDrops &&
-      performance.now() - confirmed.atMs < CHECK_VALID_MS;
+  get isConfirmed(): boolean {
+    return this.#isConfirmed || this.#declarations.length === 0;
+  }
+
+  /** False if a put can be sent at once, and will never have to be repeated for an index. */
+  get mayDelayWrites(): boolean {
+    return !this.isConfirmed || REQUIRED_INDEXES in this.required;
+  }
+
+  noteRefusal(error: DkvError): void {
+    this.#isConfirmed = false;
+    this.#obstacle = error.message;
   }
 
   /** @throws {TypeError} if the view has no index with this name. */
@@ -160,15 +165,27 @@ export class DeclaredIndexes {
   }
 
   /**
-   * Resolves when all indexes exist. It doesn't wait for their builds, because the store checks
-   * writes from the start of a build.
-   *
-   * @throws {DkvError} the error of a unique index whose build has failed. Such an index refuses
-   *   nothing, so the write could add a duplicate.
+   * @throws {DkvError} INDEX_NOT_READY if the build of a unique index outlasts the deadline; the
+   *   error of that build, if it has failed; the errors of creating an index.
    */
-  async beforeWrite(deadline: Deadline): Promise<void> {
-    for (const { unique, error } of await this.#check(deadline)) {
-      if (unique && error) throw error;
+  async untilReady(deadline: Deadline): Promise<void> {
+    try {
+      for (let ms = 0; !this.isConfirmed; ms = nextPauseMs(ms)) {
+        // A write that begins at the last moment would have an unknown outcome.
+        if (this.#obstacle !== null) deadline.reserveLastPart(PAUSE_MS.first);
+        const { timeoutMs = Infinity, signal } = deadline.left();
+        if (ms > 0) {
+          await deadline.wait(delay(Math.min(ms, timeoutMs / 2), signal));
+        }
+        for (const { unique, error } of await this.check(deadline)) {
+          if (unique && error) throw error;
+        }
+      }
+    } catch (cause) {
+      if (this.#obstacle === null || !hasCode(cause, "DEADLINE_EXCEEDED")) {
+        throw cause;
+      }
+      throw new DkvError("INDEX_NOT_READY", this.#obstacle);
     }
   }
 
@@ -188,8 +205,8 @@ export class DeclaredIndexes {
       const restarts: boolean = mayRestart && isBuildError(error);
       if (restarts) mayRestart = false;
       if (restarts || hasCode(error, "INDEX_NOT_FOUND")) {
-        this.#confirmed = null;
-        await this.#check(deadline);
+        this.#isConfirmed = false;
+        await this.check(deadline);
       } else if (!hasCode(error, "INDEX_NOT_READY")) throw error;
       // A query that starts just before the deadline would time out, and hide the reason.
       const { timeoutMs = Infinity, signal } = deadline.left();
@@ -207,13 +224,13 @@ export class DeclaredIndexes {
    * Creates the missing indexes, and returns the states of the view's indexes. Returns an empty
    * list once the view no longer needs to check them.
    */
-  async #check(deadline: Deadline): Promise<readonly IndexInfo[]> {
+  async check(deadline: Deadline): Promise<readonly IndexInfo[]> {
     const failure = "The store did not confirm the view's indexes";
     // A check that is already running may have read the states before the caller repaired a record.
     if (this.#checking) {
       await deadline.wait(this.#checking.catch(() => {}), failure);
     }
-    if (this.isSettled) return [];
+    if (this.isConfirmed) return [];
     if (this.#checking === null) {
       // Other calls wait for this check, too, so the caller's signal or short timeout must not end
       // it.
@@ -239,7 +256,6 @@ export class DeclaredIndexes {
     const indexes = new Indexes(
       new Requests(shards, { prefix, hasTurn: true }),
     );
-    const start = { atMs: performance.now(), indexDrops: shards.indexDrops };
     const lists = this.#declarations.map(({ name }) =>
       indexes.list({ name, ...limits })
     );
@@ -260,10 +276,15 @@ export class DeclaredIndexes {
       // client can't do that, the error of the build still says best what is wrong.
       infos.push(...await indexes.start(failed, limits).catch(() => failed));
     }
-    const isComplete = infos.every(({ unique, state }) =>
-      !unique || state === "ready"
+    const unready = infos.find(({ unique, state }) =>
+      unique && state !== "ready"
     );
-    this.#confirmed = isComplete ? start : null;
+    this.#isConfirmed = unready === undefined;
+    this.#obstacle = unready?.state === "building"
+      ? `The write requires the unique index ${
+        describe(unready.name)
+      }, whose build is at ${unready.progress}%`
+      : null;
     return infos;
   }
 }

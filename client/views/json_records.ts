@@ -372,7 +372,7 @@ export class JsonReader<
  * A view in a transaction; `JsonView.in` returns it. `put` and `delete` take effect at once, like
  * the writes of `Tx`. Await the other writes before a read that must see them, and also a `put`
  * with `keepTtl` or an asynchronous schema. The writes throw like the writes of the view. An error
- * that the function doesn't await fails the transaction.
+ * that the function doesn't await fails the transaction. The commit waits for the unique indexes.
  */
 export class JsonTx<Input, Output = Input, Declared = never>
   extends JsonReader<Output, Declared, NoReadOptions> {
@@ -404,15 +404,13 @@ export class JsonTx<Input, Output = Input, Declared = never>
   ): Promise<Output> {
     return this.#inOrder(key, () => {
       checkOptions(options, PUT);
-      const { schema, indexes } = this.#definition;
+      const { schema } = this.#definition;
       const { keepTtl, ...expiry } = options;
       const stored = toStored({ key, value }, schema);
       if (stored instanceof Promise || keepTtl) {
         return this.#putLater(key, stored, options);
       }
       this.#tx.put(key, stored.text, expiry);
-      // Only the commit waits for the indexes, so that the function's next read sees this write.
-      if (!indexes.isSettled) this.#tx.run.track(this.#checkIndexes());
       return stored.output;
     });
   }
@@ -426,10 +424,7 @@ export class JsonTx<Input, Output = Input, Declared = never>
     return this.#inOrder(key, async () => {
       checkOptions(options, EXPIRY);
       const { text } = await toStored({ key, value }, this.#definition.schema);
-      const [entry] = await Promise.all([
-        this.#tx.get(key),
-        this.#checkIndexes(),
-      ]);
+      const entry = await this.#tx.get(key);
       if (entry !== null) return false;
       this.#tx.put(key, text, options);
       return true;
@@ -450,10 +445,7 @@ export class JsonTx<Input, Output = Input, Declared = never>
       checkArgument("change", { kind: "callback", value: change });
       checkOptions(options, REWRITE_OPTIONS);
       const { schema } = this.#definition;
-      const [entry] = await Promise.all([
-        this.#tx.get(key),
-        this.#checkIndexes(),
-      ]);
+      const entry = await this.#tx.get(key);
       const old = { key, value: entry?.value ?? null };
       const { text, output } = await updated(old, {
         ...options,
@@ -485,13 +477,8 @@ export class JsonTx<Input, Output = Input, Declared = never>
     options: Expiry & { keepTtl?: boolean },
   ): Promise<Output> {
     const { text, output } = await stored;
-    await this.#checkIndexes();
     await this.#write(key, text, options);
     return output;
-  }
-
-  #checkIndexes(): Promise<void> {
-    return this.#definition.indexes.beforeWrite(this.#tx.run.deadline);
   }
 
   async #write(

@@ -26,6 +26,7 @@ import {
   type PutResult,
 } from "../operation.ts";
 import type { Requests } from "../requests.ts";
+import { writeWhenReady } from "../required_indexes.ts";
 import type { Entry } from "../result.ts";
 import { Tx } from "../transaction.ts";
 import { Deadline } from "../transport/deadline.ts";
@@ -121,7 +122,8 @@ function sourceOf(requests: Requests, indexes: DeclaredIndexes): Source {
 
 /**
  * Reads and writes JSON values of one type. It stores what the schema makes of a value. Before its
- * first put or update, it creates the declared indexes that the store lacks.
+ * first put or update, it creates the declared indexes that the store lacks. Puts and updates wait
+ * until the unique indexes are ready, and throw INDEX_NOT_READY once their time is up.
  *
  * Writes throw like the same methods of `Client`, and a {@linkcode DkvError}: VALUE_INVALID if a
  * value doesn't match the schema or wouldn't come back equal, UNIQUE_VIOLATION if another record
@@ -163,7 +165,7 @@ export class JsonView<Input, Output = Input, Declared = never>
     if (tx?.run?.requests.shards !== this.#requests.shards) {
       throw new TypeError("Expected a transaction of the view's client");
     }
-    const own = new Tx(tx.run, this.#requests.prefix);
+    const own = new Tx(tx.run, this.#requests.prefix, this.#definition.indexes);
     return new JsonTx(own, this.#definition);
   }
 
@@ -175,7 +177,9 @@ export class JsonView<Input, Output = Input, Declared = never>
   ): Promise<JsonPutResult<Output>> {
     checkOptions(options, PUT_OPTIONS);
     const stored = toStored({ key, value }, this.#definition.schema);
-    if (!(stored instanceof Promise) && this.#definition.indexes.isSettled) {
+    if (
+      !(stored instanceof Promise) && !this.#definition.indexes.mayDelayWrites
+    ) {
       const result = await this.keys.put(key, stored.text, options);
       return { ...result, value: stored.output };
     }
@@ -208,7 +212,9 @@ export class JsonView<Input, Output = Input, Declared = never>
   ): Promise<boolean> {
     checkOptions(options, { ...CALL_OPTIONS, ...EXPIRY });
     const stored = toStored({ key, value }, this.#definition.schema);
-    if (!(stored instanceof Promise) && this.#definition.indexes.isSettled) {
+    if (
+      !(stored instanceof Promise) && !this.#definition.indexes.mayDelayWrites
+    ) {
       return await this.keys.putIfAbsent(key, stored.text, options);
     }
     return await this.#writeLater(
@@ -233,22 +239,27 @@ export class JsonView<Input, Output = Input, Declared = never>
     checkArgument("key", { kind: "text", value: key });
     checkArgument("change", { kind: "callback", value: change });
     checkOptions(options, { ...CALL_OPTIONS, ...REWRITE_OPTIONS });
-    const { indexes } = this.#definition;
-    if (!indexes.isSettled) {
-      const deadline = new Deadline(options);
-      await indexes.beforeWrite(deadline);
-      options = { ...options, ...deadline.left() };
-    }
-    const rewrite = { ...options, schema: this.#definition.schema, change };
+    const { schema, indexes } = this.#definition;
+    const rewrite = { ...options, schema, change };
     let output: Output;
-    await update(this.#requests, key, {
-      ...options,
-      change: async (bytes) => {
-        const stored = await updated({ key, value: bytes }, rewrite);
-        output = stored.output;
-        return stored.text;
-      },
-    });
+    const write = (limits: CallOptions) =>
+      update(this.#requests, key, {
+        ...limits,
+        required: indexes.required,
+        change: async (bytes) => {
+          const stored = await updated({ key, value: bytes }, rewrite);
+          output = stored.output;
+          return stored.text;
+        },
+      });
+    if (indexes.mayDelayWrites) {
+      // The client's default timeout limits the wait for indexes, but not a whole update.
+      const whole = new Deadline(options);
+      await writeWhenReady(() => write(whole.left()), {
+        views: [indexes],
+        deadline: this.#requests.deadline(options),
+      });
+    } else await write(options);
     return output!;
   }
 
@@ -287,7 +298,7 @@ export class JsonView<Input, Output = Input, Declared = never>
     // Creates the indexes last, because their builds may need the repaired records. An error here
     // must not hide what was migrated; the next write or query of the view meets it again.
     if (result.cursor === null) {
-      await indexes.beforeWrite(this.#requests.deadline(options)).catch(
+      await indexes.check(this.#requests.deadline(options)).catch(
         () => {},
       );
     }
@@ -347,8 +358,9 @@ export class JsonView<Input, Output = Input, Declared = never>
   }
 
   /**
-   * Sends a write that must first wait for an asynchronous schema, or until the indexes exist. The
-   * write takes a turn (`turns.ts`), so that later calls on its key don't overtake it.
+   * Sends a write that may have to wait for an asynchronous schema, or for indexes. The write keeps
+   * a turn (`turns.ts`) until it has its result. Otherwise, later calls on its key would overtake a
+   * write that is repeated because an index was dropped.
    */
   #writeLater<Result>(
     { key, stored, options }: {
@@ -367,9 +379,15 @@ export class JsonView<Input, Output = Input, Declared = never>
     checkBytes("key", key);
     const turn = { ...options, targets: [this.#requests.prefix.key(key)] };
     return this.#requests.inTurn(turn, async (requests, deadline) => {
-      const checked = await deadline.wait(checking);
-      await this.#definition.indexes.beforeWrite(deadline);
-      return await write(new KeyValue(requests), checked, deadline.left());
+      const checked = stored instanceof Promise
+        ? await deadline.wait(checking)
+        : stored;
+      const { indexes } = this.#definition;
+      const keys = new KeyValue(requests);
+      return await writeWhenReady(
+        () => write(keys, checked, { ...deadline.left(), ...indexes.required }),
+        { views: [indexes], deadline },
+      );
     });
   }
 }

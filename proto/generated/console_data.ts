@@ -543,6 +543,11 @@ export interface PutRequest {
    * cache it without a read.
    */
   readonly returnCreateRevision?: boolean | undefined;
+  /**
+   * Fail with INDEX_NOT_READY unless each of these indexes exists with exactly this definition, and
+   * is ready. Only a ready unique index refuses every duplicate. Each index must cover the key.
+   */
+  readonly requiredIndexes?: readonly (Index)[] | undefined;
 }
 
 export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
@@ -572,6 +577,13 @@ export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
   }
   if (message.returnCreateRevision !== undefined) {
     writer.boolean(8, message.returnCreateRevision);
+  }
+  if (message.requiredIndexes !== undefined) {
+    for (const element of message.requiredIndexes) {
+      const opened = writer.open(9, element.prefix.length + 2);
+      writeIndex(writer, element);
+      writer.close(opened);
+    }
   }
 }
 
@@ -960,6 +972,8 @@ export interface ModifyRequest {
    * a counter then expires this long after the first addition. Not allowed with another lease.
    */
   readonly ttlMs?: number | undefined;
+  /** As in `PutRequest`. */
+  readonly requiredIndexes?: readonly (Index)[] | undefined;
 }
 
 export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): void {
@@ -987,6 +1001,13 @@ export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): v
   }
   if (message.ttlMs !== undefined) {
     writer.int64(7, message.ttlMs);
+  }
+  if (message.requiredIndexes !== undefined) {
+    for (const element of message.requiredIndexes) {
+      const opened = writer.open(9, element.prefix.length + 2);
+      writeIndex(writer, element);
+      writer.close(opened);
+    }
   }
 }
 

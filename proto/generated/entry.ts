@@ -468,6 +468,7 @@ function readCommand_put(reader: pb.Reader) {
   let $writeId: imported.PutRequest["writeId"];
   let $ttlMs: imported.PutRequest["ttlMs"];
   let $returnCreateRevision: imported.PutRequest["returnCreateRevision"];
+  let $requiredIndexes: NonNullable<imported.PutRequest["requiredIndexes"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -504,10 +505,17 @@ function readCommand_put(reader: pb.Reader) {
         $returnCreateRevision = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 74: {
+        const outer = reader.enter();
+        reader.countElement($requiredIndexes ??= []);
+        $requiredIndexes.push(imported.readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   }
-  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision };
+  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
 }
 
 function readCommand_delete(reader: pb.Reader) {

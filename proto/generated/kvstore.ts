@@ -1138,6 +1138,11 @@ export interface PutRequest {
    * cache it without a read.
    */
   readonly returnCreateRevision?: boolean | undefined;
+  /**
+   * Fail with INDEX_NOT_READY unless each of these indexes exists with exactly this definition, and
+   * is ready. Only a ready unique index refuses every duplicate. Each index must cover the key.
+   */
+  readonly requiredIndexes?: readonly (Index)[] | undefined;
 }
 
 export function readPutRequest(reader: pb.Reader): PutRequest {
@@ -1149,6 +1154,7 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
   let $writeId: PutRequest["writeId"];
   let $ttlMs: PutRequest["ttlMs"];
   let $returnCreateRevision: PutRequest["returnCreateRevision"];
+  let $requiredIndexes: NonNullable<PutRequest["requiredIndexes"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1185,10 +1191,17 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
         $returnCreateRevision = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 74: {
+        const outer = reader.enter();
+        reader.countElement($requiredIndexes ??= []);
+        $requiredIndexes.push(readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   }
-  return { key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision };
+  return { key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
 }
 
 export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
@@ -1218,6 +1231,13 @@ export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
   }
   if (message.returnCreateRevision !== undefined) {
     writer.boolean(8, message.returnCreateRevision);
+  }
+  if (message.requiredIndexes !== undefined) {
+    for (const element of message.requiredIndexes) {
+      const opened = writer.open(9, element.prefix.length + 2);
+      writeIndex(writer, element);
+      writer.close(opened);
+    }
   }
 }
 
@@ -1995,6 +2015,8 @@ export interface ModifyRequest {
    * a counter then expires this long after the first addition. Not allowed with another lease.
    */
   readonly ttlMs?: number | undefined;
+  /** As in `PutRequest`. */
+  readonly requiredIndexes?: readonly (Index)[] | undefined;
 }
 
 export function readModifyRequest(reader: pb.Reader): ModifyRequest {
@@ -2006,6 +2028,7 @@ export function readModifyRequest(reader: pb.Reader): ModifyRequest {
   let $lease: ModifyRequest["lease"];
   let $returnPrevious: ModifyRequest["returnPrevious"] = false;
   let $ttlMs: ModifyRequest["ttlMs"];
+  let $requiredIndexes: NonNullable<ModifyRequest["requiredIndexes"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2040,10 +2063,17 @@ export function readModifyRequest(reader: pb.Reader): ModifyRequest {
         $expiresAtMs = reader.int64("expiresAtMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 74: {
+        const outer = reader.enter();
+        reader.countElement($requiredIndexes ??= []);
+        $requiredIndexes.push(readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   }
-  return { key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs };
+  return { key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs, requiredIndexes: $requiredIndexes };
 }
 
 export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): void {
@@ -2071,6 +2101,13 @@ export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): v
   }
   if (message.ttlMs !== undefined) {
     writer.int64(7, message.ttlMs);
+  }
+  if (message.requiredIndexes !== undefined) {
+    for (const element of message.requiredIndexes) {
+      const opened = writer.open(9, element.prefix.length + 2);
+      writeIndex(writer, element);
+      writer.close(opened);
+    }
   }
 }
 
@@ -2717,6 +2754,7 @@ function readOperation_put(reader: pb.Reader) {
   let $writeId: PutRequest["writeId"];
   let $ttlMs: PutRequest["ttlMs"];
   let $returnCreateRevision: PutRequest["returnCreateRevision"];
+  let $requiredIndexes: NonNullable<PutRequest["requiredIndexes"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2753,10 +2791,17 @@ function readOperation_put(reader: pb.Reader) {
         $returnCreateRevision = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 74: {
+        const outer = reader.enter();
+        reader.countElement($requiredIndexes ??= []);
+        $requiredIndexes.push(readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   }
-  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision };
+  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
 }
 
 function readOperation_get(reader: pb.Reader) {
@@ -2874,6 +2919,7 @@ function readOperation_modify(reader: pb.Reader) {
   let $lease: ModifyRequest["lease"];
   let $returnPrevious: ModifyRequest["returnPrevious"] = false;
   let $ttlMs: ModifyRequest["ttlMs"];
+  let $requiredIndexes: NonNullable<ModifyRequest["requiredIndexes"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2908,10 +2954,17 @@ function readOperation_modify(reader: pb.Reader) {
         $expiresAtMs = reader.int64("expiresAtMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 74: {
+        const outer = reader.enter();
+        reader.countElement($requiredIndexes ??= []);
+        $requiredIndexes.push(readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   }
-  return { type: "modify" as const, key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs };
+  return { type: "modify" as const, key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs, requiredIndexes: $requiredIndexes };
 }
 
 function readOperation_range(reader: pb.Reader) {
@@ -5274,6 +5327,7 @@ function readPipelineOperation_put(reader: pb.Reader) {
   let $writeId: PutRequest["writeId"];
   let $ttlMs: PutRequest["ttlMs"];
   let $returnCreateRevision: PutRequest["returnCreateRevision"];
+  let $requiredIndexes: NonNullable<PutRequest["requiredIndexes"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5310,10 +5364,17 @@ function readPipelineOperation_put(reader: pb.Reader) {
         $returnCreateRevision = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 74: {
+        const outer = reader.enter();
+        reader.countElement($requiredIndexes ??= []);
+        $requiredIndexes.push(readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   }
-  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision };
+  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
 }
 
 function readPipelineOperation_get(reader: pb.Reader) {

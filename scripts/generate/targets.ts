@@ -81,7 +81,7 @@ const KVSTORE: Target = {
   ],
   required:
     /^DropIndexRequest\.index$|^(?!Delete|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$|^Index(Info|Range)\.index$/,
-  optional: /\.(header|writeId|where|enqueues|cuts)$/,
+  optional: /\.(header|writeId|where|enqueues|cuts|requiredIndexes)$/,
 };
 
 const PEER: Target = {
@@ -129,7 +129,8 @@ export const TARGETS: readonly Target[] = [
     ],
     required:
       /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest|QueryRequest|QueriedRange)\.range|GetQueueResponse\.status|Index(Info|Range)\.index)$/,
-    optional: /\.(writeId|where|enqueues|cuts)$|^RevertRequest\.keys$/,
+    optional:
+      /\.(writeId|where|enqueues|cuts|requiredIndexes)$|^RevertRequest\.keys$/,
   },
   {
     ...FOR_BROWSERS,

@@ -14,11 +14,12 @@ import {
   parseRecord,
   type Tuple,
 } from "../../proto/formats/index_entry.ts";
+import type { Index } from "../../proto/generated/kvstore.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
 import type { Key } from "../range.ts";
-import type { ErrorResult } from "../result.ts";
+import { type ErrorResult, errorResult } from "../result.ts";
 import type { ActiveIndex, Definitions } from "./definitions.ts";
 import {
   entryKeyOf,
@@ -26,6 +27,7 @@ import {
   unindexableError,
   VALUE_BYTES_PER_KEY,
 } from "./entries.ts";
+import { describeIndex } from "./index_reader.ts";
 import type { IndexWriter } from "./index_writer.ts";
 
 /** The entries that a record will have after a write. */
@@ -41,7 +43,7 @@ export interface IndexUpkeepNeeds {
   readonly mvcc: Pick<Mvcc, "read">;
   readonly definitions: Pick<
     Definitions,
-    "covering" | "hasActive" | "markMultikey"
+    "covering" | "hasActive" | "markMultikey" | "get"
   >;
   readonly writer: Pick<IndexWriter, "add" | "delete">;
   readonly pace: Pick<Pace, "spend">;
@@ -66,6 +68,23 @@ export class IndexUpkeep {
 
   covers(key: Key): boolean {
     return this.#definitions.covering(key) !== null;
+  }
+
+  /**
+   * The error for a write that requires an index which isn't ready, or null. It leaves out why a
+   * build has failed, because the writer may have no permission to read the records at fault.
+   */
+  checkReady(required: readonly Index[] | undefined): ErrorResult | null {
+    if (required === undefined) return null;
+    for (const index of required) {
+      const state = this.#definitions.get(index)?.state ?? "missing";
+      if (state === "ready") continue;
+      const text = `The write requires the ${
+        describeIndex(index)
+      }, which is not ready (${state})`;
+      return errorResult("INDEX_NOT_READY", text);
+    }
+    return null;
   }
 
   /**

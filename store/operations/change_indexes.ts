@@ -13,11 +13,13 @@ import type {
   CreateIndexesRequest,
   DropIndexRequest,
   Index,
+  PutRequest,
 } from "../../proto/generated/kvstore.ts";
 import type { Access } from "../footprint.ts";
 import { errorResult } from "../result.ts";
 import { describeIndex, IndexReader } from "../indexes/index_reader.ts";
 import { prefixRange } from "../indexes/layout.ts";
+import { printable } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
 
 const encoder = new TextEncoder();
@@ -83,6 +85,27 @@ export const ADVANCE_INDEXES: CommandDefinition<AdvanceIndexes, "done"> = {
     return { type: "done" };
   },
 };
+
+/** Checks the indexes that a write of `key` requires. @throws {DkvError} */
+export function checkRequiredIndexes(
+  { key, requiredIndexes }: Pick<PutRequest, "key" | "requiredIndexes">,
+): void {
+  if (requiredIndexes === undefined) return;
+  const max = LIMITS.indexesPerKeyMax;
+  if (requiredIndexes.length > max) {
+    const text =
+      `A write requires ${requiredIndexes.length} indexes, at most ${max}`;
+    throw new DkvError("INDEX_LIMIT", text);
+  }
+  for (const index of requiredIndexes) {
+    checkNames(index);
+    // Otherwise, a user could probe for the indexes of other users' keys.
+    if (key.startsWith(index.prefix)) continue;
+    throw invalid(
+      `The ${describeIndex(index)} doesn't cover the key ${printable(key)}`,
+    );
+  }
+}
 
 function accessOf(
   index: Index,

@@ -36,6 +36,7 @@ import { all, withPrevious } from "../footprint.ts";
 import type { KeyWrite } from "../keys.ts";
 import { rangeOf } from "../range.ts";
 import { type ErrorResult, errorResult, withDeferred } from "../result.ts";
+import { checkRequiredIndexes } from "./change_indexes.ts";
 import type { OperationDefinition } from "./definition.ts";
 import { checkKey, checkTtl } from "../validate.ts";
 
@@ -47,6 +48,7 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
   check(request) {
     checkKey(request.key);
     checkTtl(request);
+    checkRequiredIndexes(request);
     if (keepsValue(request) && request.operand.length > 0) {
       const text =
         "A modify operation that keeps the value must not have an operand";
@@ -97,7 +99,8 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
       lease,
       ttlMs: lease ? undefined : request.ttlMs,
     };
-    const error = execution.announcePut(write) ?? execution.spend(value.length);
+    const error = execution.announcePut(write, request.requiredIndexes) ??
+      execution.spend(value.length);
     if (error !== null) return error;
     const isRenewal = onlySetsExpiry(request) &&
       postpones(write, { lease: record!.lease, nowMs: keys.wallTimeMs });

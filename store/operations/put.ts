@@ -8,6 +8,7 @@ import type { PutRequest } from "../../proto/generated/kvstore.ts";
 import { withPrevious } from "../footprint.ts";
 import { rangeOf } from "../range.ts";
 import { withDeferred } from "../result.ts";
+import { checkRequiredIndexes } from "./change_indexes.ts";
 import type { OperationDefinition } from "./definition.ts";
 import { checkKey, checkTtl, refuseWriteId } from "../validate.ts";
 
@@ -16,6 +17,7 @@ export const PUT: OperationDefinition<PutRequest> = {
     refuseWriteId(request);
     checkKey(request.key);
     checkTtl(request);
+    checkRequiredIndexes(request);
   },
 
   footprint: ({ key, value, lease, returnPrevious }) =>
@@ -26,7 +28,7 @@ export const PUT: OperationDefinition<PutRequest> = {
 
   apply(request, execution) {
     const { revision } = execution;
-    const error = execution.announcePut(request);
+    const error = execution.announcePut(request, request.requiredIndexes);
     if (error !== null) return error;
     const readPrevious = execution.selectPrevious(
       request.returnPrevious && rangeOf(request.key),

@@ -1308,6 +1308,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "if (!isExpired) this.#indexes.remove(record, revision);",
   },
   {
+    name: "required-index-still-building",
+    test: "tests/store/indexes/index_model_test.ts",
+    what: "a view's put is stored while its unique index is being built",
+    file: "store/indexes/upkeep.ts",
+    find: 'state === "ready"',
+    replace: 'state === "ready" || state === "building"',
+  },
+  {
     name: "uniqueness-not-checked",
     options: "--groups 1 --indexes",
     what: "a write may take the unique value of another record",

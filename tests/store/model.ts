@@ -63,6 +63,8 @@ interface Draft {
 
 /** What the model asks about secondary indexes: see `indexes/index_model.ts`. */
 export interface IndexRules {
+  /** True if all indexes that a write requires are ready. */
+  areReady(write: PutOperation | ModifyOperation): boolean;
   /** True if an index can't hold this record. */
   isInvalid(record: StoredEntry): boolean;
   /** True if a unique index refuses the `written` records. `keys` is the state after the write. */
@@ -362,6 +364,7 @@ export class Model {
       modRevision: revision,
       version: (previous?.version ?? 0) + 1,
     };
+    if (this.#indexes?.areReady(operation) === false) fail("INDEX_NOT_READY");
     if (this.#indexes?.isInvalid(entry)) fail("INDEX_VALUE_INVALID");
     keys.set(key, entry);
     events.push({ type: "put", revision, key, entry, previous });

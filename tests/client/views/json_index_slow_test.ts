@@ -4,10 +4,9 @@ import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
 import { type Client, connect, type Tx } from "../../../client/client.ts";
-import { CHECK_VALID_MS } from "../../../client/views/json_index.ts";
 import { Users } from "../../../client/users.ts";
 import { CommandLine } from "../../cli/command_line.ts";
-import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
+import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
 
 const Order = z.object({
   customer: z.string(),
@@ -194,15 +193,84 @@ clientSteps("indexes of views", {
       ["UNIQUE_VIOLATION", "email", "dropped/bob", "dropped/ann"],
     );
 
-    // The view learns of another client's drop once its check is old.
-    await kv.indexes.drop(index);
-    // The clock is ahead only while the call begins, so that no timeout notices the jump.
-    const laterMs = performance.now() + CHECK_VALID_MS;
-    performance.now = () => laterMs;
-    const update = users.update("bob", () => ({ email: "a" }));
-    Reflect.deleteProperty(performance, "now");
-    await rejectsWith("UNIQUE_VIOLATION", update);
+    const twin = { email: "a" };
+    await users.put("eve", { email: "e" }, { ttlMs: 3_600_000 });
+    const inHandler = async () => {
+      const outcome = Promise.withResolvers<unknown>();
+      await using _ = await web.queue("sign-ups").listen((_, { transaction }) =>
+        transaction((tx) => users.in(tx).put("bob", twin)).then(
+          outcome.resolve,
+          outcome.reject,
+        )
+      );
+      await Promise.all([web.queue("sign-ups").enqueue(""), outcome.promise]);
+    };
+    for (
+      const write of [
+        () => users.put("bob", twin),
+        () => users.put("bob", twin, { keepTtl: true }),
+        () => users.put("eve", twin, { keepTtl: true }),
+        () => users.putIfAbsent("bob", twin),
+        () => users.update("bob", () => twin),
+        () => users.update("eve", () => twin),
+        () => web.transaction((tx) => users.in(tx).put("bob", twin)),
+        () => web.transaction((tx) => users.in(tx).putIfAbsent("bob", twin)),
+        () => web.transaction((tx) => users.in(tx).update("eve", () => twin)),
+        inHandler,
+      ]
+    ) {
+      await kv.indexes.drop(index);
+      await rejectsWith("UNIQUE_VIOLATION", write());
+    }
   },
+
+  "a put that is repeated for a replaced index keeps its place": inEachKind(
+    async (kv) => {
+      const users = usersOf(kv, "replaced/");
+      const index = { prefix: "replaced/", name: "email" };
+      await users.put("ann", { email: "a" });
+      await kv.indexes.drop(index);
+      await kv.indexes.create(index);
+      const [, read] = await Promise.all([
+        users.put("bob", { email: "b" }),
+        users.get("bob"),
+        kv.delete("replaced/bob"),
+      ]);
+      assertEquals([read, await users.get("bob")], [{ email: "b" }, null]);
+      await rejectsWith("UNIQUE_VIOLATION", users.put("eve", { email: "a" }));
+    },
+  ),
+
+  "the first put waits for the build of a unique index": async (kv) => {
+    await times(3000, (at) => kv.json("first/").put(`${at}`, { email: at }));
+    const users = usersOf(kv, "first/");
+    await rejectsWith("UNIQUE_VIOLATION", users.put("twin", { email: 999 }));
+    await users.put("zoe", { email: "z" });
+    assertEquals(await users.by("email").count(), 3001);
+  },
+
+  "while a quota stalls a build, puts give up without an effect, and deletes work":
+    async (_, cluster) => {
+      await using kv = await create(cluster, "stalled", {
+        quota: { keys: 4000 },
+      });
+      await times(3000, (at) => kv.json("user/").put(`${at}`, { email: at }));
+      const users = usersOf(kv, "user/");
+      const twin = { email: 999 }, limits = { timeoutMs: 1500 };
+      const controller = new AbortController();
+      const aborted = users.put("d", twin, { signal: controller.signal });
+      const errors = await Promise.all([
+        users.put("a", twin, limits),
+        users.update("b", () => twin, limits),
+        kv.transaction((tx) => users.in(tx).put("c", twin), limits),
+      ].map((write) => rejectsWith("INDEX_NOT_READY", write)));
+      assertEquals(errors.filter(({ noEffect }) => !noEffect), []);
+      controller.abort(new RangeError());
+      await assertRejects(() => aborted, RangeError);
+      await users.delete("0");
+      await kv.transaction((tx) => users.in(tx).delete("1"));
+      assertEquals(await users.count(), 2998);
+    },
 
   "a unique index over duplicates stops puts until the records are repaired":
     async (kv) => {

@@ -198,6 +198,17 @@ export class IndexModel implements IndexRules {
 
   // ---------------------------------------------------------------- writes
 
+  areReady(
+    { requiredIndexes = [] }: Pick<api.PutRequest, "requiredIndexes">,
+  ): boolean {
+    const definitions = this.#definitionsAt(this.model.revision);
+    return requiredIndexes.every((index) => {
+      const state = definitions.get(identityOf(index))?.state ?? "missing";
+      this.#count(`required ${state}`);
+      return state === "ready";
+    });
+  }
+
   isInvalid(record: StoredEntry): boolean {
     return this.#definitions.some(({ index, state }) =>
       state !== "failed" && rowsOf(index, record) === null

@@ -55,6 +55,7 @@ class Run {
     this.indexes.followTime();
     if (kind < 48) this.#write(this.#worker.nextWrite(model.now, LEASE));
     else if (kind < 50) this.#revert();
+    else if (kind < 55) this.#write(this.#worker.nextViewWrite());
     else if (kind < 75) this.#query();
     else if (kind < 86) this.#write(ADVANCE);
     else if (kind < 88) this.#write(anyWrite(random, model.wallTimeMs));
@@ -178,6 +179,8 @@ Deno.test("indexes: each equals a scan of its records, and refuses exactly the w
     ...["new to ready", "new to failed", "building to ready"],
     ...["building to failed", "failed to building", "failed to ready"],
     ...["errors UNIQUE_VIOLATION", "errors INDEX_VALUE_INVALID"],
+    ...["required missing", "required building"],
+    ...["required failed", "required ready"],
     ...["comparisons true", "comparisons false"],
   ];
   assertEquals(wanted.filter((what) => !seen.has(what)), []);

@@ -140,6 +140,22 @@ export class IndexWorker {
     };
   }
 
+  /** A write that requires some of the indexes that cover its key, as the write of a view does. */
+  nextViewWrite(): Request {
+    const random = this.#random;
+    const key = random.pick(KEYS);
+    const requiredIndexes = INDEXES.filter(({ prefix }) =>
+      key.startsWith(prefix) && random.chance(400)
+    );
+    const value = this.#record();
+    return random.chance(500)
+      ? { ...put(key, value), requiredIndexes }
+      : transact({
+        ...atomic(key, value, { function: "set" }),
+        requiredIndexes,
+      });
+  }
+
   #put(key: string, lease: bigint) {
     const random = this.#random;
     const request = put(key, this.#record());
