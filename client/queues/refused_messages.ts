@@ -61,7 +61,7 @@ function isRefusal(error: DkvError): boolean {
 
 function kindOfStoreError(error: DkvError): FailureKind {
   if (error instanceof MirrorTooLargeError) return "fault";
-  if (isRefusal(error)) return "refusal";
+  if (isRefusal(error) || error.code === "INDEX_NOT_READY") return "refusal";
   if (!hasCode(error, "DEADLINE_EXCEEDED", "OUTCOME_UNKNOWN")) return "fault";
   // The causes tell how the last attempt has ended.
   for (let { cause } = error; cause instanceof DkvError; { cause } = cause) {

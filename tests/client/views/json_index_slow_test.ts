@@ -4,6 +4,7 @@ import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
 import { type Client, connect, type Tx } from "../../../client/client.ts";
+import { failureKindOf } from "../../../client/queues/refused_messages.ts";
 import { Users } from "../../../client/users.ts";
 import { CommandLine } from "../../cli/command_line.ts";
 import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
@@ -265,6 +266,7 @@ clientSteps("indexes of views", {
         kv.transaction((tx) => users.in(tx).put("c", twin), limits),
       ].map((write) => rejectsWith("INDEX_NOT_READY", write)));
       assertEquals(errors.filter(({ noEffect }) => !noEffect), []);
+      assertEquals(failureKindOf(errors[2]), "refusal", "A job loses no retry");
       controller.abort(new RangeError());
       await assertRejects(() => aborted, RangeError);
       await users.delete("0");
