@@ -11,12 +11,14 @@
 import { hasCode } from "../base/errors.ts";
 import { afterChange } from "../base/outcome.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
+import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
 import {
   KEY_VALUE_LIST_LEASES,
   KEY_VALUE_REVOKE,
 } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import { Indexes } from "./indexes.ts";
+import { keyOf } from "./keys.ts";
 import { queuesOf } from "./queues/queue.ts";
 import type { Requests } from "./requests.ts";
 
@@ -25,7 +27,7 @@ const CONCURRENCY = 32;
 /** The range of all keys. */
 const ALL = { start: NO_BYTES, end: NO_BYTES };
 
-/** Removes the keys, leases, locks, queues and indexes of all shards. `requests` has no prefix. */
+/** Empties all shards, as `Client.clear` describes. `requests` has no prefix. */
 export async function clearDatabase(
   requests: Requests,
   options: CallOptions,
@@ -58,6 +60,11 @@ export async function clearDatabase(
     );
     // Until now, handlers of messages and holders of locks could still write keys.
     await deleteKeys();
+    await requests.run({
+      type: "delete",
+      prefix: keyOf(MIGRATIONS),
+      ...options,
+    });
   };
   await afterChange(rest(), "A part of the database was cleared");
 }

@@ -6,7 +6,7 @@
  */
 
 import { KIB } from "../base/limits.ts";
-import { bookkeepingKey, isBookkeeping } from "../proto/formats/bookkeeping.ts";
+import { bookkeepingKey, MIGRATIONS } from "../proto/formats/bookkeeping.ts";
 import type { StoreParts } from "./parts.ts";
 import { KEYS_PER_MESSAGE } from "./queues/keys.ts";
 import type { Key } from "./range.ts";
@@ -19,7 +19,8 @@ const VISITS_MAX = 2000;
 /** A step ends when it has deleted this many keys or messages, or keys of this total size. */
 const DELETES_MAX = 500;
 const DELETED_BYTES_MAX = 256 * KIB;
-const FIRST_LOCK = bookkeepingKey("lock", "");
+/** Where the kinds of bookkeeping begin that clients write like data, in ascending order. */
+const PLAIN_BOOKKEEPING = [bookkeepingKey("lock", ""), MIGRATIONS];
 
 type IndexParts = Pick<StoreParts, "indexDefinitions" | "indexLifecycle">;
 type QueueParts = Pick<StoreParts, "messageIndex" | "queues" | "keys">;
@@ -95,13 +96,13 @@ function keyKind(
     quotaKeys: () => visible.size,
     dueLogMs: () => Infinity,
     dueWallMs: () => visible.firstDeadlineMs,
-    /** Deletes foreign keys from `start` on: first data, then locks. */
+    /** Deletes foreign keys from `start` on: first data, then locks, then migrations. */
     *trim(isOwned, start) {
       const foreign: Key[] = [];
       let visited = 0;
       let bytes = 0;
-      // A range without an end stops at the end of the data, or at the end of the locks.
-      let next = isBookkeeping(start) ? null : FIRST_LOCK;
+      // A range without an end stops at the end of the data, or of its kind of bookkeeping.
+      let next = PLAIN_BOOKKEEPING.find((first) => first > start) ?? null;
       mvcc.visit({ start, end: null }, ({ key }) => {
         const isOver = ++visited > VISITS_MAX ||
           foreign.length === DELETES_MAX ||

@@ -7,7 +7,11 @@
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
-import { BOOKKEEPING, isBookkeeping } from "../proto/formats/bookkeeping.ts";
+import {
+  BOOKKEEPING,
+  isBookkeeping,
+  MIGRATIONS,
+} from "../proto/formats/bookkeeping.ts";
 import { isLockKey } from "../proto/formats/lock_key.ts";
 import type { WriteId } from "../proto/generated/kvstore.ts";
 import { findIn, type Footprint, rangeOfAccess } from "./footprint.ts";
@@ -57,10 +61,13 @@ export function checkWrite(footprint: Footprint, bytesMax: number): void {
 
 /**
  * Refuses a write to the reserved part of the key space, where it could corrupt a queue. The keys
- * of locks are allowed: they are ordinary keys to the store, and nothing else depends on them.
+ * of locks and migrations are allowed: they are ordinary keys to the store, and nothing else
+ * depends on them.
  */
 function checkWritable(key: Key): void {
-  if (!isBookkeeping(key) || isLockKey(key)) return;
+  if (!isBookkeeping(key) || isLockKey(key) || key.startsWith(MIGRATIONS)) {
+    return;
+  }
   throw new DkvError(
     "MALFORMED",
     `Keys that begin with ${BOOKKEEPING.length} bytes 0xff are reserved for queues and locks: ${

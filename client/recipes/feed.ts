@@ -21,6 +21,7 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { after, delay } from "../../base/timer.ts";
+import { pathOfBytes } from "../../proto/formats/bookkeeping.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { OptionKinds } from "../arguments.ts";
 import {
@@ -249,10 +250,12 @@ export class Feeds {
     for (const feed of this.all) feed.stop();
   }
 
-  /** The names, without the prefix, of those keys that have the prefix. */
+  /** The names, without the prefix, of those keys of data that have the prefix. */
   #namesOf(keys: readonly Key[]): string[] {
     const { prefix } = this;
-    return keys.map(toBytes).filter((key) => prefix.includes(key))
+    return keys.map(toBytes).filter((key) =>
+      prefix.includes(key) && pathOfBytes(key) === key
+    )
       .map((key) => nameOf(prefix.strip(key)));
   }
 

@@ -5,6 +5,10 @@
  * each record on the condition that the record is unchanged. Each batch reads the current revision,
  * so a compaction can't end a long migration.
  *
+ * Without a name, each record has a write of its own, so the records can be in any shards. With a
+ * name, a batch is one transaction, which also stores the cursor (`migration_checkpoint.ts`). If
+ * that transaction fails because of a record, its halves are tried one after the other.
+ *
  * @module
  */
 
@@ -19,9 +23,11 @@ import {
 } from "../arguments.ts";
 import { describeKey, keyAfter, nameOf, toBase64Url } from "../keys.ts";
 import { keyOfCursor } from "../list.ts";
-import type { Transaction } from "../operation.ts";
+import type { Compare, Operation, Transaction } from "../operation.ts";
+import type { Prefix } from "../prefix.ts";
 import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
+import type { Deadline } from "../transport/deadline.ts";
 import { compareAndWrite } from "../update.ts";
 import { differences } from "./json_difference.ts";
 import {
@@ -37,6 +43,7 @@ import {
   type InvalidValueError,
   type StandardSchema,
 } from "./json_schema.ts";
+import { Checkpoint, type Progress } from "./migration_checkpoint.ts";
 
 /** The function of `JsonView.migrate` returns this to delete a record. */
 export const DELETE_RECORD: unique symbol = Symbol.for("dkv.DELETE_RECORD");
@@ -57,6 +64,11 @@ export type MigrateFunction<Old, Input> = (
 
 /** Options of `JsonView.migrate`. */
 export interface MigrateOptions extends RewriteOptions, CallOptions {
+  /**
+   * Makes the migration run once: the store keeps its cursor under this name and the view's prefix,
+   * and every call continues there. Can't be combined with `cursor`.
+   */
+  readonly name?: string;
   /** Continue after the records that an earlier call has finished. Default: from the start. */
   readonly cursor?: string | null;
   /** Return after this many records. Default: no limit. */
@@ -79,18 +91,21 @@ export interface MigrateResult {
   readonly unchanged: number;
   /** How many records remain as they were, because their new value was refused. */
   readonly failed: number;
+  /** Only with a `name`: like `failed`, for all calls with that name, also calls that crashed. */
+  readonly failedInAllCalls?: number;
   /** The first 100 records that have failed, each with the reason. */
   readonly failures: readonly {
     readonly key: string;
     readonly error: unknown;
   }[];
-  /** Pass it to `migrate` to continue. Null if no records are left. */
+  /** Pass it, or else the same `name`, to `migrate` to continue. Null if no records are left. */
   readonly cursor: string | null;
 }
 
 const MIGRATE_OPTIONS = {
   ...CALL_OPTIONS,
   ...REWRITE_OPTIONS,
+  name: "name",
   cursor: "cursor",
   limit: "count",
   onProgress: "callback",
@@ -117,61 +132,246 @@ export function migrate<Old>(
   requests: Requests,
   job: Job<Old>,
 ): Promise<MigrateResult> {
-  return inSteps((noteChange) =>
-    migrateBatches(requests, {
-      job,
-      onWrite: () =>
-        noteChange(
-          "The migration has stopped, and may have changed some records",
-        ),
-    })
-  );
-}
-
-/** A running migration. `onWrite` is called for each write that was applied, or may have been. */
-interface Run<Old> {
-  readonly job: Job<Old>;
-  readonly onWrite: () => void;
-}
-
-async function migrateBatches<Old>(
-  requests: Requests,
-  { job, onWrite }: Run<Old>,
-): Promise<MigrateResult> {
   const { schema: _, change, ...options } = job;
   if (change !== undefined) {
     checkArgument("change", { kind: "callback", value: change });
   }
   checkOptions(options, MIGRATE_OPTIONS);
-  const counts = { rewritten: 0, deleted: 0, unchanged: 0, failed: 0 };
-  const failures: { key: string; error: unknown }[] = [];
-  let { cursor = null, limit: left = Infinity } = options;
-  do {
-    const { entries, isLast } = await readBatch(requests, {
-      ...options,
-      cursor,
-      limit: Math.min(left, BATCH_KEYS_MAX),
-    });
-    // Plans the whole batch before its first write. If `change` throws, the last cursor therefore
-    // still separates the migrated records from the others.
-    const plans: Plan[] = [];
-    for (const entry of entries) plans.push(await planFor(entry, job));
-    const results = await Promise.allSettled(
-      plans.map((plan) => carryOut(requests, { plan, job, onWrite })),
+  if (job.name !== undefined && typeof job.cursor === "string") {
+    throw new TypeError(
+      "A migration with a name keeps its own cursor, so pass none",
     );
-    for (const [i, result] of results.entries()) {
-      if (result.status === "rejected") throw result.reason;
-      const plan = result.value;
-      counts[plan.outcome]++;
-      if (plan.outcome === "failed" && failures.length < FAILURES_MAX) {
-        failures.push({ key: entries[i]!.key, error: plan.error });
+  }
+  return inSteps((noteChange) => {
+    const onWrite = () =>
+      noteChange(
+        "The migration has stopped, and may have changed some records",
+      );
+    return new Migration(requests, { job, onWrite }).run();
+  });
+}
+
+/** A record as it was read, and what is to happen to it. */
+interface Step {
+  readonly entry: Entry;
+  plan: Plan;
+}
+
+/** Consecutive records that are written together. `isLast` is true if no records follow. */
+interface Batch {
+  readonly steps: readonly Step[];
+  readonly isLast: boolean;
+}
+
+/** How the write of a batch has ended. Only `committed` has changed something. */
+type Attempt =
+  | { readonly type: "committed" }
+  /** Another call with the same name has moved the checkpoint. */
+  | { readonly type: "overtaken" }
+  /** A record has changed. If the batch has only that record, `entry` is its new state. */
+  | { readonly type: "conflict"; readonly entry: Entry | null }
+  | { readonly type: "refused"; readonly error: unknown };
+
+/** One call of `migrate`. */
+class Migration<Old> {
+  readonly #requests: Requests;
+  readonly #job: Job<Old>;
+  /** Called for each write that was applied, or may have been. */
+  readonly #onWrite: () => void;
+  readonly #checkpoint: Checkpoint | null;
+  readonly #counts = { rewritten: 0, deleted: 0, unchanged: 0, failed: 0 };
+  readonly #failures: { key: string; error: unknown }[] = [];
+  /** How many more records the call may finish. */
+  #left: number;
+
+  constructor(
+    requests: Requests,
+    { job, onWrite }: { job: Job<Old>; onWrite: () => void },
+  ) {
+    this.#requests = requests;
+    this.#job = job;
+    this.#onWrite = onWrite;
+    this.#checkpoint = job.name === undefined
+      ? null
+      : new Checkpoint(requests, job.name);
+    this.#left = job.limit ?? Infinity;
+  }
+
+  run(): Promise<MigrateResult> {
+    return this.#checkpoint
+      ? this.#runNamed(this.#checkpoint)
+      : this.#runUnnamed();
+  }
+
+  async #runUnnamed(): Promise<MigrateResult> {
+    let { cursor = null } = this.#job;
+    do {
+      const { entries, isLast } = await this.#read(cursor);
+      const steps = await this.#plan(entries);
+      const writes = steps.map((step) =>
+        this.#carryOut({ steps: [step], isLast: false })
+      );
+      // If a write fails, waits for the others, so that none is in flight after the error.
+      await Promise.allSettled(writes);
+      this.#count((await Promise.all(writes)).flat());
+      cursor = cursorAfter({ steps, isLast });
+      await this.#job.onProgress?.(this.#resultAt(cursor));
+    } while (cursor !== null && this.#left > 0);
+    return this.#resultAt(cursor);
+  }
+
+  async #runNamed(checkpoint: Checkpoint): Promise<MigrateResult> {
+    const result = () => {
+      const { cursor = "", failed } = checkpoint.progress;
+      return { ...this.#resultAt(cursor), failedInAllCalls: failed };
+    };
+    await checkpoint.refresh(this.#job);
+    while (checkpoint.progress.cursor !== null && this.#left > 0) {
+      const { entries, isLast } = await this.#read(
+        checkpoint.progress.cursor ?? null,
+      );
+      // The function must not see records that another call has just migrated: it may throw.
+      if (await checkpoint.refresh(this.#job)) continue;
+      const steps = await this.#plan(entries);
+      this.#count(await this.#carryOut({ steps, isLast }));
+      await this.#job.onProgress?.(result());
+    }
+    return result();
+  }
+
+  #read(cursor: string | null) {
+    const limit = Math.min(this.#left, BATCH_KEYS_MAX);
+    return readBatch(this.#requests, { ...this.#job, cursor, limit });
+  }
+
+  /**
+   * Plans a whole batch before its first write. If `change` throws, the last cursor therefore still
+   * separates the migrated records from the others.
+   */
+  async #plan(entries: readonly Entry[]): Promise<Step[]> {
+    const steps: Step[] = [];
+    for (const entry of entries) {
+      steps.push({ entry, plan: await planFor(entry, this.#job) });
+    }
+    return steps;
+  }
+
+  /**
+   * Writes a batch, and returns the finished steps: all of them, unless another call overtakes this
+   * call. If another program has changed a record, the record gets a new plan. The writes ignore
+   * the program's signal: a cancelled write has an unknown outcome, so the cursor wouldn't be
+   * exact.
+   */
+  async #carryOut(batch: Batch): Promise<readonly Step[]> {
+    const deadline = this.#requests.deadline({
+      timeoutMs: this.#job.timeoutMs,
+    });
+    while (true) {
+      const startMs = performance.now();
+      const attempt = await this.#write(batch, deadline);
+      if (attempt.type === "committed") return batch.steps;
+      if (attempt.type === "overtaken") return [];
+      if (batch.steps.length > 1) return await this.#carryOutHalves(batch);
+      const step = batch.steps[0]!;
+      if (attempt.type === "refused") {
+        step.plan = { outcome: "failed", error: attempt.error };
+      } else if (attempt.entry === null) {
+        step.plan = { outcome: "unchanged" };
+      } else {
+        const key = attempt.entry.keyBytes;
+        deadline.noteConflict(startMs, describeKey(nameOf(key)));
+        const entry = this.#requests.prefix.entry({ ...attempt.entry, key });
+        step.plan = await planFor(entry, this.#job);
       }
     }
-    left -= entries.length;
-    cursor = isLast ? null : toBase64Url(entries.at(-1)!.keyBytes);
-    await options.onProgress?.({ ...counts, failures: [...failures], cursor });
-  } while (cursor !== null && left > 0);
-  return { ...counts, failures, cursor };
+  }
+
+  async #carryOutHalves({ steps, isLast }: Batch): Promise<readonly Step[]> {
+    const middle = steps.length >> 1;
+    const first = await this.#carryOut({
+      steps: steps.slice(0, middle),
+      isLast: false,
+    });
+    if (first.length < middle) return first;
+    return first.concat(
+      await this.#carryOut({ steps: steps.slice(middle), isLast }),
+    );
+  }
+
+  async #write(batch: Batch, deadline: Deadline): Promise<Attempt> {
+    const checkpoint = this.#checkpoint;
+    const write = transactionOf(batch, this.#requests.prefix);
+    const changesRecords = write.then.length > 0;
+    if (!changesRecords && checkpoint === null) return { type: "committed" };
+    try {
+      const result = checkpoint === null
+        ? await this.#requests.root.transact(write, deadline.left())
+        : await checkpoint.commit(write, {
+          progress: progressAfter(batch, checkpoint.progress),
+          deadline,
+        });
+      if (result === null) return { type: "overtaken" };
+      if (!result.succeeded) {
+        const [read] = result.results;
+        return {
+          type: "conflict",
+          entry: read?.type === "get" ? read.entry : null,
+        };
+      }
+      this.#onWrite();
+      return { type: "committed" };
+    } catch (error) {
+      if (hasClass(error, "unknown")) this.#onWrite();
+      if (!changesRecords || !concernsOneRecord(error)) throw error;
+      return { type: "refused", error };
+    }
+  }
+
+  #count(steps: readonly Step[]): void {
+    this.#left -= steps.length;
+    for (const { entry, plan } of steps) {
+      this.#counts[plan.outcome]++;
+      if (plan.outcome === "failed" && this.#failures.length < FAILURES_MAX) {
+        this.#failures.push({ key: entry.key, error: plan.error });
+      }
+    }
+  }
+
+  #resultAt(cursor: string | null): MigrateResult {
+    return { ...this.#counts, failures: [...this.#failures], cursor };
+  }
+}
+
+function cursorAfter({ steps, isLast }: Batch): string | null {
+  return isLast ? null : toBase64Url(steps.at(-1)!.entry.keyBytes);
+}
+
+function progressAfter(batch: Batch, before: Progress): Progress {
+  const failed = batch.steps.filter(({ plan }) => plan.outcome === "failed");
+  return { cursor: cursorAfter(batch), failed: before.failed + failed.length };
+}
+
+/**
+ * Joins the writes of a batch. Their keys get the view's prefix, which a checkpoint must not get.
+ */
+function transactionOf(
+  { steps }: Batch,
+  prefix: Prefix,
+): Required<Transaction> {
+  const writes = steps.flatMap(({ plan }) =>
+    "write" in plan ? [plan.write] : []
+  );
+  const withPrefix = <Part extends Compare | Operation>(
+    parts: readonly Part[] = [],
+  ) =>
+    parts.map((part) =>
+      "key" in part ? { ...part, key: prefix.add(part.key) } : part
+    );
+  return {
+    compares: writes.flatMap((write) => withPrefix(write.compares)),
+    then: writes.flatMap((write) => withPrefix(write.then)),
+    else: steps.length === 1 ? withPrefix(writes[0]?.else) : [],
+  };
 }
 
 /** Reads the keys that follow `cursor`. */
@@ -180,7 +380,9 @@ async function readBatch(
   { cursor, limit, timeoutMs, signal }: MigrateOptions & { limit: number },
 ): Promise<{ entries: Entry[]; isLast: boolean }> {
   signal?.throwIfAborted();
-  const range = cursor ? { start: keyAfter(keyOfCursor(cursor)) } : {};
+  const range = typeof cursor === "string"
+    ? { start: keyAfter(keyOfCursor(cursor)) }
+    : {};
   const scan = { range, limit: limit + 1, timeoutMs, signal };
   const entries: Entry[] = [];
   let bytes = 0;
@@ -235,43 +437,6 @@ async function planFor<Old>(entry: Entry, job: Job<Old>): Promise<Plan> {
   } catch (error) {
     return { outcome: "failed", error };
   }
-}
-
-/**
- * Makes the write of a plan. If another program has changed the record, this plans again with the
- * new value. Returns the plan that has held. The writes ignore the program's signal: a cancelled
- * write has an unknown outcome, so the cursor would no longer be exact.
- */
-async function carryOut<Old>(
-  requests: Requests,
-  { plan, job, onWrite }: Run<Old> & { plan: Plan },
-): Promise<Plan> {
-  const deadline = requests.deadline({ timeoutMs: job.timeoutMs });
-  while ("write" in plan) {
-    const startMs = performance.now();
-    let entry: Entry | null;
-    try {
-      const { succeeded, results: [read] } = await requests
-        .transact(plan.write, deadline.left());
-      if (succeeded) {
-        onWrite();
-        break;
-      }
-      entry = read?.type === "get" ? read.entry : null;
-    } catch (error) {
-      if (hasClass(error, "unknown")) onWrite();
-      if (!concernsOneRecord(error)) throw error;
-      return { outcome: "failed", error };
-    }
-    if (entry) {
-      deadline.noteConflict(
-        startMs,
-        describeKey(nameOf(requests.prefix.key(entry.keyBytes))),
-      );
-    }
-    plan = entry ? await planFor(entry, job) : { outcome: "unchanged" };
-  }
-  return plan;
 }
 
 /** True if the store has refused the value of one record, so that the migration can go on. */

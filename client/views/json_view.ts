@@ -278,12 +278,17 @@ export class JsonView<Input, Output = Input, Declared = never>
    * for (const { key, error } of failures) console.error(key, error);
    * ```
    *
-   * One call changes each record at most once, but calls `change` again if another program writes
-   * the record first. A call with the cursor of a result skips exactly the finished records, as
-   * does a call with the last cursor of `onProgress` after an abort. After a crash or another
-   * error, up to 100 records after that cursor may already be changed, and are changed again.
+   * With a `name`, all calls together change each record once, across instances and crashes, and a
+   * call after the end changes nothing. After any error, just call it again.
+   *
+   * Without a name, one call changes each record at most once, but calls `change` again if another
+   * program writes the record first. A call with the cursor of a result skips exactly the finished
+   * records, as does a call with the last cursor of `onProgress` after an abort. After a crash or
+   * another error, up to 100 records after that cursor may already be changed, and are changed
+   * again.
    *
    * @throws what `change` throws for a valid record.
+   * @throws {DkvError} CROSS_SHARD for a `name` if the view's prefix doesn't determine the shard.
    */
   async migrate<Old = Output>(
     change?: MigrateFunction<Old, Input>,

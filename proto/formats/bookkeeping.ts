@@ -1,6 +1,6 @@
 /**
- * The keys in which the store keeps its queues, locks and indexes. They sort after all keys of
- * programs, like the system keys of FoundationDB:
+ * The keys in which the store keeps its queues, locks, indexes and migrations. They sort after all
+ * keys of programs, like the system keys of FoundationDB:
  *
  * ```text
  *   data          orders/17
@@ -33,12 +33,16 @@ const KINDS = {
   indexEntry: "e",
   discardedIndex: "f",
   lock: "l",
+  migration: "m",
   queue: "q",
 } as const;
 
 export function bookkeepingKey(kind: keyof typeof KINDS, path: Key): Key {
   return BOOKKEEPING + KINDS[kind] + path;
 }
+
+/** What the keys of all checkpoints begin with (`client/views/migration_checkpoint.ts`). */
+export const MIGRATIONS: Key = bookkeepingKey("migration", "");
 
 export function isBookkeeping(key: Key): boolean {
   return key >= BOOKKEEPING;

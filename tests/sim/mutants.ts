@@ -1221,14 +1221,14 @@ export const MUTANTS: readonly Mutant[] = [
     what: "after a split, a shard deletes the candidates for its own locks",
     file: "store/kinds.ts",
     find: "else if (!isOwned(key)) {",
-    replace: "else if (!isOwned(key) || isBookkeeping(key)) {",
+    replace: "else if (!isOwned(key) || key >= PLAIN_BOOKKEEPING[0]) {",
   },
   {
     name: "trim-keeps-locks",
     test: "tests/store/split_test.ts",
     what: "after a split, a shard keeps the locks that it has given away",
     file: "store/kinds.ts",
-    find: "isBookkeeping(start) ? null : FIRST_LOCK",
+    find: "PLAIN_BOOKKEEPING.find((first) => first > start) ?? null",
     replace: "null",
   },
   {
@@ -1306,6 +1306,16 @@ export const MUTANTS: readonly Mutant[] = [
     file: "store/keys.ts",
     find: "this.#indexes.remove(record, revision);",
     replace: "if (!isExpired) this.#indexes.remove(record, revision);",
+  },
+  {
+    name: "migration-ignores-other-instances",
+    test: "tests/client/views/named_migration_slow_test.ts",
+    what:
+      "a migration takes another instance's write for a conflict, and repeats it",
+    file: "client/views/migration_checkpoint.ts",
+    find:
+      "if (!result.succeeded && await this.refresh(deadline.left())) return null;",
+    replace: "if (!result.succeeded) await this.refresh(deadline.left());",
   },
   {
     name: "required-index-still-building",
