@@ -112,6 +112,11 @@ export {
   type MigrateResult,
 } from "./views/json_migration.ts";
 export type { JsonChange, JsonRecord } from "./views/json_results.ts";
+export type {
+  JsonBinary,
+  JsonDecimal,
+  JsonObjectId,
+} from "../proto/formats/json_wrappers.ts";
 export type { RewriteOptions } from "./views/json_rewrite.ts";
 export type {
   ListenerStatus,
@@ -231,6 +236,7 @@ export type {
   Equals,
   EqualsOption,
   IndexDeclarations,
+  IndexedAs,
   IndexEquals,
   IndexName,
   IndexOptions,
@@ -238,6 +244,7 @@ export type {
   IndexValue,
   IndexValues,
   LeadingValues,
+  NativeValue,
   NextValues,
   NullAt,
   QueryValue,

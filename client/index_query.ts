@@ -6,9 +6,19 @@
  */
 
 import { isBytes } from "../base/is_bytes.ts";
-import { encodeExtendedJson } from "../proto/formats/extended_json.ts";
+import {
+  encodeExtendedJson,
+  isPlainObject,
+} from "../proto/formats/extended_json.ts";
 import { isSameIndex } from "../proto/formats/index_definition.ts";
 import { IndexSelection } from "../proto/formats/index_selection.ts";
+import { encodeValue } from "../proto/formats/index_value.ts";
+import {
+  type JsonBinary,
+  type JsonDecimal,
+  type JsonObjectId,
+  unwrap,
+} from "../proto/formats/json_wrappers.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   checkArgument,
@@ -46,15 +56,18 @@ export interface IndexDefinition {
   readonly where?: { readonly [path: string]: FieldValue } | undefined;
 }
 
-/** What an index can sort. The types sort in this order; numbers and bigints sort together. */
+/** What an index can sort. The types sort in this order; all kinds of numbers sort together. */
 export type FieldValue =
   | null
   | boolean
   | number
   | bigint
+  | JsonDecimal
   | string
   | Date
-  | Uint8Array;
+  | Uint8Array
+  | JsonBinary
+  | JsonObjectId;
 
 /** The records that a query selects. By default, all records that are in the index. */
 export interface IndexFilter {
@@ -268,13 +281,17 @@ function encodeFieldValue(value: FieldValue): string {
   if (isFieldValue(value)) return encodeExtendedJson(value);
   const given = value instanceof Date ? "an invalid Date" : describe(value);
   throw new TypeError(
-    `A value of a query or condition must be null, a boolean, a finite number, a bigint, text, a valid Date or a Uint8Array, not ${given}`,
+    `A value of a query or condition must be null, a boolean, a number, a bigint, text, a valid Date, a Uint8Array, or an id, UUID or decimal in Extended JSON, not ${given}`,
   );
 }
 
 function isFieldValue(value: unknown): boolean {
   if (value instanceof Date) return !Number.isNaN(value.getTime());
+  if (typeof value === "number") return !Number.isNaN(value);
+  if (isPlainObject(value)) {
+    return encodeValue(value) !== null && unwrap(value) === undefined;
+  }
   return typeof value === "string" || typeof value === "boolean" ||
-    typeof value === "bigint" || Number.isFinite(value) || value === null ||
+    typeof value === "bigint" || value === null ||
     isBytes(value);
 }

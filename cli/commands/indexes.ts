@@ -12,13 +12,14 @@ import type { FieldValue, IndexDefinition } from "../../client/index_query.ts";
 import type { IndexInfo } from "../../client/indexes.ts";
 import { toBytes } from "../../client/keys.ts";
 import { bytesField } from "../../client/result.ts";
-import { unwrap } from "../../proto/formats/extended_json.ts";
 import {
   stateText,
   typedFields,
   typedValueJson,
 } from "../../proto/formats/index_text.ts";
-import { parseExactly } from "../../proto/formats/index_value.ts";
+import { encodeValue } from "../../proto/formats/index_value.ts";
+import { parseExactly } from "../../proto/formats/json_text.ts";
+import { unwrap } from "../../proto/formats/json_wrappers.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
@@ -101,14 +102,18 @@ function indexOf({ flags, words }: Cli, name: string): IndexDefinition {
   );
 }
 
-/** @throws {UsageError} for an array, or an object that isn't a date, a bigint or bytes. */
+/** @throws {UsageError} for a value that no index can have, such as an array. */
 function valueOf(word: string, flag: string): FieldValue {
   const json = parseExactly(typedValueJson(word));
-  const value = typeof json === "object" && json !== null ? unwrap(json) : json;
-  if (value !== undefined && value !== Infinity && value !== -Infinity) {
+  const value = unwrap(json) ?? json;
+  if (encodeValue(json) !== null && !Number.isNaN(value)) {
     return value as FieldValue;
   }
-  throw invalid(flag, "a text, a number, a boolean, null or a date", word);
+  throw invalid(
+    flag,
+    "a text, a number, a boolean, null, a date or an id",
+    word,
+  );
 }
 
 async function list(cli: Cli) {

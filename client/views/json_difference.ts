@@ -8,6 +8,7 @@
 import { compareBytes } from "../../base/byte_order.ts";
 import { isBytes } from "../../base/is_bytes.ts";
 import { isPlainObject, type Path } from "../../proto/formats/extended_json.ts";
+import type { Container } from "../../proto/formats/json_text.ts";
 
 /** A part in which two values differ. @internal */
 export interface Difference {
@@ -27,39 +28,66 @@ export interface Difference {
  */
 export function differences(before: unknown, after: unknown): Difference[] {
   const found: Difference[] = [];
-  const path: (string | number)[] = [];
-  const note = (kind: Difference["kind"]) => {
-    found.push({ path: [...path], kind });
-  };
-  const compareAt = (step: string | number, old: unknown, next: unknown) => {
-    path.push(step);
-    compare(old, next);
-    path.pop();
-  };
-  const compare = (old: unknown, next: unknown): void => {
-    if (Object.is(old, next)) return;
-    if (isPlainObject(old) && isPlainObject(next)) {
-      for (const name of Object.keys(old)) {
-        compareAt(name, old[name], fieldOf(next, name));
-      }
-      for (const name of Object.keys(next)) {
-        if (!Object.hasOwn(old, name)) compareAt(name, undefined, next[name]);
-      }
-    } else if (Array.isArray(old) && Array.isArray(next)) {
-      if (old.length !== next.length) note("changed");
-      const length = Math.min(old.length, next.length);
-      for (let i = 0; i < length; i++) compareAt(i, old[i], next[i]);
-    } else if (old === undefined || next === undefined) {
-      const isField = typeof path.at(-1) === "string";
-      note(!isField ? "retyped" : old === undefined ? "added" : "removed");
-    } else if (typeOf(old) !== typeOf(next)) {
-      note("retyped");
-    } else if (!isSameDateOrBytes(old, next)) {
-      note("changed");
-    }
-  };
-  compare(before, after);
+  // A stack instead of recursion, because other programs may store values of any depth.
+  const pending: Pair[] = [{ old: before, next: after, parent: null, step: 0 }];
+  for (let pair = pending.pop(); pair; pair = pending.pop()) {
+    const kind = compare(pair, pending);
+    if (kind !== null) found.push({ path: pathOf(pair), kind });
+  }
   return found;
+}
+
+/** Whether two values have no {@linkcode differences}. @internal */
+export function isEqual(old: unknown, next: unknown): boolean {
+  if (Object.is(old, next)) return true;
+  const pending: Pair[] = [{ old, next, parent: null, step: 0 }];
+  for (let pair = pending.pop(); pair; pair = pending.pop()) {
+    if (compare(pair, pending) !== null) return false;
+  }
+  return true;
+}
+
+/** The parts of two values at one path, which is the path of `parent` and then `step`. */
+interface Pair {
+  readonly old: unknown;
+  readonly next: unknown;
+  readonly parent: Pair | null;
+  readonly step: string | number;
+}
+
+/** Compares a pair except for its members, which it adds to `pending`, the first member on top. */
+function compare(pair: Pair, pending: Pair[]): Difference["kind"] | null {
+  const { old, next } = pair;
+  if (Object.is(old, next)) return null;
+  const add = (step: string | number, old: unknown, next: unknown) => {
+    if (!Object.is(old, next)) pending.push({ old, next, parent: pair, step });
+  };
+  if (Array.isArray(old) && Array.isArray(next)) {
+    const length = Math.min(old.length, next.length);
+    for (let i = length - 1; i >= 0; i--) add(i, old[i], next[i]);
+    return old.length === next.length ? null : "changed";
+  }
+  if (isPlainObject(old) && isPlainObject(next)) {
+    for (const name of Object.keys(next).reverse()) {
+      if (!Object.hasOwn(old, name)) add(name, undefined, next[name]);
+    }
+    for (const name of Object.keys(old).reverse()) {
+      add(name, old[name], fieldOf(next, name));
+    }
+    return null;
+  }
+  if (typeof pair.step === "string") {
+    if (old === undefined) return "added";
+    if (next === undefined) return "removed";
+  }
+  if (typeOf(old) !== typeOf(next)) return "retyped";
+  return isSameDateOrBytes(old, next) ? null : "changed";
+}
+
+function pathOf(pair: Pair): Path {
+  const steps = [];
+  for (; pair.parent !== null; pair = pair.parent) steps.push(pair.step);
+  return steps.reverse();
 }
 
 /** The name of a value's type, such as `string`, `null`, `array` or `Date`. @internal */
@@ -79,20 +107,53 @@ export function partAt(value: unknown, path: Path): unknown {
 }
 
 /**
- * Returns a value with another part at `path`, whose parent must exist. Copies the objects and
- * arrays on the path, because the program or a schema may own them.
+ * Returns a value with the fields that `from` has at `paths`, except where the value has no object
+ * for a field. Copies the objects and arrays on the paths, because the program or a schema may own
+ * them.
  *
  * @internal
  */
-export function withPart(
+export function withFields(
   value: unknown,
-  { path: [step, ...rest], part }: { path: Path; part: unknown },
+  { from, paths }: { from: unknown; paths: readonly Path[] },
 ): unknown {
-  if (step === undefined) return part;
-  const child = withPart(fieldOf(value, step), { path: rest, part });
-  return Array.isArray(value)
-    ? value.with(Number(step), child)
-    : { ...Object(value), [step]: child };
+  const root = { value };
+  const copies = new Set<unknown>();
+  for (const path of paths) {
+    const parentPath = path.slice(0, -1);
+    if (!isPlainObject(partAt(value, parentPath))) continue;
+    let parent: Container = root;
+    for (const step of ["value", ...parentPath]) {
+      if (!copies.has(parent[step])) parent[step] = shallowCopy(parent[step]);
+      parent = parent[step] as Container;
+      copies.add(parent);
+    }
+    setField(root.value, { path, part: partAt(from, path) });
+  }
+  return root.value;
+}
+
+/** A copy of a value that has no cycle, at any depth. @internal */
+export function deepCopy(value: unknown): unknown {
+  const root = { value };
+  const pending: Container[] = [root];
+  for (const parent of pending) {
+    for (const name of Object.keys(parent)) {
+      if (typeof parent[name] !== "object") continue;
+      const copy = parent[name] = shallowCopy(parent[name]);
+      if (Array.isArray(copy) || isPlainObject(copy)) {
+        pending.push(copy as Container);
+      }
+    }
+  }
+  return root.value;
+}
+
+function shallowCopy(part: unknown): unknown {
+  if (Array.isArray(part)) return [...part];
+  if (isPlainObject(part)) return { ...part };
+  if (part instanceof Date) return new Date(part);
+  return isBytes(part) ? new Uint8Array(part) : part;
 }
 
 /**
@@ -124,8 +185,8 @@ export function idOf(path: Path | null): string {
   return JSON.stringify(path);
 }
 
-/** Ignores inherited fields, so that a field named `constructor` or `toString` can be absent. */
-function fieldOf(value: unknown, step: string | number): unknown {
+/** A member of a value. Ignores inherited fields, such as `constructor`. @internal */
+export function fieldOf(value: unknown, step: string | number): unknown {
   const hasField = typeof value === "object" && value !== null &&
     Object.hasOwn(value, step);
   return hasField ? Reflect.get(value, step) : undefined;

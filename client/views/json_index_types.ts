@@ -6,8 +6,30 @@
  * @module
  */
 
+import type {
+  JsonBinary,
+  JsonDecimal,
+  JsonObjectId,
+} from "../../proto/formats/json_wrappers.ts";
+
+/** The types of JavaScript that an index can sort. */
+export type NativeValue =
+  | string
+  | number
+  | bigint
+  | boolean
+  | Date
+  | Uint8Array;
+
 /** What an index can sort. */
-export type IndexValue = string | number | bigint | boolean | Date | Uint8Array;
+export type IndexValue = NativeValue | JsonDecimal | JsonBinary | JsonObjectId;
+
+/** The values with which a query finds a field of the type `Value`; `never` if there are none. */
+export type IndexedAs<Value> = Value extends JsonDecimal
+  ? JsonDecimal | number | bigint
+  : Value extends JsonBinary ? JsonBinary
+  : Value extends JsonObjectId ? JsonObjectId
+  : Extract<Value, NativeValue>;
 
 /** The declaration of one index. */
 export interface IndexOptions {
@@ -95,13 +117,15 @@ export type ElementOf<Value, Levels extends unknown[] = []> =
  * on the path stands for its elements. In an `unknown` value, each path may have any value.
  */
 export type ValueAt<Parent, Path> = unknown extends Parent ? IndexValue
-  : Parent extends IndexValue | readonly unknown[] ? never
+  : Parent extends
+    | NativeValue
+    | readonly unknown[] ? never
   : Path extends `${infer Field}.${infer Rest}`
     ? Field extends keyof Parent ? ValueAt<ElementOf<Parent[Field]>, Rest>
     : never
   : Path extends keyof Parent
     ? unknown extends ElementOf<Parent[Path]> ? IndexValue
-    : Extract<ElementOf<Parent[Path]>, IndexValue>
+    : IndexedAs<ElementOf<Parent[Path]>>
   : never;
 
 /** `null` if the field at a path can be null, missing or an empty array; otherwise `never`. */

@@ -403,7 +403,6 @@ async function planFor<Old>(entry: Entry, job: Job<Old>): Promise<Plan> {
   let value: unknown;
   try {
     old = await readOld(entry, job.schema);
-    // A value that is nested too deeply overflows the stack here, which fails only this record.
     value = copyOfValue(old);
   } catch (error) {
     return { outcome: "failed", error };

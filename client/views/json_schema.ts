@@ -16,6 +16,7 @@ import { DkvError } from "../../base/errors.ts";
 import {
   decodeExtendedJson,
   encodeExtendedJson,
+  type Path,
   UnencodableError,
 } from "../../proto/formats/extended_json.ts";
 import type { Entry } from "../result.ts";
@@ -27,6 +28,7 @@ import {
   setField,
   typeOf,
 } from "./json_difference.ts";
+import { editJson } from "./json_edit.ts";
 
 /** The part of a Standard Schema that {@linkcode JsonView} uses. */
 export interface StandardSchema<Input = unknown, Output = Input> {
@@ -154,7 +156,7 @@ export function toStored<Output>(
   return andThen(schema["~standard"].validate(value), (result) => {
     const output = outputOf(key, result);
     const text = encode(key, output);
-    const again = validateAgain(text, schema);
+    const again = validateSafely(decodeExtendedJson(text), schema);
     if (!(again instanceof Promise)) {
       checkUnchanged(key, { output, again });
       return { text, output };
@@ -242,10 +244,20 @@ export function decode(key: string, text: string): unknown {
   }
 }
 
-/** @throws {InvalidValueError} if the value wouldn't come back equal. @internal */
-export function encode(key: string, value: unknown): string {
+/**
+ * The JSON of a value. If the value replaces `old`, its unchanged parts keep their text.
+ *
+ * @throws {InvalidValueError} if the value wouldn't come back equal.
+ * @internal
+ */
+export function encode(
+  key: string,
+  value: unknown,
+  old?: { readonly text: string; readonly stored: unknown },
+): string {
   try {
-    return encodeExtendedJson(value);
+    if (old?.stored === undefined) return encodeExtendedJson(value);
+    return editJson(old.text, { old: old.stored, next: value });
   } catch (error) {
     if (!(error instanceof UnencodableError)) throw error;
     const message = `${error.message} wouldn't come back equal`;
@@ -253,7 +265,7 @@ export function encode(key: string, value: unknown): string {
       problem: "can't be stored",
       issues: [{ message, path: error.path }],
       advice:
-        "use only plain objects, arrays, text, finite numbers, booleans, null, dates, bigints and Uint8Arrays",
+        "use only plain objects, arrays, text, numbers, booleans, null, dates, bigints and Uint8Arrays",
     });
   }
 }
@@ -311,15 +323,17 @@ export function withDefaults<Output>(
 }
 
 /**
- * The schema's result for the JSON of its own output. A transform may throw there, because it was
+ * The schema's result for its own output. A transform may throw there, because it was
  * written for the input, so an exception counts as a refusal.
+ *
+ * @internal
  */
-function validateAgain(
-  text: string,
+export function validateSafely(
+  value: unknown,
   schema: StandardSchema,
 ): SchemaResult<unknown> | Promise<SchemaResult<unknown>> {
   try {
-    const result = schema["~standard"].validate(decodeExtendedJson(text));
+    const result = schema["~standard"].validate(value);
     return result instanceof Promise ? result.catch(asRefusal) : result;
   } catch (error) {
     return asRefusal(error);
@@ -330,14 +344,27 @@ function asRefusal(error: unknown): SchemaResult<never> {
   return { issues: [{ message: String(error) }] };
 }
 
-/** Refuses a write unless `again`, the schema's result for its own `output`, equals `output`. */
-function checkUnchanged(
+/**
+ * Refuses a write unless `again`, the schema's result for its own `output`, equals `output`. The
+ * schema may leave out the `unknown` fields, which an update has added to `output`.
+ *
+ * @internal
+ */
+export function checkUnchanged(
   key: string,
-  { output, again }: { output: unknown; again: SchemaResult<unknown> },
+  { output, again, unknown = [] }: {
+    output: unknown;
+    again: SchemaResult<unknown>;
+    unknown?: readonly Path[];
+  },
 ): void {
   const message = "the field would change with each update";
-  const issues = again.issues ??
-    differences(output, again.value).map(({ path }) => ({ message, path }));
+  const unknownIds = new Set(unknown.map(idOf));
+  const issues = again.issues ?? differences(output, again.value)
+    .filter(({ path, kind }) =>
+      kind !== "removed" || !unknownIds.has(idOf(path))
+    )
+    .map(({ path }) => ({ message, path }));
   if (again.issues === undefined && issues.length === 0) return;
   const verb = again.issues === undefined ? "changes" : "refuses";
   throw new InvalidValueError(key, {

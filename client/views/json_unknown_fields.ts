@@ -2,105 +2,102 @@
  * Finds the stored fields that a program's schema doesn't know, and that a write would lose. A
  * newer release of the program has usually written them.
  *
- * Most schemas leave unknown fields out of their output, which shows them. Others, such as
- * ArkType's and `z.looseObject`, let unknown fields through. If a program omits a field under such
- * a schema, this module tests whether the schema checks the field, by validating a value that has a
- * marker in the field.
+ * A field is unknown if the schema leaves the field out of its output. A schema that lets all
+ * fields through, such as ArkType's or `z.looseObject`, loses no field: what the program returns
+ * decides.
  *
  * @module
  */
 
 import { isPlainObject, type Path } from "../../proto/formats/extended_json.ts";
-import { differences, idOf, partAt, withPart } from "./json_difference.ts";
-import type { StandardSchema } from "./json_schema.ts";
+import {
+  arrayOn,
+  differences,
+  idOf,
+  isEqual,
+  partAt,
+  withFields,
+} from "./json_difference.ts";
+import { type StandardSchema, validateSafely } from "./json_schema.ts";
 
-/** A value that a schema accepts only in a field that it doesn't check. */
-const MARKER = Symbol("dkv tests whether the schema checks this field");
-/** The name of a field that no schema declares. */
-const UNDECLARED = "a field that the schema doesn't declare";
-
-/** The value of a record before and after a write. @internal */
-export interface Versions {
+/** The value of a record before a write. @internal */
+export interface OldVersions {
   readonly stored: unknown;
   /** The schema's output for `stored`; null if the schema refuses `stored`. */
   readonly accepted: { readonly value: unknown } | null;
-  /** The schema's output for the new value. */
-  readonly output: unknown;
+  /** What a read returns. If a read fails, the stored value; undefined if the text isn't JSON. */
+  readonly value: unknown;
 }
 
 /**
- * The paths of the stored fields that the schema doesn't know, and that `output` lacks.
+ * The paths of the stored fields that the schema doesn't know, and that `output`, the schema's
+ * output for the new value, lacks.
  *
  * @internal
  */
 export async function unknownFields(
-  schema: StandardSchema,
-  { stored, accepted, output }: Versions,
+  { stored, accepted }: OldVersions,
+  { schema, output }: { schema: StandardSchema; output: unknown },
 ): Promise<Path[]> {
-  const unknown = accepted === null ? [] : removedFields(stored, accepted.value)
-    .filter((path) => !hasField(accepted.value, path));
-  const found = new Set(unknown.map(idOf));
-  const omitted = removedFields(stored, output)
-    .filter((path) => !found.has(idOf(path)));
-  // The tests need a value that the schema accepts. The stored value is the better choice: if the
-  // write switches to another member of a union, the fields of the old member aren't unknown.
-  const sample = accepted === null ? output : accepted.value;
-  const openObjects = new Map<string, boolean>();
-  for (const path of omitted) {
-    const parent = path.slice(0, -1);
-    const treatment = () => treatmentOf(schema, { sample, path });
-    if (accepted === null && await treatment() === "removed") {
-      unknown.push(path);
-      continue;
-    }
-    const isOpen = openObjects.get(idOf(parent)) ??
-      await isOpenObject(schema, { sample, output, path: parent });
-    openObjects.set(idOf(parent), isOpen);
-    if (isOpen && await treatment() === "passed") unknown.push(path);
+  if (accepted !== null) {
+    return removedFields(stored, accepted.value).filter((path) =>
+      !hasField(accepted.value, path) && partAt(output, path) === undefined
+    );
   }
-  return unknown.filter((path) => partAt(output, path) === undefined);
+  // A migration repairs the record. The schema has no output for the stored value, so it gets the
+  // repaired value, with each missing field in turn.
+  const unknown: Path[] = [];
+  for (const path of removedFields(stored, output)) {
+    const value = withFields(output, { from: stored, paths: [path] });
+    const result = await validateSafely(value, schema);
+    if (!result.issues && !hasField(result.value, path)) unknown.push(path);
+  }
+  return unknown;
 }
 
 /**
- * Whether the schema declares fields for the object at `path`, and also lets other fields through.
- * False for an object in which the schema checks no field, such as `Record<string, unknown>`: there
- * the program owns all fields, and must be able to remove them.
+ * The first of the `unknown` fields that may belong to another element of its array after a write.
+ * Elements have no identity. So a field keeps its place only if `input`, the program's new value,
+ * still has the field there, or if the rest of the array is unchanged.
+ *
+ * @internal
  */
-async function isOpenObject(
-  schema: StandardSchema,
-  { sample, output, path }: { sample: unknown; output: unknown; path: Path },
-): Promise<boolean> {
-  const undeclared = { sample, path: [...path, UNDECLARED] };
-  if (await treatmentOf(schema, undeclared) !== "passed") return false;
-  const names = [sample, output]
-    .flatMap((value) => Object.keys(Object(partAt(value, path))));
-  const part = Object.fromEntries(names.map((name) => [name, MARKER]));
-  return await tryOutput(schema, withPart(sample, { path, part })) === null;
+export function displacedField(
+  old: OldVersions,
+  { unknown, input, output }: {
+    unknown: readonly Path[];
+    input: unknown;
+    output: unknown;
+  },
+): Path | undefined {
+  const inArrays = unknown.filter((path) => {
+    const array = arrayOn(path);
+    return array !== null && Array.isArray(partAt(output, array));
+  });
+  if (inArrays.length === 0) return undefined;
+  const unknownIds = new Set(inArrays.map(idOf));
+  const changedArrays = new Set(
+    differences(old.value, output)
+      .filter(({ path }) => !unknownIds.has(idOf(path)))
+      .map(({ path }) => idOf(arrayOn(path) ?? path)),
+  );
+  // Where the schema has changed an element, the schema may have sorted or filtered the array.
+  const replacedElements = new Set(
+    differences(input, output).filter(({ kind }) => kind === "changed")
+      .map(({ path }) => idOf(elementOn(path))),
+  );
+  return inArrays.find((path) => {
+    const field = partAt(input, path);
+    if (field === undefined) return changedArrays.has(idOf(arrayOn(path)));
+    return !isEqual(partAt(old.stored, path), field) ||
+      replacedElements.has(idOf(elementOn(path)));
+  });
 }
 
-/** What the schema does if the field at `path` of a valid value has an arbitrary content. */
-async function treatmentOf(
-  schema: StandardSchema,
-  { sample, path }: { sample: unknown; path: Path },
-): Promise<"checked" | "removed" | "passed"> {
-  const marked = withPart(sample, { path, part: MARKER });
-  const result = await tryOutput(schema, marked);
-  if (result === null) return "checked";
-  if (!hasField(result.value, path)) return "removed";
-  return partAt(result.value, path) === MARKER ? "passed" : "checked";
-}
-
-/** The schema's output; null if the schema refuses the value, or fails on the marker. */
-async function tryOutput(
-  schema: StandardSchema,
-  value: unknown,
-): Promise<{ readonly value: unknown } | null> {
-  try {
-    const result = await schema["~standard"].validate(value);
-    return result.issues === undefined ? result : null;
-  } catch {
-    return null;
-  }
+/** The path of the outermost element that a path leads through; null if there is none. */
+function elementOn(path: Path): Path | null {
+  const array = arrayOn(path);
+  return array && path.slice(0, array.length + 1);
 }
 
 function removedFields(before: unknown, after: unknown): Path[] {

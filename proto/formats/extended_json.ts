@@ -1,6 +1,6 @@
 /**
  * JSON that also holds dates, bigints and bytes, in the relaxed form of MongoDB's Extended JSON v2.
- * Views and queues store their values in it, and indexes sort by it. Each of the three types is
+ * Views and queues store their values in it, and indexes sort by it. What JSON lacks is
  * written as a wrapper, which is an object with a single field:
  *
  * ```text
@@ -9,7 +9,11 @@
  * bigint      {"$numberLong":"42"}                    if it fits into 64 bits
  *             {"$bigint":"18446744073709551616"}      otherwise; MongoDB has no such type
  * Uint8Array  {"$binary":{"base64":"AQI=","subType":"00"}}
+ * number      {"$numberDouble":"NaN"}                 only NaN and the infinities
  * ```
+ *
+ * A bare integer from ±2^53 on is read as a bigint, so a number of that size is written with an
+ * exponent. `json_wrappers.ts` reads these wrappers, and the forms that other programs write.
  *
  * Source: https://www.mongodb.com/docs/manual/reference/mongodb-extended-json/
  *
@@ -17,6 +21,8 @@
  */
 
 import { isBytes } from "../../base/is_bytes.ts";
+import { type Container, isContainer, parseExactly } from "./json_text.ts";
+import { hasWrapperShape, unwrap } from "./json_wrappers.ts";
 
 /** The names of fields and the positions in arrays that lead to a part of a value. */
 export type Path = readonly (string | number)[];
@@ -33,49 +39,42 @@ export class UnencodableError extends Error {
   }
 }
 
-const WRAPPER_NAMES = ["$date", "$numberLong", "$bigint", "$binary"];
 const YEAR_10000_MS = 253_402_300_800_000;
-const INTEGER = /^-?\d+$/;
-const TIMESTAMP =
-  /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?(Z|[+-]\d\d:\d\d)$/;
-const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
 /** Deeper values are refused, long before a recursive function would run out of stack. */
-const MAX_DEPTH = 500;
+export const MAX_DEPTH = 500;
 
 /**
  * Returns the JSON of a value, from which {@linkcode decodeExtendedJson} makes an equal value. A
  * field that is `undefined` counts as absent, and a `Buffer` comes back as a `Uint8Array`.
+ * `path` is the place of the value, if it is a part of another value.
  *
- * @throws {UnencodableError} for everything that `JSON.stringify` would silently change or leave
- *   out, such as a Map, an instance of a class, NaN or a hole in an array; for a cycle; and for an
- *   object that looks like a wrapper.
+ * @throws {UnencodableError} for what the format has no place for, such as a Map, an instance of a
+ *   class or a hole in an array; for a cycle; and for an object that would be read as a wrapper.
  */
-export function encodeExtendedJson(value: unknown): string {
-  return isPlainJson(value, 0) ? JSON.stringify(value) : write(value, [], []);
+export function encodeExtendedJson(value: unknown, path: Path = []): string {
+  return isPlainJson(value, path.length)
+    ? JSON.stringify(value)
+    : write(value, { path: [...path], parents: [], isLiteral: false });
 }
 
 /**
- * Parses JSON, and replaces its wrappers by dates, bigints and bytes.
+ * Parses JSON, and replaces its wrappers by numbers, bigints, dates and bytes. Other wrappers, such
+ * as ids, and malformed wrappers stay as they are.
  *
  * @throws {SyntaxError} if the text isn't JSON.
  */
 export function decodeExtendedJson(text: string): unknown {
-  const value = JSON.parse(text);
+  const value = parseExactly(text);
   const mayHaveWrappers = text.includes("$") || text.includes("\\u0024");
   return mayHaveWrappers ? unwrapAll(value) : value;
 }
 
 /**
- * The value for which a result of `JSON.parse` stands, if it is a wrapper. Undefined for anything
- * else, also for a wrapper with invalid content, which therefore stays an ordinary object.
+ * Whether a value is an object whose fields are encoded and decoded independently of each other.
  */
-export function unwrap(json: unknown): Date | bigint | Uint8Array | undefined {
-  if (!isPlainObject(json) || !hasWrapperShape(json)) return undefined;
-  const { $date, $numberLong, $bigint, $binary } = json;
-  if ($date !== undefined) return dateOf($date);
-  if ($binary !== undefined) return bytesOf($binary);
-  const digits = $numberLong ?? $bigint;
-  return matches(digits, INTEGER) ? BigInt(digits) : undefined;
+export function isOrdinaryObject(value: unknown): value is Container {
+  return isPlainObject(value) && !hasWrapperShape(value) &&
+    !hasSymbolField(value);
 }
 
 /** Whether a value is an object such as `{ a: 1 }`, and not an array or an instance of a class. */
@@ -97,7 +96,7 @@ export function isPlainObject(
 function isPlainJson(value: unknown, depth: number): boolean {
   if (typeof value === "string" || typeof value === "boolean") return true;
   if (typeof value === "number") {
-    return Number.isFinite(value) && !Object.is(value, -0);
+    return isInSafeRange(value) && !Object.is(value, -0);
   }
   if (value === null) return true;
   if (depth > 32) return false;
@@ -116,47 +115,80 @@ function isPlainJson(value: unknown, depth: number): boolean {
   return true;
 }
 
-/** Encodes the part of a value at `path`. `parents` are the objects and arrays around the part. */
-function write(
-  value: unknown,
-  path: (string | number)[],
-  parents: unknown[],
-): string {
+/** Where in a value `write` is. */
+interface Place {
+  readonly path: (string | number)[];
+  /** The objects and arrays around the part. */
+  readonly parents: unknown[];
+  /** True within an object that has the shape of a wrapper, where a read unwraps nothing. */
+  readonly isLiteral: boolean;
+}
+
+/** Encodes a part of a value. */
+function write(value: unknown, { path, parents, isLiteral }: Place): string {
   const refuse = (what: string) => new UnencodableError(path, what);
   if (!Array.isArray(value) && !isPlainObject(value)) {
-    const text = writeLeaf(value);
+    const text = isLiteral
+      ? writeBare(value)
+      : writeWrapper(value) ?? writeBare(value);
     if (text === undefined) throw refuse(describe(value));
     return text;
   }
   if (parents.includes(value)) throw refuse("an object that contains itself");
-  if (parents.length >= MAX_DEPTH) {
+  if (path.length >= MAX_DEPTH) {
     throw refuse(`an object or array below ${MAX_DEPTH} others`);
   }
+  const inside = {
+    path,
+    parents,
+    isLiteral: isLiteral || hasWrapperShape(value),
+  };
   const writePart = (part: unknown, step: string | number) => {
     path.push(step);
     parents.push(value);
-    const text = write(part, path, parents);
+    const text = write(part, inside);
     path.pop();
     parents.pop();
     return text;
   };
   if (Array.isArray(value)) return `[${Array.from(value, writePart).join()}]`;
   if (hasSymbolField(value)) throw refuse("an object with a symbol as a key");
-  if (hasWrapperShape(value)) {
-    throw refuse("an object that looks like an encoded date, bigint or binary");
-  }
   const fields = Object.keys(value).filter((name) => value[name] !== undefined)
     .map((name) => `${JSON.stringify(name)}:${writePart(value[name], name)}`);
-  return `{${fields.join()}}`;
+  const text = `{${fields.join()}}`;
+  const mayBeUnwrapped = inside.isLiteral && !isLiteral;
+  if (mayBeUnwrapped && unwrap(parseExactly(text)) !== undefined) {
+    throw refuse("an object that looks like an encoded number, date or binary");
+  }
+  return text;
 }
 
-/** Encodes a value without parts; undefined if the format has no place for the value. */
-function writeLeaf(value: unknown): string | undefined {
-  if (Object.is(value, -0)) return "-0";
-  if (
-    value === null || typeof value === "string" ||
-    typeof value === "boolean" || Number.isFinite(value)
-  ) return JSON.stringify(value);
+/** Encodes a value without parts as plain JSON; undefined if it wouldn't come back from that. */
+function writeBare(value: unknown): string | undefined {
+  switch (typeof value) {
+    case "number":
+      if (Object.is(value, -0)) return "-0";
+      if (isInSafeRange(value)) return String(value);
+      return Number.isFinite(value) ? value.toExponential() : undefined;
+    case "bigint":
+      return parseExactly(`${value}`) === value ? `${value}` : undefined;
+    case "string":
+    case "boolean":
+      return JSON.stringify(value);
+    default:
+      return value === null ? "null" : undefined;
+  }
+}
+
+function isInSafeRange(value: number): boolean {
+  return Math.abs(value) <= Number.MAX_SAFE_INTEGER;
+}
+
+/** Encodes a value as a wrapper; undefined if the value needs none, or has none. */
+function writeWrapper(value: unknown): string | undefined {
+  if (typeof value === "number" && !Number.isFinite(value)) {
+    return `{"$numberDouble":"${value}"}`;
+  }
   if (typeof value === "bigint") {
     const name = BigInt.asIntN(64, value) === value ? "$numberLong" : "$bigint";
     return `{"${name}":"${value}"}`;
@@ -173,10 +205,12 @@ function writeLeaf(value: unknown): string | undefined {
   return undefined;
 }
 
-/** Names a value that `writeLeaf` can't encode. */
+/** Names a value that `write` can't encode. */
 function describe(value: unknown): string {
   if (value === undefined || typeof value === "number") return String(value);
-  if (value instanceof Date) return "an invalid Date";
+  if (value instanceof Date && Number.isNaN(value.getTime())) {
+    return "an invalid Date";
+  }
   if (typeof value !== "object") return `a ${typeof value}`;
   return `an instance of ${value?.constructor?.name || "a class"}`;
 }
@@ -188,51 +222,19 @@ function hasSymbolField(object: object): boolean {
   return false;
 }
 
-function hasWrapperShape(object: Record<string, unknown>): boolean {
-  let count = 0;
-  for (const name in object) {
-    if (object[name] === undefined) continue;
-    if (!WRAPPER_NAMES.includes(name)) return false;
-    count++;
-  }
-  return count === 1;
-}
-
-/** Replaces the wrappers in a result of `JSON.parse`, in place. */
+/** Replaces the wrappers in parsed JSON, in place and at any depth. */
 function unwrapAll(json: unknown): unknown {
-  if (typeof json !== "object" || json === null) return json;
-  const unwrapped = unwrap(json);
-  if (unwrapped !== undefined) return unwrapped;
-  const parts = json as Record<string, unknown>;
-  // `JSON.parse` makes even `__proto__` an own field, so no assignment changes a prototype.
-  for (const name of Object.keys(parts)) parts[name] = unwrapAll(parts[name]);
-  return json;
-}
-
-function dateOf(content: unknown): Date | undefined {
-  let ms = NaN;
-  if (matches(content, TIMESTAMP)) {
-    ms = Date.parse(content);
-  } else if (isPlainObject(content) && Object.keys(content).length === 1) {
-    const { $numberLong } = content;
-    if (matches($numberLong, INTEGER)) ms = Number($numberLong);
+  const root = { json };
+  const pending: Container[] = [root];
+  for (const parent of pending) {
+    for (const name of Object.keys(parent)) {
+      const part = parent[name];
+      // `JSON.parse` makes even `__proto__` an own field, so no assignment changes a prototype.
+      if (hasWrapperShape(part)) parent[name] = unwrap(part) ?? part;
+      else if (isContainer(part)) pending.push(part);
+    }
   }
-  const date = new Date(ms);
-  return Number.isNaN(date.getTime()) ? undefined : date;
-}
-
-function bytesOf(content: unknown): Uint8Array | undefined {
-  if (!isPlainObject(content) || Object.keys(content).length !== 2) {
-    return undefined;
-  }
-  const { base64, subType } = content;
-  if (subType !== "00" || !matches(base64, BASE64) || base64.length % 4 !== 0) {
-    return undefined;
-  }
-  const binary = atob(base64);
-  const bytes = new Uint8Array(binary.length);
-  for (let i = 0; i < bytes.length; i++) bytes[i] = binary.charCodeAt(i);
-  return bytes;
+  return root.json;
 }
 
 function base64Of(bytes: Uint8Array): string {
@@ -243,8 +245,4 @@ function base64Of(bytes: Uint8Array): string {
     binary += String.fromCharCode(...bytes.subarray(start, start + pieceBytes));
   }
   return btoa(binary);
-}
-
-function matches(value: unknown, pattern: RegExp): value is string {
-  return typeof value === "string" && pattern.test(value);
 }

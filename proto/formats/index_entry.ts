@@ -23,12 +23,9 @@ import { DkvError } from "../../base/errors.ts";
 import type { Key } from "../../base/latin1.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { foldCase } from "./case_folding.ts";
-import {
-  encodeValue,
-  isNullAt,
-  parseExactly,
-  valueEnd,
-} from "./index_value.ts";
+import { encodeValue, isNullAt, valueEnd } from "./index_value.ts";
+import { parseExactly } from "./json_text.ts";
+import { unwrap } from "./json_wrappers.ts";
 
 /** A record's value, parsed by {@linkcode parseRecord}. */
 export type ParsedRecord = Readonly<Record<string, unknown>>;
@@ -199,7 +196,7 @@ export function encodeQueryValue(text: string, collation?: Collation): string {
   if (encoded !== null) return encoded;
   throw new DkvError(
     "INDEX_INVALID",
-    `A value of a query or condition must be null, a boolean, a number, a text, a date or bytes in Extended JSON, not ${
+    `A value of a query or condition must be null, a boolean, a number, a text, a date, bytes or an id in Extended JSON, not ${
       shortened(text)
     }`,
   );
@@ -286,8 +283,12 @@ function* elementsAt(
 /** A property of an object; null if it is missing, or if the value is no object. */
 function propertyOf(value: unknown, name: string): unknown {
   if (!isObject(value) || !Object.hasOwn(value, name)) return null;
-  // The object that stands for a date, a bigint or bytes has no properties of its own.
-  if (name.startsWith("$") && encodeValue(value) !== null) return null;
+  // The object that stands for a number, a date or bytes has no properties, as in a view.
+  // `encodeValue` comes first, because it refuses numbers that take long to read.
+  if (
+    name.startsWith("$") && encodeValue(value) !== null &&
+    unwrap(value) !== undefined
+  ) return null;
   return value[name];
 }
 

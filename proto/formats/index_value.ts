@@ -5,10 +5,12 @@
  * ```text
  *   null      N
  *   boolean   O  0 or 1
- *   number    P  sign and exponent, digits, end     bigints, too: 5 and 5n are the same value
+ *   number    P  sign and exponent, digits, end     also bigints and decimals: 5 equals 5n
  *   text      Q  escaped UTF-8, 00
  *   date      R  the Unix time in milliseconds, like a number
  *   bytes     S  escaped bytes, 00
+ *   binary    T  escaped subtype and bytes, 00      UUIDs, and every other subtype but 0
+ *   ObjectId  U  escaped bytes, 00
  * ```
  *
  * @module
@@ -16,7 +18,8 @@
 
 import { toLatin1 } from "../../base/latin1.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { isPlainObject, unwrap } from "./extended_json.ts";
+import { isPlainObject } from "./extended_json.ts";
+import { binaryOf, decimalOf, objectIdOf, unwrap } from "./json_wrappers.ts";
 
 /** The encoding of null, and of a missing field. */
 const NULL = "N";
@@ -25,6 +28,8 @@ const NUMBER = "P";
 const TEXT = "Q";
 const DATE = "R";
 const BYTES = "S";
+const BINARY = "T";
+const OBJECT_ID = "U";
 
 /**
  * The first two bytes of a number, as one integer: `ZERO`, `POSITIVE` plus the decimal exponent,
@@ -33,28 +38,36 @@ const BYTES = "S";
 const ZERO = 0x8000;
 const POSITIVE = 0xc000;
 const NEGATIVE = 0x4000;
+/** Larger exponents are refused, so that the exponent fits into its two bytes. */
+const EXPONENT_MAX = 10_000;
+/** As in MongoDB, NaN equals itself, and sorts before all other numbers. */
+const NOT_A_NUMBER = "\0\0\xff";
+const MINUS_INFINITY = "\0\x01\xff";
+const INFINITY = "\xff\xff\0";
 
 /** Matches unless a text is its own escaped UTF-8. */
 // deno-lint-ignore no-control-regex
 const NEEDS_ENCODING = /[^\x02-\x7f]/;
-/** Matches every JSON text that has an integer with 16 or more digits, and a few other texts. */
-const MAY_HAVE_LONG_INTEGER = /(?:^|[\s:,[-])\d{16}/;
-const LONG_INTEGER = /^-?[1-9]\d{15,}$/;
 
 /**
- * Encodes a parsed JSON value; dates, bigints and bytes are objects of Extended JSON. Returns null
- * for any other object, for an array, and for a number that is out of range.
+ * Encodes a part of parsed JSON, whose wrappers are still objects. Returns null for an array, for
+ * an object that is no wrapper of a type in the table above, and for a number that is out of range.
  */
-export function encodeValue(value: unknown): string | null {
-  switch (typeof value) {
+export function encodeValue(json: unknown): string | null {
+  switch (typeof json) {
     case "string":
-      return TEXT + terminatedText(value);
+      return TEXT + terminatedText(json);
     case "number":
-      return Number.isFinite(value) ? NUMBER + encodeNumber(value) : null;
+      // A bare number is only infinite if it has overflowed, and then 1e400 would equal 2e400.
+      return Number.isFinite(json) ? NUMBER + encodeNumber(json) : null;
+    case "bigint": {
+      const digits = String(json < 0n ? -json : json);
+      return NUMBER + encodeDecimal(json < 0n, digits, digits.length - 1);
+    }
     case "boolean":
-      return BOOLEAN + (value ? "1" : "0");
+      return BOOLEAN + (json ? "1" : "0");
     default:
-      return value === null ? NULL : encodeWrapped(value);
+      return json === null ? NULL : encodeWrapper(json);
   }
 }
 
@@ -87,7 +100,10 @@ export function textPrefixOf(encoded: string): string | null {
 /** The bounds of all encoded values that have the same type as `encoded`. `end` is exclusive. */
 export function typeRangeOf(encoded: string): { start: string; end: string } {
   return {
-    start: encoded[0]!,
+    // NaN is not less than any number.
+    start: encoded[0] === NUMBER && encoded !== NUMBER + NOT_A_NUMBER
+      ? NUMBER + MINUS_INFINITY
+      : encoded[0]!,
     end: String.fromCharCode(encoded.charCodeAt(0) + 1),
   };
 }
@@ -105,70 +121,50 @@ export function terminatedText(text: string): string {
   return (NEEDS_ENCODING.test(text) ? escapeBytes(utf8Of(text)) : text) + "\0";
 }
 
-/**
- * Like `JSON.parse`, but returns an integer of 16 or more digits as `{"$bigint": digits}`. Rounded
- * to doubles, two 64-bit ids that a program in another language has written could be duplicates.
- *
- * @throws {SyntaxError}
- */
-export function parseExactly(json: string): unknown {
-  return JSON.parse(
-    MAY_HAVE_LONG_INTEGER.test(json) ? wrapLongIntegers(json) : json,
-  );
-}
-
-/** A reviver of `JSON.parse` could do this, but deeply nested JSON would overflow its stack. */
-function wrapLongIntegers(json: string): string {
-  let wrapped = "";
-  let copied = 0;
-  for (let at = 0; at < json.length;) {
-    const start = at++;
-    if (json[start] === '"') {
-      while (at < json.length && json[at] !== '"') {
-        at += json[at] === "\\" ? 2 : 1;
-      }
-      at++;
-    } else if (isPartOfNumber(json[start]!)) {
-      while (at < json.length && isPartOfNumber(json[at]!)) at++;
-      const literal = json.slice(start, at);
-      if (!LONG_INTEGER.test(literal)) continue;
-      wrapped += `${json.slice(copied, start)}{"$bigint":"${literal}"}`;
-      copied = at;
-    }
-  }
-  return wrapped + json.slice(copied);
-}
-
-function isPartOfNumber(character: string): boolean {
-  return character >= "0" && character <= "9" || "-+.eE".includes(character);
-}
-
 /** Encodes an object of Extended JSON. Returns null for any other value. */
-function encodeWrapped(json: unknown): string | null {
+function encodeWrapper(json: unknown): string | null {
   // Reading millions of digits as a bigint would take seconds, and the exponent of such a number
   // wouldn't fit into its two bytes.
   if (!isPlainObject(json) || Object.values(json).some(isLongText)) return null;
-  const value = unwrap(json);
-  if (value === undefined) return null;
+  const value = unwrap(json) ?? decimalOf(json);
+  if (value === undefined) return encodeId(json);
+  if (typeof value === "number") return NUMBER + encodeNumber(value);
+  if (typeof value === "bigint") return encodeValue(value);
   if (value instanceof Date) return DATE + encodeNumber(value.getTime());
-  if (typeof value !== "bigint") {
-    return `${BYTES}${escapeBytes(toLatin1(value))}\0`;
-  }
-  const digits = String(value < 0n ? -value : value);
-  return NUMBER + encodeDecimal(value < 0n, digits, digits.length - 1);
+  if (value instanceof Uint8Array) return BYTES + terminated(toLatin1(value));
+  const { isNegative, digits, exponent } = value;
+  if (Math.abs(exponent) > EXPONENT_MAX) return null;
+  return NUMBER + encodeDecimal(isNegative, digits, exponent);
+}
+
+/** Encodes an ObjectId, a UUID or other binary data. Returns null for any other value. */
+function encodeId(json: unknown): string | null {
+  const objectId = objectIdOf(json);
+  if (objectId !== undefined) return OBJECT_ID + terminated(objectId);
+  const binary = binaryOf(json);
+  if (binary === undefined) return null;
+  const { subtype, bytes } = binary;
+  if (subtype === 0) return BYTES + terminated(bytes);
+  return BINARY + terminated(String.fromCharCode(subtype) + bytes);
+}
+
+function terminated(bytes: string): string {
+  return escapeBytes(bytes) + "\0";
 }
 
 function isLongText(value: unknown): boolean {
   return typeof value === "string" && value.length > LIMITS.indexTupleBytesMax;
 }
 
-/** Encodes a finite number by its shortest decimal form, which is what `JSON.stringify` writes. */
+/** Encodes a number by its shortest decimal form, which is what `JSON.stringify` writes. */
 function encodeNumber(value: number): string {
   const size = Math.abs(value);
   if (Number.isSafeInteger(size)) {
     const digits = String(size);
     return encodeDecimal(value < 0, digits, digits.length - 1);
   }
+  if (Number.isNaN(value)) return NOT_A_NUMBER;
+  if (size === Infinity) return value < 0 ? MINUS_INFINITY : INFINITY;
   const [mantissa, exponent] = size.toExponential().split("e");
   return encodeDecimal(value < 0, mantissa!.replace(".", ""), Number(exponent));
 }

@@ -102,6 +102,8 @@ import proto_formats_extended_json_ts from "../../proto/formats/extended_json.ts
 import proto_formats_folder_ts from "../../proto/formats/folder.ts" with { type: "text" };
 import proto_formats_heartbeat_ts from "../../proto/formats/heartbeat.ts" with { type: "text" };
 import proto_formats_index_text_ts from "../../proto/formats/index_text.ts" with { type: "text" };
+import proto_formats_json_text_ts from "../../proto/formats/json_text.ts" with { type: "text" };
+import proto_formats_json_wrappers_ts from "../../proto/formats/json_wrappers.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
 import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
@@ -203,6 +205,8 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/folder.ts": proto_formats_folder_ts,
   "proto/formats/heartbeat.ts": proto_formats_heartbeat_ts,
   "proto/formats/index_text.ts": proto_formats_index_text_ts,
+  "proto/formats/json_text.ts": proto_formats_json_text_ts,
+  "proto/formats/json_wrappers.ts": proto_formats_json_wrappers_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
   "proto/formats/revert.ts": proto_formats_revert_ts,

@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "4fa87f9fe754fcd248435e62369ca4c5668282b68069588c22cbf301b26a10de";
+export const SOURCES_HASH: string = "0fd99c2aa141f750a70496c2d1051db923babbe909990dbf0e287f9afdf19242";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

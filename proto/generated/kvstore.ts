@@ -7487,8 +7487,8 @@ export function writeLockCandidate(writer: pb.Writer, message: LockCandidate): v
  * A secondary index of the JSON objects below a prefix. The store changes its entries together with
  * every change of such a record. Two indexes are the same only if all their fields are equal. A
  * missing field and an empty array count as null. A record has one entry for each distinct element
- * if a field is an array. Values sort as null < booleans < numbers and bigints < text < dates <
- * bytes. Dates, bigints and bytes are written in MongoDB's Extended JSON.
+ * if a field is an array. Values sort as null < booleans < numbers of all kinds < text < dates <
+ * bytes < UUIDs < ObjectIds. What JSON lacks is written in MongoDB's Extended JSON.
  */
 export interface Index {
   /**

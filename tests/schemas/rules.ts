@@ -127,7 +127,6 @@ export const RULES: Record<string, (schemas: Schemas) => Promise<void>> = {
       const change of [
         (old: Account) => ({ ...old, logins: 2 }),
         (old: Account) => Object.assign(old, { logins: 2 }),
-        () => ({ ...KNOWN, plan: "paid", logins: 2 }),
       ]
     ) {
       const next = await update(account, { stored: NEWER, change });
@@ -135,16 +134,34 @@ export const RULES: Record<string, (schemas: Schemas) => Promise<void>> = {
     }
   },
 
-  "an update doesn't lose an unknown field in an array that it changes": async (
+  "an update keeps the unknown fields of elements that stay in place": async (
     { account },
   ) => {
-    const cards = [{ last4: "2" }];
-    const change = (old: Account) => Object.assign(old, { cards });
-    const refused = update(account, { stored: NEWER, change });
-    await isRefused("cards.0.brand", refused);
-    const next = await update(account, { stored: KNOWN, change });
-    deepStrictEqual(next, { ...KNOWN, plan: "free", cards });
+    const change = (old: Account) => ({
+      ...old,
+      cards: [{ ...old.cards[0], last4: "2" }, { last4: "3" }],
+    });
+    deepStrictEqual(
+      await update(account, { stored: NEWER, change }),
+      change(NEWER),
+    );
   },
+
+  "an update that omits a field loses it only if the schema lets all fields through":
+    async ({ account }) => {
+      const isLoose = (await write(account, NEWER)).text.includes("team");
+      const replace = (value: Account) =>
+        update(account, { stored: NEWER, change: () => value });
+      const known = { ...KNOWN, plan: "paid" };
+      deepStrictEqual(await replace(known), isLoose ? known : NEWER);
+      for (
+        const cards of [[{ last4: "2" }], [{ last4: "2" }, ...NEWER.cards]]
+      ) {
+        const next = { ...NEWER, cards };
+        if (isLoose) deepStrictEqual(await replace(next), next);
+        else await isRefused("cards.0.brand", replace(next));
+      }
+    },
 
   "an update removes known fields, and unknown fields on request": async (
     { account, dictionary },

@@ -69,8 +69,8 @@ clientSteps("values", {
     assertEquals(failures.map(({ key }) => key), ["latin1"]);
   },
 
-  "migrate covers all shards, and goes on after a deeply nested record":
-    inEachKind(async (kv) => {
+  "migrate covers all shards, also with a deeply nested record": inEachKind(
+    async (kv) => {
       const keys = [..."abcdef"].map((tenant) => `${tenant}/ann`);
       const users = kv.json<{ logins?: number }>("t");
       await Promise.all(keys.map((key) => users.put(key, {})));
@@ -78,10 +78,10 @@ clientSteps("values", {
       const { rewritten, failures } = await users.migrate(
         ({ logins = 0 }) => ({ logins: logins + 1 }),
       );
-      assertEquals(failures.map(({ key }) => key), ["b/deep"]);
-      assertEquals(rewritten, keys.length);
+      assertEquals([rewritten, failures], [keys.length + 1, []]);
       for (const key of keys) assertEquals(await users.get(key), { logins: 1 });
-    }),
+    },
+  ),
 
   "a transform that throws on one record leaves a mirror usable": async (
     kv,
@@ -127,9 +127,9 @@ clientSteps("values", {
       assertEquals([first.rewritten, first.unchanged], [2, 1]);
       assertEquals([second.rewritten, second.unchanged], [0, 3]);
       assertEquals(await storedTexts(kv), [
-        '{"logins":1,"plan":"free","team":"red"}',
+        '{"logins":1,"team":"red","plan":"free"}',
         '{"plan":"paid", "logins":1}',
-        '{"logins":1,"plan":"free","born":{"$date":"1970-01-02T00:00:00.000Z"}}',
+        '{"logins":1,"born":{"$date":"1970-01-02T00:00:00.000Z"},"plan":"free"}',
       ]);
       assertEquals((await kv.get("user/a"))?.lease, lease);
     },
@@ -154,7 +154,7 @@ clientSteps("values", {
       "d",
     ]]);
     assertEquals(await storedTexts(kv), [
-      '{"logins":7,"plan":"free","team":"red"}',
+      '{"logins":7,"team":"red","plan":"free"}',
       '{"logins":"x"}',
       "null",
     ]);

@@ -103,16 +103,67 @@ Deno.test("values: an update keeps no fields of another member of a union, or of
   );
 });
 
-Deno.test("values: an update keeps the digits of large integers, or is refused", async () => {
-  const schema = z.object({ logins: z.number() }), value = { logins: 2 };
-  assertEquals(
-    await replaced('{"logins":1,"id":9007199254740993}', { schema, value }),
-    '{"logins":2,"id":9007199254740993}',
-  );
-  const twins = '{"logins":1,"ids":[9007199254740992,9007199254740993]}';
+Deno.test("values: an update writes anew what has changed or moved, and nothing else", async () => {
+  for (
+    const [before, value, after] of [
+      [
+        '{"a":1000000000000000021}',
+        { b: 1e18, a: 1000000000000000021n },
+        '{"a":1000000000000000021,"b":1e+18}',
+      ],
+      ["[1.0, 2.0, 3.0]", [1, 3], "[1.0, 3]"],
+      ["[-0.0,0.0]", [-0, -0], "[-0.0,-0]"],
+      [
+        '{"a":1,"b":1,"a":2,"b":2,"c":1,"c":2}',
+        { a: 1, c: 2 },
+        '{"a":1,"c":1,"c":2}',
+      ],
+      [
+        "{ }",
+        { ["__proto__"]: 1, constructor: 2 },
+        '{"__proto__":1,"constructor":2}',
+      ],
+      ['[{"$date":"soon"}]', [0, { $date: "soon" }], '[0,{"$date":"soon"}]'],
+    ] as const
+  ) assertEquals(await replaced(before, { value }), after);
   await assertRejects(
-    () => replaced(twins, { schema, value }),
+    () => replaced('{"a":{"$date":5,"b":1}}', { value: { a: { $date: 5 } } }),
     InvalidValueError,
-    "would lose digits",
+    "a: ",
   );
+});
+
+Deno.test("values: an untouched field may have any depth", async () => {
+  const deep = `${"[".repeat(20_000)}{"$date":5},12345678901234567890${
+    "]".repeat(20_000)
+  }`;
+  for (
+    const schema of [undefined, z.object({ n: z.number() }), z.looseObject({})]
+  ) {
+    const { text } = await updated<object>({
+      key,
+      value: toBytes(`{"n":1,"deep":${deep}}`),
+    }, {
+      schema,
+      change: (old) => ({ ...old, n: 2 }),
+    });
+    assertEquals(text, `{"n":2,"deep":${deep}}`);
+  }
+});
+
+Deno.test("values: an unknown field never passes to another element", async () => {
+  const lines = z.array(z.object({ id: z.number() }));
+  const sorted = lines.transform((all) => all.sort((a, b) => a.id - b.id));
+  for (
+    const [schema, value] of [
+      [lines, [{ id: 1, x: 2 }, { id: 1, x: 1 }]],
+      [sorted, [{ id: 2, x: 1 }, { id: 1, x: 2 }]],
+    ] as const
+  ) {
+    await assertRejects(
+      () => replaced('[{"id":1,"x":1},{"id":1,"x":2}]', { schema, value }),
+      InvalidValueError,
+      "0.x",
+    );
+  }
 });

@@ -12,6 +12,10 @@ Deno.test("extended JSON: dates, bigints and bytes have MongoDB's forms", () => 
     [new Date(-1), '{"$date":{"$numberLong":"-1"}}'],
     [-(2n ** 63n), '{"$numberLong":"-9223372036854775808"}'],
     [2n ** 63n, '{"$bigint":"9223372036854775808"}'],
+    [1e18, "1e+18"],
+    [2 ** 53 - 1, "9007199254740991"],
+    [NaN, '{"$numberDouble":"NaN"}'],
+    [{ $date: 2n ** 63n }, '{"$date":9223372036854775808}'],
     [Uint8Array.of(1, 2), '{"$binary":{"base64":"AQI=","subType":"00"}}'],
     [{ $ref: "\ud800", list: [null] }, '{"$ref":"\\ud800","list":[null]}'],
   ];
@@ -30,7 +34,7 @@ Deno.test("extended JSON: every value comes back equal", () => {
     key: fc.constantFrom("a", "b", "$c", "toJSON", ""),
     values: [
       fc.string(),
-      fc.double({ noNaN: true, noDefaultInfinity: true }),
+      fc.double(),
       fc.constantFrom(null, true, false),
       fc.bigInt(),
       fc.date({ noInvalidDate: true }),
@@ -46,15 +50,15 @@ Deno.test("extended JSON: what wouldn't come back is refused, with its path", ()
   const cycle: unknown[] = [];
   cycle.push(cycle);
   const refused: [unknown, ...(string | number)[]][] = [
-    [NaN],
-    [-Infinity],
+    [{ $numberInt: "5" }],
+    [{ $date: 5n }, "$date"],
     [new Date(NaN)],
     [new Map()],
     [new URL("http://localhost")],
     [new Uint16Array(1)],
     [() => {}],
     [{ [Symbol()]: 1 }],
-    [{ $date: 5n, absent: undefined }],
+    [{ $date: 5, absent: undefined }],
     [[1, undefined], 1],
     [new Array(1), 0],
     [cycle, 0],
@@ -70,12 +74,21 @@ Deno.test("extended JSON: an invalid wrapper stays an object, and __proto__ a fi
   for (
     const text of [
       '{"$date":"tomorrow"}',
+      '{"$date":"2026-02-30T00:00:00Z"}',
+      '{"$date":1.5}',
+      '{"$date":{"$numberLong":"9223372036854775807"}}',
+      '{"$numberInt":"2147483648"}',
+      '{"$numberDouble":""}',
+      '{"$numberLong":"9223372036854775808"}',
       '{"$numberLong":"1.5"}',
       '{"$numberLong":"1","other":2}',
       '{"$binary":{"base64":"A===","subType":"00"}}',
       '{"$binary":{"base64":"AQI=","subType":"04"}}',
     ]
-  ) assertEquals(decodeExtendedJson(text), JSON.parse(text));
+  ) {
+    assertEquals(decodeExtendedJson(text), JSON.parse(text));
+    assertEquals(encodeExtendedJson(JSON.parse(text)), text);
+  }
   const text = '{"__proto__":{"$numberLong":"1"}}';
   assertEquals(encodeExtendedJson(decodeExtendedJson(text)), text);
 });

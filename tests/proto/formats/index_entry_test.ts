@@ -24,6 +24,9 @@ const ASCENDING = [
   ["null"],
   ["false"],
   ["true"],
+  ['{"$numberDecimal":"NaN"}', '{"$numberDouble":"NaN"}'],
+  ['{"$numberDecimal":"-Infinity"}'],
+  ['{"$numberDecimal":"-1E+6144"}'],
   ["-1e300"],
   ["-9007199254740993", '{"$numberLong":"-9007199254740993"}'],
   ["-9007199254740992"],
@@ -36,11 +39,13 @@ const ASCENDING = [
   ["0.1"],
   ["1", "1.0", "1e0", '{"$numberLong":"001"}'],
   ["1.05"],
-  ["2"],
+  ["2", '{"$numberInt":"2"}', '{"$numberDecimal":"0.0200E+2"}'],
+  ['{"$numberDecimal":"2.000000000000000000000000000000001"}'],
   ["10"],
   ["9007199254740992"],
   ["9007199254740993"],
   ["1e21", "1000000000000000000000", '{"$bigint":"1000000000000000000000"}'],
+  ['{"$numberDecimal":"Infinity"}'],
   ['""'],
   ['"\\u0000"'],
   ['"\\u0000a"'],
@@ -59,7 +64,13 @@ const ASCENDING = [
   [bytesOf("")],
   [bytesOf("AA==")],
   [bytesOf("AAA=")],
-  [bytesOf("/w==")],
+  [bytesOf("/w=="), '{"$binary":"/w==","$type":"0"}'],
+  ['{"$binary":"AAAAAAAAAAAAAAAAAAAAAA==","$type":"03"}'],
+  [
+    '{"$binary":"AAAAAAAAAAAAAAAAAAAAAA==","$type":"04"}',
+    '{"$uuid":"00000000-0000-0000-0000-000000000000"}',
+  ],
+  ['{"$oid":"000000000000000000000001"}'],
 ];
 
 /** The tuples of a JSON text, or why it is refused. */
@@ -149,7 +160,7 @@ Deno.test("index entries: a refusal names the field", () => {
 });
 
 Deno.test("index entries: a range with one bound stays within the type of that bound", () => {
-  const values = [null, true, 1, 2, 3, "a"];
+  const values = [null, true, { $numberDouble: "NaN" }, 1, 2, 3, "a"];
   const select = (bounds: { start?: string; end?: string }) => {
     const range = rangesOf({ equals: ['"k"'], ...bounds }, {
       fields: ["a", "b"],
