@@ -89,11 +89,7 @@ export class Keyspace extends KeyValue {
     schema?: StandardSchema<Input, Output>,
     options: JsonOptions<Output, Declared> = {},
   ): JsonView<Input, Output, Declared> {
-    return new JsonView<Input, Output, Declared>(
-      this.prefix(prefix).#requests,
-      schema,
-      options,
-    );
+    return new JsonView(this.prefix(prefix).#requests, schema, options);
   }
 
   /** The indexes below the prefix of this client, to create, list, query and drop them. */

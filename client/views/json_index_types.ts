@@ -223,7 +223,12 @@ export type IndexRange<
     readonly startsWith?: never;
   };
 
-/** What a lookup can search for in an index whose fields have the types `Values`. */
-export type IndexEquals<Values extends readonly unknown[]> = NonNullable<
-  IndexRange<Values>["equals"]
->;
+/**
+ * What a lookup can search for in an index whose fields have the types `Values`. Taking this type
+ * from `IndexRange` would give the compiler too large a union when it compares two views.
+ */
+export type IndexEquals<Values extends readonly unknown[]> = number extends
+  Values["length"] ? IndexValue | readonly (IndexValue | null)[]
+  : Values extends readonly [...infer Before, unknown]
+    ? NonNullable<Equals<Values>> | IndexEquals<Before>
+  : never;

@@ -166,7 +166,7 @@ export class JsonView<Input, Output = Input, Declared = never>
       throw new TypeError("Expected a transaction of the view's client");
     }
     const own = new Tx(tx.run, this.#requests.prefix, this.#definition.indexes);
-    return new JsonTx<Input, Output, Declared>(own, this.#definition);
+    return new JsonTx(own, this.#definition);
   }
 
   /** Stores a value, like `Client.put`. */
