@@ -74,10 +74,12 @@ async function checkIndexes(kv: Keyspace, revision: number): Promise<void> {
   const members = membersOf(kv);
   const records = await Array.fromAsync(members.list({ revision }));
   for (const field of ["email", "score"] as const) {
-    const expected = records.filter(({ value }) => value[field] !== null)
+    const unset = records.filter(({ value }) => value[field] === null);
+    const sorted = records.filter(({ value }) => value[field] !== null)
       .sort(({ value: a }, { value: b }) =>
         Number(a[field]! > b[field]!) - Number(a[field]! < b[field]!)
       );
+    const expected = [...unset, ...sorted];
     const index = members.by(field);
     assertEquals(await Array.fromAsync(index.list({ revision })), expected);
     assertEquals(await index.count({ revision }), expected.length);

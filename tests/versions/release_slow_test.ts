@@ -14,7 +14,12 @@ import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
 import { Users } from "../../client/users.ts";
 import { CommandLine } from "../cli/command_line.ts";
-import { clusterTest, ONE_NODE, type TestCluster } from "../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  type TestCluster,
+} from "../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs, ROOT } from "../harness/needs.ts";
 import {
   bodyDecoder,
@@ -39,6 +44,11 @@ async function checkShardKey(root: Client, prefix: string): Promise<void> {
   assertEquals(new Date(expiring!.expiresAtMs!).getUTCFullYear(), 2124);
   await kv.keepAlive(leased!.lease);
   assertEquals(await kv.tryLock("lock"), null);
+  // The store rebuilds an index that has an older format.
+  await eventually(
+    "the index",
+    async () => (await kv.indexes.list())[0]?.state === "ready",
+  );
   const records = kv.indexes.query({ prefix: "user/", name: "email" }, {
     equals: ["a@b.c"],
   });

@@ -1,0 +1,222 @@
+/** The kinds of queries and indexes as a program uses them. The store has a model of its own. */
+
+import { assertEquals, assertRejects } from "@std/assert";
+import { z } from "zod";
+import type { Client, Tx } from "../../../client/client.ts";
+import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
+
+const Ticket = z.object({
+  status: z.enum(["new", "open", "done"]).default("new"),
+  rank: z.number().default(0),
+  owner: z.string().nullish(),
+  tags: z.array(z.string()).default([]),
+});
+const ticketsOf = (kv: Client, prefix: string) =>
+  kv.prefix(prefix).json("ticket/", Ticket, {
+    indexes: {
+      owner: { ignoreCase: true },
+      tags: {},
+      board: { fields: ["status", "rank"] },
+      rank: { where: { status: "open" } },
+    },
+  });
+const keysOf = async (items: AsyncIterable<{ key: string }>) =>
+  (await Array.fromAsync(items, ({ key }) => key)).join("");
+const numbers = (length: number) => Array.from({ length }, (_, at) => at);
+
+clientSteps("queries of views", {
+  "an address that is taken is found, until a soft delete frees it": async (
+    kv,
+  ) => {
+    const User = z.object({
+      email: z.string(),
+      deletedAt: z.date().optional(),
+    });
+    const users = kv.json("user/", User, {
+      indexes: {
+        email: { unique: true, ignoreCase: true, where: { deletedAt: null } },
+      },
+    });
+    const [amy, twin] = [{ email: "Amy@example.com" }, {
+      email: "AMY@example.com",
+    }];
+    await users.put("1", amy);
+    await rejectsWith("UNIQUE_VIOLATION", users.put("2", twin));
+    assertEquals(await users.by("email").getRecord(twin.email), {
+      key: "1",
+      value: amy,
+    });
+    await users.put("1", { ...amy, deletedAt: new Date() });
+    assertEquals(await users.by("email").getRecord(amy.email), null);
+    await users.put("2", twin);
+    await rejectsWith("UNIQUE_VIOLATION", users.put("1", amy));
+    const [info] = await kv.indexes.list({ prefix: "user/" });
+    assertEquals([info!.ignoreCase, info!.where], [true, { deletedAt: null }]);
+    await kv.indexes.drop(info!);
+  },
+
+  "each kind of query sees stored records, and the writes of its transaction":
+    inEachKind(async (kv) => {
+      const tickets = ticketsOf(kv, "kinds/");
+      await tickets.put("a", { owner: "Ann", tags: ["x", "z"], rank: 3 });
+      await tickets.put("b", { status: "open", rank: 2 });
+      const check = async (view: Pick<ReturnType<typeof tickets.in>, "by">) => {
+        const lists = [
+          view.by("owner").list({ equals: null }),
+          view.by("owner").list({ startsWith: "aN" }),
+          view.by("owner").list({ anyOf: ["ann", null, "ANN"] }),
+          view.by("owner").list({ anyOf: [] }),
+          view.by("board").list({
+            anyOf: ["open", "new"],
+            range: { start: 2 },
+          }),
+          view.by("board").list({ anyOf: [["open", 1], ["new", 3]] }),
+          view.by("board").list({ equals: "open", anyOf: [2, 3] }),
+          view.by("tags").list({ range: { start: "w" } }),
+          view.by("tags").list({ range: { start: "w" }, reverse: true }),
+          view.by("rank").list(),
+        ];
+        assertEquals(
+          await Promise.all(lists.map(keysOf)),
+          ["bc", "da", "bca", "", "ab", "ac", "b", "ca", "ac", "cb"],
+        );
+        const query = { anyOf: [..."wxyz"] };
+        assertEquals(await view.by("tags").count(query), 2);
+        const { cursor } = await view.by("tags").page({ ...query, limit: 1 });
+        const { entries } = await view.by("tags").page({ ...query, cursor });
+        assertEquals(entries.map(({ key }) => key), ["a"]);
+        await rejectsWith(
+          "MALFORMED",
+          view.by("owner").page({ ...query, cursor }),
+        );
+        await rejectsWith("MALFORMED", view.by("tags").page({ cursor }));
+        await rejectsWith(
+          "MALFORMED",
+          view.by("tags").page({ ...query, cursor, reverse: true }),
+        );
+      };
+      await kv.transaction(async (tx) => {
+        const view = tickets.in(tx);
+        await view.put("c", {
+          owner: null,
+          status: "open",
+          rank: 1,
+          tags: ["w", "y"],
+        });
+        await view.put("d", { owner: "ANDY" });
+        await check(view);
+      });
+      await check(tickets);
+    }),
+
+  "a delete in a transaction is atomic": async (kv) => {
+    const tickets = ticketsOf(kv, "atomic/");
+    await Promise.all(
+      numbers(200).map((rank) => tickets.put(`${rank}`, { rank })),
+    );
+    const deleteBelow = (tx: Tx, end: number) =>
+      tickets.in(tx).by("board").delete({ equals: "new", range: { end } });
+    await rejectsWith(
+      "TOO_MANY_OPERATIONS",
+      kv.transaction((tx) => deleteBelow(tx, 200)),
+    );
+    const counts: number[] = [];
+    await kv.transaction(async (tx) => {
+      await tickets.in(tx).put("own", {});
+      counts.push((await deleteBelow(tx, 10)).deleted);
+      if (counts.length === 1) await tickets.put("3", { status: "open" });
+    });
+    assertEquals([counts, await tickets.count()], [[11, 10], 191]);
+  },
+
+  "a large delete spares only the records that stop matching": async (kv) => {
+    const tickets = ticketsOf(kv, "large/");
+    await Promise.all(
+      numbers(2100).map((rank) => tickets.put(`${rank}`, { rank })),
+    );
+    const watch = tickets.watch();
+    await watch.started();
+    const deleting = tickets.by("board").delete({ equals: "new" });
+    await watch.next();
+    await watch.return();
+    // The delete has read these records. One stops matching, and one moves before the cursor.
+    const [, { revision }] = await Promise.all([
+      tickets.put("998", { status: "open" }),
+      tickets.put("999", { rank: -1 }),
+    ]);
+    await kv.compact(revision);
+    assertEquals(await deleting, { deleted: 2099 });
+    assertEquals(await keysOf(tickets.list()), "998");
+    const board = { prefix: "large/ticket/", name: "board" };
+    assertEquals(await kv.indexes.delete(board, { range: {} }), { deleted: 1 });
+  },
+
+  "a lost value and an oversized query are refused": async (kv) => {
+    const byOwner = ticketsOf(kv, "refused/").by("owner");
+    const index = { prefix: "refused/ticket/", name: "owner" };
+    await assertRejects(() => byOwner.get(null as never), TypeError);
+    for (
+      const filter of [{}, { equals: [] }, { equals: undefined }, {
+        range: { end: undefined },
+      }]
+    ) {
+      await assertRejects(() => byOwner.delete(filter as never), TypeError);
+      await assertRejects(() => kv.indexes.delete(index, filter), TypeError);
+    }
+    const anyOf = numbers(1000).map(String);
+    assertEquals(await byOwner.count({ anyOf }), 0);
+    for (
+      const filter of [
+        { anyOf: [...anyOf, "more"] },
+        { anyOf, startsWith: "x".repeat(2000) },
+        { anyOf: [1, [1, 2]] },
+        { startsWith: "a", range: { end: "b" } },
+      ]
+    ) {
+      await rejectsWith(
+        "INDEX_INVALID",
+        kv.indexes.count({ ...index, name: "board" }, filter),
+      );
+    }
+    await rejectsWith(
+      "INDEX_INVALID",
+      kv.indexes.create({ ...index, where: { "a..b": 1 } }),
+    );
+  },
+});
+
+/** Never runs: the type check of the tests fails if one of these mistakes compiles. */
+export function mistakes(kv: Client, tx: Tx): void {
+  const tickets = ticketsOf(kv, "");
+  const Nested = z.object({
+    a: z.object({ b: z.number() }).optional(),
+    n: z.number(),
+  });
+  kv.json("", Nested, { indexes: { "a.b": { where: { a: null, "a.b": 1 } } } })
+    .by("a.b").list({ equals: null });
+  type Plain = { n: number; isGone: boolean };
+  kv.json<Plain, Plain, "n">("", undefined, {
+    indexes: { n: { where: { isGone: false } } },
+  });
+  kv.json("", undefined, { indexes: { n: { where: { "any.path": 1 } } } });
+  tickets.by("tags").delete({ equals: null, timeoutMs: 1 });
+
+  // @ts-expect-error: The field is misspelled.
+  kv.json("", Ticket, { indexes: { rank: { where: { ownr: null } } } });
+  // @ts-expect-error: The nested field is misspelled.
+  kv.json("", Nested, { indexes: { n: { where: { "a.c": null } } } });
+  // @ts-expect-error: There is no such status.
+  kv.json("", Ticket, { indexes: { rank: { where: { status: "gone" } } } });
+  // @ts-expect-error: There is no such status.
+  tickets.by("board").list({ anyOf: ["new", "gone"] });
+  // @ts-expect-error: The field after the status is a number.
+  tickets.by("board").list({ equals: "new", anyOf: ["1"] });
+  // @ts-expect-error: A number has no prefix.
+  tickets.by("rank").list({ startsWith: "1" });
+  // @ts-expect-error: Every ticket has a rank.
+  tickets.by("rank").list({ equals: null });
+  // @ts-expect-error: A lookup needs a value.
+  tickets.by("owner").get(null);
+  // @ts-expect-error: The transaction sets the timeout.
+  tickets.in(tx).by("rank").delete({ equals: 1, timeoutMs: 1 });
+}
