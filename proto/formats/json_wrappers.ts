@@ -54,7 +54,7 @@ const TIMESTAMP =
   /^(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)$/;
 const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
 const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i;
-const UUID_SUBTYPE = 4;
+export const UUID_SUBTYPE = 4;
 
 /** The number, bigint, date or bytes for which a wrapper stands. */
 export function unwrap(json: unknown): Unwrapped {

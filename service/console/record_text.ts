@@ -7,7 +7,12 @@
 
 import { fromLatin1 } from "../../base/latin1.ts";
 import { counted, decodeUtf8, printable, shortened } from "../../base/text.ts";
-import { decodeExtendedJson } from "../../proto/formats/extended_json.ts";
+import { membersOf } from "../../proto/formats/json_text.ts";
+import {
+  binaryOf,
+  unwrap,
+  UUID_SUBTYPE,
+} from "../../proto/formats/json_wrappers.ts";
 import { hexOf, jsonProblem } from "./editor.ts";
 
 export interface Cell {
@@ -20,14 +25,10 @@ export interface Cell {
 const CELL_CHARACTERS_MAX = 200;
 /** Deeper objects and arrays are shown as `{…}` and `[…]`. */
 const DEPTH_MAX = 3;
-/** A string, or a character that gives JSON its structure. */
-const TOKEN_REGEXP = /"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{},:]/g;
 /** These match wrappers of Extended JSON that are written without spaces. */
 const NUMBER_REGEXP =
   /^\{"\$(?:number(?:Int|Long|Double|Decimal)|bigint)":"(-?(?:[\d.]+(?:[eE][+-]?\d+)?|Infinity|NaN))"\}$/;
 const ID_REGEXP = /^\{"\$(?:oid|uuid)":"([\da-fA-F-]{24,36})"\}$/;
-const UUID_REGEXP =
-  /^\{"\$binary":(?:\{"base64":)?"([A-Za-z\d+/]{22}==)","(?:subType|\$type)":"0?4"\}+$/;
 
 /**
  * The JSON of each field of a value, by name and in the stored order. Null if the value, which has
@@ -36,7 +37,8 @@ const UUID_REGEXP =
 export function fieldsOf(value: string): Map<string, string> | null {
   const json = decodeUtf8(fromLatin1(value)) ?? "";
   const isObject = /^\s*\{/.test(json) && jsonProblem(json) === null;
-  return isObject ? new Map(partsOf(json)) : null;
+  if (!isObject) return null;
+  return new Map(membersOf(json).map(({ step, value }) => [`${step}`, value]));
 }
 
 /**
@@ -69,11 +71,11 @@ function nestedText(json: string, depth: number): string {
   const [open, close] = [json[0], json.at(-1)];
   if (depth >= DEPTH_MAX) return `${open}…${close}`;
   let text = "";
-  for (const [name, part] of partsOf(json)) {
+  for (const { step, value } of membersOf(json)) {
     if (text.length > CELL_CHARACTERS_MAX) break;
     if (text !== "") text += ", ";
-    if (open === "{") text += `${name}: `;
-    text += readable(part, depth + 1).text;
+    if (open === "{") text += `${step}: `;
+    text += readable(value, depth + 1).text;
   }
   return `${open}${text}${close}`;
 }
@@ -82,40 +84,25 @@ function nestedText(json: string, depth: number): string {
 function wrapperCell(json: string): Cell | null {
   // A wrapper has at most one object within it. Much deeper values would exhaust the stack.
   if (!/^\{\s*"\$[^[{]*(\{[^[{]*)?$/.test(json)) return null;
-  const compact = JSON.stringify(JSON.parse(json));
+  const wrapper = JSON.parse(json);
+  const compact = JSON.stringify(wrapper);
   const [, digits] = compact.match(NUMBER_REGEXP) ?? [];
   if (digits !== undefined) return { kind: "number", text: digits };
-  const text = compact.match(ID_REGEXP)?.[1] ?? uuidText(compact) ??
-    decodedText(decodeExtendedJson(json));
+  const text = compact.match(ID_REGEXP)?.[1] ?? uuidText(wrapper) ??
+    decodedText(unwrap(wrapper));
   return text === null ? null : { kind: "literal", text };
 }
 
-function uuidText(compactJson: string): string | null {
-  const [, base64] = compactJson.match(UUID_REGEXP) ?? [];
-  if (base64 === undefined) return null;
-  return hexOf(atob(base64)).replaceAll(" ", "")
+function uuidText(wrapper: unknown): string | null {
+  const binary = binaryOf(wrapper);
+  if (binary?.subtype !== UUID_SUBTYPE || binary.bytes.length !== 16) {
+    return null;
+  }
+  return hexOf(binary.bytes).replaceAll(" ", "")
     .replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
 }
 
 function decodedText(value: unknown): string | null {
   if (value instanceof Date) return value.toISOString().replace(".000", "");
   return value instanceof Uint8Array ? counted(value.length, "byte") : null;
-}
-
-/** Splits a valid JSON object or array. The elements of an array have empty names. */
-function* partsOf(json: string): Generator<[name: string, json: string]> {
-  let depth = 0;
-  let name = "";
-  let start = 0;
-  for (const { 0: token, index } of json.matchAll(TOKEN_REGEXP)) {
-    if (token.startsWith('"')) continue;
-    if ("[{".includes(token)) depth++;
-    if (depth === 1) {
-      const part = json.slice(start, index).trim();
-      start = index + 1;
-      if (token === ":") name = JSON.parse(part);
-      else if (part !== "") yield [name, part];
-    }
-    if ("]}".includes(token)) depth--;
-  }
 }
