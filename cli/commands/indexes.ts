@@ -1,5 +1,6 @@
 /**
- * The command `index`: lists, creates, queries and drops the secondary indexes of a database.
+ * The command `index`: lists, creates, queries and drops the secondary indexes of a database, and
+ * deletes the records that a query finds.
  *
  * @module
  */
@@ -8,12 +9,20 @@ import { setTimeout as delay } from "node:timers/promises";
 import { attemptText, DkvError } from "../../base/errors.ts";
 import { counted, printable } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
-import type { FieldValue, IndexDefinition } from "../../client/index_query.ts";
+import {
+  type FieldValue,
+  type IndexDefinition,
+  type IndexFilter,
+  isSameDefinition,
+} from "../../client/index_query.ts";
 import type { IndexInfo } from "../../client/indexes.ts";
 import { toBytes } from "../../client/keys.ts";
 import { bytesField } from "../../client/result.ts";
+import { encodeExtendedJson } from "../../proto/formats/extended_json.ts";
 import {
+  optionTexts,
   stateText,
+  typedCondition,
   typedFields,
   typedValueJson,
 } from "../../proto/formats/index_text.ts";
@@ -28,6 +37,7 @@ import {
   invalid,
   number,
   repeated,
+  text,
   toggle,
   valued,
 } from "../flags.ts";
@@ -43,14 +53,32 @@ const FLAGS = {
   prefix: valued("P", "the index covers the keys that start with P", String),
   fields: valued(
     "A,B",
-    "create, drop, query: paths into the JSON values; default: NAME",
+    "create, query, del, drop: paths into the values; default: NAME",
     typedFields,
   ),
-  unique: toggle("create, drop, query: no two records have the same values"),
+  unique: toggle("create, query, del, drop: the index refuses duplicates"),
+  "ignore-case": toggle("create, query, del, drop: the index ignores case"),
+  where: repeated(
+    "F=VALUE",
+    "create, query, del, drop: the index has only such records",
+  ),
   "no-wait": toggle("create: return while the index is being built"),
-  equals: repeated("VALUE", "query: the value of a field; repeat it for more"),
-  from: valued("VALUE", "query: the lowest value of the next field", valueOf),
-  to: valued("VALUE", "query: the end of that range, exclusive", valueOf),
+  equals: repeated(
+    "VALUE",
+    "query, del: the value of a field; repeat it for more",
+  ),
+  "any-of": repeated(
+    "VALUE",
+    "query, del: a value that the next field may have; repeat it",
+  ),
+  "starts-with": text("TEXT", "query, del: the beginning of the next field"),
+  from: valued(
+    "VALUE",
+    "query, del: the lowest value of the next field",
+    valueOf,
+  ),
+  to: valued("VALUE", "query, del: the end of that range, exclusive", valueOf),
+  all: toggle("del: delete all records that are in the index"),
   reverse: toggle("query: sort in descending order"),
   limit: number("query: stop after N results", { min: 1 }),
   count: toggle("query: print only the number of results"),
@@ -60,6 +88,9 @@ const FLAGS = {
   ...DATABASE_FLAGS,
 };
 
+/** The flags that select records. */
+const FILTER_FLAGS = ["equals", "any-of", "starts-with", "from", "to"];
+
 type Cli = Invocation<typeof FLAGS>;
 type Action = (cli: Cli, name: string) => Promise<number | void>;
 
@@ -67,6 +98,7 @@ const ACTIONS: Actions<Action> = {
   "[list] [--prefix P]": list,
   "create NAME --prefix P [--fields A,B] [--unique]": create,
   "query NAME --prefix P [--equals VALUE] [--from VALUE] [--to VALUE]": query,
+  "del NAME --prefix P [--equals VALUE] [--from VALUE] [--to VALUE]": del,
   "drop NAME --prefix P": drop,
 };
 
@@ -75,14 +107,18 @@ export const index = command({
   about: "find JSON values by their fields",
   details: [
     "An index sorts the JSON objects below a prefix by some of their fields, such as email or profile.city. The store updates it with every write. create waits until the index is built; if a unique index finds duplicates, it fails and names them. list prints each index with its state and its number of entries.",
-    `query prints records in the order of the index. --equals selects by the first fields, and --from and --to by the next field. A VALUE is JSON, such as 25, '"25"' or '{"$date":"2026-12-25T10:15:00Z"}'; any other word is a text. The exit code is 1 if there is nothing to print.`,
-    "drop keeps the records. A program that declares the index creates it again at its next query or start; until then, nothing refuses duplicates. If several indexes have the same prefix and name, choose with --fields and --unique.",
+    "With --ignore-case, Amy and amy are the same value. --where deletedAt=null makes a partial index, which has only the records with that value; repeat it for more fields.",
+    `query prints records in the order of the index. --equals selects by the first fields, --any-of by the next field, and then --starts-with, or --from and --to, by one more field. null also finds the records that lack the field. A VALUE is JSON, such as 25, '"25"' or '{"$date":"2026-12-25T10:15:00Z"}'; any other word is a text. The exit code is 1 if there is nothing to print.`,
+    "del deletes the records that query would print, in batches. If it is interrupted, repeat it to delete the rest.",
+    "drop keeps the records. A program that declares the index creates it again at its next query or start, and a unique index also before its next put; until then, other writers can store duplicates. If several indexes have the same prefix and name, choose with --fields, --unique, --ignore-case and --where.",
   ],
   examples: [
     `dkv put people/ann '{"city":"Oslo","age":31}'`,
     "dkv index create place --prefix people/ --fields city,age",
     "dkv index list",
     "dkv index query place --prefix people/ --equals Oslo --from 18",
+    "dkv index query place --prefix people/ --any-of Oslo --any-of null",
+    "dkv index del place --prefix people/ --starts-with Os",
     "dkv index drop place --prefix people/",
   ],
   synonyms: ["indexes", "query"],
@@ -93,13 +129,43 @@ export const index = command({
   },
 });
 
-/** The index that the arguments name. With only a name, any fields match. */
+/** The index that the arguments name. With only a name, any fields and options match. */
 function indexOf({ flags, words }: Cli, name: string): IndexDefinition {
-  const { prefix, unique, fields = unique ? [name] : undefined } = flags;
-  if (prefix !== undefined) return { prefix, name, fields, unique };
+  const { prefix, unique, "ignore-case": ignoreCase } = flags;
+  const where = flags.where.length > 0 ? whereOf(flags.where) : undefined;
+  const { fields = unique || ignoreCase || where ? [name] : undefined } = flags;
+  if (prefix !== undefined) {
+    return { prefix, name, fields, unique, ignoreCase, where };
+  }
   throw new UsageError(
     `index ${words[0]} takes --prefix P; --prefix= stands for all keys`,
   );
+}
+
+function whereOf(words: readonly string[]): IndexDefinition["where"] {
+  const values = new Map<string, FieldValue>();
+  for (const word of words) {
+    const condition = typedCondition(word);
+    if (condition === null || values.has(condition.field)) {
+      throw invalid("--where", "FIELD=VALUE, once for each field", word);
+    }
+    values.set(condition.field, valueOf(condition.equals, "--where"));
+  }
+  return Object.fromEntries(values);
+}
+
+function filterOf(cli: Cli): IndexFilter {
+  const { equals, from, to, "starts-with": startsWith } = cli.flags;
+  if (startsWith !== undefined) {
+    cli.refuse(["from", "to"], "can't be combined with --starts-with");
+  }
+  const anyOf = cli.flags["any-of"].map((word) => valueOf(word, "--any-of"));
+  return defined({
+    equals: equals.map((word) => valueOf(word, "--equals")),
+    anyOf: anyOf.length > 0 ? anyOf : undefined,
+    startsWith,
+    range: defined({ start: from, end: to }),
+  });
 }
 
 /** @throws {UsageError} for a value that no index can have, such as an array. */
@@ -128,7 +194,7 @@ async function list(cli: Cli) {
   const rows = indexes.map((info) => [
     printable(toBytes(info.prefix)),
     info.name,
-    info.fields.join(","),
+    fieldsText(info),
     info.unique ? "yes" : "no",
     stateText(info),
     String(info.entries),
@@ -138,6 +204,15 @@ async function list(cli: Cli) {
     error === undefined ? [] : [red(oneLine(attemptText(error)))]
   );
   await cli.out.line([...table(headings, rows), ...failures].join("\n"));
+}
+
+/** Such as `city,age`, or `email (ignores case, where deletedAt=null)`. */
+function fieldsText({ fields, ignoreCase, where = {} }: IndexInfo): string {
+  const conditions = Object.entries(where).map(([field, value]) => (
+    { field, equals: encodeExtendedJson(value) }
+  ));
+  const options = optionTexts({ ignoreCase, where: conditions }).join(", ");
+  return oneLine(fields.join() + (options && ` (${options})`));
 }
 
 async function create(cli: Cli, name: string) {
@@ -164,7 +239,7 @@ async function followBuild(
   client: Client,
   started: IndexInfo,
 ): Promise<IndexInfo> {
-  const { prefix, name, fields, unique } = started;
+  const { prefix, name } = started;
   const progress = new ProgressBar("building");
   let info: IndexInfo | undefined = started;
   try {
@@ -172,7 +247,7 @@ async function followBuild(
       progress.update(info.entries, info.progress / 100);
       await delay(POLL_MS);
       info = (await client.indexes.list({ prefix, name })).find((other) =>
-        other.unique === unique && other.fields.join() === fields.join()
+        isSameDefinition(other, started)
       );
     }
   } finally {
@@ -184,13 +259,9 @@ async function followBuild(
 }
 
 async function query(cli: Cli, name: string) {
-  const { from, to, reverse, limit, revision, serializable } = cli.flags;
+  const { reverse, limit, revision, serializable } = cli.flags;
   const definition = indexOf(cli, name);
-  const filter = {
-    equals: cli.flags.equals.map((word) => valueOf(word, "--equals")),
-    range: defined({ start: from, end: to }),
-    ...defined({ revision, serializable }),
-  };
+  const filter = { ...filterOf(cli), ...defined({ revision, serializable }) };
   if (cli.flags.count) {
     cli.refuse(["limit", "reverse", "keys-only"], "has no effect on --count");
   }
@@ -206,6 +277,22 @@ async function query(cli: Cli, name: string) {
   return count > 0 ? EXIT.done : EXIT.notFound;
 }
 
+async function del(cli: Cli, name: string) {
+  cli.refuse(["serializable"], "requires list or query");
+  if (cli.flags.all) cli.refuse(FILTER_FLAGS, "can't be combined with --all");
+  else if (!FILTER_FLAGS.some((flag) => cli.given.has(flag))) {
+    throw new UsageError(
+      "index del deletes records, and takes --equals, --any-of, --starts-with, --from, --to or --all; index drop removes an index",
+    );
+  }
+  const definition = indexOf(cli, name);
+  const filter = filterOf(cli);
+  await using client = await connect(cli);
+  const { deleted } = await client.indexes.delete(definition, filter);
+  await cli.print({ deleted }, `${counted(deleted, "record")} deleted`);
+  return deleted > 0 ? EXIT.done : EXIT.notFound;
+}
+
 async function drop(cli: Cli, name: string) {
   cli.refuse(["serializable"], "requires list or query");
   const definition = indexOf(cli, name);
@@ -215,10 +302,11 @@ async function drop(cli: Cli, name: string) {
 }
 
 /** The object that `--json` prints for an index. */
-function jsonOf({ prefix, error, ...fields }: IndexInfo): object {
+function jsonOf({ prefix, where, error, ...fields }: IndexInfo): object {
   return {
     ...bytesField("prefix", toBytes(prefix)),
     ...fields,
+    where: where && JSON.parse(encodeExtendedJson(where)),
     error: error && { code: error.code, message: attemptText(error) },
   };
 }

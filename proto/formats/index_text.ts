@@ -28,3 +28,33 @@ export function stateText(
 ): string {
   return state === "building" ? `building ${progress} %` : state;
 }
+
+/** A condition of a partial index; `equals` is in Extended JSON. */
+interface Condition {
+  readonly field: string;
+  readonly equals: string;
+}
+
+/** Parses a typed condition such as `deletedAt=null`; null if it has no field or no value. */
+export function typedCondition(word: string): Condition | null {
+  const [, field, value] = word.trim().match(/^([^=]+?)\s*=\s*(.+)$/s) ?? [];
+  return field && value ? { field, equals: typedValueJson(value) } : null;
+}
+
+/** A condition as {@linkcode typedCondition} reads it. */
+export function conditionText({ field, equals }: Condition): string {
+  return `${field}=${equals}`;
+}
+
+/** The options of an index in words, such as `ignores case` and `where deletedAt=null`. */
+export function optionTexts(
+  { ignoreCase, where = [] }: {
+    readonly ignoreCase?: boolean | undefined;
+    readonly where?: readonly Condition[] | undefined;
+  },
+): string[] {
+  const conditions = where.map((condition) =>
+    `where ${conditionText(condition)}`
+  );
+  return ignoreCase ? ["ignores case", ...conditions] : conditions;
+}

@@ -28,7 +28,7 @@ async function createQueryAndDrop({ kv, dkv }: Setting): Promise<void> {
   await kv.put("p/bob", json({ city: "Oslo", born: born(2010), code: "25" }));
   await kv.put("p/cem", json({ city: "Rome", born: born(1980) }));
   await dkv.exits("index create code", 2, /takes --prefix/);
-  await dkv.prints("index create code --prefix p/", /ready, with 2 entries/);
+  await dkv.prints("index create code --prefix p/", /ready, with 3 entries/);
   await dkv.prints("index create place --prefix p/ --fields city,born");
   const finds = (words: string, keys: string) =>
     dkv.prints(`index query ${words} --prefix p/ --keys-only`, keys);
@@ -56,7 +56,7 @@ async function createQueryAndDrop({ kv, dkv }: Setting): Promise<void> {
     (await dkv.json("index list")).map((
       { name, state, entries },
     ) => [name, state, entries]),
-    [["city", "failed", 0], ["code", "ready", 2], ["place", "ready", 3]],
+    [["city", "failed", 0], ["code", "ready", 3], ["place", "ready", 3]],
   );
 }
 
@@ -73,7 +73,7 @@ async function showNoEntries({ cluster, kv, dkv }: Setting): Promise<void> {
     ready: 2,
     building: 0,
     failed: 1,
-    entries: 5,
+    entries: 6,
   }]);
   const { text: metrics } = await cluster.page("node1", "/metrics");
   for (
@@ -95,6 +95,44 @@ async function showNoEntries({ cluster, kv, dkv }: Setting): Promise<void> {
     );
   }
   await dkv.exits("index drop code --prefix p/", 4, /INDEX_NOT_FOUND/);
+}
+
+async function queryAndDeletePartially({ kv, dkv }: Setting): Promise<void> {
+  const tags = ["Amy", ["AMOS", "amber"], "Bob", null, undefined];
+  for (const [at, tag] of tags.entries()) {
+    await kv.put(`t/${at}`, json({ tag }));
+  }
+  await kv.put("t/gone", json({ tag: "amy", goneAt: 1 }));
+  const name = "tag --prefix t/";
+  const index = `${name} --unique --ignore-case --where goneAt=null`;
+  await dkv.exits(`index create ${name} --where goneAt`, 2, /FIELD=VALUE/);
+  await dkv.prints(`index create ${index}`);
+  await dkv.prints("index list", /ignores case, where goneAt=null/);
+  const [{ ignoreCase, where }] = await dkv.json("index list");
+  assertEquals([ignoreCase, where], [true, { goneAt: null }]);
+  const finds = (words: string, keys: string) =>
+    dkv.prints(`index query ${name} ${words} --keys-only`, keys);
+  await finds("--equals null", "t/3\nt/4\n");
+  await finds("--any-of bob --any-of AMY", "t/0\nt/2\n");
+  await finds("--starts-with aM", "t/1\nt/0\n");
+
+  // None of these may delete more than it seems to.
+  for (
+    const words of [
+      "",
+      "--starts-with=",
+      "--all --to b",
+      "--all --limit 1",
+      "--all --count",
+    ]
+  ) {
+    await dkv.exits(`index del ${words} ${name}`, 2, /--/);
+  }
+  await dkv.exits(`index del ${name} --all --where a=1`, 4, /INDEX_NOT_FOUND/);
+  await dkv.prints(`index del ${name} --starts-with am`, "2 records deleted\n");
+  await dkv.prints(`index del ${index} --all`, "3 records deleted\n");
+  assertEquals(await kv.count({ prefix: "t/" }), 1);
+  await dkv.prints(`index drop ${index}`);
 }
 
 /** Replaces the keys below `r/`, so that the key with the number `at` has the rank `ranks[at]`. */
@@ -170,6 +208,7 @@ for (const shards of [0, 3]) {
     const setting = { cluster, kv, dkv };
     await createQueryAndDrop(setting);
     await showNoEntries(setting);
+    await queryAndDeletePartially(setting);
     // An import warns of other shards that have keys and lower revisions than the export.
     await kv.delete({ prefix: "" });
     await moveUniqueValues(setting);
