@@ -59,11 +59,24 @@ import base_sliding_map_ts from "../../base/sliding_map.ts" with { type: "text" 
 import base_text_ts from "../../base/text.ts" with { type: "text" };
 import base_timer_ts from "../../base/timer.ts" with { type: "text" };
 import client_arguments_ts from "../../client/arguments.ts" with { type: "text" };
+import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
 import client_deletes_ts from "../../client/deletes.ts" with { type: "text" };
+import client_index_query_ts from "../../client/index_query.ts" with { type: "text" };
+import client_indexes_ts from "../../client/indexes.ts" with { type: "text" };
 import client_keys_ts from "../../client/keys.ts" with { type: "text" };
+import client_list_ts from "../../client/list.ts" with { type: "text" };
+import client_operation_ts from "../../client/operation.ts" with { type: "text" };
 import client_owner_ts from "../../client/owner.ts" with { type: "text" };
+import client_prefix_ts from "../../client/prefix.ts" with { type: "text" };
+import client_query_delete_ts from "../../client/query_delete.ts" with { type: "text" };
+import client_queues_queue_limits_ts from "../../client/queues/queue_limits.ts" with { type: "text" };
+import client_queues_queue_message_ts from "../../client/queues/queue_message.ts" with { type: "text" };
+import client_requests_ts from "../../client/requests.ts" with { type: "text" };
+import client_required_indexes_ts from "../../client/required_indexes.ts" with { type: "text" };
 import client_rerouting_ts from "../../client/rerouting.ts" with { type: "text" };
+import client_result_ts from "../../client/result.ts" with { type: "text" };
 import client_shards_ts from "../../client/shards.ts" with { type: "text" };
+import client_span_ts from "../../client/span.ts" with { type: "text" };
 import client_splitter_ts from "../../client/splitter.ts" with { type: "text" };
 import client_transport_addresses_ts from "../../client/transport/addresses.ts" with { type: "text" };
 import client_transport_call_order_ts from "../../client/transport/call_order.ts" with { type: "text" };
@@ -92,6 +105,7 @@ import client_transport_worker_requests_ts from "../../client/transport/worker_r
 import client_turns_ts from "../../client/turns.ts" with { type: "text" };
 import proto_formats_api_version_ts from "../../proto/formats/api_version.ts" with { type: "text" };
 import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" with { type: "text" };
+import proto_formats_case_folding_ts from "../../proto/formats/case_folding.ts" with { type: "text" };
 import proto_formats_cluster_summary_ts from "../../proto/formats/cluster_summary.ts" with { type: "text" };
 import proto_formats_deadline_ts from "../../proto/formats/deadline.ts" with { type: "text" };
 import proto_formats_denokv_key_ts from "../../proto/formats/denokv_key.ts" with { type: "text" };
@@ -100,7 +114,11 @@ import proto_formats_denokv_keys_ts from "../../proto/formats/denokv_keys.ts" wi
 import proto_formats_denokv_value_ts from "../../proto/formats/denokv_value.ts" with { type: "text" };
 import proto_formats_folder_ts from "../../proto/formats/folder.ts" with { type: "text" };
 import proto_formats_heartbeat_ts from "../../proto/formats/heartbeat.ts" with { type: "text" };
+import proto_formats_index_definition_ts from "../../proto/formats/index_definition.ts" with { type: "text" };
+import proto_formats_index_entry_ts from "../../proto/formats/index_entry.ts" with { type: "text" };
+import proto_formats_index_selection_ts from "../../proto/formats/index_selection.ts" with { type: "text" };
 import proto_formats_index_text_ts from "../../proto/formats/index_text.ts" with { type: "text" };
+import proto_formats_index_value_ts from "../../proto/formats/index_value.ts" with { type: "text" };
 import proto_formats_json_text_ts from "../../proto/formats/json_text.ts" with { type: "text" };
 import proto_formats_json_wrappers_ts from "../../proto/formats/json_wrappers.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
@@ -127,6 +145,7 @@ import service_console_keys_ts from "../../service/console/keys.ts" with { type:
 import service_console_live_ts from "../../service/console/live.ts" with { type: "text" };
 import service_console_location_ts from "../../service/console/location.ts" with { type: "text" };
 import service_console_overview_ts from "../../service/console/overview.ts" with { type: "text" };
+import service_console_query_ts from "../../service/console/query.ts" with { type: "text" };
 import service_console_queue_actions_ts from "../../service/console/queue_actions.ts" with { type: "text" };
 import service_console_queue_charts_ts from "../../service/console/queue_charts.ts" with { type: "text" };
 import service_console_queue_messages_ts from "../../service/console/queue_messages.ts" with { type: "text" };
@@ -161,11 +180,24 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/text.ts": base_text_ts,
   "base/timer.ts": base_timer_ts,
   "client/arguments.ts": client_arguments_ts,
+  "client/contenders.ts": client_contenders_ts,
   "client/deletes.ts": client_deletes_ts,
+  "client/index_query.ts": client_index_query_ts,
+  "client/indexes.ts": client_indexes_ts,
   "client/keys.ts": client_keys_ts,
+  "client/list.ts": client_list_ts,
+  "client/operation.ts": client_operation_ts,
   "client/owner.ts": client_owner_ts,
+  "client/prefix.ts": client_prefix_ts,
+  "client/query_delete.ts": client_query_delete_ts,
+  "client/queues/queue_limits.ts": client_queues_queue_limits_ts,
+  "client/queues/queue_message.ts": client_queues_queue_message_ts,
+  "client/requests.ts": client_requests_ts,
+  "client/required_indexes.ts": client_required_indexes_ts,
   "client/rerouting.ts": client_rerouting_ts,
+  "client/result.ts": client_result_ts,
   "client/shards.ts": client_shards_ts,
+  "client/span.ts": client_span_ts,
   "client/splitter.ts": client_splitter_ts,
   "client/transport/addresses.ts": client_transport_addresses_ts,
   "client/transport/call_order.ts": client_transport_call_order_ts,
@@ -194,6 +226,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/turns.ts": client_turns_ts,
   "proto/formats/api_version.ts": proto_formats_api_version_ts,
   "proto/formats/bookkeeping.ts": proto_formats_bookkeeping_ts,
+  "proto/formats/case_folding.ts": proto_formats_case_folding_ts,
   "proto/formats/cluster_summary.ts": proto_formats_cluster_summary_ts,
   "proto/formats/deadline.ts": proto_formats_deadline_ts,
   "proto/formats/denokv_key.ts": proto_formats_denokv_key_ts,
@@ -202,7 +235,11 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/denokv_value.ts": proto_formats_denokv_value_ts,
   "proto/formats/folder.ts": proto_formats_folder_ts,
   "proto/formats/heartbeat.ts": proto_formats_heartbeat_ts,
+  "proto/formats/index_definition.ts": proto_formats_index_definition_ts,
+  "proto/formats/index_entry.ts": proto_formats_index_entry_ts,
+  "proto/formats/index_selection.ts": proto_formats_index_selection_ts,
   "proto/formats/index_text.ts": proto_formats_index_text_ts,
+  "proto/formats/index_value.ts": proto_formats_index_value_ts,
   "proto/formats/json_text.ts": proto_formats_json_text_ts,
   "proto/formats/json_wrappers.ts": proto_formats_json_wrappers_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
@@ -229,6 +266,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "service/console/live.ts": service_console_live_ts,
   "service/console/location.ts": service_console_location_ts,
   "service/console/overview.ts": service_console_overview_ts,
+  "service/console/query.ts": service_console_query_ts,
   "service/console/queue_actions.ts": service_console_queue_actions_ts,
   "service/console/queue_charts.ts": service_console_queue_charts_ts,
   "service/console/queue_messages.ts": service_console_queue_messages_ts,

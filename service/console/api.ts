@@ -86,7 +86,7 @@ const WRITE_REGEXP =
  * database, but a page stays open while they are restored or created again. So this asks the node
  * for both ids, and replaces a client that has other ids.
  */
-async function clientOf(
+export async function clientOf(
   { database: name = "", signal }: CallOptions,
 ): Promise<Shards> {
   const { database } = parseShardName(name);

@@ -16,7 +16,8 @@ import { printable, shortened } from "../../base/text.ts";
 import { parseDenoKvText } from "../../proto/formats/denokv_key_text.ts";
 import { parseEntryKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvParts } from "../../proto/formats/folder.ts";
-import type { Entry } from "../../proto/generated/console_data.ts";
+import { conditionText } from "../../proto/formats/index_text.ts";
+import type { Entry, Index } from "../../proto/generated/console_data.ts";
 import type { Bytes } from "./api.ts";
 import { currentPlace, href } from "./location.ts";
 import { durationText } from "./units.ts";
@@ -172,6 +173,22 @@ export function commandText(
   const isAmbiguous = operands.some((operand) => operand.startsWith("-"));
   const words = isAmbiguous ? [flags, "--", operands] : [operands, flags];
   return `dkv ${name} ${quoted(words.flat())}`;
+}
+
+/** The command `dkv index` for one index, with further options. */
+export function indexCommand(
+  verb: string,
+  { prefix, name, fields, unique, ignoreCase = false, where = [] }: Index,
+  options: Parameters<typeof commandText>[2],
+): string {
+  return commandText("index", [verb, name], {
+    prefix: keyWord(prefix),
+    fields: fields.join(),
+    unique,
+    "ignore-case": ignoreCase,
+    where: where.map(conditionText),
+    ...options,
+  });
 }
 
 export function databaseOf(shard: string): string {

@@ -5,53 +5,39 @@
  * @module
  */
 
-import { type ComponentChildren, h, type VNode } from "preact";
-import { useState } from "preact/hooks";
+import { type ComponentChildren, h } from "preact";
 import { hasCode } from "../../base/errors.ts";
 import { prefixEnd } from "../../base/latin1.ts";
 import { formatCount } from "../../base/text.ts";
 import {
+  optionTexts,
   stateText,
+  typedCondition,
   typedFields,
-  typedValueJson,
 } from "../../proto/formats/index_text.ts";
 import type { Database } from "../../proto/generated/console.ts";
 import {
   type Index,
   INDEXES_METHODS,
   type IndexInfo,
-  type IndexRange,
 } from "../../proto/generated/console_data.ts";
-import {
-  type Action,
-  actionButton,
-  type Answers,
-  commandLine,
-} from "./action.ts";
+import { type Action, actionButton, type Answers } from "./action.ts";
 import { type Bytes, call, callOwner, inTurn, shardsOf } from "./api.ts";
-import {
-  bytesOf,
-  commandText,
-  keyText,
-  keyView,
-  keyWord,
-  lineOf,
-} from "./display.ts";
-import { hrefWith, selectionHref } from "./location.ts";
-import { entryRow, PAGE_ROWS, Records } from "./records.ts";
+import { bytesOf, indexCommand, keyText, keyView, lineOf } from "./display.ts";
+import { currentPlace, href, selectionHref } from "./location.ts";
+import type { QueryProps } from "./query.ts";
 import {
   badge,
-  card,
   cardOf,
   grid,
-  labeled,
   type PageProps,
   tags,
   useLoad,
+  when,
 } from "./view.ts";
 
-const { a, button, code, div, form, input, p, select, option } = tags;
-const { CreateIndexes, DropIndex, ListIndexes, Query } = INDEXES_METHODS;
+const { a, code, div, p } = tags;
+const { CreateIndexes, DropIndex, ListIndexes } = INDEXES_METHODS;
 
 /** The list shows at most this many indexes. A longer prefix leads to the others. */
 const SHOWN_INDEXES_MAX = 100;
@@ -66,8 +52,16 @@ function shardsWith(database: Database, prefix: Bytes): string[] {
 }
 
 /** Identifies an index in the URL. */
-function idOf({ prefix, name, fields, unique }: Index): Bytes {
-  return prefix + bytesOf(JSON.stringify([name, fields, unique]));
+function idOf(index: Index): Bytes {
+  const { prefix, name, fields, unique } = index;
+  const parts = [name, fields, unique, ...optionTexts(index)];
+  return prefix + bytesOf(JSON.stringify(parts));
+}
+
+/** The URL of a new query of the index with this id; without an id, of the open folder. */
+function queryHref(index?: Bytes): string {
+  const { prefix, search, folder } = currentPlace().parameters;
+  return href("keys", { prefix, search, folder, index });
 }
 
 /** The indexes whose prefix begins with `prefix`, from all shards. */
@@ -115,58 +109,57 @@ export function Indexes(props: IndexesProps): ComponentChildren {
   });
   const key = parameters["index"];
   const { index } = loaded.data?.find(({ index }) => idOf(index) === key) ?? {};
-  return [
-    list,
-    index &&
-    div(
-      { class: "wide" },
-      h(QueryCard, { key, index, shard: shardOf(index), isStale, parameters }),
-    ),
-  ];
+  if (key === undefined || loaded.data === undefined) return [list];
+  const query = index
+    ? h(LoadedQuery, { ...props, key, index, shard: shardOf(index) })
+    : p(
+      { class: "state" },
+      "The selected index isn't in the list. ",
+      a({ href: queryHref() }, "Close the query"),
+    );
+  return [list, div({ class: "wide" }, query)];
+}
+
+function LoadedQuery(props: QueryProps): ComponentChildren {
+  const module = useLoad(() => import("./query.ts"), []);
+  return when(module, ({ QueryCard }) => h(QueryCard, props));
 }
 
 function rowOf(info: IndexInfo, shard: string): ComponentChildren[] {
   const { index, state, entries } = info;
-  const link = a(
-    { href: hrefWith({ index: idOf(index), start: undefined }) },
-    index.name,
-  );
+  const link = a({ href: queryHref(idOf(index)) }, index.name);
+  const options = [...index.unique ? ["unique"] : [], ...optionTexts(index)];
   return [
     [keyView(index.prefix), " ", state === "ready" ? link : index.name],
-    [code(null, index.fields.join(", ")), " ", index.unique && badge("unique")],
+    [
+      code(null, index.fields.join(", ")),
+      options.map((text) => [" ", badge(text)]),
+    ],
     badge(stateText(info), TONES[state]),
     formatCount(entries),
     actionButton("Drop", dropAction(index, shard)),
   ];
 }
 
-/** The command `dkv index` for one index, with further options. */
-function indexCommand(
-  verb: string,
-  { prefix, name, fields, unique }: Index,
-  options: Parameters<typeof commandText>[2],
-): string {
-  return commandText("index", [verb, name], {
-    prefix: keyWord(prefix),
-    fields: fields.join() !== name && fields.join(),
-    unique,
-    ...options,
-  });
-}
-
 function createAction(database: Database, prefix: Bytes): Action {
   const shown = lineOf(prefix);
+  const conditionsOf = (answer: Answers) =>
+    answer("Conditions").split("\n").filter((line) => line.trim()).map(
+      typedCondition,
+    );
   const indexOf = (answer: Answers): Index => ({
     prefix: bytesOf(answer("Prefix")),
     name: answer("Name"),
     fields: typedFields(answer("Fields") || answer("Name")),
     unique: answer("Unique") === "yes",
+    ignoreCase: answer("Ignore case") === "yes" || undefined,
+    where: conditionsOf(answer).filter((condition) => condition !== null),
   });
   return {
     title: "New index",
     verb: "Create",
     about:
-      "Fields are paths into the JSON values, such as customer, address.city. By default, the name is the only field. Programs can go on writing during the build.",
+      "Fields are paths into the JSON values, such as customer, address.city. By default, the name is the only field. With conditions such as deletedAt=null, one per line, the index has only the records that meet them all. Programs can go on writing during the build.",
     questions: [
       {
         name: "Prefix",
@@ -176,10 +169,15 @@ function createAction(database: Database, prefix: Bytes): Action {
       { name: "Name" },
       { name: "Fields", isOptional: true },
       { name: "Unique", kind: ["no", "yes"] },
+      { name: "Ignore case", kind: ["no", "yes"] },
+      { name: "Conditions", kind: "lines", isOptional: true },
     ],
     command: (answer) =>
       indexCommand("create", indexOf(answer), { database: database.name }),
     async run(answer) {
+      if (conditionsOf(answer).includes(null)) {
+        throw new Error("Write each condition as FIELD=VALUE.");
+      }
       const index = indexOf(answer);
       const { indexes: [info] } = await callOwner(
         CreateIndexes,
@@ -211,115 +209,4 @@ function dropAction(index: Index, database: string): Action {
         key: index.prefix,
       }),
   };
-}
-
-/** What the user has entered into the form of a query. An empty text selects all values. */
-interface Filter {
-  /** One text for each field. */
-  readonly equals: readonly string[];
-  readonly from: string;
-  readonly to: string;
-  readonly reverse: boolean;
-}
-
-interface QueryProps {
-  readonly index: Index;
-  /** The database or shard with the index. */
-  readonly shard: string;
-  readonly isStale: boolean;
-  readonly parameters: PageProps["parameters"];
-}
-
-function QueryCard(props: QueryProps): VNode {
-  const { index } = props;
-  const [filter, setFilter] = useState<Filter>({
-    equals: [],
-    from: "",
-    to: "",
-    reverse: false,
-  });
-  const onSubmit = (event: Event) => {
-    event.preventDefault();
-    const entered = new FormData(event.target as HTMLFormElement);
-    const equals = entered.getAll("equals").map(String);
-    location.assign(hrefWith({ start: undefined }));
-    setFilter({
-      equals: equals.slice(0, equals.findLastIndex(Boolean) + 1),
-      from: String(entered.get("from")),
-      to: String(entered.get("to")),
-      reverse: entered.get("order") === "descending",
-    });
-  };
-  const field = (title: string, name: string) =>
-    div({ class: "field" }, labeled(title, input({ name, spellcheck: false })));
-  const orders = ["ascending", "descending"].map((text) => option(null, text));
-  return card(
-    `Query ${index.name}`,
-    null,
-    form(
-      { class: "bar fields", onSubmit },
-      index.fields.map((path) => field(`${path} equals`, "equals")),
-      field("Next field from", "from"),
-      field("Up to, exclusive", "to"),
-      labeled("Order", select({ name: "order" }, orders)),
-      button({ class: "primary" }, "Find"),
-    ),
-    p(
-      { class: "note" },
-      `A value is JSON, such as 25, "25" or {"$date":"2026-12-25T10:15:00Z"}. Anything else is a text.`,
-    ),
-    h(Results, { ...props, key: JSON.stringify(filter), filter }),
-  );
-}
-
-function rangeOf(index: Index, { equals, from, to }: Filter): IndexRange {
-  const gap = equals.indexOf("");
-  if (gap >= 0) {
-    const text = `Enter ${
-      index.fields[gap]
-    }, too: the index sorts by it first.`;
-    throw new Error(text);
-  }
-  return {
-    index,
-    equals: equals.map(typedValueJson),
-    start: from === "" ? undefined : typedValueJson(from),
-    end: to === "" ? undefined : typedValueJson(to),
-  };
-}
-
-/** One page of the results of a query. */
-function Results(
-  { index, shard: database, isStale, filter, parameters }: QueryProps & {
-    filter: Filter;
-  },
-): ComponentChildren {
-  const { equals, from, to, reverse } = filter;
-  const { start: cursor = "" } = parameters;
-  const load = async (signal: AbortSignal) => {
-    const range = rangeOf(index, filter);
-    const page = { limit: PAGE_ROWS, cursor, serializable: isStale };
-    const { entries, positions, more } = await call(Query, {
-      range,
-      reverse,
-      ...page,
-    }, { database, signal });
-    return { rows: entries.map(entryRow), next: more ? positions.at(-1)! : "" };
-  };
-  const command = indexCommand("query", index, {
-    equals,
-    from: from !== "" && from,
-    to: to !== "" && to,
-    reverse,
-    database,
-  });
-  const page = useLoad(load, [cursor, isStale]);
-  const records = h(Records, {
-    page,
-    start: cursor,
-    folder: "",
-    summary: "",
-    none: "No record matches.",
-  });
-  return [records, commandLine(command)];
 }

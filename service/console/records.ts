@@ -94,8 +94,11 @@ function tableOf(rows: readonly Row[], folder: Bytes): ComponentChildren {
     .filter((content) => typeof content !== "string");
   const names = [...new Set(records.flatMap((fields) => [...fields.keys()]))];
   const columns = names.slice(0, COLUMNS_MAX).map((name): Column => {
-    const isNumeric = records.map((fields) => fields.get(name) ?? "null")
-      .every((json) => json === "null" || cellOf(json).kind === "number");
+    const values = records.map((fields) => fields.get(name) ?? "null").filter((
+      json,
+    ) => json !== "null");
+    const isNumeric = values.length > 0 &&
+      values.every((json) => cellOf(json).kind === "number");
     return { name, class: isNumeric ? "number" : undefined };
   });
   const headings = columns.map(({ name, ...style }) =>

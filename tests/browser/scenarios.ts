@@ -271,6 +271,57 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await kv.delete({ prefix: "staff/" });
   },
 
+  async "query a partial index that ignores case, and delete by a query"(
+    { kv, tab, dkv },
+  ) {
+    const owners = ["Amy", "AMOS", "Bob", null, undefined];
+    await Promise.all(
+      Array.from(
+        { length: 350 },
+        (_, at) =>
+          kv.put(`tasks/${at}`, JSON.stringify({ owner: owners[at % 5] })),
+      ),
+    );
+    await kv.put("tasks/closed", '{"owner":null,"closedAt":1}');
+    await tab.go("keys?folder=tasks/");
+    await tab.press("New index");
+    await tab.fill("Name", "owner", tab.dialog);
+    await tab.dialog.getByLabel("Ignore case").selectOption("yes");
+    await tab.fill("Conditions", "closedAt = null", tab.dialog);
+    await tab.press("Create", tab.dialog);
+    await tab.see("ignores case");
+    await tab.follow(/^owner$/);
+    await tab.see("finds 350 records");
+    for (
+      const [label, text, count] of [
+        ["is one of", "amy\nnull", 210],
+        ["starts with", "amo", 70],
+        ["owner equals", "null", 140],
+      ] as const
+    ) {
+      await tab.fill(label, text);
+      await tab.press("Find");
+      await tab.see(`finds ${count} records`);
+      const command = await tab.page.locator(".command code").innerText();
+      assertEquals(await dkv(`${command} --count`), `${count}\n`);
+      // Going back empties the form.
+      await tab.page.goBack();
+      await tab.see("finds 350 records");
+    }
+    await tab.page.goForward();
+    await tab.see("finds 140 records");
+    await tab.checkClipping();
+    const command = await tab.act("Delete these records", "Delete 140 records");
+    await tab.see("140 records deleted.");
+    await tab.press("Close");
+    await tab.see("No record matches.");
+    assertEquals(await kv.count({ prefix: "tasks/" }), 211);
+    await kv.put("tasks/new", "{}");
+    assertEquals(await dkv(command), "1 record deleted\n");
+    await tab.act("Drop the index owner", "Drop", { "to confirm": "owner" });
+    await kv.delete({ prefix: "tasks/" });
+  },
+
   async "format JSON, change a TTL, rename, and see what others do"(
     { kv, tab },
   ) {

@@ -1,0 +1,226 @@
+/**
+ * The query of an index on the page Keys: its form, its records, and deleting them. The URL holds
+ * the fields of the form. The page loads this module, and with it much of the client library, only
+ * when an index is selected.
+ *
+ * @module
+ */
+
+import { h, type VNode } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
+import { fromLatin1 } from "../../base/latin1.ts";
+import { counted } from "../../base/text.ts";
+import {
+  type FieldValue,
+  type IndexDefinition,
+  type IndexFilter,
+  toIndexRange,
+} from "../../client/index_query.ts";
+import { Indexes } from "../../client/indexes.ts";
+import { Prefix } from "../../client/prefix.ts";
+import { Requests } from "../../client/requests.ts";
+import { decodeExtendedJson } from "../../proto/formats/extended_json.ts";
+import { typedValueJson } from "../../proto/formats/index_text.ts";
+import {
+  type Index,
+  INDEXES_METHODS,
+} from "../../proto/generated/console_data.ts";
+import { type Action, actionButton, commandLine } from "./action.ts";
+import { call, clientOf } from "./api.ts";
+import { bytesOf, databaseOf, indexCommand } from "./display.ts";
+import { href, hrefWith, type Parameters } from "./location.ts";
+import { entryRow, PAGE_ROWS, Records } from "./records.ts";
+import {
+  card,
+  labeled,
+  note,
+  type PageProps,
+  reload,
+  tags,
+  useLoad,
+} from "./view.ts";
+
+const { a, button, div, form, input, option, p, select, textarea } = tags;
+const { Query } = INDEXES_METHODS;
+
+export interface QueryProps extends PageProps {
+  readonly index: Index;
+  /** The database or shard with the index. */
+  readonly shard: string;
+}
+
+/** What the user has entered, as the options of `dkv index query`. False is an empty field. */
+interface Words {
+  readonly equals: readonly string[];
+  readonly "any-of": readonly string[];
+  readonly "starts-with": string | false;
+  readonly from: string | false;
+  readonly to: string | false;
+}
+
+function textOf(parameters: Parameters, name: string): string {
+  return new TextDecoder().decode(fromLatin1(parameters[name] ?? ""));
+}
+
+function wordsOf({ index, parameters }: QueryProps): Words {
+  const equals = index.fields.map((_, at) => textOf(parameters, `equals${at}`));
+  return {
+    equals: equals.slice(0, equals.findLastIndex(Boolean) + 1),
+    "any-of": textOf(parameters, "anyOf").split(/\r?\n/).filter(Boolean),
+    "starts-with": textOf(parameters, "startsWith") || false,
+    from: textOf(parameters, "from") || false,
+    to: textOf(parameters, "to") || false,
+  };
+}
+
+/** The library refuses a value that is no `FieldValue`. */
+function valueOf(word: string): FieldValue {
+  return decodeExtendedJson(typedValueJson(word)) as FieldValue;
+}
+
+/** The table and the deletion both use this filter, so that they select the same records. */
+function filterOf(props: QueryProps): IndexFilter {
+  const { equals, "any-of": anyOf, "starts-with": startsWith, from, to } =
+    wordsOf(props);
+  const skipped = props.index.fields[equals.indexOf("")];
+  if (skipped !== undefined) {
+    throw new Error(`Enter ${skipped}, too: the index sorts by it first.`);
+  }
+  return {
+    equals: equals.map(valueOf),
+    ...anyOf.length > 0 && { anyOf: anyOf.map(valueOf) },
+    ...startsWith && { startsWith },
+    range: {
+      ...from && { start: valueOf(from) },
+      ...to && { end: valueOf(to) },
+    },
+  };
+}
+
+function definitionOf({ prefix, where = [], ...rest }: Index): IndexDefinition {
+  const conditions = where.map(({ field, equals }) => [field, valueOf(equals)]);
+  return {
+    ...rest,
+    prefix: fromLatin1(prefix),
+    where: Object.fromEntries(conditions),
+  };
+}
+
+export function QueryCard(props: QueryProps): VNode {
+  const { index, shard: database, isStale, parameters } = props;
+  const { start = "", order } = parameters;
+  const words = wordsOf(props);
+  const reverse = order === "descending";
+  const request = () => {
+    const query = { ...filterOf(props), index: definitionOf(index) };
+    return {
+      range: toIndexRange(query, new Prefix("")),
+      serializable: isStale,
+    };
+  };
+  const page = useLoad(async (signal) => {
+    const { entries, positions, more } = await call(
+      Query,
+      { ...request(), reverse, cursor: start, limit: PAGE_ROWS },
+      { database, signal },
+    );
+    return { rows: entries.map(entryRow), next: more ? positions.at(-1)! : "" };
+  }, [words, reverse, start, isStale]);
+  const { data: count = 0 } = useLoad(async (signal) => {
+    const counting = { ...request(), countOnly: true };
+    return (await call(Query, counting, { database, signal })).count;
+  }, [words, isStale]);
+  return card(
+    `Query ${index.name}`,
+    count > 0 && actionButton("Delete", deleteAction(props, count), ""),
+    h(QueryForm, props),
+    note(
+      `A value is JSON, such as 25, "25" or {"$date":"2026-12-25T10:15:00Z"}. Anything else is a text. null also finds the records that lack the field. The next field is the first field that the boxes to the left leave open.`,
+    ),
+    h(Records, {
+      page,
+      start,
+      folder: "",
+      summary: count > 0 ? `The query finds ${counted(count, "record")}.` : "",
+      none: "No record matches.",
+    }),
+    commandLine(indexCommand("query", index, { ...words, reverse, database })),
+  );
+}
+
+function QueryForm({ index, parameters }: QueryProps): VNode {
+  const ref = useRef<HTMLFormElement>(null);
+  // Without the reset, the form would keep the texts of a later query when the user goes back.
+  useLayoutEffect(() => ref.current!.reset(), [parameters]);
+  const onSubmit = (event: Event) => {
+    event.preventDefault();
+    const entered: Record<string, string | undefined> = { start: undefined };
+    new FormData(event.target as HTMLFormElement).forEach((text, name) => {
+      entered[name] = bytesOf(String(text)) || undefined;
+    });
+    const url = hrefWith(entered);
+    if (url === location.hash) reload();
+    else location.assign(url);
+  };
+  const shared = (name: string) => (
+    { name, defaultValue: textOf(parameters, name), spellcheck: false }
+  );
+  const field = (title: string, control: VNode) =>
+    div({ class: "field" }, labeled(title, control));
+  const lines = { rows: 1, placeholder: "one per line" };
+  const orders = ["ascending", "descending"].map((text) => {
+    const state = {
+      value: text,
+      defaultSelected: text === parameters["order"],
+    };
+    return option(state, text);
+  });
+  return form(
+    { class: "bar fields query", onSubmit, ref },
+    index.fields.map((path, at) =>
+      field(`${path} equals`, input(shared(`equals${at}`)))
+    ),
+    field("Next field is one of", textarea({ ...shared("anyOf"), ...lines })),
+    field("Next field starts with", input(shared("startsWith"))),
+    field("Next field from", input(shared("from"))),
+    field("Up to, exclusive", input(shared("to"))),
+    labeled("Order", select({ name: "order" }, orders)),
+    button({ class: "primary" }, "Find"),
+  );
+}
+
+/** `count` is the number of records that the user has been shown. */
+function deleteAction(props: QueryProps, count: number): Action {
+  const { index, shard: database } = props;
+  const words = wordsOf(props);
+  const all = !Object.values(words).flat().some(Boolean);
+  const which = all
+    ? `all records in the index ${index.name}`
+    : "the records that the query finds, on all pages,";
+  return {
+    title: "Delete these records",
+    verb: `Delete ${counted(count, "record")}`,
+    about: `This removes ${which} from the database ${
+      databaseOf(database)
+    }. It works in batches, and stops if you close this dialog.`,
+    isDestructive: true,
+    ...all && { confirmation: "all" },
+    command: () => indexCommand("del", index, { ...words, all, database }),
+    async run(_, { signal }) {
+      const shards = await clientOf({ database, signal });
+      const indexes = new Indexes(new Requests(shards));
+      const definition = definitionOf(index);
+      const options = { ...filterOf(props), signal };
+      const now = await indexes.count(definition, options);
+      if (now > 2 * count) {
+        const found = counted(now, "record");
+        throw new Error(`Not deleted: the query now finds ${found}.`);
+      }
+      const { deleted } = await indexes.delete(definition, options);
+      const { prefix } = index;
+      const link = a({ href: href("history", { prefix }) }, "the history");
+      const text = `${counted(deleted, "record")} deleted.`;
+      return p(null, text, " You can bring them back from ", link, ".");
+    },
+  };
+}
