@@ -8,7 +8,7 @@
 import { compareBytes } from "../../base/byte_order.ts";
 import { isBytes } from "../../base/is_bytes.ts";
 import { isPlainObject, type Path } from "../../proto/formats/extended_json.ts";
-import type { Container } from "../../proto/formats/json_text.ts";
+import { type Container, isContainer } from "../../proto/formats/json_text.ts";
 
 /** A part in which two values differ. @internal */
 export interface Difference {
@@ -135,18 +135,27 @@ export function withFields(
 
 /** A copy of a value that has no cycle, at any depth. @internal */
 export function deepCopy(value: unknown): unknown {
-  const root = { value };
-  const pending: Container[] = [root];
+  const root = [value];
+  const pending: unknown[] = [root];
+  const copyOf = (part: unknown) => {
+    const copy = shallowCopy(part);
+    pending.push(copy);
+    return copy;
+  };
   for (const parent of pending) {
-    for (const name of Object.keys(parent)) {
-      if (typeof parent[name] !== "object") continue;
-      const copy = parent[name] = shallowCopy(parent[name]);
-      if (Array.isArray(copy) || isPlainObject(copy)) {
-        pending.push(copy as Container);
+    if (Array.isArray(parent)) {
+      for (let i = 0; i < parent.length; i++) {
+        if (isContainer(parent[i])) parent[i] = copyOf(parent[i]);
+      }
+    } else if (isPlainObject(parent)) {
+      for (const name in parent) {
+        if (isContainer(parent[name]) && Object.hasOwn(parent, name)) {
+          parent[name] = copyOf(parent[name]);
+        }
       }
     }
   }
-  return root.value;
+  return root[0];
 }
 
 function shallowCopy(part: unknown): unknown {

@@ -22,6 +22,7 @@ import {
 import type { Entry } from "../result.ts";
 import {
   arrayOn,
+  deepCopy,
   differences,
   idOf,
   partAt,
@@ -186,11 +187,13 @@ export function parseJson<Output>(
   const { key } = entry, text = textOf(entry);
   const stored = decode(key, text);
   if (schema === undefined) return stored as Output;
+  // A transform may change `stored` in place, so the output is compared with the text, or with a
+  // copy if the text has wrappers, which are slow to encode.
+  const copy = text.includes('"$') ? deepCopy(stored) : undefined;
   return andThen(schema["~standard"].validate(stored), (result) => {
     const output = outputOf(key, result);
-    if (isEncodedAs(output, text)) return output;
-    // Decodes the text again, because a transform may have changed `stored` in place.
-    return withDefaults(key, { stored: decodeExtendedJson(text), output });
+    if (copy === undefined && isEncodedAs(output, text)) return output;
+    return withDefaults(key, { stored: copy ?? decode(key, text), output });
   });
 }
 

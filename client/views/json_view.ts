@@ -226,10 +226,11 @@ export class JsonView<Input, Output = Input, Declared = never>
 
   /**
    * Replaces a value by what `change` makes of it, and returns the new value, like `Client.update`.
-   * The record keeps the stored fields that the schema doesn't know, also in nested objects.
+   * The record keeps the stored fields that the schema doesn't know, also in nested objects, and
+   * each unchanged value keeps its text.
    *
    * @throws {DkvError} VALUE_INVALID if the stored value or the new value is invalid, or if an
-   *   unknown field is in an array that has changed.
+   *   element of an array has an unknown field, and was moved, replaced or removed.
    */
   async update(
     key: string,

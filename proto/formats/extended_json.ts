@@ -186,8 +186,9 @@ function isInSafeRange(value: number): boolean {
 
 /** Encodes a value as a wrapper; undefined if the value needs none, or has none. */
 function writeWrapper(value: unknown): string | undefined {
-  if (typeof value === "number" && !Number.isFinite(value)) {
-    return `{"$numberDouble":"${value}"}`;
+  if (typeof value === "string") return undefined;
+  if (typeof value === "number") {
+    return Number.isFinite(value) ? undefined : `{"$numberDouble":"${value}"}`;
   }
   if (typeof value === "bigint") {
     const name = BigInt.asIntN(64, value) === value ? "$numberLong" : "$bigint";
@@ -229,9 +230,10 @@ function unwrapAll(json: unknown): unknown {
   for (const parent of pending) {
     for (const name of Object.keys(parent)) {
       const part = parent[name];
+      if (!isContainer(part)) continue;
       // `JSON.parse` makes even `__proto__` an own field, so no assignment changes a prototype.
       if (hasWrapperShape(part)) parent[name] = unwrap(part) ?? part;
-      else if (isContainer(part)) pending.push(part);
+      else pending.push(part);
     }
   }
   return root.json;
