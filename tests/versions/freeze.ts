@@ -183,6 +183,10 @@ async function recordCalls(cluster: TestCluster): Promise<RecordedCall[]> {
     };
     return {
       ...post,
+      // The client cancels a call whose answer it no longer needs, which leaves no status to
+      // compare.
+      isReplayable: post.isReplayable &&
+        Buffer.concat(post.response).includes("grpc-status"),
       request: bodyOf("request"),
       response: bodyOf("response"),
     };
