@@ -10,6 +10,9 @@
  * V8 optimizes fully only the hottest functions, and collects garbage less often, on one thread.
  */
 export const TEST_V8_FLAGS = [
+  // V8's defaults, instead of the nodes' lower thresholds.
+  "--invocation-count-for-maglev=400",
+  "--minimum-invocations-after-ic-update=500",
   "--invocation-count-for-turbofan=60000",
   "--min-semi-space-size=32",
   "--max-semi-space-size=32",
