@@ -13,8 +13,8 @@ import { differences, partAt } from "./json_difference.ts";
 import { InvalidValueError } from "./json_schema.ts";
 
 /**
- * Checks the numbers that the program has left as they were in `input`, and that have another type
- * in the schema's `output`.
+ * Checks the numbers, bare or in strings, that the program has left as they were in `input`, and
+ * that have another type in the schema's `output`.
  *
  * @throws {InvalidValueError}
  * @internal
@@ -27,9 +27,11 @@ export function checkNotRounded(
   for (const { path, kind } of differences(input, output)) {
     const from = partAt(input, path), to = partAt(output, path);
     if (kind !== "retyped" || from !== partAt(stored, path)) continue;
-    if (typeof from !== "number" && typeof from !== "bigint") continue;
+    if (typeof from === "object") continue;
     if (typeof to === "object" || Number(to) !== Number(from)) continue;
-    const digits = typeof from === "bigint" ? String(from) : textAt(path);
+    const digits = typeof from === "number"
+      ? textAt(path)
+      : String(from).trim();
     if (!areDifferentNumbers(digits, String(to))) continue;
     throw new InvalidValueError(key, {
       problem: "would lose digits",

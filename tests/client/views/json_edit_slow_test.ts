@@ -123,6 +123,8 @@ clientSteps("exact records", {
         [z.coerce.bigint(), long, long],
         [z.coerce.string(), long, `"${long}"`],
         [z.coerce.number(), long, long],
+        [z.coerce.number(), `"${long}"`, `"${long}"`],
+        [z.coerce.number(), '"19.90"', "19.9"],
         [z.coerce.number(), "1000000000000000000", "1e+18"],
         [z.coerce.string(), fraction, fraction],
         [z.coerce.string(), "1.50", '"1.5"'],
