@@ -1,7 +1,7 @@
 /**
- * Counts the state that isn't keys: indexes, queues, locks, users and other databases. `dkv export`
- * and `dkv revert` handle only keys, and print these counts, so that nobody deletes a database in
- * the belief that its export has everything.
+ * Counts the state that isn't keys: indexes, queues, locks, migrations, users and other databases.
+ * `dkv export` and `dkv revert` handle only keys, and print these counts, so that nobody deletes a
+ * database in the belief that its export has everything.
  *
  * Each description is a phrase that can follow "leaves out". Counting needs a majority and
  * permissions, but must not fail a command that has done its work. So without a count, the phrase
@@ -13,13 +13,14 @@
 
 import { compareBytes } from "../base/byte_order.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
-import { prefixEnd, toLatin1 } from "../base/latin1.ts";
+import { fromLatin1, prefixEnd, toLatin1 } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { counted, formatCount, listed, printable } from "../base/text.ts";
 import type { CallOptions } from "../client/arguments.ts";
 import type { Client } from "../client/client.ts";
 import { toBytes } from "../client/keys.ts";
 import { Users } from "../client/users.ts";
+import { MIGRATIONS, pathOfBytes } from "../proto/formats/bookkeeping.ts";
 import { MESSAGE_STATES } from "../proto/formats/queue_path.ts";
 import {
   KEY_VALUE_METHODS,
@@ -178,10 +179,54 @@ export function describeLocks(
   return `${formatCount(locks)} locks or elections`;
 }
 
+/**
+ * Counts the named migrations of a shard that cover keys of a range, as far as the user may read
+ * them. Null if the shard can't tell.
+ *
+ * @throws {DkvError} WRONG_SHARD if the shard has split: count in its successors instead
+ */
+export async function countMigrations(
+  shard: Pick<Client, "list">,
+  range: Range,
+): Promise<number | null> {
+  // A user who may not read all checkpoints may still read the checkpoints within the range.
+  for (const start of ["", toLatin1(prefixOf(range))]) {
+    const scan = {
+      prefix: fromLatin1(MIGRATIONS + start),
+      keysOnly: true,
+      ...BRIEFLY,
+    };
+    try {
+      let count = 0;
+      for await (const { keyBytes } of shard.list(scan)) {
+        // The path is the prefix of the view, a zero byte, and the name.
+        const path = pathOfBytes(keyBytes);
+        if (overlaps(range, path.subarray(0, path.lastIndexOf(0)))) count++;
+      }
+      return count;
+    } catch (error) {
+      if (!hasCode(error, "PERMISSION_DENIED")) return noCountAfter(error);
+    }
+  }
+  return 0;
+}
+
+/** Describes the named migrations of several shards; null if there are none. */
+export function describeMigrations(
+  shards: readonly (number | null)[],
+): string | null {
+  if (!shards.every((count) => count !== null)) {
+    return "the progress of any named migrations";
+  }
+  const total = shards.reduce((sum, count) => sum + count, 0);
+  if (total === 0) return null;
+  return `the progress of ${counted(total, "named migration")}`;
+}
+
 /** Names the indexes that cover keys of a range; null if there are none. */
 export async function describeIndexes(
   client: Pick<Client, "indexes">,
-  { start, end }: Range,
+  range: Range,
 ): Promise<string | null> {
   let all;
   try {
@@ -192,9 +237,9 @@ export async function describeIndexes(
   }
   const names = all.flatMap(({ prefix, name }) => {
     const bytes = toBytes(prefix);
-    const overlaps = isWithin({ start, end }, bytes) ||
-      toLatin1(start).startsWith(toLatin1(bytes));
-    return overlaps ? [`${name} of ${printable(bytes) || "all keys"}`] : [];
+    return overlaps(range, bytes)
+      ? [`${name} of ${printable(bytes) || "all keys"}`]
+      : [];
   });
   if (names.length === 0) return null;
   const some = names.slice(0, NAMED_INDEXES_MAX).join(", ");
@@ -240,6 +285,12 @@ function prefixOf({ start, end }: Range): Uint8Array {
   if (prefixEnd(toLatin1(start)) === toLatin1(end)) return start;
   const length = start.findIndex((byte, at) => byte !== end[at]);
   return length < 0 ? start : start.subarray(0, length);
+}
+
+/** True if a range has keys that begin with a prefix. */
+function overlaps(range: Range, prefix: Uint8Array): boolean {
+  return isWithin(range, prefix) ||
+    toLatin1(range.start).startsWith(toLatin1(prefix));
 }
 
 function isWithin({ start, end }: Range, key: Uint8Array): boolean {

@@ -38,7 +38,13 @@ import { EXIT, notFound, UsageError } from "../exit.ts";
 import { defined, moment, number, toggle, unixMsOf } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
-import { countQueues, describeQueues, type QueueCounts } from "../left_out.ts";
+import {
+  countMigrations,
+  countQueues,
+  describeMigrations,
+  describeQueues,
+  type QueueCounts,
+} from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import {
   keyOf,
@@ -174,10 +180,16 @@ export const revert = command({
     const { "dry-run": dryRun = false } = cli.flags;
     const reverter = new Reverter();
     const queues: (QueueCounts | null)[] = [];
+    const migrations: (number | null)[] = [];
     await forEachShard(cli, async (shard, { period, progress, owns }) => {
       const calls = revertCalls(shard, { period, dryRun, owns });
       await reverter.revertShard(progress, calls);
-      queues.push(await countQueues(shard, period.range));
+      const [ofQueues, ofMigrations] = await Promise.all([
+        countQueues(shard, period.range),
+        countMigrations(shard, period.range),
+      ]);
+      queues.push(ofQueues);
+      migrations.push(ofMigrations);
     });
     const { reverted, conflicts, skipped } = reverter;
     const refused = Array.from(
@@ -196,8 +208,9 @@ export const revert = command({
       parts.filter(Boolean).join("; "),
     );
     noteRefused(refused);
-    const untouched = describeQueues(queues);
-    if (untouched !== null) note(`dkv: a revert leaves out ${untouched}`);
+    const untouched = [describeQueues(queues), describeMigrations(migrations)]
+      .filter(Boolean).join("; ");
+    if (untouched !== "") note(`dkv: a revert leaves out ${untouched}`);
     return conflicts + refused.length > 0 ? EXIT.notFound : EXIT.done;
   },
 });

@@ -25,10 +25,12 @@ import { ExportChecksum, formatRecord } from "../json_lines.ts";
 import {
   BRIEFLY,
   countLocks,
+  countMigrations,
   countQueues,
   describeCluster,
   describeIndexes,
   describeLocks,
+  describeMigrations,
   describeQueues,
 } from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
@@ -125,7 +127,11 @@ async function noteLeftOut(
   },
 ): Promise<void> {
   const count = (shard: Client) =>
-    Promise.all([countQueues(shard, range, BRIEFLY), countLocks(shard, range)]);
+    Promise.all([
+      countQueues(shard, range, BRIEFLY),
+      countLocks(shard, range),
+      countMigrations(shard, range),
+    ]);
   const [ofCluster, indexes, counts] = await Promise.all([
     isEverything(range) ? describeCluster(client) : [],
     describeIndexes(client, range),
@@ -140,6 +146,7 @@ async function noteLeftOut(
     indexes,
     describeQueues(counts.map(([queues]) => queues)),
     describeLocks(counts.map(([, locks]) => locks)),
+    describeMigrations(counts.map(([, , migrations]) => migrations)),
     ...exporter.describeLeftOut(),
   ].filter((part) => part !== null);
   if (parts.length === 0) return;
