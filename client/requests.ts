@@ -49,6 +49,7 @@ import type { Owner } from "./owner.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 import type { Shard, ShardCall, Shards } from "./shards.ts";
+import type { Turn } from "./turns.ts";
 
 /** One operation of {@linkcode Client.batch}. */
 export type BatchOperation = Extract<
@@ -72,6 +73,7 @@ export class Requests {
    */
   readonly hasTurn: boolean;
   #root: Requests | undefined;
+  #withTurn: Requests | undefined;
 
   /** By default, the requests for the whole database. */
   constructor(
@@ -112,7 +114,11 @@ export class Requests {
   /** The same requests for a call whose turn has come: see {@linkcode hasTurn}. */
   withTurn(): Requests {
     const { shards, prefix, home } = this;
-    return new Requests(shards, { prefix, home, hasTurn: true });
+    return this.#withTurn ??= new Requests(shards, {
+      prefix,
+      home,
+      hasTurn: true,
+    });
   }
 
   deadline(limits: CallOptions): Deadline {
@@ -134,14 +140,18 @@ export class Requests {
    */
   async inTurn<Result>(
     options: CallOptions & { targets: readonly FullTarget[] },
-    call: (requests: Requests, deadline: Deadline) => Promise<Result>,
+    call: (
+      requests: Requests,
+      deadline: Deadline,
+      turn: Turn,
+    ) => Promise<Result>,
   ): Promise<Result> {
     if (this.connections.isClosing) throw closedError();
     const deadline = this.deadline(options);
     const turn = this.shards.turns.take(options.targets);
     try {
-      await deadline.wait(turn.ready);
-      return await call(this.withTurn(), deadline);
+      if (turn.ready !== null) await deadline.wait(turn.ready);
+      return await call(this.withTurn(), deadline, turn);
     } finally {
       turn.end();
     }

@@ -15,20 +15,30 @@ import { keepRequestAlive } from "./transport/worker_requests.ts";
 
 /** The place of one call in the order of the calls on its keys. @internal */
 export interface Turn {
-  /** Resolves when all earlier turns on the keys have ended. */
-  readonly ready: Promise<unknown>;
+  /** Resolves when all earlier turns on the keys have ended; null if there are none. */
+  readonly ready: Promise<unknown> | null;
+  /** The number of later turns on the keys. Call it only before `end`. */
+  countWaiting(): number;
   /** Call when later calls can no longer overtake the call, or when the call has failed. */
   end(): void;
 }
 
+/** The latest turn on a key. */
+interface LastTurn {
+  /** Resolves when this turn and all earlier turns on the key have ended. */
+  readonly ended: Promise<void>;
+  /** Counts up from 0 while the key has turns. */
+  readonly position: number;
+}
+
 /** @internal */
 export class Turns {
-  /** By the name of a key: resolves when all its turns have ended. */
-  readonly #last = new Map<string, Promise<unknown>>();
+  /** By the name of a key. */
+  readonly #last = new Map<string, LastTurn>();
 
   /** For each key with turns, a promise that resolves when its present turns have ended. */
   get pending(): Promise<unknown>[] {
-    return [...this.#last.values()];
+    return Array.from(this.#last.values(), ({ ended }) => ended);
   }
 
   /** True if no key has a turn. */
@@ -45,16 +55,32 @@ export class Turns {
   /** Takes the next turn on each of the keys. */
   take(targets: readonly FullTarget[]): Turn {
     const names = targets.filter(isKey).map(nameOf);
-    const ready = Promise.all(names.map((name) => this.#last.get(name)));
-    const { promise, resolve: end } = Promise.withResolvers<void>();
-    // A call that gives up early must not let later calls overtake the earlier calls.
-    const ended = Promise.all([ready, promise]).then(() => {
-      for (const name of names) {
-        if (this.#last.get(name) === ended) this.#last.delete(name);
-      }
-    });
-    for (const name of names) this.#last.set(name, ended);
+    const earlier = names.map((name) => this.#last.get(name));
+    const ready = earlier.some(Boolean)
+      ? Promise.all(earlier.map((turn) => turn?.ended))
+      : null;
+    const { promise: ended, resolve } = Promise.withResolvers<void>();
+    const positions = earlier.map((turn) => turn ? turn.position + 1 : 0);
+    names.forEach((name, at) =>
+      this.#last.set(name, { ended, position: positions[at]! })
+    );
     keepRequestAlive(ended);
-    return { ready, end };
+    const release = () => {
+      for (const name of names) {
+        if (this.#last.get(name)?.ended === ended) this.#last.delete(name);
+      }
+      resolve();
+    };
+    return {
+      ready,
+      countWaiting: () =>
+        names.reduce(
+          (sum, name, at) =>
+            sum + this.#last.get(name)!.position - positions[at]!,
+          0,
+        ),
+      // A call that gives up early must not let later calls overtake the earlier calls.
+      end: ready === null ? release : () => void ready.then(release),
+    };
   }
 }

@@ -134,6 +134,9 @@ export class DeclaredIndexes implements ViewIndexes {
   #obstacle: string | null = null;
   /** The running check of the store's indexes, which concurrent calls share. */
   #checking: Promise<readonly IndexInfo[]> | null = null;
+  #checksBegun = 0;
+  /** The number of the latest check that has got its answer, counted from 1. */
+  #lastAnsweredCheck = 0;
 
   constructor(requests: Requests, declarations: readonly Declaration[]) {
     this.#declarations = declarations;
@@ -150,6 +153,11 @@ export class DeclaredIndexes implements ViewIndexes {
   /** False if a put can be sent at once, and will never have to be repeated for an index. */
   get mayDelayWrites(): boolean {
     return !this.isConfirmed || REQUIRED_INDEXES in this.required;
+  }
+
+  /** How many checks have begun so far: see {@linkcode check}. */
+  get checksBegun(): number {
+    return this.#checksBegun;
   }
 
   noteRefusal(error: DkvError): void {
@@ -222,15 +230,20 @@ export class DeclaredIndexes implements ViewIndexes {
 
   /**
    * Creates the missing indexes, and returns the states of the view's indexes. Returns an empty
-   * list once the view no longer needs to check them.
+   * list once the view no longer needs to check them. With `after`, an earlier value of
+   * `checksBegun`, only the confirmation by a later check counts.
    */
-  async check(deadline: Deadline): Promise<readonly IndexInfo[]> {
+  async check(
+    deadline: Deadline,
+    { after = -1 }: { after?: number } = {},
+  ): Promise<readonly IndexInfo[]> {
+    const isKnown = () => this.isConfirmed && this.#lastAnsweredCheck > after;
     const failure = "The store did not confirm the view's indexes";
     // A check that is already running may have read the states before the caller repaired a record.
-    if (this.#checking) {
+    if (this.#checking && !isKnown()) {
       await deadline.wait(this.#checking.catch(() => {}), failure);
     }
-    if (this.isConfirmed) return [];
+    if (isKnown()) return [];
     if (this.#checking === null) {
       // Other calls wait for this check, too, so the caller's signal or short timeout must not end
       // it.
@@ -238,6 +251,7 @@ export class DeclaredIndexes implements ViewIndexes {
       const limits = {
         timeoutMs: Math.max(timeoutMs, this.#requests.connections.timeoutMs),
       };
+      this.#checksBegun++;
       this.#checking = this.#createMissing(limits).finally(() =>
         this.#checking = null
       );
@@ -279,6 +293,7 @@ export class DeclaredIndexes implements ViewIndexes {
     const unready = infos.find(({ unique, state }) =>
       unique && state !== "ready"
     );
+    this.#lastAnsweredCheck = this.#checksBegun;
     this.#isConfirmed = unready === undefined;
     this.#obstacle = unready?.state === "building"
       ? `The write requires the unique index ${

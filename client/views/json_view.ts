@@ -107,6 +107,9 @@ const TRACED_METHODS = [
   "expire",
 ] as const;
 
+/** A put is part of a burst if this many later calls on its key wait for it. */
+const BURST_CALLS_MIN = 8;
+
 /** The reads of a view outside of a transaction. */
 function sourceOf(requests: Requests, indexes: DeclaredIndexes): Source {
   return {
@@ -367,6 +370,10 @@ export class JsonView<Input, Output = Input, Declared = never>
    * Sends a write that may have to wait for an asynchronous schema, or for indexes. The write keeps
    * a turn (`turns.ts`) until it has its result. Otherwise, later calls on its key would overtake a
    * write that is repeated because an index was dropped.
+   *
+   * That takes a round trip for each write, so a burst on one key would time out. The writes of a
+   * burst share one new check of the indexes instead. They end their turns when they are sent, and
+   * are never repeated.
    */
   #writeLater<Result>(
     { key, stored, options }: {
@@ -380,20 +387,30 @@ export class JsonView<Input, Output = Input, Declared = never>
       left: CallOptions,
     ) => Promise<Result>,
   ): Promise<Result> {
-    const checking = Promise.resolve(stored);
-    checking.catch(() => {}); // The error is thrown below, by an await.
+    // The error is thrown below, by an await.
+    if (stored instanceof Promise) stored.catch(() => {});
     checkBytes("key", key);
-    const turn = { ...options, targets: [this.#requests.prefix.key(key)] };
-    return this.#requests.inTurn(turn, async (requests, deadline) => {
+    const { indexes } = this.#definition;
+    const after = indexes.checksBegun;
+    const call = { targets: [this.#requests.prefix.key(key)], ...options };
+    return this.#requests.inTurn(call, async (requests, deadline, turn) => {
       const checked = stored instanceof Promise
-        ? await deadline.wait(checking)
+        ? await deadline.wait(stored)
         : stored;
-      const { indexes } = this.#definition;
-      const keys = new KeyValue(requests);
-      return await writeWhenReady(
-        () => write(keys, checked, { ...deadline.left(), ...indexes.required }),
-        { views: [indexes], deadline },
-      );
+      const send = () =>
+        write(
+          new KeyValue(requests),
+          checked,
+          Object.assign(deadline.left(), indexes.required),
+        );
+      if (!indexes.isConfirmed || turn.countWaiting() < BURST_CALLS_MIN) {
+        return await writeWhenReady(send, { views: [indexes], deadline });
+      }
+      if (indexes.mayDelayWrites) await indexes.check(deadline, { after });
+      await indexes.untilReady(deadline);
+      const result = send();
+      turn.end();
+      return await result;
     });
   }
 }

@@ -1,13 +1,25 @@
 /** Indexes in views and in transactions. The tests of the store cover what an index holds. */
 
-import { assertEquals, assertRejects, assertThrows } from "@std/assert";
+import {
+  assertEquals,
+  assertLess,
+  assertRejects,
+  assertThrows,
+} from "@std/assert";
 import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
 import { type Client, connect, type Tx } from "../../../client/client.ts";
 import { failureKindOf } from "../../../client/queues/refused_messages.ts";
 import { Users } from "../../../client/users.ts";
 import { CommandLine } from "../../cli/command_line.ts";
-import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
+import {
+  clientSteps,
+  create,
+  inEachKind,
+  open,
+  rejectsWith,
+} from "../helpers.ts";
+import { FaultyNetwork } from "../outcomes/faulty_network.ts";
 
 const Order = z.object({
   customer: z.string(),
@@ -241,6 +253,27 @@ clientSteps("indexes of views", {
       await rejectsWith("UNIQUE_VIOLATION", users.put("eve", { email: "a" }));
     },
   ),
+
+  "a burst on one key keeps its order and shares requests, also after a drop":
+    async (kv, cluster) => {
+      using network = new FaultyNetwork();
+      await using web = await open(cluster, [`http://${cluster.addresses[0]}`]);
+      const users = usersOf(web, "burst/");
+      await users.put("ann", { email: "a" });
+      await kv.indexes.drop({ prefix: "burst/", name: "email" });
+      const burst = () =>
+        times(200, async (email) => {
+          const [isNew, { version }, read] = await Promise.all([
+            users.putIfAbsent("ann", { email }),
+            users.put("ann", { email }),
+            users.get("ann"),
+          ]);
+          assertEquals([isNew, version, read], [false, email + 2, { email }]);
+        });
+      const { outcome, paths } = await network.run(burst, { at: 0, fault: {} });
+      if (outcome.status === "rejected") throw outcome.reason;
+      assertLess(paths.length, 100);
+    },
 
   "the first put waits for the build of a unique index": async (kv) => {
     await times(3000, (at) => kv.json("first/").put(`${at}`, { email: at }));
