@@ -99,6 +99,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "runs the same random operations on dkv and on Deno's own store: --help",
       "run tests/service/denokv/main.ts diff",
     ],
+    mongodb: [
+      "sends the same random writes and queries to a view and to a real MongoDB: --seconds 30 --steps N --seed N --shards N",
+      "run tests/client/views/mongodb_diff.ts",
+    ],
   },
 };
 

@@ -25,6 +25,7 @@ export type Program =
   | "kube-controller-manager"
   | "kubeadm"
   | "haproxy"
+  | "mongod"
   | "nghttp"
   | "nginx"
   /** The oldest version of Node that the packages support. */

@@ -1,0 +1,126 @@
+/**
+ * Runs steps on a view of dkv.
+ *
+ * @module
+ */
+
+import {
+  type Client,
+  DkvError,
+  type JsonView,
+  type Tx,
+} from "../../client/client.ts";
+import { textOf, toDocument } from "./bson.ts";
+import {
+  DUPLICATE,
+  type Fields,
+  INDEXES,
+  type Query,
+  type Result,
+  type Step,
+} from "./steps.ts";
+
+const PREFIX = "records/";
+
+export class DkvSide {
+  readonly #kv: Client;
+  readonly #view: JsonView<Fields, Fields, typeof INDEXES>;
+
+  constructor(kv: Client) {
+    this.#kv = kv;
+    this.#view = kv.json<Fields, Fields, typeof INDEXES>(PREFIX, undefined, {
+      indexes: INDEXES,
+    });
+  }
+
+  /** Without this call, an import as the first step would meet no unique index. */
+  async createIndexes(): Promise<void> {
+    for (const name of Object.keys(INDEXES)) await this.#view.by(name).count();
+  }
+
+  /** Builds an index again, from the records that are stored now. */
+  async rebuild(name: string): Promise<void> {
+    await this.#kv.indexes.drop({ prefix: PREFIX, name });
+    await this.#view.by(name).count();
+  }
+
+  run(step: Step): Promise<Result> {
+    return this.#send(step).catch(asDuplicate);
+  }
+
+  /** If a unique index refuses the commit, that is the result of the last step. */
+  async transaction(steps: readonly Step[]): Promise<Result[]> {
+    const results: Result[] = [];
+    try {
+      await this.#kv.transaction(async (tx) => {
+        for (const [at, step] of steps.entries()) {
+          results[at] = await this.#send(step, tx);
+        }
+      });
+      return results;
+    } catch (error) {
+      return [...results.slice(0, -1), asDuplicate(error)];
+    }
+  }
+
+  async #send(step: Step, tx?: Tx): Promise<Result> {
+    const view = tx ? this.#view.in(tx) : this.#view;
+    switch (step.type) {
+      case "put":
+        await view.put(step.key, step.fields);
+        return null;
+      case "import":
+        await (tx ?? this.#kv).put(
+          PREFIX + step.key,
+          textOf(toDocument(step.fields)),
+        );
+        return null;
+      case "update":
+        await view.update(step.key, (old) => ({ ...old, ...step.fields }));
+        return null;
+      case "delete":
+        await view.delete(step.key);
+        return null;
+      case "get": {
+        const value = await view.get(step.key);
+        return value ? [recordText({ key: step.key, value })] : [];
+      }
+      default:
+        return await this.#query(step, tx);
+    }
+  }
+
+  async #query(
+    { type, query }: Extract<Step, { query: Query }>,
+    tx?: Tx,
+  ): Promise<Result> {
+    const { filter, reverse, limit } = query;
+    const index = tx
+      ? this.#view.in(tx).by(query.index)
+      : this.#view.by(query.index);
+    if (type === "count") return await index.count(filter);
+    if (type === "deleteMatches") return (await index.delete(filter)).deleted;
+    const options = { ...filter, reverse, limit };
+    if (type === "list") {
+      return await Array.fromAsync(index.list(options), recordText);
+    }
+    let page = await index.page(options);
+    const texts = page.entries.map(recordText);
+    while (page.cursor !== null) {
+      page = await index.page({ ...options, cursor: page.cursor });
+      texts.push(...page.entries.map(recordText));
+    }
+    return texts;
+  }
+}
+
+function recordText({ key, value }: { key: string; value: Fields }): string {
+  return textOf(toDocument({ _id: key, ...value }));
+}
+
+function asDuplicate(error: unknown): typeof DUPLICATE {
+  if (error instanceof DkvError && error.code === "UNIQUE_VIOLATION") {
+    return DUPLICATE;
+  }
+  throw error;
+}

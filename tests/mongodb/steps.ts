@@ -1,0 +1,64 @@
+/**
+ * The indexes and the steps that dkv and MongoDB both get. Values have the form that a view reads.
+ *
+ * @module
+ */
+
+import type { IndexOptions, IndexValue } from "../../client/client.ts";
+
+export type Value = IndexValue | null;
+export type Fields = Record<string, unknown>;
+
+export interface Index extends IndexOptions {
+  readonly fields: readonly string[];
+}
+
+export const INDEXES: Readonly<Record<string, Index>> = {
+  email: { fields: ["email"], unique: true, ignoreCase: true },
+  liveName: { fields: ["name"], unique: true, where: { deletedAt: null } },
+  amount: { fields: ["team", "amount"], unique: true },
+  ids: { fields: ["ids"], unique: true },
+  mixed: { fields: ["mixed"] },
+  list: { fields: ["list"] },
+  tags: { fields: ["tags"], ignoreCase: true },
+  prices: { fields: ["items.price"] },
+  newest: { fields: ["team", "profile.joinedAt"] },
+  teamTags: { fields: ["team", "tags", "amount"] },
+  redAmount: { fields: ["amount"], where: { team: "red" } },
+  taggedName: { fields: ["name"], where: { tags: "a" } },
+};
+
+/** The paths that lead through an array, each with the field that is the array. */
+export const ARRAY_OF: Readonly<Record<string, string>> = {
+  ids: "ids",
+  list: "list",
+  tags: "tags",
+  "items.price": "items",
+};
+
+export type Filter =
+  & { equals?: Value[]; anyOf?: Value[][] }
+  & (
+    | { range?: { start?: IndexValue; end?: IndexValue }; startsWith?: never }
+    | { startsWith: string; range?: never }
+  );
+
+export interface Query {
+  readonly index: string;
+  readonly filter: Filter;
+  readonly reverse: boolean;
+  /** The records of a list, or of each page. */
+  readonly limit: number;
+}
+
+/** `import` stores the Extended JSON of MongoDB's driver without a view. `update` is an upsert. */
+export type Step =
+  | { type: "put" | "import" | "update"; key: string; fields: Fields }
+  | { type: "delete" | "get"; key: string }
+  | { type: "list" | "pages" | "count" | "deleteMatches"; query: Query };
+
+/** The result of a step or a transaction that a unique index has refused. */
+export const DUPLICATE = "duplicate";
+
+/** A count, or records as canonical Extended JSON. Null for a write of one record. */
+export type Result = number | string[] | null | typeof DUPLICATE;

@@ -1,0 +1,124 @@
+/**
+ * dkv's indexes and queries in MongoDB's language. Each comment that begins with "Difference"
+ * bridges a row of the table in docs/mongodb.md.
+ *
+ * @module
+ */
+
+import type { Document, IndexDescription } from "mongodb";
+import { toBson } from "./bson.ts";
+import { ARRAY_OF, INDEXES, type Query, type Value } from "./steps.ts";
+
+/** MongoDB's types besides null, in dkv's order. */
+const TYPES = ["bool", "number", "string", "date", "binData", "objectId"];
+
+export function collationOf(name: string) {
+  return INDEXES[name]!.ignoreCase
+    ? { locale: "en", strength: 2 }
+    : { locale: "simple" };
+}
+
+export function descriptionOf(name: string): IndexDescription {
+  const { fields, unique = false, where } = INDEXES[name]!;
+  const each = <T>(value: T) =>
+    Object.fromEntries(fields.map((path) => [path, value]));
+  // Difference: values with a null are never duplicates.
+  const partialFilterExpression = {
+    ...where,
+    ...unique && each({ $type: TYPES }),
+  };
+  return {
+    name,
+    key: each(1),
+    unique,
+    collation: collationOf(name),
+    ...(unique || where) && { partialFilterExpression },
+  };
+}
+
+/** Selects the records of a query. */
+export function selectorOf(query: Query): Document {
+  return { ...INDEXES[query.index]!.where, $and: conditionsOf(query) };
+}
+
+/** Returns the records of a query in dkv's order, once for each element that matches. */
+export function pipelineOf(query: Query): Document[] {
+  const { fields } = INDEXES[query.index]!;
+  // Difference: the order of the types.
+  const order = fields.flatMap((path) => {
+    const value = { $ifNull: [`$${path}`, null] };
+    const type = { $cond: [{ $isNumber: value }, "number", { $type: value }] };
+    return [{ $indexOfArray: [TYPES, type] }, value];
+  });
+  const direction = query.reverse ? -1 : 1;
+  return [
+    { $match: selectorOf(query) },
+    { $set: { record: "$$ROOT" } },
+    // Difference: a record sorts by its first element that matches.
+    ...fields.filter((path) => path in ARRAY_OF).map((path) => ({
+      $unwind: { path: `$${ARRAY_OF[path]}`, preserveNullAndEmptyArrays: true },
+    })),
+    { $match: { $and: conditionsOf(query) } },
+    { $set: { order: { values: order } } },
+    { $sort: { order: direction, _id: direction } },
+    { $replaceWith: "$record" },
+  ];
+}
+
+function conditionsOf({ index, filter }: Query): Document[] {
+  const { fields, ignoreCase } = INDEXES[index]!;
+  const { equals = [], anyOf = [[]], range = {}, startsWith } = filter;
+  if (anyOf[0] === undefined) return [{ _id: { $in: [] } }];
+  const alternatives = anyOf.map((values) => ({
+    $and: [
+      {},
+      ...[...equals, ...values].map((value, at) => equalTo(fields[at]!, value)),
+    ],
+  }));
+  const operators = {
+    ...binaryBoundsOf(range.start ?? range.end),
+    ...range.start !== undefined && { $gte: toBson(range.start) },
+    ...range.end !== undefined && { $lt: toBson(range.end) },
+    ...startsWith !== undefined && {
+      $regex: `^${RegExp.escape(startsWith).replaceAll("\0", "\\x00")}`,
+      $options: ignoreCase ? "i" : "",
+    },
+  };
+  const conditions: Document[] = [{ $or: alternatives }];
+  if (Object.keys(operators).length > 0) {
+    conditions.push(
+      within(fields[equals.length + anyOf[0].length]!, operators),
+    );
+  }
+  return conditions;
+}
+
+/** Difference: bytes and UUIDs are two types. The bytes of this test are shorter than a UUID. */
+function binaryBoundsOf(bound: Value | undefined): Document {
+  const between = toBson(new Uint8Array(16));
+  if (bound instanceof Uint8Array) return { $lt: between };
+  return bound instanceof Object && "$binary" in bound ? { $gte: between } : {};
+}
+
+function equalTo(path: string, value: Value): Document {
+  const condition = { [path]: toBson(value) };
+  const array = ARRAY_OF[path];
+  // Difference: an empty array counts as null.
+  return value === null && array
+    ? { $or: [condition, { [array]: [] }] }
+    : condition;
+}
+
+function within(path: string, operators: Document): Document {
+  const condition = { [path]: operators };
+  const array = ARRAY_OF[path];
+  if (array === undefined) return condition;
+  // Difference: one element must be within both bounds.
+  const inner = path.slice(array.length + 1);
+  return {
+    $or: [
+      { [array]: { $elemMatch: inner ? { [inner]: operators } : operators } },
+      { $and: [{ [array]: { $not: { $type: "array" } } }, condition] },
+    ],
+  };
+}
