@@ -151,6 +151,10 @@ export const LIMITS = {
   indexBuildStepRecords: 500,
   /** The entries of a dropped index that one step deletes. */
   indexDeleteStepEntries: 2000,
+  /** A batch of a delete by a query ends once it has deleted this many records and entries. */
+  queryDeleteBatchKeys: 4000,
+  /** A batch of a delete by a query also ends once its records have this size. */
+  queryDeleteBatchBytes: 4 * MIB,
   /** The number of users, and also the number of roles. */
   usersMax: 100_000,
   /** The name of a user or a role. */

@@ -306,11 +306,12 @@ export class Indexes {
   }
 
   /**
-   * Deletes the matching records, however many, in batches that each have the whole timeout. A
-   * record that stops matching meanwhile stays, and a record that begins to match may stay. To
+   * Deletes the matching records, however many, in atomic batches that each have the whole timeout.
+   * It ends when no record matches, so it also deletes records that begin to match meanwhile. To
    * delete all records of the index, pass `{ range: {} }`.
    *
-   * @throws {DkvError} like {@linkcode Indexes.query} and `Client.delete`; OUTCOME_UNKNOWN if some
+   * @throws {DkvError} like {@linkcode Indexes.query}; PERMISSION_DENIED unless the user may also
+   * write the prefix; OUTCOME_UNKNOWN if some
    *   records may have been deleted. Call it again to delete the rest.
    */
   async delete(
@@ -320,26 +321,7 @@ export class Indexes {
     checkOptions(options, { ...CALL_OPTIONS, ...FILTER });
     checkDefined(options);
     checkHasFilter(options);
-    const query = queryOf(index, options);
-    if (!index.fields?.length) index = await this.#onlyNamesake(index, options);
-    return await deleteMatches(this.#requests, { ...query, index });
-  }
-
-  /** The whole definition of the only index with a prefix and a name. */
-  async #onlyNamesake(
-    { prefix, name }: IndexDefinition,
-    { timeoutMs, signal }: CallOptions,
-  ): Promise<IndexInfo> {
-    const found = await this.list({ prefix, name, timeoutMs, signal });
-    if (found.length === 1) return found[0]!;
-    const what = `index ${JSON.stringify(name)} with this prefix`;
-    if (found.length === 0) {
-      throw new DkvError("INDEX_NOT_FOUND", `There is no ${what}`);
-    }
-    throw new DkvError(
-      "INDEX_INVALID",
-      `There are ${found.length} definitions of the ${what}. Name the fields and the options`,
-    );
+    return await deleteMatches(this.#requests, queryOf(index, options));
   }
 
   #infoOf(

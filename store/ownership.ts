@@ -39,6 +39,7 @@ const WAS_SPLIT = errorResult("WRONG_SHARD", "This shard was split");
 /** The commands whose keys, queues, indexes and leases must have one shard key. */
 const ATOMIC: ReadonlySet<Request["type"]> = new Set([
   "createIndexes",
+  "deleteMatches",
   "listen",
   "transact",
 ]);

@@ -213,9 +213,7 @@ export const INDEXES_LIST_INDEXES: pb.ClientMethod<ListIndexesRequest, ListIndex
 /**
  * Returns one page of the records in a range of an index, or counts them. The user must be allowed
  * to read the whole prefix. Fails with INDEX_NOT_FOUND, with INDEX_NOT_READY during the build, and
- * with the error of the build if that has failed. To delete by a query, read up to 128 records, and
- * send a Transact that compares their QueriedRange and deletes their keys. Repeat that until the
- * query returns no record.
+ * with the error of the build if that has failed.
  */
 export const INDEXES_QUERY: pb.ClientMethod<QueryRequest, QueryResponse, "unary"> = {
   path: "/kvstore.v1.Indexes/Query",

@@ -112,6 +112,7 @@ import proto_formats_denokv_key_ts from "../../proto/formats/denokv_key.ts" with
 import proto_formats_denokv_key_text_ts from "../../proto/formats/denokv_key_text.ts" with { type: "text" };
 import proto_formats_denokv_keys_ts from "../../proto/formats/denokv_keys.ts" with { type: "text" };
 import proto_formats_denokv_value_ts from "../../proto/formats/denokv_value.ts" with { type: "text" };
+import proto_formats_extended_json_ts from "../../proto/formats/extended_json.ts" with { type: "text" };
 import proto_formats_folder_ts from "../../proto/formats/folder.ts" with { type: "text" };
 import proto_formats_heartbeat_ts from "../../proto/formats/heartbeat.ts" with { type: "text" };
 import proto_formats_index_definition_ts from "../../proto/formats/index_definition.ts" with { type: "text" };
@@ -233,6 +234,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/denokv_key_text.ts": proto_formats_denokv_key_text_ts,
   "proto/formats/denokv_keys.ts": proto_formats_denokv_keys_ts,
   "proto/formats/denokv_value.ts": proto_formats_denokv_value_ts,
+  "proto/formats/extended_json.ts": proto_formats_extended_json_ts,
   "proto/formats/folder.ts": proto_formats_folder_ts,
   "proto/formats/heartbeat.ts": proto_formats_heartbeat_ts,
   "proto/formats/index_definition.ts": proto_formats_index_definition_ts,

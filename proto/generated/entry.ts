@@ -115,7 +115,7 @@ export interface Command {
    */
   readonly deferReads?: boolean | undefined;
   /** The change to make. store/operations/ has a module for each. */
-  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes | { readonly type: "split" } & Split | { readonly type: "trimShard" } & TrimShard | { readonly type: "revert" } & Revert;
+  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes | { readonly type: "deleteMatches" } & imported.DeleteMatchesRequest | { readonly type: "split" } & Split | { readonly type: "trimShard" } & TrimShard | { readonly type: "revert" } & Revert;
 }
 
 export function readCommand(reader: pb.Reader): Command {
@@ -271,6 +271,12 @@ export function readCommand(reader: pb.Reader): Command {
         reader.leave(outer);
         break;
       }
+      case 346: {
+        const outer = reader.enter();
+        $request = readCommand_deleteMatches(reader);
+        reader.leave(outer);
+        break;
+      }
       case 402: {
         const outer = reader.enter();
         $request = readCommand_split(reader);
@@ -289,7 +295,7 @@ export function readCommand(reader: pb.Reader): Command {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42, 50, 51, 52]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42, 43, 50, 51, 52]);
     }
   }
   $caller ??= reader.absent(readCaller);
@@ -435,6 +441,12 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
     case "advanceIndexes": {
       const opened = writer.open(42);
       writeAdvanceIndexes(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "deleteMatches": {
+      const opened = writer.open(43);
+      imported.writeDeleteMatchesRequest(writer, message.request);
       writer.close(opened);
       break;
     }
@@ -985,6 +997,30 @@ function readCommand_advanceIndexes(reader: pb.Reader) {
     }
   }
   return { type: "advanceIndexes" as const,  };
+}
+
+function readCommand_deleteMatches(reader: pb.Reader) {
+  let $range: imported.DeleteMatchesRequest["range"] | null = null;
+  let $writeId: imported.DeleteMatchesRequest["writeId"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = imported.readIndexRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $writeId = imported.readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $range ??= reader.absent(imported.readIndexRange);
+  return { type: "deleteMatches" as const, range: $range, writeId: $writeId };
 }
 
 function readCommand_split(reader: pb.Reader) {
@@ -6451,7 +6487,7 @@ export function writeStoredResult(writer: pb.Writer, message: StoredResult): voi
 }
 
 /** The result of a command. */
-export type Result = { readonly type: "put" } & imported.PutResponse | { readonly type: "delete" } & imported.DeleteResponse | { readonly type: "transact" } & imported.TransactResponse | { readonly type: "lease" } & imported.GrantResponse | { readonly type: "revoked" } & RevokedResult | { readonly type: "done" } & Nothing | { readonly type: "error" } & imported.Error | { readonly type: "atomicWrite" } & AtomicWriteResult | { readonly type: "enqueue" } & imported.EnqueueResponse | { readonly type: "createIndexes" } & imported.CreateIndexesResponse;
+export type Result = { readonly type: "put" } & imported.PutResponse | { readonly type: "delete" } & imported.DeleteResponse | { readonly type: "transact" } & imported.TransactResponse | { readonly type: "lease" } & imported.GrantResponse | { readonly type: "revoked" } & RevokedResult | { readonly type: "done" } & Nothing | { readonly type: "error" } & imported.Error | { readonly type: "atomicWrite" } & AtomicWriteResult | { readonly type: "enqueue" } & imported.EnqueueResponse | { readonly type: "createIndexes" } & imported.CreateIndexesResponse | { readonly type: "deleteMatches" } & imported.DeleteMatchesResponse;
 
 export function readResult(reader: pb.Reader): Result {
   let $result: pb.Mutable<Result> | null = null;
@@ -6517,7 +6553,13 @@ export function readResult(reader: pb.Reader): Result {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 20]);
+      case 170: {
+        const outer = reader.enter();
+        $result = readResult_deleteMatches(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21]);
     }
   }
   if ($result === null) throw reader.malformed("Result is empty, or has an unknown result");
@@ -6583,6 +6625,12 @@ export function writeResult(writer: pb.Writer, message: Result): void {
     case "createIndexes": {
       const opened = writer.open(20);
       imported.writeCreateIndexesResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "deleteMatches": {
+      const opened = writer.open(21);
+      imported.writeDeleteMatchesResponse(writer, message);
       writer.close(opened);
       break;
     }
@@ -6855,6 +6903,37 @@ function readResult_createIndexes(reader: pb.Reader) {
     }
   }
   return { type: "createIndexes" as const, header: $header, indexes: $indexes };
+}
+
+function readResult_deleteMatches(reader: pb.Reader) {
+  let $header: imported.DeleteMatchesResponse["header"];
+  let $revision: imported.DeleteMatchesResponse["revision"] = 0;
+  let $deleted: imported.DeleteMatchesResponse["deleted"] = 0;
+  let $more: imported.DeleteMatchesResponse["more"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $deleted = reader.int64("deleted");
+        break;
+      }
+      case 32: {
+        $more = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type: "deleteMatches" as const, header: $header, revision: $revision, deleted: $deleted, more: $more };
 }
 
 /** The result of revoking a lease. */

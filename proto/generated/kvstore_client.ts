@@ -370,9 +370,7 @@ export const INDEXES_LIST_INDEXES: pb.ClientMethod<ListIndexesRequest, ListIndex
 /**
  * Returns one page of the records in a range of an index, or counts them. The user must be allowed
  * to read the whole prefix. Fails with INDEX_NOT_FOUND, with INDEX_NOT_READY during the build, and
- * with the error of the build if that has failed. To delete by a query, read up to 128 records, and
- * send a Transact that compares their QueriedRange and deletes their keys. Repeat that until the
- * query returns no record.
+ * with the error of the build if that has failed.
  */
 export const INDEXES_QUERY: pb.ClientMethod<QueryRequest, QueryResponse, "unary"> = {
   path: "/kvstore.v1.Indexes/Query",
@@ -381,17 +379,32 @@ export const INDEXES_QUERY: pb.ClientMethod<QueryRequest, QueryResponse, "unary"
   readResponse: readQueryResponse,
 };
 
+/**
+ * Deletes one batch of the records that Query would return, atomically and from the first record
+ * on. Repeat the call while `more` is true. The user must be allowed to read and to write the whole
+ * prefix. Fails like Query. To delete together with other writes, send a Transact that compares the
+ * QueriedRange of a query, and deletes its keys.
+ */
+export const INDEXES_DELETE_MATCHES: pb.ClientMethod<DeleteMatchesRequest, DeleteMatchesResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/DeleteMatches",
+  kind: "unary",
+  writeRequest: writeDeleteMatchesRequest,
+  readResponse: readDeleteMatchesResponse,
+};
+
 /** Secondary indexes of JSON values: see the message Index. */
 export const INDEXES_METHODS: {
   readonly CreateIndexes: typeof INDEXES_CREATE_INDEXES;
   readonly DropIndex: typeof INDEXES_DROP_INDEX;
   readonly ListIndexes: typeof INDEXES_LIST_INDEXES;
   readonly Query: typeof INDEXES_QUERY;
+  readonly DeleteMatches: typeof INDEXES_DELETE_MATCHES;
 } = {
   CreateIndexes: INDEXES_CREATE_INDEXES,
   DropIndex: INDEXES_DROP_INDEX,
   ListIndexes: INDEXES_LIST_INDEXES,
   Query: INDEXES_QUERY,
+  DeleteMatches: INDEXES_DELETE_MATCHES,
 };
 
 /**
@@ -7989,6 +8002,111 @@ export function writeDropIndexResponse(writer: pb.Writer, message: DropIndexResp
     const opened = writer.open(1);
     writeHeader(writer, message.header);
     writer.close(opened);
+  }
+}
+
+export interface DeleteMatchesRequest {
+  /** The records to delete. A range with only an index selects all records of that index. */
+  readonly range: IndexRange | null;
+  /** Makes retries safe. Each batch needs its own. */
+  readonly writeId?: WriteId | undefined;
+}
+
+export function readDeleteMatchesRequest(reader: pb.Reader): DeleteMatchesRequest {
+  let $range: DeleteMatchesRequest["range"] | null = null;
+  let $writeId: DeleteMatchesRequest["writeId"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = readIndexRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $writeId = readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { range: $range, writeId: $writeId };
+}
+
+export function writeDeleteMatchesRequest(writer: pb.Writer, message: DeleteMatchesRequest): void {
+  if (message.range !== null) {
+    const opened = writer.open(1);
+    writeIndexRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.writeId !== undefined) {
+    const opened = writer.open(2, message.writeId.client.length + 2);
+    writeWriteId(writer, message.writeId);
+    writer.close(opened);
+  }
+}
+
+export interface DeleteMatchesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** The revision of the batch, or the current revision if no record matched. */
+  readonly revision: number;
+  /**
+   * The number of deleted records. A batch ends with the record that brings it to 4000 records and
+   * index entries, or to 4 MiB of records.
+   */
+  readonly deleted: number;
+  /** True if records still match at `revision`. */
+  readonly more: boolean;
+}
+
+export function readDeleteMatchesResponse(reader: pb.Reader): DeleteMatchesResponse {
+  let $header: DeleteMatchesResponse["header"] | null = null;
+  let $revision: DeleteMatchesResponse["revision"] = 0;
+  let $deleted: DeleteMatchesResponse["deleted"] = 0;
+  let $more: DeleteMatchesResponse["more"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 24: {
+        $deleted = reader.int64("deleted");
+        break;
+      }
+      case 32: {
+        $more = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { header: $header, revision: $revision, deleted: $deleted, more: $more };
+}
+
+export function writeDeleteMatchesResponse(writer: pb.Writer, message: DeleteMatchesResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.deleted !== 0) {
+    writer.int64(3, message.deleted);
+  }
+  if (message.more !== false) {
+    writer.boolean(4, message.more);
   }
 }
 

@@ -80,7 +80,7 @@ const KVSTORE: Target = {
     ["int64", /evision/, "revision"],
   ],
   required:
-    /^DropIndexRequest\.index$|^(?!Delete|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$|^Index(Info|Range)\.index$/,
+    /^DropIndexRequest\.index$|^(?!DeleteRequest|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$|^Index(Info|Range)\.index$/,
   optional: /\.(header|writeId|where|enqueues|cuts|requiredIndexes)$/,
 };
 
@@ -141,7 +141,7 @@ export const TARGETS: readonly Target[] = [
     ...FOR_BROWSERS,
     name: "console_data",
     methods:
-      /\.v1\.(History|Indexes|Queues\.(?!Listen|Watch)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch$))/,
+      /\.v1\.(History|Indexes\.(?!Delete)|Queues\.(?!Listen|Watch)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch$))/,
   },
   {
     name: "entry",

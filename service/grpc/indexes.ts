@@ -7,6 +7,7 @@
 import type * as api from "../../proto/generated/kvstore.ts";
 import { listIndexes } from "../../store/reads/index_list.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
+import { write } from "./key_value.ts";
 
 export const INDEXES: HandlersOf<typeof api.INDEXES_METHODS, Context> = {
   async CreateIndexes({ indexes }, { service }, options) {
@@ -28,4 +29,7 @@ export const INDEXES: HandlersOf<typeof api.INDEXES_METHODS, Context> = {
 
   Query: (request, { service }, options) =>
     service.reads.queryIndex(request, options),
+
+  DeleteMatches: (request, { service }, options) =>
+    write({ type: "deleteMatches", ...request }, service, options),
 };

@@ -204,7 +204,7 @@ function leaseResponse({ lease, ttlMs, remainingMs }: LeaseInfo, keys: Key[]) {
  * Makes a unary write. The store expects the write id next to the request, not in it, so this moves
  * the id from the request to the options.
  */
-function write<Some extends Request & { writeId?: WriteId | undefined }>(
+export function write<Some extends Request & { writeId?: WriteId | undefined }>(
   request: Some,
   service: KeyValueService,
   options: CallOptions,

@@ -119,7 +119,8 @@ function accessOf(
   };
 }
 
-function checkNames({ prefix, name, fields, where = [] }: Index): void {
+/** Checks what identifies an index. @throws {DkvError} INDEX_INVALID */
+export function checkNames({ prefix, name, fields, where = [] }: Index): void {
   const conditions = where.map(({ field, equals }) => field + equals);
   const bytes = prefix.length +
     encoder.encode(name + fields.join() + conditions.join()).length;

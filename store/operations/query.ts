@@ -7,7 +7,7 @@
 import { DkvError } from "../../base/errors.ts";
 import type { QueryRequest } from "../../proto/generated/kvstore.ts";
 import { queryIndex, recordsAccess } from "../reads/index_query.ts";
-import { errorResult, resultBytes } from "../result.ts";
+import { type ErrorResult, errorResult, resultBytes } from "../result.ts";
 import type { OperationDefinition } from "./definition.ts";
 import { checkCount, checkRevision, refuseReadOptions } from "../validate.ts";
 
@@ -15,6 +15,15 @@ import { checkCount, checkRevision, refuseReadOptions } from "../validate.ts";
 export function checkQuery({ limit, revision }: QueryRequest): void {
   checkCount("limit", limit);
   checkRevision(revision);
+}
+
+/** The result of a command whose query has thrown. Throws a fault of this replica again. */
+export function refusalOfQuery(error: unknown): ErrorResult {
+  if (!(error instanceof DkvError) || error.code === "DATA_CORRUPT") {
+    throw error;
+  }
+  const { code, message, violation } = error;
+  return { ...errorResult(code, message), violation };
 }
 
 export const QUERY: OperationDefinition<QueryRequest> = {
@@ -38,11 +47,7 @@ export const QUERY: OperationDefinition<QueryRequest> = {
       const result = yield* queryIndex(request, indexSource, isStepOver);
       return execution.spend(resultBytes(result)) ?? (() => result);
     } catch (error) {
-      if (!(error instanceof DkvError) || error.code === "DATA_CORRUPT") {
-        throw error;
-      }
-      const { code, message, violation } = error;
-      return { ...errorResult(code, message), violation };
+      return refusalOfQuery(error);
     }
   },
 

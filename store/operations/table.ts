@@ -33,6 +33,7 @@ import type {
   RequestLimits,
 } from "./definition.ts";
 import { DELETE } from "./delete.ts";
+import { DELETE_MATCHES } from "./delete_matches.ts";
 import { END_SESSIONS } from "./end_sessions.ts";
 import { GET } from "./get.ts";
 import { GRANT } from "./grant.ts";
@@ -83,6 +84,7 @@ const COMMANDS = {
   compact: COMPACT,
   createIndexes: indexes.CREATE_INDEXES,
   delete: asCommand("delete"),
+  deleteMatches: DELETE_MATCHES,
   dropIndex: indexes.DROP_INDEX,
   endSessions: END_SESSIONS,
   enqueue: asCommand("enqueue"),

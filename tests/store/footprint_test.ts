@@ -269,6 +269,10 @@ const COMMANDS: Kinds<Request> = {
     type: constant("createIndexes"),
     indexes: fc.array(index, { minLength: 1, maxLength: 2 }),
   }),
+  deleteMatches: record({
+    type: constant("deleteMatches"),
+    range: record({ index, equals: constantFrom([], ["1"]) }),
+  }),
   dropIndex: record({ type: constant("dropIndex"), index }),
   enqueue: message,
   atomicWrite: record({
@@ -693,7 +697,7 @@ Deno.test("footprints: a modify that keeps a large value counts that value", () 
 });
 
 Deno.test("footprints: records, builds and drops write within their footprints, and a delete of all within the reserve", () => {
-  const { createIndexes, dropIndex, advanceIndexes } = COMMANDS;
+  const { createIndexes, dropIndex, advanceIndexes, deleteMatches } = COMMANDS;
   const { modify, rename } = OPERATIONS;
   const putRecord = fc.tuple(key, constantFrom(...RECORDS))
     .map(([key, text]) => putRequest(key, text));
@@ -703,11 +707,18 @@ Deno.test("footprints: records, builds and drops write within their footprints, 
     key.map(del),
   );
   const step = record({
-    request: fc.oneof(createIndexes, createIndexes, dropIndex, advanceIndexes, {
-      weight: 9,
-      arbitrary: fc.array(write, { minLength: 1, maxLength: 2 })
-        .map((operations) => transact(...operations)),
-    }),
+    request: fc.oneof(
+      createIndexes,
+      createIndexes,
+      dropIndex,
+      advanceIndexes,
+      deleteMatches,
+      {
+        weight: 9,
+        arbitrary: fc.array(write, { minLength: 1, maxLength: 2 })
+          .map((operations) => transact(...operations)),
+      },
+    ),
     isFull: constantFrom(false, false, true),
   });
   // These records sort before all other keys, and have more entries than a step builds or drops. So

@@ -13,6 +13,7 @@ import type {
 } from "../../store/command.ts";
 import type {
   Compare,
+  IndexRange,
   Operation,
   QueriedRange,
 } from "../../proto/generated/kvstore.ts";
@@ -71,6 +72,8 @@ export interface IndexRules {
   hasDuplicate(written: readonly StoredEntry[], keys: Keys): boolean;
   /** True if the queries of a range would still have the same result. */
   isUnchanged(queried: QueriedRange): boolean;
+  /** The records of a query in its order, or the code of its error. */
+  matchesOf(range: IndexRange): StoredEntry[] | string;
 }
 
 /** Thrown inside the model when a request fails. */
@@ -193,6 +196,14 @@ export class Model {
       case "transact": {
         if (pathsOf(request).some(writesTwice)) fail("DUPLICATE_KEY");
         return this.#run([request])[0] as Result;
+      }
+      case "deleteMatches": { // The model has too few records to fill a batch.
+        const matches = this.#indexes!.matchesOf(request.range);
+        if (typeof matches === "string") fail(matches);
+        const deleted = matches.length;
+        if (deleted > 0) this.#deleteAll(matches);
+        const { revision } = this;
+        return { type: "deleteMatches", revision, deleted, more: false };
       }
       case "grant": {
         const { lease, ttlMs } = request;

@@ -23,6 +23,7 @@ import { Kv } from "../../../client/denokv/kv.ts";
 import { defaultSerializer } from "../../../client/denokv/serializer.ts";
 import { Users } from "../../../client/users.ts";
 import { KEY_VALUE_LIST_LEASES } from "../../../proto/generated/kvstore_client.ts";
+import { smallerLimits } from "../../harness/limits.ts";
 
 /** What one run of a scenario may use. */
 export interface Stage {
@@ -152,10 +153,9 @@ const INDEXES = scenarios(async ({ kv, cleanup }) => {
 const QUERY_DELETE = scenarios(async ({ kv, cleanup }) => {
   await kv.indexes.create(UNIQUE);
   cleanup.defer(() => kv.indexes.drop(UNIQUE));
-  // One record more than a batch has.
-  await Promise.all(
-    Array.from({ length: 129 }, (_, n) => kv.put(`${n}`, `{"n":${n}}`)),
-  );
+  // Each record is a batch of its own, because the node runs in this process.
+  cleanup.use(smallerLimits({ queryDeleteBatchKeys: 1 }));
+  for (const n of [1, 2]) await kv.put(`${n}`, `{"n":${n}}`);
   return [kv, () => keysOf(kv)];
 }, { "Indexes.delete": (kv) => kv.indexes.delete(UNIQUE, { range: {} }) });
 

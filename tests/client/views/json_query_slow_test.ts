@@ -3,7 +3,9 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { z } from "zod";
 import type { Client, Tx } from "../../../client/client.ts";
-import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
+import { INDEXES_DELETE_MATCHES } from "../../../proto/generated/kvstore_client.ts";
+import { smallerLimits } from "../../harness/limits.ts";
+import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
 
 const Ticket = z.object({
   status: z.enum(["new", "open", "done"]).default("new"),
@@ -129,26 +131,63 @@ clientSteps("queries of views", {
     assertEquals([counts, await tickets.count()], [[11, 10], 191]);
   },
 
-  "a large delete spares only the records that stop matching": async (kv) => {
-    const tickets = ticketsOf(kv, "large/");
+  "a batch of a delete is bounded, and is applied once": async (kv) => {
+    using _limits = smallerLimits({
+      queryDeleteBatchKeys: 10,
+      queryDeleteBatchBytes: 1000,
+    });
+    const tickets = ticketsOf(kv, "batch/");
     await Promise.all(
-      numbers(2100).map((rank) => tickets.put(`${rank}`, { rank })),
+      numbers(9).map((rank) => tickets.put(`${rank}`, { rank })),
     );
-    const watch = tickets.watch();
-    await watch.started();
-    const deleting = tickets.by("board").delete({ equals: "new" });
-    await watch.next();
-    await watch.return();
-    // The delete has read these records. One stops matching, and one moves before the cursor.
-    const [, { revision }] = await Promise.all([
-      tickets.put("998", { status: "open" }),
-      tickets.put("999", { rank: -1 }),
-    ]);
-    await kv.compact(revision);
-    assertEquals(await deleting, { deleted: 2099 });
-    assertEquals(await keysOf(tickets.list()), "998");
-    const board = { prefix: "large/ticket/", name: "board" };
+    const board = { prefix: "batch/ticket/", name: "board" };
+    const index = { ...board, fields: [], unique: false };
+    const range = { index, equals: ['"new"'] };
+    const batch = async (sequence: number) => {
+      const writeId = { client: new Uint8Array(16), sequence, doneBelow: 1 };
+      const { deleted, more } = await kv.request(INDEXES_DELETE_MATCHES, {
+        range,
+        writeId,
+      });
+      return [deleted, more, await keysOf(tickets.list())];
+    };
+    // A ticket has three entries.
+    assertEquals(await batch(1), [3, true, "345678"]);
+    assertEquals(await batch(1), [3, true, "345678"]);
+    await tickets.put("3", { status: "open" });
+    await tickets.put("8", { rank: -1, owner: "x".repeat(1000) });
+    assertEquals(await batch(2), [1, true, "34567"]);
+    assertEquals(await tickets.by("board").delete({ equals: "new" }), {
+      deleted: 4,
+    });
+    assertEquals(await batch(3), [0, false, "3"]);
     assertEquals(await kv.indexes.delete(board, { range: {} }), { deleted: 1 });
+  },
+
+  "cursors and deletes work after a split, and with a full quota": async (
+    admin,
+    cluster,
+  ) => {
+    await using kv = await create(cluster, "tenants", { shards: 1 });
+    const query = { anyOf: ["x", "y"] };
+    const tenants = await Promise.all(
+      numbers(6).map(async (tenant) => {
+        const tickets = ticketsOf(kv, `${tenant}/`);
+        for (const key of "ab") await tickets.put(key, { tags: ["x", "y"] });
+        const byTag = tickets.by("tags");
+        const { cursor } = await byTag.page({ ...query, limit: 1 });
+        return { byTag, cursor };
+      }),
+    );
+    await admin.databases.split("tenants", { shards: 2 });
+    await admin.databases.setQuota("tenants", { keys: 2 });
+    await rejectsWith("QUOTA_EXCEEDED", kv.put("0/more", ""));
+    for (const { byTag, cursor } of tenants) {
+      const { entries } = await byTag.page({ ...query, cursor });
+      assertEquals(entries.map(({ key }) => key), ["b"]);
+      assertEquals(await byTag.delete(query), { deleted: 2 });
+    }
+    assertEquals(await kv.count(), 0);
   },
 
   "a lost value and an oversized query are refused": async (kv) => {

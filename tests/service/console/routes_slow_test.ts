@@ -33,6 +33,7 @@ const INDEX = { prefix: bytes("a/"), name: "a", fields: ["a"] };
 /** What only some methods need. */
 const OWN_FIELDS: Record<string, object> = {
   CreateIndexes: { indexes: [INDEX] },
+  DeleteMatches: { range: { index: INDEX } },
   DropIndex: { index: INDEX },
   ChangeUsers: { addRole: "role" },
   ChangeDatabases: { delete: "default" },

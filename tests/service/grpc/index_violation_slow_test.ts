@@ -62,6 +62,16 @@ kindsTest(
       { index: "n", key: "u/c", otherKey: "u/secret" },
     );
 
+    // A delete by a query reads and writes the whole prefix.
+    const deleteSecret = () => kv.indexes.delete(index, { equals: [1] });
+    const whole = { prefix: index.prefix };
+    for (const access of ["read", "write"] as const) {
+      await users.grantPermission(name, access, whole, { database: name });
+      await rejectsWith("PERMISSION_DENIED", deleteSecret());
+    }
+    await users.grantPermission(name, "readWrite", whole, { database: name });
+    assertEquals(await deleteSecret(), { deleted: 1 });
+
     if (database.parts.length === 1) return;
     using grpc = await GrpcClient.open(cluster.addresses[0]!, {
       tls: cluster.tls,

@@ -108,6 +108,7 @@ export class IndexModel implements IndexRules {
       : this.model.apply(request);
     assertEquals(summaryOf(result), summaryOf(expected), request.type);
     assertEquals(this.store.revision, this.model.revision, request.type);
+    if (result.type === "deleteMatches") assertEquals<object>(result, expected);
     if (result.type === "error") this.#count(`errors ${result.code}`);
     return isAboutIndexes ? result : expected as Result;
   }
@@ -233,6 +234,15 @@ export class IndexModel implements IndexRules {
     );
   }
 
+  matchesOf(range: api.IndexRange): StoredEntry[] | string {
+    const { revision, now } = this.model;
+    const refusal = this.#refusalOf(range.index, revision);
+    if (refusal !== null) return refusal;
+    const rows = this.#select(queryOf(range), now);
+    if (rows.length > 0) this.#count("deletes by a query");
+    return rows.map(({ record }) => record);
+  }
+
   isUnchanged(queried: api.QueriedRange): boolean {
     const { range: { index }, revision } = queried;
     const definition = this.#history.at(-1)![1].get(identityOf(index));
@@ -262,13 +272,8 @@ export class IndexModel implements IndexRules {
   ): void {
     const name = identityOf(request.range.index);
     const text = `${JSON.stringify(request)} at revision ${revision}`;
-    const definition = this.#definitionsAt(revision).get(name);
-    if (definition?.state !== "ready") {
-      const code = definition === undefined
-        ? "INDEX_NOT_FOUND"
-        : definition.code ?? "INDEX_NOT_READY";
-      return assertEquals(answer, code, text);
-    }
+    const refusal = this.#refusalOf(request.range.index, revision);
+    if (refusal !== null) return assertEquals(answer, refusal, text);
     assert(typeof answer !== "string", `${answer} for ${text}`);
     const all = this.#select(request, this.model.at(revision))
       .filter(({ record }) => deadlineOf(record.lease) > hiddenUntilMs);
@@ -286,6 +291,14 @@ export class IndexModel implements IndexRules {
     for (const [at, row] of rows.entries()) {
       this.#rowsByPosition.set(name + answer.positions[at]!, row);
     }
+  }
+
+  /** The code with which a query of an index fails; null if the index is ready. */
+  #refusalOf(index: api.Index, revision: number): string | null {
+    const definition = this.#definitionsAt(revision).get(identityOf(index));
+    if (definition === undefined) return "INDEX_NOT_FOUND";
+    if (definition.state === "ready") return null;
+    return definition.code ?? "INDEX_NOT_READY";
   }
 
   /** The first entry of each record that a query or a comparison selects, in its direction. */

@@ -29,6 +29,7 @@ import { IndexWorker } from "./index_worker.ts";
 
 const RUNS = 12;
 const ACTIONS = 250;
+const DELETES = 20;
 const LEASE = 1n;
 const ADVANCE: Request = { type: "advanceIndexes" };
 
@@ -97,6 +98,12 @@ class Run {
     this.indexes.apply(request);
   }
 
+  /** Call it late in a run: with few records left, builds would hardly ever fail. */
+  deleteMatches(): void {
+    const { range } = this.#worker.nextQuery();
+    this.#write({ type: "deleteMatches", range });
+  }
+
   /** Gives all keys the values of a past revision, in one transaction, as a revert does. */
   #revert(): void {
     const past = this.#model.at(this.#pastRevision());
@@ -162,6 +169,10 @@ function runSeed(seed: number): Iterable<string> {
   const run = new Run(random);
   try {
     for (let count = 0; count < ACTIONS; count++) run.act();
+    for (let count = 0; count < DELETES; count++) {
+      run.deleteMatches();
+      run.act();
+    }
     run.finish();
   } catch (cause) {
     throw new Error(`The run with SEED=${seed} has failed`, { cause });
@@ -181,7 +192,7 @@ Deno.test("indexes: each equals a scan of its records, and refuses exactly the w
     ...["errors UNIQUE_VIOLATION", "errors INDEX_VALUE_INVALID"],
     ...["required missing", "required building"],
     ...["required failed", "required ready"],
-    ...["comparisons true", "comparisons false"],
+    ...["comparisons true", "comparisons false", "deletes by a query"],
   ];
   assertEquals(wanted.filter((what) => !seen.has(what)), []);
   runSeed(SEED);

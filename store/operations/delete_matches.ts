@@ -1,0 +1,100 @@
+/**
+ * `deleteMatches` deletes the first records that a query of an index selects, in one revision. It
+ * needs no cursor: a deleted record takes all its entries along, so the next call begins with the
+ * records that are left, wherever they have moved in the index.
+ *
+ * @module
+ */
+
+import { assert } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { rangesOf } from "../../proto/formats/index_selection.ts";
+import type {
+  DeleteMatchesRequest,
+  Index,
+} from "../../proto/generated/kvstore.ts";
+import { all } from "../footprint.ts";
+import {
+  entriesRange,
+  prefixRange,
+  recordKeyOfEntry,
+} from "../indexes/layout.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
+import type { Mvcc } from "../mvcc.ts";
+import { type Key, keyAfter, type KeyRange } from "../range.ts";
+import { refuseWriteId } from "../validate.ts";
+import { checkNames } from "./change_indexes.ts";
+import type { CommandDefinition } from "./definition.ts";
+import { refusalOfQuery } from "./query.ts";
+
+export const DELETE_MATCHES: CommandDefinition<
+  DeleteMatchesRequest,
+  "deleteMatches"
+> = {
+  result: "deleteMatches",
+
+  check(request) {
+    refuseWriteId(request);
+    checkNames(request.range.index);
+  },
+
+  /** The number of deleted records tells something about their values, so it is also a read. */
+  footprint({ range: { index } }) {
+    const range = prefixRange(index.prefix);
+    return all({ type: "read", range }, { type: "delete", range });
+  },
+
+  *apply({ range }, { store: { mvcc, keys, indexReader } }) {
+    let matches;
+    try {
+      const { index, id } = indexReader.findReady(range.index, mvcc.revision);
+      const ranges = rangesOf(range, index)
+        .map((positions) => entriesRange(id, positions));
+      matches = recordsIn(ranges, index, mvcc);
+    } catch (error) {
+      return refusalOfQuery(error);
+    }
+    const revision = mvcc.revision + 1;
+    // Each deleted record or entry takes one row.
+    const endPosition = mvcc.nextPosition + LIMITS.queryDeleteBatchKeys;
+    let deleted = 0;
+    let bytes = 0;
+    let more = false;
+    for (const record of matches) {
+      more = mvcc.nextPosition >= endPosition ||
+        bytes >= LIMITS.queryDeleteBatchBytes;
+      if (more) break;
+      bytes += record.key.length + record.valueBytes;
+      keys.deleteRecord(record, revision);
+      deleted++;
+      while (!keys.pace.take()) yield;
+    }
+    return { type: "deleteMatches", revision: mvcc.revision, deleted, more };
+  },
+};
+
+/** The record of each entry in the ranges. The caller may delete keys between two records. */
+function* recordsIn(
+  ranges: readonly KeyRange[],
+  index: Index,
+  mvcc: Mvcc,
+): Generator<KeyRecord> {
+  for (const range of ranges) {
+    let entry = firstKeyIn(range, mvcc);
+    while (entry !== null) {
+      const record = mvcc.find(recordKeyOfEntry(entry, index));
+      assert(record !== undefined, "An entry of an index has no record");
+      yield record;
+      entry = firstKeyIn({ start: keyAfter(entry), end: range.end }, mvcc);
+    }
+  }
+}
+
+function firstKeyIn(range: KeyRange, mvcc: Mvcc): Key | null {
+  let first: Key | null = null;
+  mvcc.visit(range, ({ key }) => {
+    first = key;
+    return false;
+  });
+  return first;
+}
