@@ -99,7 +99,7 @@ export const SETTINGS: {
   transactionOperationsMax: {
     default: LIMITS.transactionOperationsMax,
     min: LIMITS.transactionOperationsMax,
-    max: 10_000,
+    max: LIMITS.transactionOperationsSettingMax,
   },
   historyMs: { default: 1 * HOUR_MS, min: 1000, max: 365 * DAY_MS },
   historyRevisionsMax: { default: 1_000_000, min: 100, max: 1_000_000_000 },

@@ -32,6 +32,8 @@ export const LIMITS = {
    * setting of the same name can raise this limit.
    */
   transactionOperationsMax: 128,
+  /** The highest value of the setting `transactionOperationsMax`. */
+  transactionOperationsSettingMax: 10_000,
   /**
    * The operations of a transaction and all its nested transactions together. If three times the
    * setting `transactionOperationsMax` is more, that number applies.

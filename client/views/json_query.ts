@@ -4,6 +4,8 @@
  * @module
  */
 
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { CALL_OPTIONS, checkOptions, describe } from "../arguments.ts";
 import {
   checkDefined,
@@ -203,7 +205,15 @@ export class TxIndexSource implements IndexSource {
       const query = queryOf(index, options);
       checkHasFilter(query);
       const keys: Uint8Array[] = [];
+      // No node accepts more writes. Reading on could use up the memory, or the timeout.
+      const max = LIMITS.transactionOperationsSettingMax;
       for await (const { entry } of this.matches(query, Infinity)) {
+        if (keys.length === max) {
+          throw new DkvError(
+            "TOO_MANY_OPERATIONS",
+            `The query matches more than ${max} records, which no transaction can delete. Delete them outside of a transaction`,
+          );
+        }
         keys.push(entry.keyBytes);
       }
       for (const key of keys) this.#tx.delete(key);

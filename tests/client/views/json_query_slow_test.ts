@@ -129,6 +129,11 @@ clientSteps("queries of views", {
       if (counts.length === 1) await tickets.put("3", { status: "open" });
     });
     assertEquals([counts, await tickets.count()], [[11, 10], 191]);
+    // What no node would accept is refused before all matches are read.
+    using _limits = smallerLimits({ transactionOperationsSettingMax: 150 });
+    await kv.transaction((tx) =>
+      rejectsWith("TOO_MANY_OPERATIONS", deleteBelow(tx, 200))
+    );
   },
 
   "a batch of a delete is bounded, and is applied once": async (kv) => {
