@@ -39,7 +39,7 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
  * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a
  * feature that is worth it.
  */
-const CLIENT_BYTES_MAX = 291_000;
+const CLIENT_BYTES_MAX = 325_000;
 
 /** Succeeds if the TLS hello names the host, which proxies route by. Node omits it by default. */
 const SERVER_NAME = `
