@@ -143,7 +143,7 @@ export const ERROR_TABLE = {
     advice: "nothing: another delivery has the message",
   },
   /**
-   * There is no result: the message doesn't exist, was cancelled, is no longer kept, or was
+   * The result isn't available: the message doesn't exist, was cancelled, is no longer kept, or was
    * completed without a result.
    */
   MESSAGE_NOT_KEPT: {

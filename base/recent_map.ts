@@ -70,7 +70,7 @@ export class RecentMap<K, V> {
     this.#join(null, null);
   }
 
-  /** Makes two links neighbors. Null stands for an end of the list. */
+  /** Makes two links neighbors. Null marks an end of the list. */
   #join(older: Link<K, V> | null, newer: Link<K, V> | null): void {
     if (older === null) this.#oldest = newer;
     else older.newer = newer;

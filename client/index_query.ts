@@ -51,7 +51,7 @@ export interface IndexDefinition {
   readonly ignoreCase?: boolean | undefined;
   /**
    * The index has only the records with these values, by path: `{ deletedAt: null }`. Null also
-   * stands for a missing field. Default: all records.
+   * matches a missing field. Default: all records.
    */
   readonly where?: { readonly [path: string]: FieldValue } | undefined;
 }

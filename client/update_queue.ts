@@ -1,6 +1,6 @@
 /**
  * Lets the updates of one key in one client run one after the other, so that they don't conflict.
- * Each update hands what it has read or committed to the next update, which then needs no read.
+ * Each update passes the key's latest value to the next update, which can then skip its read.
  *
  * ```text
  *   first    get ─▶ change ─▶ write ─┐

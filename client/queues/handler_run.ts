@@ -88,7 +88,7 @@ export interface DeliveryName {
 }
 
 type Change = Extract<api.Operation, { type: "finish" | "report" }> & {
-  /** Stands for `result` while an asynchronous schema checks it. */
+  /** Replaces `result` while an asynchronous schema validates the result. */
   readonly lateResult?: Promise<Value>;
 };
 

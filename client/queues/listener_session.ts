@@ -50,7 +50,7 @@ export interface SessionOptions {
   readonly queue: Key;
   /** Null if the queue has no schema for results. */
   readonly encodeResult: ResultEncoder | null;
-  /** Checks a message against the queue's schema, which is no part of the run. */
+  /** Checks a message against the queue's schema. The run begins only after this check. */
   readonly prepare: (message: QueueMessage) => Job | Promise<Job>;
   readonly running: RunningHandlers;
   /** As in `ListenOptions`. */

@@ -44,7 +44,7 @@ export interface IndexOptions {
   readonly ignoreCase?: boolean;
   /**
    * The index has only the records with these values, by path: `{ deletedAt: null }`. Null also
-   * stands for a missing field. Default: all records.
+   * matches a missing field. Default: all records.
    */
   readonly where?: { readonly [path: string]: IndexValue | null };
 }
@@ -114,7 +114,7 @@ export type ElementOf<Value, Levels extends unknown[] = []> =
 
 /**
  * The values that an index finds at a dotted path of `Parent`; `never` if there are none. An array
- * on the path stands for its elements. In an `unknown` value, each path may have any value.
+ * on the path is flattened. In an `unknown` value, each path may have any value.
  */
 export type ValueAt<Parent, Path> = unknown extends Parent ? IndexValue
   : Parent extends

@@ -151,7 +151,7 @@ export function migrate<Old>(
   });
 }
 
-/** A record as it was read, and what is to happen to it. */
+/** A record that the migration has read, and the planned change to that record. */
 interface Step {
   readonly entry: Entry;
   plan: Plan;

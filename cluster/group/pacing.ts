@@ -89,9 +89,9 @@ export class Pacing {
   }
 
   /**
-   * Call when a follower asks for a read index. The read needs what is committed now, but no later
-   * commits. Every follower reads regularly to check its health, so with {@linkcode clientsWait},
-   * hardly any message could wait.
+   * Call when a follower asks for a read index. The read needs the current commit index, but no
+   * later commits. Every follower reads regularly to check its health, so with {@linkcode
+   * clientsWait}, hardly any message could wait.
    */
   readerWaits(): void {
     this.#isReaderWaiting = this.#hasReaders = true;

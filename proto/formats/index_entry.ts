@@ -283,7 +283,7 @@ function* elementsAt(
 /** A property of an object; null if it is missing, or if the value is no object. */
 function propertyOf(value: unknown, name: string): unknown {
   if (!isObject(value) || !Object.hasOwn(value, name)) return null;
-  // The object that stands for a number, a date or bytes has no properties, as in a view.
+  // An object that encodes a number, a date or bytes has no properties, as in a view.
   // `encodeValue` comes first, because it refuses numbers that take long to read.
   if (
     name.startsWith("$") && encodeValue(value) !== null &&

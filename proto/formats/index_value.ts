@@ -51,7 +51,7 @@ const NEEDS_ENCODING = /[^\x02-\x7f]/;
 
 /**
  * Encodes a part of parsed JSON, whose wrappers are still objects. Returns null for an array, for
- * an object that is no wrapper of a type in the table above, and for a number that is out of range.
+ * an object that doesn't wrap a type from the table above, and for a number that is out of range.
  */
 export function encodeValue(json: unknown): string | null {
   switch (typeof json) {

@@ -1,6 +1,6 @@
 /**
  * Reads the wrappers of MongoDB's Extended JSON, in its relaxed, canonical and legacy forms. A
- * wrapper is an object that stands for a value that JSON lacks, such as `{"$numberLong":"42"}`.
+ * wrapper is an object that encodes a type that JSON lacks, such as `{"$numberLong":"42"}`.
  * Views and indexes both read wrappers here. Each function takes a part of parsed JSON, and returns
  * undefined unless the part is a well-formed wrapper of its kind.
  *

@@ -2700,7 +2700,7 @@ export function writeIndex(writer: pb.Writer, message: Index): void {
 export interface IndexCondition {
   /** A path, as in `Index.fields`. */
   readonly field: string;
-  /** A text in Extended JSON. `null` also stands for a missing field. */
+  /** A text in Extended JSON. `null` also matches a missing field. */
   readonly equals: string;
 }
 

@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "8e23ff7c3e67e92d337aa575bc2789f7767e55f1dcf157af0d88669b34a835e1";
+export const SOURCES_HASH: string = "8582a54355638d6bc2a2220a3d2fd4ae183bf570f632112ac8de76f2eec9ee87";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -117,7 +117,7 @@ export async function* listen(
   }
 }
 
-/** Serves a call of `WatchMessage`: returns what is new about a message, until its end. */
+/** Serves a call of `WatchMessage`: streams a message's changes until its job ends. */
 export async function* watchMessage(
   target: QueueCall,
   id: string,

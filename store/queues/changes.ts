@@ -1,7 +1,7 @@
 /**
  * Remembers what the current log entry has done to queues. At its end, the store hands out messages
- * only in these queues, so that idle queues cost nothing, and an observer hears of each message
- * that a program waits for.
+ * only in these queues, so that idle queues cost nothing. It also notifies an observer of each
+ * message that a program waits for.
  *
  * @module
  */
@@ -13,7 +13,10 @@ import { type NumberedMessage, readMessage } from "./whole_message.ts";
 
 export type MessageName = Pick<Head, "queue" | "id">;
 
-/** Hears of messages in the middle of a log entry, so it must neither read nor change the store. */
+/**
+ * The store calls the observer in the middle of a log entry, so the observer must neither read nor
+ * change the store.
+ */
 export interface MessageObserver {
   /** The other methods are called only for the messages for which this is true. */
   isAwaited(name: MessageName): boolean;

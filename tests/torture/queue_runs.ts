@@ -23,7 +23,7 @@ export interface RunEvent {
   readonly id: string;
   readonly key: string;
   /**
-   * True if the message came with the error of an earlier run. A lost listener is no such error.
+   * True if the message came with the error of an earlier run. A lost listener doesn't count.
    */
   readonly hasFailed: boolean;
 }

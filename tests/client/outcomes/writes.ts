@@ -296,7 +296,7 @@ function denoKvQueue({ isListening }: { isListening: boolean }) {
     );
     const job = Promise.withResolvers<void>();
     cleanup.defer(job.resolve);
-    // `listenQueue` resolves only when the database closes, so the delivery stands for its success.
+    // `listenQueue` resolves only when the database closes, so a delivery counts as success.
     const listen = () =>
       new Promise<void>((resolve, reject) => {
         db.listenQueue(() => (resolve(), job.promise)).catch(reject);
