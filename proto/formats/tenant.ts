@@ -1,0 +1,44 @@
+/**
+ * Tenants, and the placeholder that stands for each of them. A tenant is the part of a key before
+ * its first `/`, so all its state is in one shard (`shard_key.ts`).
+ *
+ * A "declaration" is the prefix of an index, or the path of a queue, with the placeholder instead
+ * of a tenant. It belongs to every shard. All keys and paths here are latin1.
+ *
+ * @see docs/decisions.md#a-placeholder-stands-for-every-tenant
+ * @module
+ */
+
+import type { Key } from "../../base/latin1.ts";
+
+/**
+ * What a declaration begins with. The first byte never occurs in UTF-8. Otherwise, somebody could
+ * sign up under the placeholder's name, and a program would mistake that tenant for all tenants.
+ */
+export const EVERY_TENANT: Key = "\xfe*/";
+
+export function isDeclaration(path: Key): boolean {
+  return path.startsWith(EVERY_TENANT);
+}
+
+/** The tenant of a key or path, with its `/`. Empty for a declaration, or if there is no tenant. */
+export function tenantPrefixOf(path: Key): Key {
+  const slash = path.indexOf("/");
+  return slash <= 0 || isDeclaration(path) ? "" : path.slice(0, slash + 1);
+}
+
+/** A path with the placeholder instead of its tenant; null if the path has no tenant. */
+export function declarationOf(path: Key): Key | null {
+  const { length } = tenantPrefixOf(path);
+  return length === 0 ? null : EVERY_TENANT + path.slice(length);
+}
+
+/** Reverses {@linkcode declarationOf}. `tenantPrefix` ends with its `/`. */
+export function inTenant(declaration: Key, tenantPrefix: Key): Key {
+  return tenantPrefix + declaration.slice(EVERY_TENANT.length);
+}
+
+/** A path as people see it: the placeholder is a star. */
+export function shownPath(path: Key): Key {
+  return isDeclaration(path) ? inTenant(path, "*/") : path;
+}
