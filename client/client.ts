@@ -54,6 +54,7 @@ import {
 import { Keyspace } from "./keyspace.ts";
 import { Requests } from "./requests.ts";
 import { Shards } from "./shards.ts";
+import { Tenants } from "./tenants/tenants.ts";
 import { Tracing } from "./transport/tracing.ts";
 
 export { Keyspace } from "./keyspace.ts";
@@ -264,6 +265,7 @@ export type {
   JsonPutResult,
   JsonView,
 } from "./views/json_view.ts";
+export type { Tenants } from "./tenants/tenants.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";
 
@@ -429,6 +431,11 @@ export class Client extends Keyspace implements AsyncDisposable {
   /** The databases of the cluster, to create, list, limit and delete them. */
   get databases(): Databases {
     return new Databases(this.#endpoints);
+  }
+
+  /** The tenants of the database: indexes and queues for all of them, and erasing a tenant. */
+  get tenants(): Tenants {
+    return new Tenants(this.#requests);
   }
 
   /**

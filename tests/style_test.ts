@@ -104,7 +104,15 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
 /** Subfolders, lowest first. Each may import only the subfolders before it. */
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
   store: ["key_index", "indexes", "queues", "reads", "operations"],
-  client: ["transport", "recipes", "views", "queues", "denokv", "adapters"],
+  client: [
+    "transport",
+    "recipes",
+    "views",
+    "queues",
+    "tenants",
+    "denokv",
+    "adapters",
+  ],
 };
 
 /** Every area may import these areas. */
