@@ -15,6 +15,7 @@ import { pathOf } from "../proto/formats/bookkeeping.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import { positionOfLatin1 } from "../proto/formats/shard_layout.ts";
 import { assert } from "../base/errors.ts";
+import { isDeclaration } from "../proto/formats/tenant.ts";
 import { endOf, type Key, type KeyRange, rangeOf } from "./range.ts";
 import { covering } from "./privileges.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
@@ -309,7 +310,9 @@ export class Leases {
     return lease;
   }
 
+  /** The lease of a declaration's listener has no position, so both halves of a split keep it. */
   #positionOf(key: Key): number | undefined {
+    if (isDeclaration(pathOf(key))) return undefined;
     const { shardBase } = this.#store;
     return shardBase && positionOfLatin1(key, shardBase);
   }

@@ -6,18 +6,22 @@
  * since. A stale caller can write nothing, and can only read the revisions before that split, where
  * it sees the range that the shard had then. The node's own ("trusted") calls are never checked.
  *
+ * A declaration for all tenants (`proto/formats/tenant.ts`) has no shard key: every shard owns it.
+ *
  * @see docs/decisions.md#a-call-states-how-many-shards-its-client-knows
  * @module
  */
 
 import { assert } from "../base/errors.ts";
 import { fromLatin1 } from "../base/latin1.ts";
+import { pathOf } from "../proto/formats/bookkeeping.ts";
 import { shardKeyOfRange } from "../proto/formats/shard_key.ts";
 import {
   INITIAL_WIDTH,
   positionOfLatin1,
   type ShardRange,
 } from "../proto/formats/shard_layout.ts";
+import { isDeclaration } from "../proto/formats/tenant.ts";
 import { usesData } from "./authorization.ts";
 import { type Caller, knownShardsOf } from "./caller.ts";
 import type { Request } from "./command.ts";
@@ -185,7 +189,7 @@ export class Ownership {
   };
 
   #checkCommonKey(key: Key | undefined): ErrorResult | null {
-    if (key === undefined) return null;
+    if (key === undefined || isInEveryShard(key)) return null;
     const position = positionOfLatin1(key, this.shard!.range.base);
     if (this.#commonPosition < 0) this.#commonPosition = position;
     return position === this.#commonPosition ? null : errorResult(
@@ -298,10 +302,16 @@ function contains({ start, end }: ShardRange, position: number): boolean {
   return position >= start && position < end;
 }
 
+/** True for a declaration, and for the bookkeeping keys of a declaration. */
+function isInEveryShard(key: Key): boolean {
+  return isDeclaration(pathOf(key));
+}
+
 /** Null for a range that was never split, because such a shard has only its own keys. */
 function filterOf(range: ShardRange): KeyFilter | null {
   if (widthOf(range) === INITIAL_WIDTH) return null;
-  return (key) => contains(range, positionOfLatin1(key, range.base));
+  return (key) =>
+    contains(range, positionOfLatin1(key, range.base)) || isInEveryShard(key);
 }
 
 /** True for the range of a database's only shard, which needn't compute any hash. */
@@ -322,13 +332,14 @@ export function hasOneShardKey(range: KeyRange): boolean {
 
 function spansShardKeys(access: Access): boolean {
   const range = rangeOfAccess(access);
-  return range !== null && !hasOneShardKey(range);
+  return range !== null &&
+    (!hasOneShardKey(range) || isInEveryShard(range.start));
 }
 
 function checkKey(key: Key | undefined, owned: ShardRange): ErrorResult | null {
   if (key === undefined || hasAllKeys(owned)) return null;
   const position = positionOfLatin1(key, owned.base);
-  if (contains(owned, position)) return null;
+  if (contains(owned, position) || isInEveryShard(key)) return null;
   const text = `The key ${printable(key)} is not in this shard`;
   return { ...errorResult("WRONG_SHARD", text), foreignPosition: position };
 }

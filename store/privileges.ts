@@ -5,13 +5,17 @@
  * @module
  */
 
+import { bookkeepingKey, pathOf } from "../proto/formats/bookkeeping.ts";
+import { EVERY_TENANT, isDeclaration } from "../proto/formats/tenant.ts";
 import { DEFAULT } from "./catalogue.ts";
-import { type Key, type KeyRange, pathsOf } from "./range.ts";
+import { isWithin, type Key, type KeyRange, pathsOf } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Permission } from "../proto/generated/entry.ts";
 
 /** The `rangeEnd` of a permission that has no upper bound, as in etcd. */
 const NO_UPPER_BOUND = "\0";
+const ALL_KEYS: KeyRange = { start: "", end: null };
+const DECLARED_QUEUES = bookkeepingKey("queue", EVERY_TENANT);
 
 /** The roles and permissions from which {@linkcode Privileges} are computed. */
 export interface PrivilegesOptions {
@@ -109,7 +113,10 @@ export class Privileges {
     if (this.#ranges === null || covering(this.#ranges[access], range)) {
       return null;
     }
-    return this.denied(`${access} ${rangeText(pathsOf(range))}`);
+    const keys = isDeclaration(pathOf(range.start))
+      ? "the keys of all tenants"
+      : rangeText(neededFor(range));
+    return this.denied(`${access} ${keys}`);
   }
 
   denied(what: string): ErrorResult {
@@ -161,7 +168,7 @@ export function covering(
   ranges: readonly KeyRange[],
   range: KeyRange,
 ): KeyRange | undefined {
-  const { start, end } = pathsOf(range);
+  const { start, end } = neededFor(range);
   let low = 0;
   let high = ranges.length;
   while (low < high) {
@@ -171,6 +178,17 @@ export function covering(
   }
   const found = ranges[low - 1];
   return found && !isBefore(found.end, end) ? found : undefined;
+}
+
+/**
+ * The keys for which a user needs a permission to use a range. A declaration reaches into every
+ * tenant, so it needs all keys. Otherwise, a permission for the keys from "m" on would include it.
+ */
+function neededFor(range: KeyRange): KeyRange {
+  const paths = pathsOf(range);
+  return isDeclaration(paths.start) || isWithin(range, DECLARED_QUEUES)
+    ? ALL_KEYS
+    : paths;
 }
 
 /** True if the range has exactly the keys that start with `start`. */

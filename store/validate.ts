@@ -11,8 +11,10 @@ import {
   BOOKKEEPING,
   isBookkeeping,
   MIGRATIONS,
+  pathOf,
 } from "../proto/formats/bookkeeping.ts";
 import { isLockKey } from "../proto/formats/lock_key.ts";
+import { isDeclaration } from "../proto/formats/tenant.ts";
 import type { WriteId } from "../proto/generated/kvstore.ts";
 import { findIn, type Footprint, rangeOfAccess } from "./footprint.ts";
 import type { Key, Target } from "./range.ts";
@@ -51,6 +53,7 @@ export function checkWrite(footprint: Footprint, bytesMax: number): void {
     if (access.type === "delete") checkWritable(access.range.start);
     if (access.type === "store") {
       checkWritable(access.key);
+      refusePlaceholder(access.key);
       if (access.from !== undefined) checkWritable(access.from);
       check("key", Math.max(access.key.length, access.from?.length ?? 0));
       check("value", access.valueBytes);
@@ -73,6 +76,15 @@ function checkWritable(key: Key): void {
     `Keys that begin with ${BOOKKEEPING.length} bytes 0xff are reserved for queues and locks: ${
       printable(key)
     }`,
+  );
+}
+
+/** Refuses a key that begins with the placeholder for tenants, because every shard would own it. */
+function refusePlaceholder(key: Key): void {
+  if (!isDeclaration(pathOf(key))) return;
+  throw new DkvError(
+    "MALFORMED",
+    `The key ${printable(key)} begins with the placeholder for all tenants`,
   );
 }
 

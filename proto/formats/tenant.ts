@@ -14,8 +14,10 @@ import type { Key } from "../../base/latin1.ts";
 /**
  * What a declaration begins with. The first byte never occurs in UTF-8. Otherwise, somebody could
  * sign up under the placeholder's name, and a program would mistake that tenant for all tenants.
+ * No key may begin with the placeholder, so it is too long to occur in a random key, such as a
+ * hash.
  */
-export const EVERY_TENANT: Key = "\xfe*/";
+export const EVERY_TENANT: Key = "\xfeevery-tenant/";
 
 export function isDeclaration(path: Key): boolean {
   return path.startsWith(EVERY_TENANT);

@@ -2,10 +2,12 @@ import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
 import { LeaseIndex, Leases } from "../../store/leases.ts";
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
+import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import type { Permission } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
+import { prefixRange } from "../../store/indexes/layout.ts";
 import type { KeyRange } from "../../store/range.ts";
 import { Privileges } from "../../store/privileges.ts";
 import {
@@ -192,6 +194,22 @@ Deno.test("authorization: a user changes nothing and learns nothing beyond its p
     runs(1500),
   );
   assert(allowed > 250, `only ${allowed} requests were allowed`);
+});
+
+Deno.test("privileges: a declaration needs all keys, even if a range includes the placeholder", () => {
+  const ranges = [
+    prefixRange(`${EVERY_TENANT}member/`),
+    prefixRange(bookkeepingKey("queue", `${EVERY_TENANT}queue:mail/`)),
+    { start: bookkeepingKey("queue", "m"), end: null },
+    { start: "m", end: null },
+  ];
+  const allowedFrom = (key: string) => {
+    const permissions = [{ access: "read", key, rangeEnd: "\0" }] as const;
+    const privileges = new Privileges("ann", { roles: [], permissions });
+    return ranges.map((range) => privileges.refusal("read", range) === null);
+  };
+  assertEquals(allowedFrom("m"), [false, false, false, true]);
+  assertEquals(allowedFrom("\0"), [true, true, true, true]);
 });
 
 Deno.test("authorization: only root changes the catalogue", () => {
