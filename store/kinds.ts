@@ -7,6 +7,7 @@
 
 import { KIB } from "../base/limits.ts";
 import { bookkeepingKey, MIGRATIONS } from "../proto/formats/bookkeeping.ts";
+import { eraseIndexes, eraseKeys, eraseQueues } from "./erasing.ts";
 import type { StoreParts } from "./parts.ts";
 import { KEYS_PER_MESSAGE } from "./queues/keys.ts";
 import type { Key } from "./range.ts";
@@ -22,7 +23,10 @@ const DELETED_BYTES_MAX = 256 * KIB;
 /** Where the kinds of bookkeeping begin that clients write like data, in ascending order. */
 const PLAIN_BOOKKEEPING = [bookkeepingKey("lock", ""), MIGRATIONS];
 
-type IndexParts = Pick<StoreParts, "indexDefinitions" | "indexLifecycle">;
+type IndexParts = Pick<
+  StoreParts,
+  "indexDefinitions" | "indexLifecycle" | "mvcc"
+>;
 type QueueParts = Pick<StoreParts, "messageIndex" | "queues" | "keys">;
 type LeaseParts = Pick<StoreParts, "leases">;
 interface KeyParts extends Pick<StoreParts, "mvcc" | "keys" | "compactor"> {
@@ -38,7 +42,7 @@ export function kindsOf(
 }
 
 function indexKind(
-  { indexDefinitions, indexLifecycle }: IndexParts,
+  { indexDefinitions, indexLifecycle, mvcc }: IndexParts,
 ): StateKind {
   return {
     quotaKeys: () => 0,
@@ -53,14 +57,17 @@ function indexKind(
       else yield* indexLifecycle.advance({ isFull: true });
       return "";
     },
+    erase: {
+      phase: "indexes",
+      step: (prefix) => eraseIndexes(prefix, { mvcc, indexLifecycle }),
+    },
     clear: () => indexLifecycle.load({ isRestoring: true }),
     restored: () => indexLifecycle.load({ isRestoring: false }),
   };
 }
 
-function queueKind(
-  { messageIndex, queues, keys: { pace } }: QueueParts,
-): StateKind {
+function queueKind(parts: QueueParts): StateKind {
+  const { messageIndex, queues, keys: { pace } } = parts;
   return {
     quotaKeys() {
       const { unfinished, completed } = messageIndex.heads.totals;
@@ -84,6 +91,7 @@ function queueKind(
       }
       return null;
     },
+    erase: { phase: "jobs", step: (prefix) => eraseQueues(prefix, parts) },
     clear: () => messageIndex.clear(),
     restored: () => queues.restored(),
   };
@@ -121,6 +129,10 @@ function keyKind(
       }
       return next;
     },
+    erase: {
+      phase: "data",
+      step: (prefix) => eraseKeys(prefix, { mvcc, keys }),
+    },
     clear(revision) {
       mvcc.clear(revision);
       compactor.clear();
@@ -137,6 +149,7 @@ function leaseKind({ leases }: LeaseParts): StateKind {
     dueWallMs: () => Infinity,
     // Foreign leases expire, because nobody can renew them.
     trim: null,
+    erase: null,
     clear: () => leases.clear(),
     restored() {},
   };

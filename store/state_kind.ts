@@ -1,6 +1,6 @@
 /**
- * What every kind of state in a database must provide. Quotas, timers, splits and restores go
- * through the one list of kinds in `kinds.ts`, so that none of them can forget a kind.
+ * What every kind of state in a database must provide. Quotas, timers, splits, erases and restores
+ * go through the one list of kinds in `kinds.ts`, so that none of them can forget a kind.
  *
  * @module
  */
@@ -8,6 +8,19 @@
 import type { Steps } from "../base/scheduler.ts";
 import type { KeyFilter } from "./ownership.ts";
 import type { Key } from "./range.ts";
+
+/**
+ * The order in which a tenant is erased. Jobs go first, because they would write keys again.
+ * Indexes go last, so that values stay unique for as long as there are records.
+ */
+export const ERASE_PHASES = ["jobs", "data", "indexes"] as const;
+
+/** What one step has erased of one kind of state. */
+export interface Erased {
+  readonly deleted: number;
+  /** False if the tenant has nothing left of this kind. */
+  readonly more: boolean;
+}
 
 export interface StateKind {
   /** How many keys this kind counts as, in the quota and in the status alike. */
@@ -23,6 +36,14 @@ export interface StateKind {
   readonly trim:
     | ((isOwned: KeyFilter, cursor: Key) => Steps<Key | null>)
     | null;
+  /**
+   * `step` deletes a bounded part of the tenant with this prefix, and doesn't look at other
+   * tenants. Null for a kind that belongs to running programs.
+   */
+  readonly erase: {
+    readonly phase: typeof ERASE_PHASES[number];
+    step(prefix: Key): Steps<Erased>;
+  } | null;
   /** Forgets everything, because a restore begins. The store continues at `revision`. */
   clear(revision: number): void;
   /** Called when a restore has ended. */

@@ -27,6 +27,7 @@ import { member } from "./members.ts";
 import { cluster, demo, node } from "./node.ts";
 import { queue } from "./queues.ts";
 import { events, status, transferLeader, upgrade } from "./status.ts";
+import { tenant } from "./tenants.ts";
 import { top } from "./top.ts";
 import { txn } from "./txn.ts";
 import { auth, role, user } from "./users.ts";
@@ -94,7 +95,7 @@ const shell = command({
 /** The commands by task, in the order of the general help. */
 const GROUPS: Record<string, Commands> = {
   "One key": KEY_COMMANDS,
-  "Many keys": { list, count, browse, watch, txn, index },
+  "Many keys": { list, count, browse, watch, txn, index, tenant },
   "Look back": { history, diff, revert, compact },
   "Coordinate": { lease, lock, elect, locks, queue },
   "Save and load": { restore, backup, export: exporting, import: importing },

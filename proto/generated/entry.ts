@@ -115,7 +115,7 @@ export interface Command {
    */
   readonly deferReads?: boolean | undefined;
   /** The change to make. store/operations/ has a module for each. */
-  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes | { readonly type: "deleteMatches" } & imported.DeleteMatchesRequest | { readonly type: "split" } & Split | { readonly type: "trimShard" } & TrimShard | { readonly type: "revert" } & Revert;
+  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes | { readonly type: "deleteMatches" } & imported.DeleteMatchesRequest | { readonly type: "split" } & Split | { readonly type: "trimShard" } & TrimShard | { readonly type: "revert" } & Revert | { readonly type: "eraseTenant" } & imported.EraseTenantRequest;
 }
 
 export function readCommand(reader: pb.Reader): Command {
@@ -295,7 +295,13 @@ export function readCommand(reader: pb.Reader): Command {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42, 43, 50, 51, 52]);
+      case 482: {
+        const outer = reader.enter();
+        $request = readCommand_eraseTenant(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42, 43, 50, 51, 52, 60]);
     }
   }
   $caller ??= reader.absent(readCaller);
@@ -465,6 +471,12 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
     case "revert": {
       const opened = writer.open(52);
       writeRevert(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "eraseTenant": {
+      const opened = writer.open(60, message.request.tenant.length + 2);
+      imported.writeEraseTenantRequest(writer, message.request);
       writer.close(opened);
       break;
     }
@@ -1089,6 +1101,27 @@ function readCommand_revert(reader: pb.Reader) {
   }
   $transaction ??= reader.absent(imported.readTransactRequest);
   return { type: "revert" as const, transaction: $transaction, toRevision: $toRevision };
+}
+
+function readCommand_eraseTenant(reader: pb.Reader) {
+  let $tenant: imported.EraseTenantRequest["tenant"] = "";
+  let $writeId: imported.EraseTenantRequest["writeId"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $tenant = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $writeId = imported.readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "eraseTenant" as const, tenant: $tenant, writeId: $writeId };
 }
 
 /**
@@ -6487,7 +6520,7 @@ export function writeStoredResult(writer: pb.Writer, message: StoredResult): voi
 }
 
 /** The result of a command. */
-export type Result = { readonly type: "put" } & imported.PutResponse | { readonly type: "delete" } & imported.DeleteResponse | { readonly type: "transact" } & imported.TransactResponse | { readonly type: "lease" } & imported.GrantResponse | { readonly type: "revoked" } & RevokedResult | { readonly type: "done" } & Nothing | { readonly type: "error" } & imported.Error | { readonly type: "atomicWrite" } & AtomicWriteResult | { readonly type: "enqueue" } & imported.EnqueueResponse | { readonly type: "createIndexes" } & imported.CreateIndexesResponse | { readonly type: "deleteMatches" } & imported.DeleteMatchesResponse;
+export type Result = { readonly type: "put" } & imported.PutResponse | { readonly type: "delete" } & imported.DeleteResponse | { readonly type: "transact" } & imported.TransactResponse | { readonly type: "lease" } & imported.GrantResponse | { readonly type: "revoked" } & RevokedResult | { readonly type: "done" } & Nothing | { readonly type: "error" } & imported.Error | { readonly type: "atomicWrite" } & AtomicWriteResult | { readonly type: "enqueue" } & imported.EnqueueResponse | { readonly type: "createIndexes" } & imported.CreateIndexesResponse | { readonly type: "deleteMatches" } & imported.DeleteMatchesResponse | { readonly type: "eraseTenant" } & imported.EraseTenantResponse;
 
 export function readResult(reader: pb.Reader): Result {
   let $result: pb.Mutable<Result> | null = null;
@@ -6559,7 +6592,13 @@ export function readResult(reader: pb.Reader): Result {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21]);
+      case 242: {
+        const outer = reader.enter();
+        $result = readResult_eraseTenant(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 30]);
     }
   }
   if ($result === null) throw reader.malformed("Result is empty, or has an unknown result");
@@ -6631,6 +6670,12 @@ export function writeResult(writer: pb.Writer, message: Result): void {
     case "deleteMatches": {
       const opened = writer.open(21);
       imported.writeDeleteMatchesResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "eraseTenant": {
+      const opened = writer.open(30);
+      imported.writeEraseTenantResponse(writer, message);
       writer.close(opened);
       break;
     }
@@ -6934,6 +6979,32 @@ function readResult_deleteMatches(reader: pb.Reader) {
     }
   }
   return { type: "deleteMatches" as const, header: $header, revision: $revision, deleted: $deleted, more: $more };
+}
+
+function readResult_eraseTenant(reader: pb.Reader) {
+  let $header: imported.EraseTenantResponse["header"];
+  let $deleted: imported.EraseTenantResponse["deleted"] = 0;
+  let $more: imported.EraseTenantResponse["more"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $deleted = reader.int64("deleted");
+        break;
+      }
+      case 24: {
+        $more = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type: "eraseTenant" as const, header: $header, deleted: $deleted, more: $more };
 }
 
 /** The result of revoking a lease. */

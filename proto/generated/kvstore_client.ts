@@ -188,6 +188,18 @@ export const KEY_VALUE_LIST_LOCKS: pb.ClientMethod<ListLocksRequest, ListLocksRe
   readResponse: readListLocksResponse,
 };
 
+/**
+ * Deletes a part of a tenant: first the schedules, messages and settings of its queues, then its
+ * keys and named migrations, then its own indexes. Repeat the call while `more` is true. Locks,
+ * leases and listeners stay. The user must be allowed to read and to write the tenant's keys.
+ */
+export const KEY_VALUE_ERASE_TENANT: pb.ClientMethod<EraseTenantRequest, EraseTenantResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/EraseTenant",
+  kind: "unary",
+  writeRequest: writeEraseTenantRequest,
+  readResponse: readEraseTenantResponse,
+};
+
 /** Keys, values and leases. Followers forward writes to the leader and confirm reads with it. */
 export const KEY_VALUE_METHODS: {
   readonly Put: typeof KEY_VALUE_PUT;
@@ -210,6 +222,7 @@ export const KEY_VALUE_METHODS: {
   readonly Browse: typeof KEY_VALUE_BROWSE;
   readonly Lock: typeof KEY_VALUE_LOCK;
   readonly ListLocks: typeof KEY_VALUE_LIST_LOCKS;
+  readonly EraseTenant: typeof KEY_VALUE_ERASE_TENANT;
 } = {
   Put: KEY_VALUE_PUT,
   Get: KEY_VALUE_GET,
@@ -231,6 +244,7 @@ export const KEY_VALUE_METHODS: {
   Browse: KEY_VALUE_BROWSE,
   Lock: KEY_VALUE_LOCK,
   ListLocks: KEY_VALUE_LIST_LOCKS,
+  EraseTenant: KEY_VALUE_ERASE_TENANT,
 };
 
 /**
@@ -7326,6 +7340,93 @@ export function writeLockResponse(writer: pb.Writer, message: LockResponse): voi
   }
   if (message.revision !== 0) {
     writer.int64(4, message.revision);
+  }
+}
+
+export interface EraseTenantRequest {
+  /** The part of the keys before their first "/". Not empty. */
+  readonly tenant: string | Uint8Array;
+  /** Makes retries safe. Each step needs its own. */
+  readonly writeId?: WriteId | undefined;
+}
+
+export function readEraseTenantRequest(reader: pb.Reader): EraseTenantRequest {
+  let $tenant: EraseTenantRequest["tenant"] = pb.NO_BYTES;
+  let $writeId: EraseTenantRequest["writeId"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $tenant = reader.textOrBytes();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $writeId = readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { tenant: $tenant, writeId: $writeId };
+}
+
+export function writeEraseTenantRequest(writer: pb.Writer, message: EraseTenantRequest): void {
+  if (message.tenant.length !== 0) {
+    writer.textOrBytes(1, message.tenant);
+  }
+  if (message.writeId !== undefined) {
+    const opened = writer.open(2, message.writeId.client.length + 2);
+    writeWriteId(writer, message.writeId);
+    writer.close(opened);
+  }
+}
+
+export interface EraseTenantResponse {
+  readonly header: Header | null;
+  /** How many keys, messages, schedules, settings, migrations and indexes this step has deleted. */
+  readonly deleted: number;
+  /** False if nothing was left of the tenant after this step. */
+  readonly more: boolean;
+}
+
+export function readEraseTenantResponse(reader: pb.Reader): EraseTenantResponse {
+  let $header: EraseTenantResponse["header"] | null = null;
+  let $deleted: EraseTenantResponse["deleted"] = 0;
+  let $more: EraseTenantResponse["more"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $deleted = reader.int64("deleted");
+        break;
+      }
+      case 24: {
+        $more = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { header: $header, deleted: $deleted, more: $more };
+}
+
+export function writeEraseTenantResponse(writer: pb.Writer, message: EraseTenantResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.deleted !== 0) {
+    writer.int64(2, message.deleted);
+  }
+  if (message.more !== false) {
+    writer.boolean(3, message.more);
   }
 }
 

@@ -62,6 +62,9 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
   Transact: (request, { service }, options) =>
     write({ type: "transact", ...request }, service, options),
 
+  EraseTenant: (request, { service }, options) =>
+    write({ type: "eraseTenant", ...request }, service, options),
+
   async Get({ key, ...read }, { service }, options) {
     return { entry: await service.reads.get(key, { ...options, ...read }) };
   },

@@ -35,6 +35,7 @@ import type {
 import { DELETE } from "./delete.ts";
 import { DELETE_MATCHES } from "./delete_matches.ts";
 import { END_SESSIONS } from "./end_sessions.ts";
+import { ERASE_TENANT } from "./erase_tenant.ts";
 import { GET } from "./get.ts";
 import { GRANT } from "./grant.ts";
 import { IDENTIFY } from "./identify.ts";
@@ -88,6 +89,7 @@ const COMMANDS = {
   dropIndex: indexes.DROP_INDEX,
   endSessions: END_SESSIONS,
   enqueue: asCommand("enqueue"),
+  eraseTenant: ERASE_TENANT,
   grant: GRANT,
   identify: IDENTIFY,
   keepAlive: KEEP_ALIVE,

@@ -104,11 +104,11 @@ export class Queues {
   }
 
   /**
-   * Removes a small part of a queue that belongs to another shard, and returns the number of
-   * removed things; 0 if nothing is left. Schedules go first, because they would add messages.
-   * Listeners go after the messages, because a running message must have a listener.
+   * Removes a small part of a queue, and returns the number of removed things; 0 if at most
+   * listeners are left. Schedules go first, because they would add messages. Settings go last, so
+   * that a paused queue hands out nothing meanwhile.
    */
-  discard(name: Key): number {
+  empty(name: Key): number {
     const queue = this.#changes.open(name);
     const base = baseOf(name);
     this.writer.begin();
@@ -121,10 +121,20 @@ export class Queues {
     }
     const all = { queue: name, id: "", allThrough: Number.MAX_SAFE_INTEGER };
     const { count } = this.change({ ...all, action: "clear" });
+    return count > 0 ? count : Number(this.#settings.remove(queue));
+  }
+
+  /**
+   * Like {@linkcode empty}, for a queue that belongs to another shard. Its listeners go, too, but
+   * after the messages, because a running message must have a listener.
+   */
+  discard(name: Key): number {
+    const count = this.empty(name);
     if (count > 0) return count;
+    const queue = this.#changes.open(name);
     const { length: listeners } = this.listeners.limits(queue);
     this.listeners.removeAll(queue);
-    return listeners + Number(this.#settings.remove(queue));
+    return listeners;
   }
 
   /**

@@ -84,6 +84,8 @@ const WRONG: readonly (readonly [string, Call])[] = [
   ["concurrency", (kv) => kv.queue("q").listen(() => {}, { concurrency: 0 })],
   ["id", (kv) => kv.queue("q").drop(undefined as never)],
   ["timeout", (kv) => kv.queues({ timeout: 5 } as never).next()],
+  ["tenant", (kv) => kv.tenants.erase("a/b")],
+  ["timeout", (kv) => kv.tenants.erase("a", { timeout: 5 } as never)],
   ["prefx", (kv) => kv.delete({ prefx: "a" } as never)],
   ["strat", (kv) => kv.delete({ range: { strat: "a" } as never })],
   ["prefix", (kv) => kv.list({ prefix: 5 as never })],

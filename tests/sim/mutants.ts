@@ -36,6 +36,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
+    name: "erase-passes-its-tenant",
+    test: "tests/store/erasing_test.ts",
+    what: "an erase also empties the queues of the following tenants",
+    file: "store/erasing.ts",
+    find: "if (!name.startsWith(prefix)) break;",
+    replace: "",
+  },
+  {
     name: "split-in-mid-entry",
     test: "tests/store/split_test.ts",
     what: "a split takes effect before the later commands of its log entry",

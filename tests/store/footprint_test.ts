@@ -275,6 +275,7 @@ const COMMANDS: Kinds<Request> = {
   }),
   dropIndex: record({ type: constant("dropIndex"), index }),
   enqueue: message,
+  eraseTenant: constant({ type: "eraseTenant", tenant: "denokv" }),
   atomicWrite: record({
     type: constant("atomicWrite"),
     database: constant("d"),

@@ -159,6 +159,16 @@ const QUERY_DELETE = scenarios(async ({ kv, cleanup }) => {
   return [kv, () => keysOf(kv)];
 }, { "Indexes.delete": (kv) => kv.indexes.delete(UNIQUE, { range: {} }) });
 
+const ERASING = scenarios(async ({ client, kv, cleanup }) => {
+  // Each key is a step of its own, because the node runs in this process.
+  cleanup.use(smallerLimits({ queryDeleteBatchKeys: 1 }));
+  await kv.atomic().put("a", "").put("b", "").enqueue("q", "").commit();
+  return [
+    client.tenants,
+    () => Promise.all([keysOf(kv), stateOfQueue(kv.queue("q"))]),
+  ];
+}, { "Tenants.erase": (tenants, { name }) => tenants.erase(name) });
+
 const LEASES = scenarios(async ({ kv, client, cleanup }) => {
   const count = async () =>
     (await client.request(KEY_VALUE_LIST_LEASES, {})).leases.length;
@@ -559,6 +569,7 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   ...MIGRATION,
   ...INDEXES,
   ...QUERY_DELETE,
+  ...ERASING,
   ...LEASES,
   ...LOCKS,
   ...QUEUES,

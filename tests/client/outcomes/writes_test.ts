@@ -29,6 +29,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Queue:
       "encode result settings listeners schedules status get messages deadLetters",
     QueueMessage: "text json",
+    Tenants: "of",
     Tx: "get getMany list count expiryOf",
     Users: "list",
     Watch: "started synced next return",

@@ -34,6 +34,7 @@ const INDEX = { prefix: bytes("a/"), name: "a", fields: ["a"] };
 const OWN_FIELDS: Record<string, object> = {
   CreateIndexes: { indexes: [INDEX] },
   DeleteMatches: { range: { index: INDEX } },
+  EraseTenant: { tenant: bytes("a") },
   DropIndex: { index: INDEX },
   ChangeUsers: { addRole: "role" },
   ChangeDatabases: { delete: "default" },

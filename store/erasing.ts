@@ -1,0 +1,83 @@
+/**
+ * How each kind of state (`kinds.ts`) deletes a bounded part of a tenant. `prefix` is the tenant
+ * with its `/`.
+ *
+ * @module
+ */
+
+import { LIMITS } from "../base/limits.ts";
+import type { Steps } from "../base/scheduler.ts";
+import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
+import { decodeDefinition } from "./indexes/index_reader.ts";
+import { definitionsRange, prefixRange } from "./indexes/layout.ts";
+import type { StoreParts } from "./parts.ts";
+import { firstKeys } from "./queues/keys.ts";
+import type { Key } from "./range.ts";
+import type { Erased } from "./state_kind.ts";
+
+/** A step ends when it has removed this many messages, schedules and settings. */
+const MESSAGES_MAX = 1000;
+/** A step drops at most this many indexes. */
+const INDEXES_MAX = 32;
+
+/** Empties the tenant's queues. Their listeners go on listening. */
+export function* eraseQueues(
+  prefix: Key,
+  { messageIndex, queues, keys: { pace } }: Pick<
+    StoreParts,
+    "messageIndex" | "queues" | "keys"
+  >,
+): Steps<Erased> {
+  let deleted = 0;
+  for (const name of messageIndex.heads.names(prefix)) {
+    if (!name.startsWith(prefix)) break;
+    for (let count = 1; count > 0; deleted += count) {
+      if (deleted >= MESSAGES_MAX) return { deleted, more: true };
+      while (!pace.take()) yield;
+      count = queues.empty(name);
+      pace.spend(count);
+    }
+  }
+  return { deleted, more: false };
+}
+
+/** Deletes keys with their index entries, and then the checkpoints of named migrations. */
+export function* eraseKeys(
+  prefix: Key,
+  { mvcc, keys }: Pick<StoreParts, "mvcc" | "keys">,
+): Steps<Erased> {
+  const found: Key[] = [];
+  let bytes = 0;
+  let more = false;
+  // One visit finds all keys of the step. A search for each key would pass the keys that earlier
+  // steps have deleted again and again.
+  for (const start of [prefix, MIGRATIONS + prefix]) {
+    mvcc.visit(prefixRange(start), ({ key, valueBytes }) => {
+      more = found.length >= LIMITS.queryDeleteBatchKeys ||
+        bytes >= LIMITS.queryDeleteBatchBytes;
+      if (!more) found.push(key);
+      bytes += key.length + valueBytes;
+      return !more;
+    });
+  }
+  const revision = mvcc.revision + 1;
+  // Each deleted key or index entry takes one row.
+  const endPosition = mvcc.nextPosition + LIMITS.queryDeleteBatchKeys;
+  for (const [deleted, key] of found.entries()) {
+    if (mvcc.nextPosition >= endPosition) return { deleted, more: true };
+    while (!keys.pace.take()) yield;
+    keys.delete(key, revision);
+  }
+  return { deleted: found.length, more };
+}
+
+/** Drops the indexes whose prefix is within the tenant. Declarations for all tenants stay. */
+export function* eraseIndexes(
+  prefix: Key,
+  { mvcc, indexLifecycle }: Pick<StoreParts, "mvcc" | "indexLifecycle">,
+): Steps<Erased> {
+  const found = firstKeys(mvcc, definitionsRange(prefix), INDEXES_MAX)
+    .map(({ position }) => decodeDefinition(mvcc.read(position).value));
+  for (const stored of found) yield* indexLifecycle.drop(stored);
+  return { deleted: found.length, more: found.length === INDEXES_MAX };
+}

@@ -1,0 +1,60 @@
+/**
+ * `eraseTenant` deletes a bounded part of everything that a tenant has. It has no cursor: each step
+ * begins with the first kind of state again. So the last step also finds what programs have written
+ * meanwhile, and leaves the tenant empty.
+ *
+ * @see docs/decisions.md#a-placeholder-stands-for-every-tenant
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
+import { tenantPrefixOf } from "../../proto/formats/tenant.ts";
+import type { EraseTenantRequest } from "../../proto/generated/kvstore.ts";
+import { all } from "../footprint.ts";
+import { prefixRange } from "../indexes/layout.ts";
+import { ERASE_PHASES } from "../state_kind.ts";
+import { printable, refuseWriteId } from "../validate.ts";
+import type { CommandDefinition } from "./definition.ts";
+
+export const ERASE_TENANT: CommandDefinition<
+  EraseTenantRequest,
+  "eraseTenant"
+> = {
+  result: "eraseTenant",
+
+  check(request) {
+    refuseWriteId(request);
+    const prefix = `${request.tenant}/`;
+    if (tenantPrefixOf(prefix) === prefix && !isBookkeeping(prefix)) return;
+    throw new DkvError(
+      "MALFORMED",
+      `A tenant is text without "/", and not empty, unlike ${
+        printable(request.tenant)
+      }`,
+    );
+  },
+
+  /** Dropping an index needs the permission to read its records, so an erase does, too. */
+  footprint({ tenant }) {
+    const range = prefixRange(`${tenant}/`);
+    return all(
+      { type: "read", range },
+      { type: "delete", range },
+      { type: "useQueue", queue: range.start, addedBytes: 0 },
+    );
+  },
+
+  *apply({ tenant }, { store: { kinds } }) {
+    let deleted = 0;
+    for (const phase of ERASE_PHASES) {
+      for (const { erase } of kinds) {
+        if (erase?.phase !== phase) continue;
+        const step = yield* erase.step(`${tenant}/`);
+        deleted += step.deleted;
+        if (step.more) return { type: "eraseTenant", deleted, more: true };
+      }
+    }
+    return { type: "eraseTenant", deleted, more: false };
+  },
+};

@@ -1,0 +1,162 @@
+/** What `eraseTenant` deletes, in which order, and what it leaves alone. */
+
+import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import {
+  BOOKKEEPING,
+  bookkeepingKey,
+  MIGRATIONS,
+} from "../../proto/formats/bookkeeping.ts";
+import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
+import { EMPTY_STATE, Store } from "../../store.ts";
+import type { Request } from "../../store/command.ts";
+import { spaceNeedOf } from "../../store/footprint.ts";
+import { checkRequest } from "../../store/operations/table.ts";
+import { FakeRows } from "./fake_rows.ts";
+import {
+  applyEntry,
+  applyOne,
+  enqueue,
+  outcome,
+  put,
+  transact,
+} from "./requests.ts";
+
+const MAIL = "acme/queue:mail/";
+const UNSET = { rateLimit: null, defaults: null, keep: null };
+
+const newStore = () => Store.load(new FakeRows(), EMPTY_STATE, LIMITS);
+const erase = (tenant: string): Request => ({ type: "eraseTenant", tenant });
+
+function succeed(store: Store, ...requests: Request[]): void {
+  const { results } = applyEntry(store, requests, 1);
+  assertEquals(
+    new Set(results.map(({ result }) => outcome(result))),
+    new Set(["ok"]),
+  );
+}
+
+/** Gives a tenant each kind of state, with `size` records and messages. */
+function fill(
+  store: Store,
+  { tenant, size }: { tenant: string; size: number },
+): void {
+  const queue = `${tenant}/team/queue:jobs/`;
+  const index = {
+    prefix: `${tenant}/r/`,
+    name: "n",
+    fields: ["n"],
+    unique: true,
+  };
+  const timing = { everyMs: 0, cron: "0 0 * * *", timeZone: "", pileUp: false };
+  succeed(
+    store,
+    { type: "createIndexes", indexes: [index] },
+    put(`${MIGRATIONS}${tenant}/r/`),
+    transact({
+      type: "schedule",
+      name: "s",
+      message: enqueue(queue),
+      ...timing,
+    }),
+    transact({ type: "configureQueue", queue, isPaused: true, ...UNSET }),
+    ...Array.from({ length: size }, (_, n) =>
+      transact(
+        put(`${tenant}/r/${n}`, JSON.stringify({ n })),
+        enqueue(queue, { delayMs: n % 2, orderKey: `${n % 100}` }),
+      )),
+  );
+}
+
+/** Makes one step of erasing the tenant acme. */
+function step(store: Store) {
+  const result = applyOne(store, erase("acme"));
+  assert(result.type === "eraseTenant");
+  return result;
+}
+
+Deno.test("erase: bounded steps delete jobs, keys and indexes in this order, of one tenant only", () => {
+  const store = newStore();
+  for (const tenant of ["acm", "acme-b", "acme0", "x{acme}"]) {
+    fill(store, { tenant, size: 2 });
+  }
+  succeed(store, put("acme"), put(bookkeepingKey("lock", "acme/l")));
+  const counts =
+    () => [store.quotaKeys, store.contents, [...store.queues.names()]];
+  const [before, others] = [counts(), store.contents];
+  const size = LIMITS.queryDeleteBatchKeys + 500;
+  fill(store, { tenant: "acme", size });
+  let total = 0;
+  for (let more = true, deleted; more; total += deleted) {
+    const { position } = store.state;
+    ({ deleted, more } = step(store));
+    assertLess(deleted, size);
+    assertLess(store.state.position - position, size);
+    const { keys, messages, indexes } = store.contents;
+    if (messages > others.messages) assertEquals(keys, others.keys + size);
+    if (keys > others.keys) assertEquals(indexes?.ready, 5);
+  }
+  assertEquals(total, 2 * size + 4);
+  assertEquals(counts(), before);
+  const { revision } = store;
+  assertEquals(step(store), { type: "eraseTenant", deleted: 0, more: false });
+  assertEquals(store.revision, revision);
+});
+
+Deno.test("erase: later steps find what was written meanwhile", () => {
+  const store = newStore();
+  const keys = Array.from(
+    { length: LIMITS.queryDeleteBatchKeys + 1 },
+    (_, at) => `acme/${at}`,
+  );
+  succeed(store, ...keys.map((key) => put(key)));
+  assert(step(store).more);
+  succeed(store, put("acme/"), enqueue(MAIL));
+  assertEquals(step(store), { type: "eraseTenant", deleted: 3, more: false });
+  assertEquals(store.quotaKeys, 0);
+});
+
+Deno.test("erase: a running job can't commit, ids are free again, and the listener goes on", () => {
+  const store = newStore();
+  const [queue, lease] = [MAIL, 1n];
+  const request = { queue, lease, ttlMs: 60_000, concurrency: 1, holder: "" };
+  const finish = (id: string) => {
+    const { delivery } = store.queues.message(queue, id)!;
+    return transact(
+      { type: "finish", queue, lease, id, delivery, errors: [] },
+      put("acme/sent"),
+    );
+  };
+  succeed(
+    store,
+    { type: "listen", request, stream: 1 },
+    enqueue(queue, { id: "done" }),
+  );
+  succeed(store, finish("done"), enqueue(queue, { id: "runs" }));
+  const commit = finish("runs");
+  succeed(store, enqueue(queue, { id: "runs", rerun: true }));
+  assertEquals(step(store).more, false);
+  assertEquals(outcome(applyOne(store, commit)), "MESSAGE_NOT_HELD");
+  assertEquals(store.contents, { keys: 0, messages: 0 });
+  succeed(store, enqueue(queue, { id: "done" }));
+  assertEquals(store.queues.message(queue, "done")?.state, "running");
+});
+
+Deno.test("erase: needs no room, and refuses what isn't one tenant", () => {
+  assertEquals(spaceNeedOf(checkRequest(erase("*"), LIMITS)), "none");
+  for (
+    const tenant of [
+      "",
+      "a/",
+      "a/b",
+      EVERY_TENANT.slice(0, -1),
+      `${BOOKKEEPING}qacme`,
+    ]
+  ) {
+    assertEquals(
+      assertThrows(() => checkRequest(erase(tenant), LIMITS), DkvError).code,
+      "MALFORMED",
+    );
+  }
+});
