@@ -10,6 +10,7 @@ import { hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import { queuePartsOf } from "../proto/formats/queue_path.ts";
+import { isDeclaration } from "../proto/formats/tenant.ts";
 import {
   type MessageHead,
   type MessageRow,
@@ -57,7 +58,8 @@ export function restoreMessage(
   state.sequence = Math.max(state.sequence, turn, arrival, delivery);
   // A new number is certain to be unused. The order of the messages doesn't depend on it.
   const number = messageIndex.nextSequence();
-  messageIndex.add({ ...head, number }, body, note);
+  // The declaration may not be loaded yet, and the end of the restore ends all deliveries anyway.
+  messageIndex.add({ ...head, number, hasSharedHolder: false }, body, note);
   return null;
 }
 
@@ -66,7 +68,7 @@ function problemOfHead(head: MessageHead): string | null {
   const { queue, state, isSuccessor, orderKey } = head;
   const isQueue = queue.length <= LIMITS.queueBytesMax &&
     queuePartsOf(queue) !== null && !queue.includes("/\0");
-  if (!isQueue) return "an invalid queue";
+  if (!isQueue || isDeclaration(queue)) return "an invalid queue";
   if (head.id === "") return "no id";
   if (Math.abs(head.priority) > LIMITS.messagePriorityMax) {
     return `the priority ${head.priority}`;

@@ -396,6 +396,7 @@ export class QueueListener implements AsyncDisposable {
           queue,
           lease: session.leaseId,
           started: session.startedIds,
+          startedDeliveries: [],
           leave,
         },
       });

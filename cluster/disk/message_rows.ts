@@ -77,14 +77,16 @@ export class SqliteMessageRows implements MessageRows {
     return this.#file.run(() => this.#table.heads(after, limit));
   }
 
-  putQueue(queue: Key, data: () => Uint8Array): void {
+  putQueue(queue: Key, data: (() => Uint8Array) | null): void {
     this.#table.putQueue(queue, data);
+    if (this.#table.mustFlushQueues) {
+      this.#file.run(() => this.#table.flushQueues());
+    }
     this.#file.changed();
   }
 
   removeQueue(queue: Key): void {
-    this.#table.putQueue(queue, null);
-    this.#file.changed();
+    this.putQueue(queue, null);
   }
 
   queues(): QueueRow[] {

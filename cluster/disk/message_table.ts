@@ -108,6 +108,11 @@ export class MessageTable {
       this.#heads.size + this.#removals >= BUFFER_MAX.changes;
   }
 
+  /** Like {@linkcode mustFlush}, for the states of queues. Each tenant can have its own queues. */
+  get mustFlushQueues(): boolean {
+    return this.#queues.size >= BUFFER_MAX.changes;
+  }
+
   /** Call after each commit. */
   committed(): void {
     this.#changedRows = 0;

@@ -165,7 +165,12 @@ export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageRe
  * revision, and no watch reports it. Every response of this service is smaller than 4 MiB, the
  * default limit of gRPC's clients. The field `queue` is always PREFIX + "queue:NAME/", with any
  * PREFIX that doesn't contain "/\0". A queue has the permissions and the shard of the keys that
- * begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes.
+ * begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes. If PREFIX is
+ * the byte 0xFE followed by "every-tenant/", the queue is a "declaration": its listeners and
+ * settings serve the queue of that name in every tenant. Listen, GetQueue, `configure_queue` and
+ * `stop_listening` take a declaration. They need the permission for all keys, and must be sent to
+ * each shard. After a split, both halves have the listener and its lease: call Listen and KeepAlive
+ * in both. `finish` and `report` name the queue of the message's tenant.
  */
 export const QUEUES_METHODS: {
   readonly ListQueues: typeof QUEUES_LIST_QUEUES;
@@ -3503,6 +3508,11 @@ export interface ConfigureQueueRequest {
   readonly defaults?: MessageDefaults | undefined;
   /** As in QueueSettings. */
   readonly keep?: Retention | undefined;
+  /**
+   * Only for a declaration, and without other changes: remove its settings, and let it end with its
+   * last listener. Any other ConfigureQueueRequest, and Listen, make a declaration last.
+   */
+  readonly undeclare?: boolean | undefined;
 }
 
 export function writeConfigureQueueRequest(writer: pb.Writer, message: ConfigureQueueRequest): void {
@@ -3526,6 +3536,9 @@ export function writeConfigureQueueRequest(writer: pb.Writer, message: Configure
     const opened = writer.open(5);
     writeRetention(writer, message.keep);
     writer.close(opened);
+  }
+  if (message.undeclare !== undefined) {
+    writer.boolean(6, message.undeclare);
   }
 }
 
@@ -3840,6 +3853,8 @@ export interface StopListeningRequest {
   readonly started?: readonly (string)[] | undefined;
   /** Remove the listener. The started messages become ready, too, and their attempt counts. */
   readonly leave?: boolean | undefined;
+  /** Like `started`, by the `delivery` of each message. Two tenants can have the same id. */
+  readonly startedDeliveries?: readonly (number)[] | undefined;
 }
 
 export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
@@ -3856,6 +3871,15 @@ export function writeStopListeningRequest(writer: pb.Writer, message: StopListen
   }
   if (message.leave !== undefined) {
     writer.boolean(4, message.leave);
+  }
+  if (message.startedDeliveries !== undefined) {
+    if (message.startedDeliveries.length !== 0) {
+      const opened = writer.open(5);
+      for (const element of message.startedDeliveries) {
+        writer.packedInt64(element);
+      }
+      writer.close(opened);
+    }
   }
 }
 
@@ -3975,7 +3999,8 @@ export interface QueueMessage {
    * Only in a ListenResponse, for a message that runs alone because its listeners were lost
    * repeatedly: how many crashes count against it. If this listener is lost, that is one more. So a
    * process with several listeners should run only one such message at a time, and give the others
-   * back with a StopListeningRequest.
+   * back with a StopListeningRequest. The listener of a declaration may keep them instead, and must
+   * send `report` before it starts one: only from then on does its loss count as a crash.
    */
   readonly crashes?: number | undefined;
 }

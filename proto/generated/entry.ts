@@ -4241,6 +4241,14 @@ export interface MessageHead {
    * becomes `completed` however its delivery ends.
    */
   readonly hasSucceeded: boolean;
+  /**
+   * True if `holder` listens to the declaration for every tenant, and not to the message's queue.
+   */
+  readonly hasSharedHolder: boolean;
+  /**
+   * True if such a holder has reported on a delivery with `is_alone`, and so has started the job.
+   */
+  readonly hasStarted: boolean;
 }
 
 export function readMessageHead(reader: pb.Reader): MessageHead {
@@ -4269,6 +4277,8 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
   let $isSuccessor: MessageHead["isSuccessor"] = false;
   let $idFollowsKeep: MessageHead["idFollowsKeep"] = false;
   let $hasSucceeded: MessageHead["hasSucceeded"] = false;
+  let $hasSharedHolder: MessageHead["hasSharedHolder"] = false;
+  let $hasStarted: MessageHead["hasStarted"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4371,10 +4381,18 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
         $hasSucceeded = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 24, 26, 27]);
+      case 224: {
+        $hasSharedHolder = reader.bool();
+        break;
+      }
+      case 232: {
+        $hasStarted = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 24, 26, 27, 28, 29]);
     }
   }
-  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep, hasSucceeded: $hasSucceeded };
+  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep, hasSucceeded: $hasSucceeded, hasSharedHolder: $hasSharedHolder, hasStarted: $hasStarted };
 }
 
 export function writeMessageHead(writer: pb.Writer, message: MessageHead): void {
@@ -4452,6 +4470,12 @@ export function writeMessageHead(writer: pb.Writer, message: MessageHead): void 
   }
   if (message.hasSucceeded !== false) {
     writer.boolean(27, message.hasSucceeded);
+  }
+  if (message.hasSharedHolder !== false) {
+    writer.boolean(28, message.hasSharedHolder);
+  }
+  if (message.hasStarted !== false) {
+    writer.boolean(29, message.hasStarted);
   }
 }
 
@@ -4810,6 +4834,15 @@ export interface QueueState {
    * command arrives; 0 for never.
    */
   readonly wakeAtMs: number;
+  /**
+   * For a tenant's queue that waits for the listeners of its declaration: the store's sequence when
+   * it began to wait, or a negative number if it got its turn back. Otherwise 0.
+   */
+  readonly lineTurn: number;
+  /** With `line_turn`: the number of the queue's running messages. */
+  readonly lineRunning: number;
+  /** For a declaration: the first queue that hasn't seen its latest change; empty if all have. */
+  readonly sweepStart: string;
 }
 
 export function readQueueState(reader: pb.Reader): QueueState {
@@ -4823,6 +4856,9 @@ export function readQueueState(reader: pb.Reader): QueueState {
   let $drainingSinceMs: QueueState["drainingSinceMs"] = 0;
   let $quickUntilMs: QueueState["quickUntilMs"] = 0;
   let $wakeAtMs: QueueState["wakeAtMs"] = 0;
+  let $lineTurn: QueueState["lineTurn"] = 0;
+  let $lineRunning: QueueState["lineRunning"] = 0;
+  let $sweepStart: QueueState["sweepStart"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4885,10 +4921,22 @@ export function readQueueState(reader: pb.Reader): QueueState {
         $wakeAtMs = reader.int64("wakeAtMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
+      case 104: {
+        $lineTurn = reader.int64("lineTurn");
+        break;
+      }
+      case 112: {
+        $lineRunning = reader.int64("lineRunning");
+        break;
+      }
+      case 122: {
+        $sweepStart = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15]);
     }
   }
-  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs };
+  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs, lineTurn: $lineTurn, lineRunning: $lineRunning, sweepStart: $sweepStart };
 }
 
 export function writeQueueState(writer: pb.Writer, message: QueueState): void {
@@ -4929,6 +4977,15 @@ export function writeQueueState(writer: pb.Writer, message: QueueState): void {
   }
   if (message.wakeAtMs !== 0) {
     writer.int64(10, message.wakeAtMs);
+  }
+  if (message.lineTurn !== 0) {
+    writer.int64(13, message.lineTurn);
+  }
+  if (message.lineRunning !== 0) {
+    writer.int64(14, message.lineRunning);
+  }
+  if (message.sweepStart !== "") {
+    writer.latin1(15, message.sweepStart);
   }
 }
 

@@ -332,7 +332,12 @@ export const QUEUES_WATCH_MESSAGE: pb.ServerMethod<GetMessageRequest, WatchMessa
  * revision, and no watch reports it. Every response of this service is smaller than 4 MiB, the
  * default limit of gRPC's clients. The field `queue` is always PREFIX + "queue:NAME/", with any
  * PREFIX that doesn't contain "/\0". A queue has the permissions and the shard of the keys that
- * begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes.
+ * begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes. If PREFIX is
+ * the byte 0xFE followed by "every-tenant/", the queue is a "declaration": its listeners and
+ * settings serve the queue of that name in every tenant. Listen, GetQueue, `configure_queue` and
+ * `stop_listening` take a declaration. They need the permission for all keys, and must be sent to
+ * each shard. After a split, both halves have the listener and its lease: call Listen and KeepAlive
+ * in both. `finish` and `report` name the queue of the message's tenant.
  */
 export const QUEUES_METHODS: {
   readonly Listen: typeof QUEUES_LISTEN;
@@ -3303,6 +3308,7 @@ function readOperation_stopListening(reader: pb.Reader) {
   let $lease: StopListeningRequest["lease"] = 0n;
   const $started: StopListeningRequest["started"][number][] = [];
   let $leave: StopListeningRequest["leave"] = false;
+  const $startedDeliveries: StopListeningRequest["startedDeliveries"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3322,10 +3328,24 @@ function readOperation_stopListening(reader: pb.Reader) {
         $leave = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        reader.countElement($startedDeliveries);
+        $startedDeliveries.push(reader.int64("startedDeliveries"));
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($startedDeliveries);
+          $startedDeliveries.push(reader.int64("startedDeliveries"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "stopListening" as const, queue: $queue, lease: $lease, started: $started, leave: $leave };
+  return { type: "stopListening" as const, queue: $queue, lease: $lease, started: $started, leave: $leave, startedDeliveries: $startedDeliveries };
 }
 
 function readOperation_schedule(reader: pb.Reader) {
@@ -3462,6 +3482,7 @@ function readOperation_configureQueue(reader: pb.Reader) {
   let $rateLimit: ConfigureQueueRequest["rateLimit"] | null = null;
   let $defaults: ConfigureQueueRequest["defaults"] | null = null;
   let $keep: ConfigureQueueRequest["keep"] | null = null;
+  let $undeclare: ConfigureQueueRequest["undeclare"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3490,10 +3511,14 @@ function readOperation_configureQueue(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        $undeclare = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { type: "configureQueue" as const, queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep };
+  return { type: "configureQueue" as const, queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep, undeclare: $undeclare };
 }
 
 export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse;
@@ -9199,6 +9224,11 @@ export interface ConfigureQueueRequest {
   readonly defaults: MessageDefaults | null;
   /** As in QueueSettings. */
   readonly keep: Retention | null;
+  /**
+   * Only for a declaration, and without other changes: remove its settings, and let it end with its
+   * last listener. Any other ConfigureQueueRequest, and Listen, make a declaration last.
+   */
+  readonly undeclare?: boolean | undefined;
 }
 
 export function readConfigureQueueRequest(reader: pb.Reader): ConfigureQueueRequest {
@@ -9207,6 +9237,7 @@ export function readConfigureQueueRequest(reader: pb.Reader): ConfigureQueueRequ
   let $rateLimit: ConfigureQueueRequest["rateLimit"] | null = null;
   let $defaults: ConfigureQueueRequest["defaults"] | null = null;
   let $keep: ConfigureQueueRequest["keep"] | null = null;
+  let $undeclare: ConfigureQueueRequest["undeclare"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9235,10 +9266,14 @@ export function readConfigureQueueRequest(reader: pb.Reader): ConfigureQueueRequ
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        $undeclare = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep };
+  return { queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep, undeclare: $undeclare };
 }
 
 export function writeConfigureQueueRequest(writer: pb.Writer, message: ConfigureQueueRequest): void {
@@ -9262,6 +9297,9 @@ export function writeConfigureQueueRequest(writer: pb.Writer, message: Configure
     const opened = writer.open(5);
     writeRetention(writer, message.keep);
     writer.close(opened);
+  }
+  if (message.undeclare !== undefined) {
+    writer.boolean(6, message.undeclare);
   }
 }
 
@@ -9641,6 +9679,8 @@ export interface StopListeningRequest {
   readonly started: readonly (string)[];
   /** Remove the listener. The started messages become ready, too, and their attempt counts. */
   readonly leave: boolean;
+  /** Like `started`, by the `delivery` of each message. Two tenants can have the same id. */
+  readonly startedDeliveries: readonly (number)[];
 }
 
 export function readStopListeningRequest(reader: pb.Reader): StopListeningRequest {
@@ -9648,6 +9688,7 @@ export function readStopListeningRequest(reader: pb.Reader): StopListeningReques
   let $lease: StopListeningRequest["lease"] = 0n;
   const $started: StopListeningRequest["started"][number][] = [];
   let $leave: StopListeningRequest["leave"] = false;
+  const $startedDeliveries: StopListeningRequest["startedDeliveries"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9667,10 +9708,24 @@ export function readStopListeningRequest(reader: pb.Reader): StopListeningReques
         $leave = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        reader.countElement($startedDeliveries);
+        $startedDeliveries.push(reader.int64("startedDeliveries"));
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($startedDeliveries);
+          $startedDeliveries.push(reader.int64("startedDeliveries"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { queue: $queue, lease: $lease, started: $started, leave: $leave };
+  return { queue: $queue, lease: $lease, started: $started, leave: $leave, startedDeliveries: $startedDeliveries };
 }
 
 export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
@@ -9685,6 +9740,13 @@ export function writeStopListeningRequest(writer: pb.Writer, message: StopListen
   }
   if (message.leave !== false) {
     writer.boolean(4, message.leave);
+  }
+  if (message.startedDeliveries.length !== 0) {
+    const opened = writer.open(5);
+    for (const element of message.startedDeliveries) {
+      writer.packedInt64(element);
+    }
+    writer.close(opened);
   }
 }
 
@@ -9923,6 +9985,8 @@ export interface ListenResponse {
    * `is_unstarted` instead. Otherwise, deliveries that were held up would start together.
    */
   readonly rateLimit: RateLimit | null;
+  /** Only for a declaration: where each of `messages` comes from, in the same order. */
+  readonly origins: readonly (MessageOrigin)[];
 }
 
 export function readListenResponse(reader: pb.Reader): ListenResponse {
@@ -9930,6 +9994,7 @@ export function readListenResponse(reader: pb.Reader): ListenResponse {
   const $messages: ListenResponse["messages"][number][] = [];
   let $nowMs: ListenResponse["nowMs"];
   let $rateLimit: ListenResponse["rateLimit"] | null = null;
+  const $origins: ListenResponse["origins"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9955,10 +10020,17 @@ export function readListenResponse(reader: pb.Reader): ListenResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        const outer = reader.enter();
+        reader.countElement($origins);
+        $origins.push(readMessageOrigin(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { header: $header, messages: $messages, nowMs: $nowMs, rateLimit: $rateLimit };
+  return { header: $header, messages: $messages, nowMs: $nowMs, rateLimit: $rateLimit, origins: $origins };
 }
 
 export function writeListenResponse(writer: pb.Writer, message: ListenResponse): void {
@@ -9977,6 +10049,51 @@ export function writeListenResponse(writer: pb.Writer, message: ListenResponse):
   }
   if (message.rateLimit !== null) {
     const opened = writer.open(4);
+    writeRateLimit(writer, message.rateLimit);
+    writer.close(opened);
+  }
+  for (const element of message.origins) {
+    const opened = writer.open(5, element.prefix.length + 2);
+    writeMessageOrigin(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** The tenant whose queue has a message. */
+export interface MessageOrigin {
+  /** The first part of the queue's path, with its "/". */
+  readonly prefix: string;
+  /** As in ListenResponse, for the messages of this tenant. */
+  readonly rateLimit: RateLimit | null;
+}
+
+export function readMessageOrigin(reader: pb.Reader): MessageOrigin {
+  let $prefix: MessageOrigin["prefix"] = "";
+  let $rateLimit: MessageOrigin["rateLimit"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $prefix = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $rateLimit = readRateLimit(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { prefix: $prefix, rateLimit: $rateLimit };
+}
+
+export function writeMessageOrigin(writer: pb.Writer, message: MessageOrigin): void {
+  if (message.prefix !== "") {
+    writer.latin1(1, message.prefix);
+  }
+  if (message.rateLimit !== null) {
+    const opened = writer.open(2);
     writeRateLimit(writer, message.rateLimit);
     writer.close(opened);
   }
@@ -10037,7 +10154,8 @@ export interface QueueMessage {
    * Only in a ListenResponse, for a message that runs alone because its listeners were lost
    * repeatedly: how many crashes count against it. If this listener is lost, that is one more. So a
    * process with several listeners should run only one such message at a time, and give the others
-   * back with a StopListeningRequest.
+   * back with a StopListeningRequest. The listener of a declaration may keep them instead, and must
+   * send `report` before it starts one: only from then on does its loss count as a crash.
    */
   readonly crashes?: number | undefined;
 }

@@ -97,7 +97,7 @@ export async function* listen(
     changes.subscribe(TOPIC.delivered(queue, name));
     changes.watch(KIND.listener + name, checkListener);
     checkListener();
-    yield { messages: [], nowMs: readTimeMs(), rateLimit: null };
+    yield { messages: [], origins: [], nowMs: readTimeMs(), rateLimit: null };
     while (await changes.next()) {
       const { hasMore, ...unsent } = await changes.read(readUnsent);
       if (hasMore) changes.wake();

@@ -9,6 +9,7 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Views } from "../../cluster/group/views.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
+import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import {
   checkMessageId,
@@ -17,6 +18,7 @@ import {
 } from "../../store/operations/queue.ts";
 import { checkCount } from "../../store/validate.ts";
 import { headAtCursor } from "../../store/queues/head.ts";
+import type { Viewer } from "../../store/queues/reader.ts";
 import type { Key } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
@@ -94,7 +96,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
     }
     return inspect(
       { service, queue: request.queue, ...options },
-      ({ queues }) => queues.messages(request),
+      (views) => views.queues.messages({ ...request, ...viewerOf(views) }),
       ({ messages }) => messages,
     );
   },
@@ -102,7 +104,9 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
   GetMessage: ({ queue, id }, { service }, options) =>
     inspect(
       { service, queue, ...options },
-      ({ queues }) => ({ message: queues.message(queue, id) }),
+      (views) => ({
+        message: views.queues.message(queue, id, viewerOf(views)),
+      }),
       ({ message }) => message ? [message] : [],
     ),
 
@@ -114,6 +118,10 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
     }
   },
 };
+
+function viewerOf(views: Views): Viewer {
+  return { seesDeclaration: views.isAllowed(readQueue(EVERY_TENANT)) };
+}
 
 /** Reads one queue, in one step. */
 function inspect<Result>(

@@ -14,6 +14,7 @@ import {
   denoKvDatabaseOf,
   queuePartsOf,
 } from "../../proto/formats/queue_path.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { type Access, all, type Footprint } from "../footprint.ts";
@@ -148,6 +149,11 @@ function useAgain(queue: Key, optionalBytes = 0): QueueAccess {
   };
 }
 
+/** A listener or a setting adds one key, and another key if it makes a declaration last. */
+function keysAddedTo(queue: Key): number {
+  return isDeclaration(queue) ? 2 : 1;
+}
+
 /** The footprint of what a listener does, which may use the margin of a full store. */
 function useAsListener(queue: Key, addedBytes: number): QueueAccess {
   return { type: "useQueue", queue, addedBytes, isByListener: true };
@@ -210,6 +216,11 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
   check(request) {
     const { queue, value, id, orderKey, keysIfUndelivered: keys } = request;
     checkQueue(queue);
+    if (isDeclaration(queue)) {
+      throw malformed(
+        "A message needs the queue of one tenant, not a declaration",
+      );
+    }
     checkSize("message", value, LIMITS.messageBytesMax);
     checkMessageId(id);
     checkBetween("bytes of an order key", orderKey.length, NAME_BYTES);
@@ -313,8 +324,12 @@ export const REPORT: OperationDefinition<api.ReportRequest> = {
 };
 
 export const CONFIGURE_QUEUE: OperationDefinition<api.ConfigureQueueRequest> = {
-  check({ queue, rateLimit, defaults, keep }) {
+  check({ queue, isPaused, rateLimit, defaults, keep, undeclare }) {
     checkQueue(queue);
+    const hasSettings = (isPaused ?? rateLimit ?? defaults ?? keep) !== null;
+    if (undeclare && (hasSettings || !isDeclaration(queue))) {
+      throw malformed("undeclare needs a declaration, and no other change");
+    }
     if (setsRateLimit(rateLimit)) {
       checkBetween("count of a rate limit", rateLimit.count, [
         1,
@@ -340,21 +355,23 @@ export const CONFIGURE_QUEUE: OperationDefinition<api.ConfigureQueueRequest> = {
   // An operator must be able to pause a queue, and to stop keeping its messages, on a full disk.
   footprint({ queue, isPaused, rateLimit, defaults, keep }) {
     if (setsRateLimit(rateLimit) || setsDefaults(defaults) || setsKeep(keep)) {
-      const addedBytes = queue.length + SETTINGS_BYTES_MAX;
-      return { type: "useQueue", queue, addedBytes, addedKeys: 1 };
+      const addedKeys = keysAddedTo(queue);
+      const addedBytes = addedKeys * queue.length + SETTINGS_BYTES_MAX;
+      return { type: "useQueue", queue, addedBytes, addedKeys };
     }
     // Pausing and resuming in turns adds history for ever. It is enough to limit the pauses.
     return isPaused ? useAgain(queue) : use(queue);
   },
 
   apply(request, execution) {
-    const { queue, isPaused } = request;
+    const { queue, isPaused, undeclare } = request;
     const { queues } = execution;
     // No quota limits a pause, so pausing ever new names would add keys without a limit.
-    if (isPaused && queues.writer.isFull && !queues.exists(queue)) {
+    const addsKey = isPaused || isDeclaration(queue) && !undeclare;
+    if (addsKey && queues.writer.isFull && !queues.exists(queue)) {
       const text = `The disk or the quota is full, so the queue ${
         printable(queue)
-      } can't be paused before it exists`;
+      } can't be ${isPaused ? "paused" : "configured"} before it exists`;
       return errorResult("QUOTA_EXCEEDED", text);
     }
     return execution.changeQueues(
@@ -491,10 +508,12 @@ export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
   // Listening may create a lease, but the footprint says `renewLease`: a listener that reconnects
   // must get past the limit of requests, or it would lose its messages.
   footprint({ request: { queue, lease, holder } }) {
-    const bytes = queue.length + CHARACTER_BYTES_MAX * holder.length +
+    const addedKeys = keysAddedTo(queue);
+    const bytes = addedKeys * queue.length +
+      CHARACTER_BYTES_MAX * holder.length +
       MESSAGE_OVERHEAD_BYTES;
     return all(
-      { ...useAsListener(queue, bytes), addedKeys: 1 },
+      { ...useAsListener(queue, bytes), addedKeys },
       readQueue(queue),
       { type: "renewLease", lease },
     );

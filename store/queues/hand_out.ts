@@ -21,9 +21,10 @@
  */
 
 import type { QueueSettings } from "../../proto/generated/kvstore.ts";
-import type { Head } from "./head.ts";
+import { type Backlog, QueueBacklog } from "./backlog.ts";
+import { type Head, isSuspect } from "./head.ts";
 import type { ListenerLimits, ListenerLoad, Room } from "./listener_loads.ts";
-import { firstReady, type QueueIndex } from "./queue_index.ts";
+import type { QueueIndex } from "./queue_index.ts";
 import { advanceWindow, countDeliveries, reopensAtMs } from "./rate_window.ts";
 
 /** How long a listener gets no messages, so that it becomes empty and can run a suspect alone. */
@@ -109,17 +110,13 @@ export function planHandOut(
   input: HandOutInput,
 ): Assignment[] {
   const { state } = queue;
-  const { settings: { isPaused, rateLimit }, nowMs } = input;
+  const { settings: { rateLimit }, nowMs } = input;
   const ready = queue.count("ready");
   const allowed = rateLimit ? advanceWindow(state, rateLimit, input) : Infinity;
-  state.wakeAtMs = 0;
-  queue.listeners.refresh(input.listeners);
-  if (isPaused || ready === 0 || queue.listeners.size === 0) {
-    state.drainingSinceMs = 0;
-    return [];
-  }
-  const assignments = new Plan(queue, input).assign(Math.min(ready, allowed));
-  if (rateLimit) {
+  const isServed = ready > 0 && input.listeners.length > 0;
+  const backlog = isServed ? new QueueBacklog(queue, allowed) : null;
+  const assignments = assign(queue, { input, backlog });
+  if (rateLimit && isServed && canHandOut(queue, input)) {
     countDeliveries(state, rateLimit, { nowMs, count: assignments.length });
     if (assignments.length === allowed && ready > allowed) {
       // Nothing can be handed out before then, so an earlier time would be of no use.
@@ -129,52 +126,70 @@ export function planHandOut(
   return assignments;
 }
 
-/** One hand-out in one queue, while it is being planned. */
+/** Divides a backlog among the listeners of a queue or a declaration. Null is an empty backlog. */
+export function assign(
+  queue: QueueIndex,
+  { input, backlog }: { input: HandOutInput; backlog: Backlog | null },
+): Assignment[] {
+  queue.state.wakeAtMs = 0;
+  if (backlog !== null) {
+    queue.listeners.refresh(input.listeners);
+    if (canHandOut(queue, input)) {
+      return new Plan(queue, { input, backlog }).assign();
+    }
+  }
+  queue.state.drainingSinceMs = 0;
+  return [];
+}
+
+function canHandOut(queue: QueueIndex, { settings }: HandOutInput): boolean {
+  return !settings.isPaused && queue.listeners.size > 0;
+}
+
+/** One hand-out to the listeners of one queue or declaration, while it is being planned. */
 class Plan {
   readonly #queue: QueueIndex;
   readonly #nowMs: number;
   /** Of equally busy listeners, the listener with this rank is served first. */
   readonly #firstRank: number;
   readonly #assignments: Assignment[] = [];
-  readonly #unsuspected: Iterator<Head, undefined>;
-  readonly #suspects: Iterator<Head, undefined>;
-  /** The first unassigned message of `#unsuspected`. */
-  #nextUnsuspected: Head | undefined;
-  /** The first unassigned message of `#suspects`; undefined once the plan skips the suspects. */
-  #nextSuspect: Head | undefined;
+  readonly #backlog: Backlog;
 
-  constructor(queue: QueueIndex, { nowMs, rotation }: HandOutInput) {
+  constructor(
+    queue: QueueIndex,
+    { input, backlog }: { input: HandOutInput; backlog: Backlog },
+  ) {
+    const { nowMs, rotation } = input;
     this.#queue = queue;
+    this.#backlog = backlog;
     this.#nowMs = nowMs;
     // Scrambles the rotation. If it grew in steps of the number of listeners, the same listener
     // would always be first.
     this.#firstRank = (Math.imul(rotation, 0x9e3779b1) >>> 16) %
       queue.listeners.size;
-    this.#unsuspected = queue.unsuspected();
-    this.#suspects = queue.suspects();
-    this.#nextUnsuspected = this.#unsuspected.next().value;
-    this.#nextSuspect = this.#suspects.next().value;
   }
 
-  /** Assigns at most `countMax` messages. */
-  assign(countMax: number): Assignment[] {
+  assign(): Assignment[] {
     const { state, listeners } = this.#queue;
-    if (this.#nextSuspect === undefined) state.drainingSinceMs = 0;
+    const backlog = this.#backlog;
     const nowMs = this.#nowMs;
     const areJobsQuick = isWithin(state.quickUntilMs, {
       nowMs,
       spanMs: QUICK_FOR_MS,
     });
-    const batchSize = areJobsQuick ? Math.ceil(countMax / QUICK_BATCHES) : 1;
-    for (let left; (left = countMax - this.#assignments.length) > 0;) {
-      const head = firstReady(this.#nextUnsuspected, this.#nextSuspect);
-      if (head === undefined) break;
+    const batchSize = areJobsQuick
+      ? Math.ceil(backlog.size / QUICK_BATCHES)
+      : 1;
+    while (true) {
       const listener = listeners.leastBusy("handler", this.#firstRank) ??
         listeners.leastBusy("prefetch", this.#firstRank);
       if (listener === undefined) break;
-      if (head === this.#nextSuspect) this.#placeSuspect(listener);
-      else this.#assignBatch(listener, Math.min(batchSize, left));
+      const head = backlog.peek();
+      if (head === undefined) break;
+      if (isSuspect(head)) this.#placeSuspect(listener, head);
+      else this.#assignBatch(listener, batchSize);
     }
+    if (!backlog.hasSuspects) state.drainingSinceMs = 0;
     return this.#assignments;
   }
 
@@ -185,10 +200,10 @@ class Plan {
     const free = concurrency + (room === "prefetch" ? prefetch : 0) - held;
     let count = 0;
     for (; count < countMax && count < free; count++) {
-      const head = firstReady(this.#nextUnsuspected, this.#nextSuspect);
-      if (head === undefined || head === this.#nextSuspect) break;
+      const head = this.#backlog.peek();
+      if (head === undefined || isSuspect(head)) break;
       this.#assignments.push({ head, holder, isAlone: false });
-      this.#nextUnsuspected = this.#unsuspected.next().value;
+      this.#backlog.take();
     }
     this.#queue.listeners.plan(listener, count);
   }
@@ -197,31 +212,30 @@ class Plan {
    * Assigns the suspect whose turn has come, or else skips all suspects for the rest of this plan.
    * `listener` is the least busy listener with room.
    */
-  #placeSuspect(listener: ListenerLoad): void {
+  #placeSuspect(listener: ListenerLoad, head: Head): void {
     const { state, listeners } = this.#queue;
     const isolatingMax = Math.max(1, Math.floor(listeners.size / 2));
     if (listener.held === 0 && listeners.isolating < isolatingMax) {
       state.drainingSinceMs = 0;
-      return this.#assignSuspect(listener, { isAlone: true });
+      return this.#assignSuspect(listener, { head, isAlone: true });
     }
     if (listeners.isolating > 0) {
       // A listener that isolates a suspect can take the next suspect afterwards.
-      this.#nextSuspect = undefined;
-      return;
+      return this.#backlog.skipSuspects("isolation");
     }
     // The start of the wait lies in the future if the clocks were set back.
     if (state.drainingSinceMs === 0 || state.drainingSinceMs > this.#nowMs) {
       state.drainingSinceMs = this.#nowMs;
     }
     const endMs = state.drainingSinceMs + DRAIN_MS;
-    const isAlone = this.#nextSuspect!.losses >= ALWAYS_ISOLATED_LOSSES_MIN;
+    const isAlone = head.losses >= ALWAYS_ISOLATED_LOSSES_MIN;
     if (this.#nowMs < endMs) state.wakeAtMs = endMs;
     else if (!isAlone || listener.held < listener.concurrency) {
       // An isolated suspect needs a free handler, or it could be blamed before it has started. The
       // wait for that handler holds nothing up, because all handlers are busy meanwhile.
-      return this.#assignSuspect(listener, { isAlone });
+      return this.#assignSuspect(listener, { head, isAlone });
     }
-    this.#nextSuspect = undefined;
+    this.#backlog.skipSuspects("drain");
     // Ignores the rotation, or equally busy listeners would take turns and none would become empty.
     listeners.setAside(
       listeners.leastBusy("handler", 0) ?? listeners.leastBusy("prefetch", 0)!,
@@ -230,11 +244,10 @@ class Plan {
 
   #assignSuspect(
     listener: ListenerLoad,
-    { isAlone }: { isAlone: boolean },
+    { head, isAlone }: Omit<Assignment, "holder">,
   ): void {
-    const head = this.#nextSuspect!;
     this.#assignments.push({ head, holder: listener.name, isAlone });
-    this.#nextSuspect = this.#suspects.next().value;
+    this.#backlog.take();
     if (isAlone) this.#queue.listeners.planAlone(listener);
     else this.#queue.listeners.plan(listener, 1);
   }

@@ -28,6 +28,8 @@ export const NOT_RUNNING = {
   holder: "",
   isAlone: false,
   hasSucceeded: false,
+  hasSharedHolder: false,
+  hasStarted: false,
 } as const;
 
 /**
@@ -81,7 +83,7 @@ export class KeptMessages {
     },
   ): void {
     const index = this.#index;
-    const { keep } = this.#settings.of(queue.queue);
+    const { keep } = this.#settings.of(queue);
     if (keep === null && head.keepIdMs === 0) return index.remove(head);
     const { nowMs } = this.#writer;
     const completed = {
@@ -112,7 +114,7 @@ export class KeptMessages {
    * is set again if the queue has raised its `ageMs` since.
    */
   expire(queue: QueueIndex, head: Head): void {
-    const { keep } = this.#settings.of(queue.queue);
+    const { keep } = this.#settings.of(queue);
     const keptUntilMs = head.dueAtMs + (keep?.ageMs ?? -Infinity);
     if (head.keptUntilMs > 0 && keptUntilMs > this.#writer.nowMs) {
       this.#index.update(head, { keptUntilMs });
@@ -126,7 +128,7 @@ export class KeptMessages {
    */
   trimAtMs(queue: QueueIndex): number {
     if (queue.keptBytes === 0) return Infinity;
-    const { keep } = this.#settings.of(queue.queue);
+    const { keep } = this.#settings.of(queue);
     if (keep === null || queue.keptBytes > keep.bytes) {
       return this.#writer.nowMs;
     }

@@ -9,6 +9,7 @@
  *   c NAME    ScheduleRequest
  *   t NAME    ScheduleTimer, whose deadline is the next occurrence
  *   o         QueueSettings
+ *   d         empty; makes a declaration last (`declarations.ts`)
  * ```
  *
  * When the store deletes the key of a listener or a timer, because its lease or its deadline has
@@ -33,6 +34,7 @@ export const KIND = {
   schedule: "c",
   timer: "t",
   settings: "o",
+  declared: "d",
 } as const;
 
 const QUEUE_KEYS = bookkeepingKey("queue", "");

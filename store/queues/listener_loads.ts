@@ -1,6 +1,6 @@
 /**
- * The listeners of one queue, sorted by how many messages they hold. With it, a hand-out finds the
- * least busy listener without looking at all listeners.
+ * The listeners of one queue or declaration, and the messages that they hold. The listeners are
+ * sorted by the number of these messages, so a hand-out finds the least busy listener at once.
  *
  * It is only a cache, of the listeners' keys and of the running messages. Its answers must not
  * depend on anything else, because a replica that has restarted begins without it.
@@ -42,14 +42,13 @@ type Position = Pick<ListenerLoad, "held" | "rank">;
 
 const byLoad = (a: Position, b: Position) => a.held - b.held || a.rank - b.rank;
 
-/** What {@linkcode ListenerLoads} needs from its queue. */
-interface RunningMessages {
-  heldBy(holder: string): ReadonlySet<Head>;
-  isIsolating(holder: string): boolean;
-}
+const NO_HEADS: ReadonlySet<Head> = new Set();
 
 export class ListenerLoads {
-  readonly #running: RunningMessages;
+  /** The running messages, by the name of their listener. */
+  readonly #held = new Map<string, Set<Head>>();
+  /** The names of the listeners that hold a message with `isAlone`. Each holds at most one. */
+  readonly #isolators = new Set<string>();
   #limits: readonly ListenerLimits[] = [];
   #byName = new Map<string, Entry>();
   #byRank: Entry[] = [];
@@ -66,10 +65,6 @@ export class ListenerLoads {
   #stale: Entry[] = [];
   #isolating = 0;
 
-  constructor(running: RunningMessages) {
-    this.#running = running;
-  }
-
   /** The number of listeners that may get messages, whether or not they have room now. */
   get size(): number {
     return this.#byRank.length;
@@ -80,8 +75,33 @@ export class ListenerLoads {
     return this.#isolating;
   }
 
-  /** Call when a listener gets or loses a message. */
-  markChanged(holder: string): void {
+  /**
+   * The running messages of a listener. The order of the set differs between replicas: sort the
+   * messages by `delivery` before their order decides anything.
+   */
+  heldBy(holder: string): ReadonlySet<Head> {
+    return this.#held.get(holder) ?? NO_HEADS;
+  }
+
+  /** Adds a running message to its listener. Only for `message_heads.ts`. */
+  file(head: Head): void {
+    if (head.isAlone) this.#isolators.add(head.holder);
+    const held = this.#held.get(head.holder);
+    if (held !== undefined) held.add(head);
+    else this.#held.set(head.holder, new Set<Head>().add(head));
+    this.#markChanged(head.holder);
+  }
+
+  /** Reverses {@linkcode file}. */
+  unfile(head: Head): void {
+    if (head.isAlone) this.#isolators.delete(head.holder);
+    const held = this.#held.get(head.holder)!;
+    if (held.size > 1) held.delete(head);
+    else this.#held.delete(head.holder);
+    this.#markChanged(head.holder);
+  }
+
+  #markChanged(holder: string): void {
     const entry = this.#byName.get(holder);
     if (entry !== undefined) this.#markStale(entry);
   }
@@ -94,8 +114,8 @@ export class ListenerLoads {
   refresh(limits: readonly ListenerLimits[]): void {
     if (limits !== this.#limits) this.#replace(limits);
     for (let entry; (entry = this.#stale.pop()) !== undefined;) {
-      const held = this.#running.heldBy(entry.name);
-      this.#move(entry, held.size, this.#running.isIsolating(entry.name));
+      const held = this.heldBy(entry.name);
+      this.#move(entry, held.size, this.#isolators.has(entry.name));
       entry.isStale = false;
     }
   }

@@ -10,6 +10,7 @@
  */
 
 import { encode } from "../../base/protobuf.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
 import {
   type Listen,
   type PauseListener,
@@ -25,6 +26,7 @@ import type {
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import type { QueueChanges } from "./changes.ts";
+import type { Declarations } from "./declarations.ts";
 import { compareTexts, isSuspect } from "./head.ts";
 import {
   baseOf,
@@ -47,9 +49,16 @@ export interface ListenersNeeds {
   readonly index: MessageIndex;
   readonly writer: QueueWriter;
   readonly changes: Pick<QueueChanges, "open">;
+  readonly declarations: Pick<Declarations, "declare" | "isForeign">;
   readonly messages: Pick<
     Messages,
-    "complete" | "fail" | "report" | "release" | "succeed" | "takeBack"
+    | "complete"
+    | "fail"
+    | "report"
+    | "release"
+    | "start"
+    | "succeed"
+    | "takeBack"
   >;
 }
 
@@ -87,20 +96,23 @@ function heldMessage(
 /**
  * Of the messages of a lost listener, the message that has presumably crashed it: its only message,
  * or an isolated suspect (`hand_out.ts`) if none of the other messages is a suspect, too.
+ *
+ * The listener of a declaration shares its handlers among all shards, so its only message here may
+ * have waited while a message of another shard crashed it. It must have reported the start.
  */
 function culpritAmong(held: ReadonlySet<Head>): Head | undefined {
   const heads = [...held];
-  if (heads.length === 1) return heads[0];
-  const suspects = heads.filter(isSuspect);
-  return suspects.length === 1 && suspects[0]!.isAlone
-    ? suspects[0]
-    : undefined;
+  if (heads.length === 1 && !heads[0]!.hasSharedHolder) return heads[0];
+  const [suspect, ...others] = heads.filter(isSuspect);
+  if (!suspect?.isAlone || others.length > 0) return undefined;
+  return suspect.hasStarted || !suspect.hasSharedHolder ? suspect : undefined;
 }
 
 export class Listeners {
   readonly #index: MessageIndex;
   readonly #writer: QueueWriter;
   readonly #changes: ListenersNeeds["changes"];
+  readonly #declarations: ListenersNeeds["declarations"];
   readonly #messages: ListenersNeeds["messages"];
   /**
    * The results of {@linkcode limits}, which would otherwise read every listener from the disk
@@ -112,6 +124,7 @@ export class Listeners {
     this.#index = parts.index;
     this.#writer = parts.writer;
     this.#changes = parts.changes;
+    this.#declarations = parts.declarations;
     this.#messages = parts.messages;
   }
 
@@ -134,6 +147,15 @@ export class Listeners {
     const stored = { concurrency, prefetch, holder, stream, since };
     const queue = this.#changes.open(request.queue);
     this.#put(queue, lease, stored);
+    if (!isDeclaration(request.queue)) return;
+    this.#declarations.declare(queue);
+    // A split ends all streams, and leaves the listener's messages in both halves. The copies of
+    // the other half's messages must neither be sent again, nor take the listener's room.
+    this.#release(
+      queue,
+      listenerOf(lease),
+      (head) => this.#declarations.isForeign(head) && "unstarted",
+    );
   }
 
   /**
@@ -165,10 +187,14 @@ export class Listeners {
     if (stored === null) return 0;
     const queue = this.#changes.open(request.queue);
     const ids = new Set(started);
+    const deliveries = new Set(request.startedDeliveries);
     const count = this.#release(
       queue,
       name,
-      ({ id }) => ids.has(id) ? leave && "stopped" : "unstarted",
+      ({ id, delivery }) =>
+        ids.has(id) || deliveries.has(delivery)
+          ? leave && "stopped"
+          : "unstarted",
     );
     if (leave) this.#remove(queue, name);
     else this.#putStopped(queue, lease, stored);
@@ -181,7 +207,7 @@ export class Listeners {
    */
   lose(queueName: Key, name: string): number {
     const queue = this.#changes.open(queueName);
-    const culprit = culpritAmong(queue.heldBy(name));
+    const culprit = culpritAmong(queue.listeners.heldBy(name));
     const reasonOf = (head: Head) => head === culprit ? "crashed" : "lost";
     const count = this.#release(queue, name, reasonOf);
     this.#remove(queue, name);
@@ -220,6 +246,7 @@ export class Listeners {
     const head = heldMessage(queue, request);
     if (queue === undefined || head === undefined) return false;
     if (head.hasSucceeded) return false;
+    if (head.isAlone && head.hasSharedHolder) this.#messages.start(head);
     const { progress } = request;
     if (progress !== undefined) this.#messages.report(queue, head, progress);
     return true;
@@ -235,13 +262,13 @@ export class Listeners {
     reasonOf: (head: Head) => Release | false,
   ): number {
     // The order of the set differs on a replica that has restarted.
-    const held = [...queue.heldBy(name)]
+    const held = [...queue.listeners.heldBy(name)]
       .sort((a, b) => a.delivery - b.delivery);
     let count = 0;
     for (const head of held) {
       const reason = reasonOf(head);
       if (!reason) continue;
-      this.#messages.release(queue, head, reason);
+      this.#messages.release(this.#changes.open(head.queue), head, reason);
       count++;
     }
     return count;

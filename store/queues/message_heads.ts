@@ -18,6 +18,7 @@ import {
   timerMsOf,
 } from "./head.ts";
 import { QueueIndex } from "./queue_index.ts";
+import { TenantLines } from "./tenant_lines.ts";
 import { SegmentedMap } from "../segmented_map.ts";
 
 /** About how much memory the index of a queue takes, besides its messages and its name. */
@@ -45,6 +46,8 @@ export type HeadReader =
   & Pick<
     MessageHeads,
     | "queue"
+    | "declarationOf"
+    | "holdingQueue"
     | "names"
     | "waitingQueues"
     | "nextDueMs"
@@ -53,6 +56,7 @@ export type HeadReader =
 
 export class MessageHeads {
   readonly totals: MessageTotals = { unfinished: 0, completed: 0, bytes: 0 };
+  readonly lines = new TenantLines();
   readonly #queues = new SegmentedMap<string, QueueIndex>();
   readonly #names = newSortedSet<Key>(compareTexts);
   /** The delayed and the completed messages, by the Unix time of their next change. */
@@ -65,6 +69,18 @@ export class MessageHeads {
   /** The index of a queue; undefined unless the queue is open. */
   queue(name: Key): QueueIndex | undefined {
     return this.#queues.get(name);
+  }
+
+  /** The declaration for every tenant that covers a queue; undefined if there is none. */
+  declarationOf({ declaration }: QueueIndex): QueueIndex | undefined {
+    return declaration === null ? undefined : this.#queues.get(declaration);
+  }
+
+  /** Where the listener of a running message is: in the message's queue, or in its declaration. */
+  holdingQueue(queue: QueueIndex, head: Head): QueueIndex {
+    const holding = head.hasSharedHolder ? this.declarationOf(queue) : queue;
+    assert(holding !== undefined, "An unknown declaration holds a message");
+    return holding;
   }
 
   /** The names of the queues from `start` on, ascending. Queues may come and go meanwhile. */
@@ -83,20 +99,22 @@ export class MessageHeads {
     this.#queues.set(name, queue);
     this.#names.set(name, undefined);
     this.totals.bytes += QUEUE_OVERHEAD_BYTES + name.length;
-    this.fileWake(queue);
+    this.fileState(queue);
     return queue;
   }
 
   /** Removes a queue that has no messages. */
   removeQueue(queue: QueueIndex): void {
     this.#unfileWake(queue);
+    this.lines.unfile(queue);
     this.#queues.delete(queue.queue);
     this.#names.delete(queue.queue);
     this.totals.bytes -= QUEUE_OVERHEAD_BYTES + queue.queue.length;
   }
 
-  /** Call after `state.wakeAtMs` of a queue may have changed. */
-  fileWake(queue: QueueIndex): void {
+  /** Call after the `state` of a queue may have changed. */
+  fileState(queue: QueueIndex): void {
+    this.lines.file(queue);
     const atMs = queue.state.wakeAtMs;
     if (atMs === (this.#wakeOf.get(queue)?.atMs ?? 0)) return;
     this.#unfileWake(queue);
@@ -150,6 +168,7 @@ export class MessageHeads {
   clear(): void {
     Object.assign(this.totals, { unfinished: 0, completed: 0, bytes: 0 });
     this.#queues.clear();
+    this.lines.clear();
     this.#names.clear();
     this.#timers.clear();
     this.#wakes.clear();
@@ -164,12 +183,18 @@ export class MessageHeads {
 
   #file(queue: QueueIndex, head: Head): void {
     queue.file(head);
+    if (head.state === "running") {
+      this.holdingQueue(queue, head).listeners.file(head);
+    }
     if (hasTimer(head)) this.#timers.set(head, undefined);
     this.#count(head, 1);
   }
 
   #unfile(queue: QueueIndex, head: Head): void {
     queue.unfile(head);
+    if (head.state === "running") {
+      this.holdingQueue(queue, head).listeners.unfile(head);
+    }
     if (hasTimer(head)) this.#timers.delete(head);
     this.#count(head, -1);
   }

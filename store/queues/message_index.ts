@@ -28,6 +28,7 @@ import type { MessageRows, StoreState } from "../rows.ts";
 import type { Head, MessageState } from "./head.ts";
 import type { HeadReader, MessageHeads } from "./message_heads.ts";
 import { QueueIndex } from "./queue_index.ts";
+import type { TenantLines } from "./tenant_lines.ts";
 
 export { type Head, QueueIndex };
 
@@ -64,6 +65,8 @@ export interface MessageIndexParts {
 export class MessageIndex {
   /** Finds queues and timers in memory. */
   readonly heads: HeadReader;
+  /** Whoever moves a queue in its line must call {@linkcode saveState} in the same log entry. */
+  readonly lines: TenantLines;
   readonly #rows: MessageRows;
   readonly #digest: Digest;
   readonly #state: MessageIndexParts["state"];
@@ -75,6 +78,7 @@ export class MessageIndex {
     this.#digest = digest;
     this.#state = state;
     this.heads = this.#heads = heads;
+    this.lines = heads.lines;
   }
 
   /** The last number that {@linkcode nextSequence} has returned. */
@@ -105,7 +109,7 @@ export class MessageIndex {
       this.#heads.queue(queue.queue) === queue,
       "A closed queue has changed",
     );
-    this.#heads.fileWake(queue);
+    this.#heads.fileState(queue);
     this.#rows.putQueue(queue.queue, () => encode(writeQueueState, state));
     const digest = this.#digest;
     digest.tag("queueState");
@@ -121,6 +125,8 @@ export class MessageIndex {
     digest.number(state.windowAtMs.length);
     digest.number(state.windowAtMs.at(-1) ?? 0);
     for (const count of state.windowCounts) digest.number(count);
+    if (state.lineTurn !== 0) digest.number(state.lineTurn);
+    if (state.sweepStart !== "") digest.text(state.sweepStart);
   }
 
   /**
@@ -190,7 +196,8 @@ export class MessageIndex {
     digest.tag("messageHead");
     digest.number(head.number);
     digest.number(
-      Number(head.hasSucceeded) << 6 | STATE_CODE[head.state] << 3 |
+      Number(head.hasStarted) << 8 | Number(head.hasSharedHolder) << 7 |
+        Number(head.hasSucceeded) << 6 | STATE_CODE[head.state] << 3 |
         Number(head.idFollowsKeep) << 2 |
         Number(head.isAlone) << 1 |
         Number(head.isSuccessor),

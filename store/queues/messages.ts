@@ -41,6 +41,7 @@ import type { QueueWriter } from "./keys.ts";
 import type { Head, MessageIndex, QueueIndex } from "./message_index.ts";
 import { forgetDelivery } from "./rate_window.ts";
 import type { Settings } from "./settings.ts";
+import { returnTurn } from "./tenant_lines.ts";
 
 /** The default pauses before the retries of a failed message, as in Deno KV. */
 const BACKOFF_MS: readonly number[] = [100, 1000, 5000, 30_000, 60_000];
@@ -141,7 +142,7 @@ export class Messages {
   }
 
   #bodyOf(queue: QueueIndex, request: EnqueueRequest): Uint8Array {
-    const { defaults } = this.#settings.of(queue.queue);
+    const { defaults } = this.#settings.of(queue);
     return encode(writeMessageBody, {
       value: request.value,
       backoff: request.backoff ?? defaults?.backoff ?? null,
@@ -153,7 +154,7 @@ export class Messages {
 
   /** The head of a new message, with the queue's defaults for the options that a request lacks. */
   #newHead(queue: QueueIndex, request: EnqueueRequest): Head {
-    const { defaults } = this.#settings.of(queue.queue);
+    const { defaults } = this.#settings.of(queue);
     const number = this.#index.nextSequence();
     const isChosen = request.id !== "";
     const keepIdMs = request.keepIdMs ?? defaults?.keepIdMs;
@@ -182,6 +183,8 @@ export class Messages {
       keptUntilMs: 0,
       isSuccessor: false,
       hasSucceeded: false,
+      hasSharedHolder: false,
+      hasStarted: false,
       idFollowsKeep: isChosen && keepIdMs === undefined,
     };
   }
@@ -256,16 +259,24 @@ export class Messages {
 
   // ---------------------------------------------------------------- running messages
 
-  /** Hands a ready message to the listener `holder`. */
-  deliver(queue: QueueIndex, { head, holder, isAlone }: Assignment): void {
+  /** Hands a ready message to a listener of `holding`: the message's queue, or its declaration. */
+  deliver(holding: QueueIndex, { head, holder, isAlone }: Assignment): void {
+    const hasSharedHolder = holding.queue !== head.queue;
+    const queue = hasSharedHolder ? this.#index.open(head.queue) : holding;
     this.#index.update(head, {
       state: "running",
       holder,
+      hasSharedHolder,
       isAlone,
       delivery: this.#index.nextSequence(),
       deliveredAtMs: this.#writer.nowMs,
     }, TRANSIENT);
     this.#changes.messageChanged(queue, head);
+  }
+
+  /** Notes that the handler of a running message has started. */
+  start(head: Head): void {
+    this.#index.update(head, { hasStarted: true }, TRANSIENT);
   }
 
   /** Stores the progress of a running message. */
@@ -301,7 +312,8 @@ export class Messages {
       errors: NO_ERRORS,
       result,
     });
-    noteCompletion(queue, head, this.#writer.nowMs);
+    const holding = this.#index.heads.holdingQueue(queue, head);
+    noteCompletion(holding, head, this.#writer.nowMs);
     if (this.#giveWayToSuccessor(queue, head)) return;
     this.#kept.complete(queue, head, { result, deliveredAtMs });
     this.#changes.messageChanged(queue, head);
@@ -349,8 +361,9 @@ export class Messages {
 
   /** Takes back a message that its listener won't start, and frees its place in the rate limit. */
   takeBack(queue: QueueIndex, head: Head): void {
-    const { rateLimit } = this.#settings.of(queue.queue);
+    const { rateLimit } = this.#settings.of(queue);
     if (rateLimit) forgetDelivery(queue.state, rateLimit, head.deliveredAtMs);
+    if (head.hasSharedHolder) returnTurn(queue, head);
     this.release(queue, head, "unstarted");
   }
 

@@ -8,6 +8,7 @@
 
 import { assert } from "../../base/errors.ts";
 import { type Mutable, NO_BYTES } from "../../base/protobuf.ts";
+import { declarationOf } from "../../proto/formats/tenant.ts";
 import {
   type QueueState,
   readQueueState,
@@ -29,15 +30,15 @@ import {
 import { ListenerLoads } from "./listener_loads.ts";
 import { SegmentedMap } from "../segmented_map.ts";
 
-const NO_HEADS: ReadonlySet<Head> = new Set();
-
 export class QueueIndex {
   /** The name of the queue. */
   readonly queue: Key;
+  /** The path of the declaration that covers this queue if it exists; null outside of tenants. */
+  readonly declaration: Key | null;
   /** Counters and timers of the queue. Call `MessageIndex.saveState` after a change. */
   readonly state: Mutable<QueueState>;
-  /** The queue's listeners, sorted by how busy they are. */
-  readonly listeners: ListenerLoads = new ListenerLoads(this);
+  /** Created at its first use, because the queues of most tenants have no listeners. */
+  #listeners: ListenerLoads | undefined;
   readonly #byId = new SegmentedMap<string, Head>();
   readonly #successors = new SegmentedMap<string, Head>();
   /** The messages in each state. `ready` lacks the suspects, and `completed` the bare ids. */
@@ -55,10 +56,6 @@ export class QueueIndex {
   readonly #bareIds = newSortedSet<Head>(ORDER.turn);
   /** The ready, delayed and running messages that have an order key. */
   readonly #orderKeyOwners = newSortedSet<Head>(ORDER.orderKey);
-  /** The running messages, by the name of their listener. */
-  readonly #held = new Map<string, Set<Head>>();
-  /** The names of the listeners that hold a message with `isAlone`. Each holds at most one. */
-  readonly #isolating = new Set<string>();
   /** For each NAME, the number of unfinished messages with an id of the form NAME@…. */
   readonly #occurrences = new SegmentedMap<string, number>();
   #keptBytes = 0;
@@ -67,7 +64,13 @@ export class QueueIndex {
   /** `state` is the queue's encoded `QueueState`, if it has a row. */
   constructor(queue: Key, state: Uint8Array = NO_BYTES) {
     this.queue = queue;
+    this.declaration = declarationOf(queue);
     this.state = decodeRow(readQueueState, state);
+  }
+
+  /** The queue's listeners, and the messages that they hold. */
+  get listeners(): ListenerLoads {
+    return this.#listeners ??= new ListenerLoads();
   }
 
   /** True if the queue has no message, and keeps no id of a completed message. */
@@ -181,19 +184,6 @@ export class QueueIndex {
     return this.#byState.ready.keys();
   }
 
-  /**
-   * The running messages of a listener. The order of the set differs between replicas: sort the
-   * messages by `delivery` before their order decides anything.
-   */
-  heldBy(holder: string): ReadonlySet<Head> {
-    return this.#held.get(holder) ?? NO_HEADS;
-  }
-
-  /** True if a listener holds an isolated suspect, and so must get no further message. */
-  isIsolating(holder: string): boolean {
-    return this.#isolating.has(holder);
-  }
-
   /** True if a message with this order key is ready, delayed or running. */
   isOrderKeyTaken(orderKey: string): boolean {
     const position = { ...EMPTY_HEAD, orderKey, number: -1 };
@@ -251,12 +241,6 @@ export class QueueIndex {
     } else this.#countUnfinished(head, 1);
     this.#setOf(head).set(head, undefined);
     if (ownsOrderKey(head)) this.#orderKeyOwners.set(head, undefined);
-    if (state !== "running") return;
-    if (head.isAlone) this.#isolating.add(head.holder);
-    const held = this.#held.get(head.holder);
-    if (held !== undefined) held.add(head);
-    else this.#held.set(head.holder, new Set<Head>().add(head));
-    this.listeners.markChanged(head.holder);
   }
 
   /** Reverses {@linkcode file}. */
@@ -269,12 +253,6 @@ export class QueueIndex {
     const wasFiled = this.#setOf(head).delete(head);
     assert(wasFiled, "A message has changed without its index");
     if (ownsOrderKey(head)) this.#orderKeyOwners.delete(head);
-    if (state !== "running") return;
-    if (head.isAlone) this.#isolating.delete(head.holder);
-    const held = this.#held.get(head.holder)!;
-    if (held.size > 1) held.delete(head);
-    else this.#held.delete(head.holder);
-    this.listeners.markChanged(head.holder);
   }
 
   #setOf(head: Head): SortedSet<Head> {

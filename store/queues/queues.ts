@@ -4,13 +4,15 @@
  *
  * Messages have tables and an index of their own (`message_index.ts`), so a job takes no revision
  * and leaves no history. Listeners, schedules and settings change rarely, and are keys (`keys.ts`).
- * A queue is in the index for as long as it has a message or a key.
+ * A queue is in the index for as long as it has a message, a key, or a delivery that counts against
+ * an inherited rate limit.
  *
  * @module
  */
 
 import type { Steps } from "../../base/scheduler.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
 import type {
   ChangeMessagesRequest,
   ConfigureQueueRequest,
@@ -18,11 +20,13 @@ import type {
 } from "../../proto/generated/kvstore.ts";
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
+import type { Ownership } from "../ownership.ts";
 import type { Key } from "../range.ts";
 import type { StoreState } from "../rows.ts";
 import { changeMessages } from "./change_messages.ts";
 import { type MessageObserver, QueueChanges } from "./changes.ts";
-import { planHandOut } from "./hand_out.ts";
+import { Declarations } from "./declarations.ts";
+import { type Assignment, type HandOutInput, planHandOut } from "./hand_out.ts";
 import { KeptMessages } from "./kept_messages.ts";
 import {
   baseOf,
@@ -38,6 +42,7 @@ import {
 import { Listeners } from "./listeners.ts";
 import { type MessageIndex, QueueIndex } from "./message_index.ts";
 import { Messages } from "./messages.ts";
+import { clearWindow, emptiesAtMs } from "./rate_window.ts";
 import { Schedules } from "./schedules.ts";
 import { Settings } from "./settings.ts";
 import { TOPIC, Topics } from "./topics.ts";
@@ -54,6 +59,13 @@ export interface QueuesNeeds {
   readonly keys: Keys;
   readonly messageIndex: MessageIndex;
   readonly state: Pick<StoreState, "wallTimeMs">;
+  readonly ownership: Pick<Ownership, "currentFilter">;
+}
+
+/** The log entry that is being applied. */
+interface Entry {
+  readonly index: number;
+  readonly term: number;
 }
 
 export class Queues {
@@ -67,17 +79,24 @@ export class Queues {
   readonly #settings: Settings;
   readonly #changes: QueueChanges;
   readonly #kept: KeptMessages;
+  readonly #declarations: Declarations;
 
   constructor(store: QueuesNeeds, observer?: MessageObserver) {
     const { pace } = this.#keys = store.keys;
     const index = this.#index = store.messageIndex;
     const writer = this.writer = new QueueWriter(store);
     const settings = this.#settings = new Settings({ index, writer });
-    const parts = { index, writer, settings, pace };
+    const parts = { index, writer, settings, pace, ownership: store.ownership };
     const changes = this.#changes = new QueueChanges(index, observer);
     const kept = this.#kept = new KeptMessages(parts);
     const messages = this.messages = new Messages({ ...parts, changes, kept });
-    this.listeners = new Listeners({ ...parts, changes, messages });
+    const declarations = this.#declarations = new Declarations(parts);
+    this.listeners = new Listeners({
+      ...parts,
+      changes,
+      messages,
+      declarations,
+    });
     this.schedules = new Schedules({ ...parts, changes, messages });
   }
 
@@ -99,8 +118,10 @@ export class Queues {
 
   /** Changes the settings of a queue. Returns false if they stay as they are. */
   configure(request: ConfigureQueueRequest): boolean {
-    this.#changes.open(request.queue);
-    return this.#settings.configure(request);
+    const queue = this.#changes.open(request.queue);
+    return isDeclaration(request.queue)
+      ? this.#declarations.configure(queue, request)
+      : this.#settings.configure(request);
   }
 
   /**
@@ -207,31 +228,80 @@ export class Queues {
    * completed messages beyond the queue's bounds, and hands ready messages to listeners. During a
    * restore it does neither, because a part of the queue may not be loaded yet.
    */
-  *endEntry(
-    entry: { index: number; term: number; isRestoring: boolean },
-  ): Steps<void> {
+  *endEntry(entry: Entry & { isRestoring: boolean }): Steps<void> {
     const { nowMs } = this.writer;
+    let declarations: Set<QueueIndex> | undefined;
     for (const queue of entry.isRestoring ? [] : this.#changes.queues()) {
-      if (this.#kept.trimAtMs(queue) <= nowMs) yield* this.#kept.trim(queue);
-      this.#handOut(queue, entry);
-      const trimAtMs = this.#kept.trimAtMs(queue);
-      if (trimAtMs < (queue.state.wakeAtMs || Infinity)) {
-        queue.state.wakeAtMs = trimAtMs;
+      const declaration = isDeclaration(queue.queue)
+        ? queue
+        : this.#index.heads.declarationOf(queue);
+      if (declaration !== undefined) {
+        (declarations ??= new Set()).add(declaration);
+        while (!this.#keys.pace.take()) yield;
       }
-      if (this.#isUnused(queue)) this.#index.close(queue);
-      else this.#index.saveState(queue);
+      if (this.#kept.trimAtMs(queue) <= nowMs) yield* this.#kept.trim(queue);
+      if (queue !== declaration) this.#serve(queue, entry);
+    }
+    // Declarations come last, when all their tenants have lined up.
+    for (const declaration of declarations ?? []) {
+      yield* this.#serveTenants(declaration, entry);
     }
     this.#changes.clear();
   }
 
-  #handOut(queue: QueueIndex, entry: { index: number; term: number }): void {
-    const assignments = planHandOut(queue, {
+  /** Hands messages to the queue's own listeners, and leaves the rest to its declaration. */
+  #serve(queue: QueueIndex, entry: Entry): void {
+    const input = this.#inputOf(queue, entry);
+    const hasLostLimit = !input.settings.rateLimit && queue.state.term !== 0;
+    if (hasLostLimit) clearWindow(queue.state);
+    this.#deliver(queue, planHandOut(queue, input));
+    this.#declarations.lineUp(queue, entry.term);
+    this.#saveOrClose(queue);
+  }
+
+  *#serveTenants(declaration: QueueIndex, entry: Entry): Steps<void> {
+    yield* this.#serveEach(this.#declarations.sweep(declaration), entry);
+    const { assignments, visited } = this.#declarations
+      .planHandOut(declaration, this.#inputOf(declaration, entry));
+    this.#deliver(declaration, assignments);
+    yield* this.#serveEach(visited, entry);
+    this.#saveOrClose(declaration);
+  }
+
+  *#serveEach(queues: Iterable<QueueIndex>, entry: Entry): Steps<void> {
+    for (const queue of queues) {
+      while (!this.#keys.pace.take()) yield;
+      this.#serve(queue, entry);
+    }
+  }
+
+  #saveOrClose(queue: QueueIndex): void {
+    const { state } = queue;
+    const trimAtMs = this.#kept.trimAtMs(queue);
+    if (trimAtMs < (state.wakeAtMs || Infinity)) state.wakeAtMs = trimAtMs;
+    if (state.sweepStart === "" && this.#isUnused(queue)) {
+      // If the queue forgot its recent deliveries, a tenant could evade the declaration's rate
+      // limit by enqueueing one message at a time.
+      const { rateLimit } = this.#settings.of(queue);
+      const remembers = rateLimit && !this.#declarations.isForeign(queue);
+      state.wakeAtMs = remembers ? emptiesAtMs(state, rateLimit) : 0;
+      if (state.wakeAtMs === 0) return this.#index.close(queue);
+    }
+    this.#index.saveState(queue);
+  }
+
+  #inputOf(queue: QueueIndex, entry: Entry): HandOutInput {
+    return {
       listeners: this.listeners.limits(queue),
-      settings: this.#settings.of(queue.queue),
+      settings: this.#settings.of(queue),
       nowMs: this.writer.nowMs,
       term: entry.term,
       rotation: entry.index,
-    });
+    };
+  }
+
+  /** Carries out the assignments to the listeners of a queue or a declaration. */
+  #deliver(queue: QueueIndex, assignments: readonly Assignment[]): void {
     let signalled = "";
     for (const assignment of assignments) {
       this.messages.deliver(queue, assignment);

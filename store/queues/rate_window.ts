@@ -122,6 +122,12 @@ export function reopensAtMs(window: RateWindow, limit: RateLimit): number {
   return Math.max(atMs, closedUntilMs);
 }
 
+/** The Unix time from which no delivery counts any more; 0 if the window is empty. */
+export function emptiesAtMs(window: RateWindow, limit: RateLimit): number {
+  const lastMs = window.windowAtMs.at(-1);
+  return lastMs === undefined ? 0 : lastMs + limit.perMs;
+}
+
 function sliceEndMs({ perMs }: RateLimit, nowMs: number): number {
   const sliceMs = Math.ceil(perMs / SLICES);
   return Math.ceil(nowMs / sliceMs) * sliceMs;

@@ -11,6 +11,7 @@
 
 import { LIMITS } from "../../base/limits.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
+import { declarationOf, tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import {
   readScheduleTimer,
   readStoredListener,
@@ -33,7 +34,7 @@ import {
 import type { MessageIndex } from "./message_index.ts";
 import type { QueueIndex } from "./queue_index.ts";
 import { readSchedule } from "./schedules.ts";
-import { readSettings } from "./settings.ts";
+import { inherit, readOwnSettings, readSettings } from "./settings.ts";
 import { type NumberedMessage, readMessage } from "./whole_message.ts";
 
 /** The most messages in a page, and the most listeners and schedules in a list. */
@@ -55,6 +56,12 @@ export interface QueueReaderParts {
     MessageIndex,
     "body" | "heads" | "note" | "sequence"
   >;
+}
+
+/** What the caller may know besides the queue that it reads. */
+export interface Viewer {
+  /** True if the caller may know the listeners of the queue's declaration. Default: false. */
+  readonly seesDeclaration?: boolean;
 }
 
 export class QueueReader {
@@ -120,7 +127,7 @@ export class QueueReader {
     return firstKeys(this.#keys, range, ITEMS_MAX).map(({ key }) => {
       const name = key.slice(range.start.length);
       const { holder, concurrency, prefetch } = this.#listener(queue, name)!;
-      const running = index?.heldBy(name).size ?? 0;
+      const running = index?.listeners.heldBy(name).size ?? 0;
       return { holder, concurrency, prefetch, running };
     });
   }
@@ -144,7 +151,7 @@ export class QueueReader {
    * the request cuts them, because the store reads them whole.
    */
   messages(
-    request: api.ListMessagesRequest,
+    request: api.ListMessagesRequest & Viewer,
   ): Pick<api.ListMessagesResponse, "messages" | "next"> {
     const { queue, state, start, limit, valueBytesMax, newestFirst } = request;
     const messages: api.QueueMessage[] = [];
@@ -160,7 +167,7 @@ export class QueueReader {
       if (messages.length === count || bytes > LIMITS.queuePageBytesMax) {
         return { messages, next: index.cursorOf(head) };
       }
-      const message = this.#read(head);
+      const message = this.#read(head, request);
       messages.push({
         ...message,
         value: message.value.subarray(0, valueBytesMax),
@@ -171,11 +178,15 @@ export class QueueReader {
   }
 
   /** Null if the queue has no message with this id, or keeps only the id. */
-  message(queue: Key, id: string): api.QueueMessage | null {
+  message(
+    queue: Key,
+    id: string,
+    viewer: Viewer = {},
+  ): api.QueueMessage | null {
     const head = this.#index.heads.queue(queue)?.find(id);
     if (head === undefined) return null;
     if (head.state === "completed" && head.keptUntilMs === 0) return null;
-    return this.#read(head);
+    return this.#read(head, viewer);
   }
 
   /** The number of the last enqueued message with this id; 0 if the queue has none. */
@@ -211,28 +222,40 @@ export class QueueReader {
     { after, bytesMax }: { after: number; bytesMax: number },
   ): {
     messages: api.QueueMessage[];
+    origins: api.MessageOrigin[];
     hasMore: boolean;
     rateLimit: api.RateLimit | null;
   } {
-    const held = this.#index.heads.queue(queue)?.heldBy(listenerOf(lease)) ??
-      [];
+    const held =
+      this.#index.heads.queue(queue)?.listeners.heldBy(listenerOf(lease)) ??
+        [];
     const heads: Head[] = [];
     for (const head of held) {
       if (head.delivery > after && !head.hasSucceeded) heads.push(head);
     }
     heads.sort((a, b) => a.delivery - b.delivery);
     const messages: api.QueueMessage[] = [];
+    const origins: api.MessageOrigin[] = [];
+    const settings = this.settings(queue);
     let bytes = 0;
     for (const head of heads) {
       bytes += responseBytesOf(head);
+      if (head.hasSharedHolder) bytes += head.queue.length;
       if (bytes > bytesMax && messages.length > 0) break;
       const message = readMessage(this.#index, head);
       messages.push(
         head.isAlone ? { ...message, crashes: head.crashes } : message,
       );
+      if (head.hasSharedHolder) origins.push(this.#originOf(head, settings));
     }
-    const { rateLimit } = this.settings(queue);
-    return { messages, hasMore: messages.length < heads.length, rateLimit };
+    const hasMore = messages.length < heads.length;
+    const rateLimit = origins.length > 0 ? null : settings.rateLimit;
+    return { messages, origins, hasMore, rateLimit };
+  }
+
+  #originOf({ queue }: Head, declared: api.QueueSettings): api.MessageOrigin {
+    const { rateLimit } = inherit(readOwnSettings(this.#keys, queue), declared);
+    return { prefix: tenantPrefixOf(queue), rateLimit };
   }
 
   #listener(queue: Key, name: string): StoredListener | null {
@@ -241,13 +264,16 @@ export class QueueReader {
   }
 
   /** How the listener of a running message has described itself; empty for other messages. */
-  #holderOf({ queue, state, holder }: Head): string {
-    if (state !== "running") return "";
-    return this.#listener(queue, holder)?.holder ?? "";
+  #holderOf(head: Head, { seesDeclaration }: Viewer): string {
+    const { queue, state, holder, hasSharedHolder } = head;
+    if (state !== "running" || hasSharedHolder && !seesDeclaration) return "";
+    const holding = hasSharedHolder ? declarationOf(queue)! : queue;
+    return this.#listener(holding, holder)?.holder ?? "";
   }
 
-  #read(head: Head): api.QueueMessage {
-    return { ...readMessage(this.#index, head), holder: this.#holderOf(head) };
+  #read(head: Head, viewer: Viewer = {}): api.QueueMessage {
+    const holder = this.#holderOf(head, viewer);
+    return { ...readMessage(this.#index, head), holder };
   }
 }
 

@@ -3,11 +3,14 @@
  * keeps completed messages. They are the value of one key of the queue (`keys.ts`), which exists
  * only while something is set.
  *
+ * A tenant's queue inherits each setting that it lacks from its declaration (`declarations.ts`).
+ *
  * @module
  */
 
 import { compareBytes } from "../../base/byte_order.ts";
 import { encode, NO_BYTES } from "../../base/protobuf.ts";
+import { declarationOf } from "../../proto/formats/tenant.ts";
 import {
   type ConfigureQueueRequest,
   type MessageDefaults,
@@ -36,8 +39,47 @@ export interface SettingsNeeds {
   readonly writer: Pick<QueueWriter, "mvcc" | "put" | "delete">;
 }
 
-/** Reads the settings of a queue from its key. */
+/** Reads the settings that apply to a queue, including the inherited settings. */
 export function readSettings(
+  mvcc: Pick<Mvcc, "find" | "read">,
+  queue: Key,
+): QueueSettings {
+  const own = readOwnSettings(mvcc, queue);
+  const declaration = declarationOf(queue);
+  return declaration === null
+    ? own
+    : inherit(own, readOwnSettings(mvcc, declaration));
+}
+
+/** Fills in what a tenant's own settings lack. */
+export function inherit(
+  own: QueueSettings,
+  declared: QueueSettings,
+): QueueSettings {
+  if (own === NO_SETTINGS) return declared;
+  return {
+    isPaused: own.isPaused || declared.isPaused,
+    rateLimit: own.rateLimit ?? declared.rateLimit,
+    keep: own.keep ?? declared.keep,
+    defaults: inheritDefaults(own.defaults, declared.defaults),
+  };
+}
+
+function inheritDefaults(
+  own: MessageDefaults | null,
+  declared: MessageDefaults | null,
+): MessageDefaults | null {
+  if (own === null || declared === null) return own ?? declared;
+  return {
+    backoff: own.backoff ?? declared.backoff,
+    priority: own.priority ?? declared.priority,
+    timeoutMs: own.timeoutMs ?? declared.timeoutMs,
+    keepIdMs: own.keepIdMs ?? declared.keepIdMs,
+  };
+}
+
+/** Reads the settings in the key of a queue. */
+export function readOwnSettings(
   mvcc: Pick<Mvcc, "find" | "read">,
   queue: Key,
 ): QueueSettings {
@@ -59,13 +101,17 @@ export class Settings {
     this.#writer = writer;
   }
 
-  /** The current settings of a queue. */
-  of(name: Key): QueueSettings {
-    const queue = this.#index.heads.queue(name);
-    if (queue === undefined) return readSettings(this.#writer.mvcc, name);
+  /** The settings that apply to a queue, including the inherited settings. */
+  of(queue: QueueIndex): QueueSettings {
+    const own = this.ownOf(queue);
+    const declaration = this.#index.heads.declarationOf(queue);
+    return declaration ? inherit(own, this.ownOf(declaration)) : own;
+  }
+
+  ownOf(queue: QueueIndex): QueueSettings {
     let settings = this.#cache.get(queue);
     if (settings === undefined) {
-      settings = readSettings(this.#writer.mvcc, name);
+      settings = readOwnSettings(this.#writer.mvcc, queue.queue);
       this.#cache.set(queue, settings);
     }
     return settings;
@@ -76,7 +122,8 @@ export class Settings {
    * message removes the setting. Returns false, and writes nothing, if all stays as it is.
    */
   configure(request: ConfigureQueueRequest): boolean {
-    const old = this.of(request.queue);
+    const queue = this.#index.open(request.queue);
+    const old = this.ownOf(queue);
     const data = encode(writeQueueSettings, {
       isPaused: request.isPaused ?? old.isPaused,
       rateLimit: replace(old.rateLimit, request.rateLimit, setsRateLimit),
@@ -87,10 +134,9 @@ export class Settings {
     const key = baseOf(request.queue) + KIND.settings;
     if (data.length > 0) this.#writer.put(key, data);
     else this.#writer.delete(key);
-    const queue = this.#index.open(request.queue);
     const settings = decodeRow(readQueueSettings, data);
     this.#cache.set(queue, settings);
-    if (old.rateLimit !== null && settings.rateLimit === null) {
+    if (old.rateLimit !== null && this.of(queue).rateLimit === null) {
       clearWindow(queue.state);
       this.#index.saveState(queue);
     }

@@ -955,8 +955,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --queues",
     what: "a paused queue hands out messages",
     file: "store/queues/hand_out.ts",
-    find: "if (isPaused || ready === 0",
-    replace: "if (ready === 0",
+    find: "!settings.isPaused && ",
+    replace: "",
   },
   {
     name: "rate-forgotten",

@@ -231,6 +231,7 @@ const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
   })),
   stopListening: record({
     type: constant("stopListening"),
+    startedDeliveries: constant([]),
     queue,
     lease,
     started: constantFrom([], ["a", LONG_NAME]),

@@ -34,7 +34,9 @@ class Dispatcher extends IndexedQueues {
 
   /** How many messages each listener holds. */
   get loads(): number[] {
-    return this.listeners.map(({ name }) => this.queue.heldBy(name).size);
+    return this.listeners.map(({ name }) =>
+      this.queue.listeners.heldBy(name).size
+    );
   }
 
   enqueue(count: number, fields: Partial<Head> = {}): Head[] {
@@ -79,7 +81,7 @@ Deno.test("hand_out: a burst is spread over all listeners, and fills the least b
   dispatcher.handOut();
   assertEquals(dispatcher.loads, [6, 6, 6, 6, 6, 6]);
   dispatcher.nowMs += 1000;
-  dispatcher.complete(dispatcher.queue.heldBy("c"));
+  dispatcher.complete(dispatcher.queue.listeners.heldBy("c"));
   dispatcher.enqueue(5);
   dispatcher.handOut();
   assertEquals(dispatcher.loads, [6, 6, 5, 6, 6, 6]);
@@ -256,7 +258,7 @@ Deno.test("hand_out: one of equally busy listeners is emptied for a suspect", ()
     dispatcher.handOut();
   }
   assertEquals(dispatcher.loads, [2, 7]);
-  dispatcher.complete(dispatcher.queue.heldBy("a"));
+  dispatcher.complete(dispatcher.queue.listeners.heldBy("a"));
   assertEquals(dispatcher.handOut(), suspects);
   assert(suspects[0]!.isAlone);
   assertEquals(dispatcher.index.heads.nextDueMs, Infinity);
@@ -348,7 +350,7 @@ Deno.test("hand_out: a replica that restarts before each entry makes the same ch
         assertEquals(actual, expected);
         for (const head of steady.queue.inOrder("running")) {
           if (!head.isAlone) continue;
-          const held = [...steady.queue.heldBy(head.holder)];
+          const held = [...steady.queue.listeners.heldBy(head.holder)];
           assert(held.every(({ delivery }) => delivery <= head.delivery));
         }
       }

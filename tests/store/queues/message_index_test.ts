@@ -76,7 +76,7 @@ function checkAnswers({ index, rows }: IndexedQueues): void {
   }
   for (const name of HOLDERS) {
     assertEquals(
-      new Set(numbers(queue.heldBy(name))),
+      new Set(numbers(queue.listeners.heldBy(name))),
       new Set(
         numbers(inState("running").filter(({ holder }) => holder === name)),
       ),

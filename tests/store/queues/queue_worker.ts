@@ -58,7 +58,7 @@ export class QueueWorker {
     if (kind === 3) {
       const started = this.#seen.slice(random.below(2)).map(({ id }) => id);
       const leave = random.chance(500);
-      const stop = { queue, lease, started, leave };
+      const stop = { queue, lease, started, startedDeliveries: [], leave };
       return transact({ type: "stopListening", ...stop });
     }
     if (kind === 4) return transact(this.#schedule());

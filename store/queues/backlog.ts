@@ -1,0 +1,67 @@
+/**
+ * The ready messages from which one hand-out chooses (`hand_out.ts`): the messages of one queue, or
+ * the messages of all tenants of a declaration (`tenant_backlog.ts`).
+ *
+ * @module
+ */
+
+import type { Head } from "./head.ts";
+import { firstReady, type QueueIndex } from "./queue_index.ts";
+
+/** What a suspect waits for: a listener to become empty, or the end of another suspect's run. */
+export type SuspectWait = "drain" | "isolation";
+
+/** No message may change while a backlog is in use. */
+export interface Backlog {
+  /** About how many messages the backlog had at first. It only sizes the batches. */
+  readonly size: number;
+  /** False if no suspect needs a listener to become empty. Ask after the last {@linkcode take}. */
+  readonly hasSuspects: boolean;
+  /** The message whose turn has come; undefined if no further message may be handed out. */
+  peek(): Head | undefined;
+  /** Moves past the message that {@linkcode peek} has just returned. */
+  take(): void;
+  /** From now on, {@linkcode peek} returns no suspect. */
+  skipSuspects(wait: SuspectWait): void;
+}
+
+/** The ready messages of one queue, in the order of their priorities and turns. */
+export class QueueBacklog implements Backlog {
+  readonly size: number;
+  readonly hasSuspects: boolean;
+  #taken = 0;
+  readonly #unsuspected: Iterator<Head, undefined>;
+  readonly #suspects: Iterator<Head, undefined>;
+  #nextUnsuspected: Head | undefined;
+  #nextSuspect: Head | undefined;
+
+  /** `allowed` is how many messages the queue's rate limit lets through. */
+  constructor(queue: QueueIndex, allowed: number) {
+    this.size = Math.min(queue.count("ready"), allowed);
+    this.#unsuspected = queue.unsuspected();
+    this.#suspects = queue.suspects();
+    this.#nextUnsuspected = this.#unsuspected.next().value;
+    this.#nextSuspect = this.#suspects.next().value;
+    this.hasSuspects = this.#nextSuspect !== undefined;
+  }
+
+  get taken(): number {
+    return this.#taken;
+  }
+
+  peek(): Head | undefined {
+    if (this.#taken === this.size) return undefined;
+    return firstReady(this.#nextUnsuspected, this.#nextSuspect);
+  }
+
+  take(): void {
+    if (this.peek() === this.#nextSuspect) {
+      this.#nextSuspect = this.#suspects.next().value;
+    } else this.#nextUnsuspected = this.#unsuspected.next().value;
+    this.#taken++;
+  }
+
+  skipSuspects(): void {
+    this.#nextSuspect = undefined;
+  }
+}

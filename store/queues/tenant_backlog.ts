@@ -1,0 +1,91 @@
+/**
+ * The ready messages of all tenants of a declaration, for one hand-out. The first tenant in line
+ * (`tenant_lines.ts`) gives one message, and lines up again. So the work grows with the messages
+ * that are handed out, and not with the tenants.
+ *
+ * @module
+ */
+
+import type { Key } from "../range.ts";
+import { type Backlog, QueueBacklog, type SuspectWait } from "./backlog.ts";
+import { type Head, isSuspect } from "./head.ts";
+import type { MessageIndex, QueueIndex } from "./message_index.ts";
+
+/**
+ * One hand-out drops at most this many tenants from the line that may get no message any more.
+ * After a split, half of the line belongs to another shard.
+ */
+const DROPS_MAX = 1000;
+
+/** What {@linkcode TenantBacklog} needs from the other parts of the queues. */
+export interface TenantBacklogNeeds {
+  readonly index: Pick<MessageIndex, "lines" | "nextSequence">;
+  /** How many messages of a tenant's queue may be handed out now. */
+  readonly allowanceOf: (queue: QueueIndex) => number;
+}
+
+export class TenantBacklog implements Backlog {
+  readonly size: number;
+  /**
+   * The queues that were first in line. Their places have changed: save their states afterwards.
+   */
+  readonly visited = new Map<QueueIndex, QueueBacklog>();
+  readonly #declaration: Key;
+  readonly #index: TenantBacklogNeeds["index"];
+  readonly #allowanceOf: TenantBacklogNeeds["allowanceOf"];
+  #suspectWait: SuspectWait | null = null;
+  #drops = 0;
+
+  constructor(declaration: Key, { index, allowanceOf }: TenantBacklogNeeds) {
+    this.size = index.lines.lengthOf(declaration);
+    this.#declaration = declaration;
+    this.#index = index;
+    this.#allowanceOf = allowanceOf;
+  }
+
+  /** True if the search has stopped early, and must go on in the next log entry. */
+  get isCutShort(): boolean {
+    return this.#drops === DROPS_MAX;
+  }
+
+  get hasSuspects(): boolean {
+    const next = this.#index.lines.first(this.#declaration)?.first("ready");
+    return this.#suspectWait !== null || next !== undefined && isSuspect(next);
+  }
+
+  peek(): Head | undefined {
+    const { lines } = this.#index;
+    while (!this.isCutShort) {
+      const queue = lines.first(this.#declaration);
+      if (queue === undefined) break;
+      const backlog = this.visited.get(queue) ?? this.#visit(queue);
+      // An isolation lasts as long as a job, so the tenant's other messages go on meanwhile. A
+      // drain is brief, and the tenant must keep its turn, or others would fill the listener again.
+      if (this.#suspectWait === "isolation") backlog.skipSuspects();
+      const head = backlog.peek();
+      if (head && (this.#suspectWait === null || !isSuspect(head))) return head;
+      lines.unfile(queue);
+    }
+    return undefined;
+  }
+
+  take(): void {
+    const { lines } = this.#index;
+    const queue = lines.first(this.#declaration)!;
+    this.visited.get(queue)!.take();
+    queue.state.lineTurn = this.#index.nextSequence();
+    queue.state.lineRunning++;
+    lines.file(queue);
+  }
+
+  skipSuspects(wait: SuspectWait): void {
+    this.#suspectWait = wait;
+  }
+
+  #visit(queue: QueueIndex): QueueBacklog {
+    const backlog = new QueueBacklog(queue, this.#allowanceOf(queue));
+    this.visited.set(queue, backlog);
+    if (backlog.size === 0) this.#drops++;
+    return backlog;
+  }
+}
