@@ -127,9 +127,12 @@ export const LIMITS = {
   pileBytesMax: 64 * MIB,
   /** A cron expression with its time zone. */
   cronCharactersMax: 1000,
-  /** The indexes of a database or shard. */
+  /** The indexes of a database or shard. Declarations for all tenants are counted separately. */
   indexesMax: 10_000,
-  /** The indexes that cover one key. Each write of the key must update them all. */
+  /**
+   * The indexes that cover one key. Each write of the key must update them all. Declarations for
+   * all tenants are counted separately.
+   */
   indexesPerKeyMax: 32,
   /** The fields of one index, and also its conditions. */
   indexFieldsMax: 16,

@@ -464,7 +464,7 @@ export class BatchWriter implements AsyncDisposable {
 
   /**
    * Writes records in one transaction. In a sharded database, they must have one shard key. Records
-   * that exchange unique values do, because an index has one shard key.
+   * that exchange unique values do, because values are unique only within one shard key.
    */
   async #write(puts: readonly Put[]): Promise<void> {
     const { key, value, lease } = puts[0]!;

@@ -23,6 +23,12 @@ import { Users } from "../client/users.ts";
 import { MIGRATIONS, pathOfBytes } from "../proto/formats/bookkeeping.ts";
 import { MESSAGE_STATES } from "../proto/formats/queue_path.ts";
 import {
+  inTenant,
+  isDeclaration,
+  shownPath,
+  tenantPrefixOf,
+} from "../proto/formats/tenant.ts";
+import {
   KEY_VALUE_METHODS,
   QUEUES_METHODS,
   type QueueStatus,
@@ -236,15 +242,24 @@ export async function describeIndexes(
     return error.code === "PERMISSION_DENIED" ? null : "any indexes";
   }
   const names = all.flatMap(({ prefix, name }) => {
-    const bytes = toBytes(prefix);
-    return overlaps(range, bytes)
-      ? [`${name} of ${printable(bytes) || "all keys"}`]
-      : [];
+    const path = toLatin1(toBytes(prefix));
+    const keys = printable(fromLatin1(shownPath(path))) || "all keys";
+    return mayCover(path, range) ? [`${name} of ${keys}`] : [];
   });
   if (names.length === 0) return null;
   const some = names.slice(0, NAMED_INDEXES_MAX).join(", ");
   const more = names.length > NAMED_INDEXES_MAX ? ", …" : "";
   return `${counted(names.length, "index", "indexes")} (${some}${more})`;
+}
+
+/** True if an index with this prefix, which may be a declaration, can have records in a range. */
+function mayCover(prefix: string, range: Range): boolean {
+  if (!isDeclaration(prefix)) return overlaps(range, fromLatin1(prefix));
+  const tenant = tenantPrefixOf(toLatin1(range.start));
+  const end = toLatin1(range.end);
+  const isInOneTenant = tenant !== "" && end.startsWith(tenant);
+  return !isInOneTenant ||
+    overlaps(range, fromLatin1(inTenant(prefix, tenant)));
 }
 
 /** Describes the other databases, the settings of the client's database, and the users. */

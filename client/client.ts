@@ -265,6 +265,7 @@ export type {
   JsonPutResult,
   JsonView,
 } from "./views/json_view.ts";
+export type { TenantViews } from "./tenants/tenant_views.ts";
 export type { Tenants } from "./tenants/tenants.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";

@@ -10,6 +10,9 @@ import { afterChange, LeftoverError } from "../base/outcome.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { delay } from "../base/timer.ts";
 import { decodeExtendedJson } from "../proto/formats/extended_json.ts";
+import { variantOf } from "../proto/formats/index_definition.ts";
+import { combineIndexLists } from "../proto/formats/index_totals.ts";
+import { isDeclaration } from "../proto/formats/tenant.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   INDEXES_CREATE_INDEXES,
@@ -22,6 +25,7 @@ import {
   checkOptions,
   type OptionKinds,
 } from "./arguments.ts";
+import { writeInEveryShard } from "./every_shard.ts";
 import {
   checkDefined,
   checkHasFilter,
@@ -39,11 +43,13 @@ import {
 import { fromBase64Url, type Key, nameOf, toBase64Url } from "./keys.ts";
 import type { Page } from "./list.ts";
 import { GET_OPTIONS, type GetOptions } from "./operation.ts";
+import type { Owner } from "./owner.ts";
 import { deleteMatches } from "./query_delete.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 import type { Shard } from "./shards.ts";
 import { Deadline } from "./transport/deadline.ts";
+import type { RetryOptions } from "./transport/endpoints.ts";
 import { errorOf } from "./transport/messages.ts";
 
 /** An index and its state. It can be passed wherever an {@linkcode IndexDefinition} is expected. */
@@ -62,6 +68,11 @@ export interface IndexInfo extends IndexDefinition {
   readonly progress: number;
   /** Why the build has failed. */
   readonly error: DkvError | undefined;
+  /**
+   * True if a tenant has the index because it is declared for all tenants. Such an index has no
+   * `progress`, and checks writes even while it has `failed`.
+   */
+  readonly isInherited?: boolean;
 }
 
 /** Options of {@linkcode Indexes.create}. */
@@ -181,13 +192,30 @@ export class Indexes {
         this.#requests.prefix,
       )
     );
-    const owner = this.#requests.ownerOfIndex(indexes[0]!);
-    const response = await owner.write(
-      INDEXES_CREATE_INDEXES,
-      { indexes },
-      { ...limits, hasTurn: this.#requests.hasTurn },
+    const call = { ...limits, hasTurn: this.#requests.hasTurn };
+    const responses = await this.#change(
+      indexes[0]!,
+      call,
+      (shard, left) => shard.write(INDEXES_CREATE_INDEXES, { indexes }, left),
     );
-    return response.indexes.map((info) => this.#infoOf(info));
+    return combineIndexLists(responses.map(({ indexes }) => indexes), idOf)
+      .map((info) => this.#infoOf(info));
+  }
+
+  /** Makes a write in the shard of an index, or for a declaration, in every shard. */
+  async #change<Result>(
+    index: api.Index,
+    options: RetryOptions,
+    write: (shard: Pick<Owner, "write">, left: RetryOptions) => Promise<Result>,
+  ): Promise<Result[]> {
+    if (!isDeclaration(index.prefix)) {
+      return [await write(this.#requests.ownerOfIndex(index), options)];
+    }
+    return await writeInEveryShard(
+      this.#requests.shards,
+      options,
+      ({ endpoints }, left) => write(endpoints, left),
+    );
   }
 
   async #afterBuild(index: IndexInfo, deadline: Deadline): Promise<IndexInfo> {
@@ -217,12 +245,24 @@ export class Indexes {
     checkIndex(index);
     checkOptions(options, CALL_OPTIONS);
     const request = { index: toIndex(index, this.#requests.prefix) };
-    const owner = this.#requests.ownerOfIndex(request.index);
-    await owner.write(INDEXES_DROP_INDEX, request, options);
+    // After an interrupted call, only some shards have a declaration.
+    const misses: DkvError[] = [];
+    const { length } = await this.#change(
+      request.index,
+      options,
+      (shard, left) =>
+        shard.write(INDEXES_DROP_INDEX, request, left).catch((error) => {
+          if (!hasCode(error, "INDEX_NOT_FOUND")) throw error;
+          misses.push(error);
+        }),
+    );
+    if (misses.length === length) throw misses[0];
   }
 
   /**
-   * Returns the indexes whose prefixes the user may read, sorted by prefix and name.
+   * Returns the indexes whose prefixes the user may read, sorted by prefix and name. A list within
+   * one tenant includes the indexes that the tenant inherits. A list of the whole database includes
+   * the declarations for all tenants, whose prefixes are bytes.
    *
    * @throws {DkvError} PERMISSION_DENIED if there are none, and the user may not read the prefix.
    */
@@ -231,7 +271,11 @@ export class Indexes {
     const range = this.#requests.prefix.range({ prefix: options.prefix ?? "" });
     const { hasTurn } = this.#requests;
     let refusal: unknown;
-    const lists = await this.#requests.across(range, options, (shard, left) =>
+    const { root } = this.#requests;
+    const keys = isDeclaration(nameOf(range.start))
+      ? root.prefix.range({ prefix: "" })
+      : range;
+    const lists = await root.across(keys, options, (shard, left) =>
       // A shard refuses if it has no index for this user. Another shard may still have one.
       listShard(shard, { hasTurn, ...left, prefix: range.start }).catch(
         (error) => {
@@ -240,9 +284,10 @@ export class Indexes {
           return [];
         },
       ));
-    const all = lists.flat().sort(({ index: a }, { index: b }) =>
-      Number(a.prefix > b.prefix) - Number(a.prefix < b.prefix)
-    );
+    const all = combineIndexLists(lists, idOf).sort((
+      { index: a },
+      { index: b },
+    ) => Number(a.prefix > b.prefix) - Number(a.prefix < b.prefix));
     if (all.length === 0 && refusal !== undefined) throw refusal;
     return all.map((info) => this.#infoOf(info));
   }
@@ -325,7 +370,7 @@ export class Indexes {
   }
 
   #infoOf(
-    { index, state, entries, progress, error }: api.IndexInfo,
+    { index, state, entries, progress, error, isInherited }: api.IndexInfo,
   ): IndexInfo {
     const bytes = this.#requests.prefix.strip(fromLatin1(index.prefix));
     const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes);
@@ -341,12 +386,17 @@ export class Indexes {
       unique,
       ...ignoreCase && { ignoreCase },
       ...conditions && { where: Object.fromEntries(conditions) },
+      ...isInherited && { isInherited },
       state,
       entries,
       progress,
       error: error && errorOf(error),
     };
   }
+}
+
+function idOf(index: api.Index): string {
+  return JSON.stringify([index.prefix, index.name, variantOf(index)]);
 }
 
 async function listShard(

@@ -19,6 +19,7 @@ import { Cache, type CacheOptions } from "./recipes/cache.ts";
 import { contestOf, WAIT_OPTIONS, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
 import { LOCAL_OPTIONS } from "./recipes/feed.ts";
+import { declareIndexes } from "./views/json_index.ts";
 import type { IndexDeclarations } from "./views/json_index_types.ts";
 import { checkSchema, type StandardSchema } from "./views/json_schema.ts";
 import { type JsonOptions, JsonView } from "./views/json_view.ts";
@@ -89,7 +90,11 @@ export class Keyspace extends KeyValue {
     schema?: StandardSchema<Input, Output>,
     options: JsonOptions<Output, Declared> = {},
   ): JsonView<Input, Output, Declared> {
-    return new JsonView(this.prefix(prefix).#requests, schema, options);
+    const requests = this.prefix(prefix).#requests;
+    checkSchema(schema);
+    checkOptions(options, { indexes: "object" });
+    const indexes = declareIndexes(requests, options.indexes ?? {});
+    return new JsonView(requests, { schema, indexes });
   }
 
   /** The indexes below the prefix of this client, to create, list, query and drop them. */

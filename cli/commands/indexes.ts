@@ -7,6 +7,7 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { attemptText, DkvError } from "../../base/errors.ts";
+import { fromLatin1 } from "../../base/latin1.ts";
 import { counted, printable } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
 import {
@@ -16,7 +17,7 @@ import {
   isSameDefinition,
 } from "../../client/index_query.ts";
 import type { IndexInfo } from "../../client/indexes.ts";
-import { toBytes } from "../../client/keys.ts";
+import { type Key, keyOf, nameOf } from "../../client/keys.ts";
 import { bytesField } from "../../client/result.ts";
 import { encodeExtendedJson } from "../../proto/formats/extended_json.ts";
 import {
@@ -29,6 +30,12 @@ import {
 import { encodeValue } from "../../proto/formats/index_value.ts";
 import { parseExactly } from "../../proto/formats/json_text.ts";
 import { unwrap } from "../../proto/formats/json_wrappers.ts";
+import {
+  EVERY_TENANT,
+  inTenant,
+  isDeclaration,
+  shownPath,
+} from "../../proto/formats/tenant.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
@@ -51,6 +58,7 @@ const POLL_MS = 200;
 
 const FLAGS = {
   prefix: valued("P", "the index covers the keys that start with P", String),
+  "all-tenants": toggle("list, create, drop: P is a prefix in every tenant"),
   fields: valued(
     "A,B",
     "create, query, del, drop: paths into the values; default: NAME",
@@ -109,6 +117,7 @@ export const index = command({
     "An index sorts the JSON objects below a prefix by some of their fields, such as email or profile.city. The store updates it with every write. create waits until the index is built; if a unique index finds duplicates, it fails and names them. list prints each index with its state and its number of entries.",
     "With --ignore-case, Amy and amy are the same value. --where deletedAt=null makes a partial index, which has only the records with that value; repeat it for more fields.",
     `query prints records in the order of the index. --equals selects by the first fields, --any-of by the next field, and then --starts-with, or --from and --to, by one more field. null also finds the records that lack the field. A VALUE is JSON, such as 25, '"25"' or '{"$date":"2026-12-25T10:15:00Z"}'; any other word is a text. The exit code is 1 if there is nothing to print.`,
+    "With --all-tenants, one index covers the prefix in every tenant, and list shows it as */member/. Query it within one tenant, with --prefix acme/member/. If create or drop is interrupted, repeat it.",
     "del deletes the records that query would print, in batches. If it is interrupted, repeat it to delete the rest.",
     "drop keeps the records. A program that declares the index creates it again at its next query or start, and a unique index also before its next put; until then, other writers can store duplicates. If several indexes have the same prefix and name, choose with --fields, --unique, --ignore-case and --where.",
   ],
@@ -120,6 +129,9 @@ export const index = command({
     "dkv index query place --prefix people/ --any-of Oslo --any-of null",
     "dkv index del place --prefix people/ --starts-with Os",
     "dkv index drop place --prefix people/",
+    "dkv index create badge --prefix staff/ --unique --all-tenants",
+    "dkv index list --prefix acme/",
+    "dkv index drop badge --prefix staff/ --all-tenants",
   ],
   synonyms: ["indexes", "query"],
   flags: FLAGS,
@@ -131,15 +143,22 @@ export const index = command({
 
 /** The index that the arguments name. With only a name, any fields and options match. */
 function indexOf({ flags, words }: Cli, name: string): IndexDefinition {
-  const { prefix, unique, "ignore-case": ignoreCase } = flags;
+  const { unique, "ignore-case": ignoreCase } = flags;
   const where = flags.where.length > 0 ? whereOf(flags.where) : undefined;
   const { fields = unique || ignoreCase || where ? [name] : undefined } = flags;
-  if (prefix !== undefined) {
-    return { prefix, name, fields, unique, ignoreCase, where };
+  if (flags.prefix !== undefined) {
+    return { prefix: prefixOf(flags), name, fields, unique, ignoreCase, where };
   }
   throw new UsageError(
     `index ${words[0]} takes --prefix P; --prefix= stands for all keys`,
   );
+}
+
+/** The prefix as the store knows it. */
+function prefixOf(
+  { prefix = "", "all-tenants": isDeclared }: Cli["flags"],
+): Key {
+  return isDeclared ? keyOf(EVERY_TENANT + nameOf(prefix)) : prefix;
 }
 
 function whereOf(words: readonly string[]): IndexDefinition["where"] {
@@ -155,6 +174,10 @@ function whereOf(words: readonly string[]): IndexDefinition["where"] {
 }
 
 function filterOf(cli: Cli): IndexFilter {
+  cli.refuse(
+    ["all-tenants"],
+    "requires list, create or drop: a query stays within one tenant",
+  );
   const { equals, from, to, "starts-with": startsWith } = cli.flags;
   if (startsWith !== undefined) {
     cli.refuse(["from", "to"], "can't be combined with --starts-with");
@@ -183,7 +206,8 @@ function valueOf(word: string, flag: string): FieldValue {
 }
 
 async function list(cli: Cli) {
-  const { prefix, serializable } = cli.flags;
+  const { serializable } = cli.flags;
+  const prefix = prefixOf(cli.flags);
   await using client = await connect(cli);
   const indexes = await client.indexes.list({ prefix, serializable });
   if (indexes.length === 0) return notFound("There are no indexes");
@@ -192,7 +216,7 @@ async function list(cli: Cli) {
     return;
   }
   const rows = indexes.map((info) => [
-    printable(toBytes(info.prefix)),
+    printable(fromLatin1(shownPath(nameOf(info.prefix)))),
     info.name,
     fieldsText(info),
     info.unique ? "yes" : "no",
@@ -207,11 +231,16 @@ async function list(cli: Cli) {
 }
 
 /** Such as `city,age`, or `email (ignores case, where deletedAt=null)`. */
-function fieldsText({ fields, ignoreCase, where = {} }: IndexInfo): string {
+function fieldsText(
+  { fields, ignoreCase, where = {}, isInherited }: IndexInfo,
+): string {
   const conditions = Object.entries(where).map(([field, value]) => (
     { field, equals: encodeExtendedJson(value) }
   ));
-  const options = optionTexts({ ignoreCase, where: conditions }).join(", ");
+  const options = [
+    ...optionTexts({ ignoreCase, where: conditions }),
+    ...isInherited ? ["inherited"] : [],
+  ].join(", ");
   return oneLine(fields.join() + (options && ` (${options})`));
 }
 
@@ -303,8 +332,11 @@ async function drop(cli: Cli, name: string) {
 
 /** The object that `--json` prints for an index. */
 function jsonOf({ prefix, where, error, ...fields }: IndexInfo): object {
+  const path = nameOf(prefix);
+  const allTenants = isDeclaration(path);
   return {
-    ...bytesField("prefix", toBytes(prefix)),
+    ...bytesField("prefix", fromLatin1(allTenants ? inTenant(path, "") : path)),
+    ...allTenants && { allTenants },
     ...fields,
     where: where && JSON.parse(encodeExtendedJson(where)),
     error: error && { code: error.code, message: attemptText(error) },

@@ -6,11 +6,23 @@
  */
 
 import { inSteps } from "../../base/outcome.ts";
+import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { KEY_VALUE_ERASE_TENANT } from "../../proto/generated/kvstore_client.ts";
-import { CALL_OPTIONS, type CallOptions, checkOptions } from "../arguments.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkArgument,
+  checkOptions,
+} from "../arguments.ts";
+import { Indexes } from "../indexes.ts";
+import { keyOf } from "../keys.ts";
 import { Keyspace } from "../keyspace.ts";
 import type { Requests } from "../requests.ts";
+import type { IndexDeclarations } from "../views/json_index_types.ts";
+import { checkSchema, type StandardSchema } from "../views/json_schema.ts";
+import type { JsonOptions } from "../views/json_view.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
+import { TenantViews } from "./tenant_views.ts";
 
 /**
  * The tenants of a database. A tenant is the part of a key before its first `/`, and needn't be
@@ -41,6 +53,46 @@ export class Tenants {
    */
   of(tenant: string): Keyspace {
     return new Keyspace(requestsOfTenant(this.#requests, tenant));
+  }
+
+  /**
+   * Like {@linkcode Keyspace.json}, for the keys that start with `prefix` in every tenant. Each
+   * index exists once, however many tenants there are. Queries and unique values stay within a
+   * tenant.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const guests = kv.tenants.json("guest/", undefined, { indexes: { email: { unique: true } } });
+   * await guests.ready();
+   * await guests.of("acme").put("ann", { email: "ann@example.com" }); // The key acme/guest/ann.
+   * console.log(await guests.of("acme").by("email").count()); // 1
+   * ```
+   */
+  json<
+    Input = unknown,
+    Output = Input,
+    const Declared extends IndexDeclarations = never,
+  >(
+    prefix: string,
+    schema?: StandardSchema<Input, Output>,
+    options: JsonOptions<Output, Declared> = {},
+  ): TenantViews<Input, Output, Declared> {
+    checkArgument("prefix", { kind: "text", value: prefix });
+    checkSchema(schema);
+    checkOptions(options, { indexes: "object" });
+    const { indexes = {} } = options;
+    return new TenantViews(this.#requests, { prefix, schema, indexes });
+  }
+
+  /**
+   * The indexes that are declared for all tenants, with prefixes such as `member/`. These calls
+   * need the permission for all keys. They go to every shard, which isn't atomic: after an error,
+   * repeat the call. To query an index, use `kv.tenants.of(tenant).indexes`.
+   */
+  get indexes(): Pick<Indexes, "create" | "drop" | "list"> {
+    return new Indexes(this.#requests.within(keyOf(EVERY_TENANT)));
   }
 
   /**

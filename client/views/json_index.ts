@@ -38,16 +38,55 @@ export interface Declaration extends IndexDefinition {
   readonly unique: boolean;
 }
 
-/**
- * The `DeclaredIndexes` of each client, by the prefix and the declarations of their views. Without
- * them, a program that makes a view for each request would check its indexes each time.
- */
-const known = new WeakMap<Shards, Map<string, DeclaredIndexes>>();
+/** How the store gets the indexes of a view. @internal */
+export interface IndexSupply {
+  /** True if writes can assume that the indexes are ready, until the store refuses a write. */
+  readonly seemsReady: boolean;
+  /**
+   * Creates the missing indexes, and returns the states of all. `indexes` has the view's prefix.
+   */
+  provide(indexes: Indexes, limits: CallOptions): Promise<readonly IndexInfo[]>;
+}
+
 /** A client forgets the oldest declarations beyond this number, which only costs another check. */
 const KNOWN_MAX = 10_000;
 
 /** The pause before a call asks again whether a build has ended. It doubles each time. */
 const PAUSE_MS = { first: 10, max: 250 };
+
+/**
+ * What each client knows about the indexes of its views, by their prefix and their declarations.
+ * Without it, a program that makes a view for each request would check its indexes each time.
+ *
+ * @internal
+ */
+export class KnownIndexes<Item> {
+  readonly #byClient = new WeakMap<Shards, Map<string, Item>>();
+  readonly #create: KnownIndexes<Item>["get"];
+
+  constructor(create: KnownIndexes<Item>["get"]) {
+    this.#create = create;
+  }
+
+  get(requests: Requests, declarations: readonly Declaration[]): Item {
+    const { shards, prefix } = requests;
+    const items = this.#byClient.get(shards) ?? new Map<string, Item>();
+    this.#byClient.set(shards, items);
+    const id = JSON.stringify(
+      declarations.map((index) => toIndex(index, prefix)),
+    );
+    let item = items.get(id);
+    if (item === undefined) {
+      if (items.size >= KNOWN_MAX) items.delete(items.keys().next().value!);
+      items.set(id, item = this.#create(requests, declarations));
+    }
+    return item;
+  }
+}
+
+const known = new KnownIndexes((requests, declarations) =>
+  new DeclaredIndexes(requests, declarations)
+);
 
 /**
  * Checks the option `indexes` of the view whose keys `requests` reaches.
@@ -62,24 +101,12 @@ export function declareIndexes(
 ): DeclaredIndexes {
   const declarations = declarationsOf(indexes);
   if (declarations.length === 0) return new DeclaredIndexes(requests, []);
-  const { shards, prefix } = requests;
-  shards.checkShardKeys([prefix.range({ prefix: "" })]);
-  const ofClient = known.get(shards) ?? new Map<string, DeclaredIndexes>();
-  known.set(shards, ofClient);
-  const id = JSON.stringify(
-    declarations.map((index) => toIndex(index, prefix)),
-  );
-  let declared = ofClient.get(id);
-  if (declared === undefined) {
-    if (ofClient.size >= KNOWN_MAX) {
-      ofClient.delete(ofClient.keys().next().value!);
-    }
-    ofClient.set(id, declared = new DeclaredIndexes(requests, declarations));
-  }
-  return declared;
+  requests.shards.checkShardKeys([requests.prefix.range({ prefix: "" })]);
+  return known.get(requests, declarations);
 }
 
-function declarationsOf(indexes: object): Declaration[] {
+/** Checks the option `indexes` of a view. @throws {TypeError} @internal */
+export function declarationsOf(indexes: object): Declaration[] {
   return Object.entries(indexes).map(
     ([name, options]: [string, IndexOptions]) => {
       checkArgument("The name of an index", { kind: "name", value: name });
@@ -129,7 +156,9 @@ export class DeclaredIndexes implements ViewIndexes {
   readonly required: RequiredIndexes;
   readonly #declarations: readonly Declaration[];
   readonly #requests: Requests;
-  #isConfirmed = false;
+  readonly #supply: IndexSupply;
+  /** Null until the store has said anything about these indexes. */
+  #isConfirmed: boolean | null = null;
   /** Why writes must wait, as far as the client knows: the message for their timeout. */
   #obstacle: string | null = null;
   /** The running check of the store's indexes, which concurrent calls share. */
@@ -138,7 +167,12 @@ export class DeclaredIndexes implements ViewIndexes {
   /** The number of the latest check that has got its answer, counted from 1. */
   #lastAnsweredCheck = 0;
 
-  constructor(requests: Requests, declarations: readonly Declaration[]) {
+  constructor(
+    requests: Requests,
+    declarations: readonly Declaration[],
+    { supply = ownSupply(declarations) }: { supply?: IndexSupply } = {},
+  ) {
+    this.#supply = supply;
     this.#declarations = declarations;
     this.#requests = requests;
     const unique = declarations.filter((index) => index.unique)
@@ -147,7 +181,8 @@ export class DeclaredIndexes implements ViewIndexes {
   }
 
   get isConfirmed(): boolean {
-    return this.#isConfirmed || this.#declarations.length === 0;
+    return (this.#isConfirmed ?? this.#supply.seemsReady) ||
+      this.#declarations.length === 0;
   }
 
   /** False if a put can be sent at once, and will never have to be repeated for an index. */
@@ -260,24 +295,43 @@ export class DeclaredIndexes implements ViewIndexes {
     return await deadline.wait(this.#checking, failure);
   }
 
-  /**
-   * Reads before it writes, so that a user who may only read, and a cluster with a full disk, can
-   * use the indexes that exist.
-   */
   async #createMissing(limits: CallOptions): Promise<readonly IndexInfo[]> {
     // Puts wait for these requests in their turns, and a client that is closing waits for the puts.
     const { shards, prefix } = this.#requests;
     const indexes = new Indexes(
       new Requests(shards, { prefix, hasTurn: true }),
     );
-    const lists = this.#declarations.map(({ name }) =>
+    const infos = await this.#supply.provide(indexes, limits);
+    const unready = infos.find(({ unique, state }) =>
+      unique && state !== "ready"
+    );
+    this.#lastAnsweredCheck = this.#checksBegun;
+    this.#isConfirmed = unready === undefined;
+    this.#obstacle = unready?.state === "building"
+      ? `The write requires the unique index ${
+        describe(unready.name)
+      }, whose build is ${
+        unready.isInherited ? "under way" : `at ${unready.progress}%`
+      }`
+      : null;
+    return infos;
+  }
+}
+
+/**
+ * Creates the indexes under the view's own prefix. It reads before it writes, so that a user who
+ * may only read, and a cluster with a full disk, can use the indexes that exist.
+ */
+function ownSupply(declarations: readonly Declaration[]): IndexSupply {
+  const provide: IndexSupply["provide"] = async (indexes, limits) => {
+    const lists = declarations.map(({ name }) =>
       indexes.list({ name, ...limits })
     );
     const stored = (await Promise.all(lists)).flat();
     const infos: IndexInfo[] = [];
     const missing: Declaration[] = [];
     const failed: IndexInfo[] = [];
-    for (const declared of this.#declarations) {
+    for (const declared of declarations) {
       const info = stored.find((index) => isSameDefinition(index, declared));
       if (info === undefined) missing.push(declared);
       else (info.state === "failed" ? failed : infos).push(info);
@@ -290,22 +344,13 @@ export class DeclaredIndexes implements ViewIndexes {
       // client can't do that, the error of the build still says best what is wrong.
       infos.push(...await indexes.start(failed, limits).catch(() => failed));
     }
-    const unready = infos.find(({ unique, state }) =>
-      unique && state !== "ready"
-    );
-    this.#lastAnsweredCheck = this.#checksBegun;
-    this.#isConfirmed = unready === undefined;
-    this.#obstacle = unready?.state === "building"
-      ? `The write requires the unique index ${
-        describe(unready.name)
-      }, whose build is at ${unready.progress}%`
-      : null;
     return infos;
-  }
+  };
+  return { seemsReady: false, provide };
 }
 
-/** True if a query has failed because the build of its index has failed. */
-function isBuildError(error: unknown): boolean {
+/** True if a call has failed because the build of its index has failed. @internal */
+export function isBuildError(error: unknown): boolean {
   return error instanceof DkvError && error.index !== undefined;
 }
 

@@ -32,7 +32,7 @@ import { Tx } from "../transaction.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { update } from "../update.ts";
 import { Watch, type WatchOptions } from "../watch.ts";
-import { type DeclaredIndexes, declareIndexes } from "./json_index.ts";
+import type { DeclaredIndexes } from "./json_index.ts";
 import type { CheckedIndexes } from "./json_index_types.ts";
 import { ClientIndexSource } from "./json_query.ts";
 import {
@@ -58,12 +58,7 @@ import {
   type RewriteOptions,
   updated,
 } from "./json_rewrite.ts";
-import {
-  checkSchema,
-  type StandardSchema,
-  type Stored,
-  toStored,
-} from "./json_schema.ts";
+import { type Stored, toStored } from "./json_schema.ts";
 
 /** Options of `Client.json`. */
 export interface JsonOptions<Output, Declared> {
@@ -141,16 +136,8 @@ export class JsonView<Input, Output = Input, Declared = never>
   readonly #definition: Definition<Input, Output>;
 
   /** @internal */
-  constructor(
-    requests: Requests,
-    schema: StandardSchema<Input, Output> | undefined,
-    options: { readonly indexes?: object },
-  ) {
-    checkSchema(schema);
-    checkOptions(options, { indexes: "object" });
-    const indexes = declareIndexes(requests, options.indexes ?? {});
-    const definition = { schema, indexes };
-    super(sourceOf(requests, indexes), definition);
+  constructor(requests: Requests, definition: Definition<Input, Output>) {
+    super(sourceOf(requests, definition.indexes), definition);
     this.keys = new KeyValue(requests);
     this.#requests = requests;
     this.#definition = definition;

@@ -8,12 +8,10 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
 import { isWithin, type Key } from "../../store/range.ts";
-import { quoteKey } from "../../store/indexes/entries.ts";
-import {
-  decodeDefinition,
-  describeIndex,
-} from "../../store/indexes/index_reader.ts";
+import { describeIndex, quoteKey } from "../../store/indexes/entries.ts";
+import { decodeDefinition } from "../../store/indexes/index_reader.ts";
 import { definitionsRange } from "../../store/indexes/layout.ts";
 import type { BackupVersion } from "./backup.ts";
 
@@ -35,7 +33,7 @@ export class RenamedRecords {
       if (first === "{".charCodeAt(0)) this.#record = key;
     } else if (isWithin(DEFINITIONS, key) && value.length > 0) {
       const { index } = decodeDefinition(value);
-      const overlaps = RENAMED.startsWith(
+      const overlaps = isDeclaration(index.prefix) || RENAMED.startsWith(
         index.prefix.slice(0, RENAMED.length),
       );
       if (overlaps) this.#index = describeIndex(index);

@@ -61,6 +61,7 @@ import base_timer_ts from "../../base/timer.ts" with { type: "text" };
 import client_arguments_ts from "../../client/arguments.ts" with { type: "text" };
 import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
 import client_deletes_ts from "../../client/deletes.ts" with { type: "text" };
+import client_every_shard_ts from "../../client/every_shard.ts" with { type: "text" };
 import client_index_query_ts from "../../client/index_query.ts" with { type: "text" };
 import client_indexes_ts from "../../client/indexes.ts" with { type: "text" };
 import client_keys_ts from "../../client/keys.ts" with { type: "text" };
@@ -119,6 +120,7 @@ import proto_formats_index_definition_ts from "../../proto/formats/index_definit
 import proto_formats_index_entry_ts from "../../proto/formats/index_entry.ts" with { type: "text" };
 import proto_formats_index_selection_ts from "../../proto/formats/index_selection.ts" with { type: "text" };
 import proto_formats_index_text_ts from "../../proto/formats/index_text.ts" with { type: "text" };
+import proto_formats_index_totals_ts from "../../proto/formats/index_totals.ts" with { type: "text" };
 import proto_formats_index_value_ts from "../../proto/formats/index_value.ts" with { type: "text" };
 import proto_formats_json_text_ts from "../../proto/formats/json_text.ts" with { type: "text" };
 import proto_formats_json_wrappers_ts from "../../proto/formats/json_wrappers.ts" with { type: "text" };
@@ -127,6 +129,7 @@ import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with
 import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
 import proto_formats_shard_layout_ts from "../../proto/formats/shard_layout.ts" with { type: "text" };
+import proto_formats_tenant_ts from "../../proto/formats/tenant.ts" with { type: "text" };
 import proto_formats_violation_trailer_ts from "../../proto/formats/violation_trailer.ts" with { type: "text" };
 import proto_formats_write_id_ts from "../../proto/formats/write_id.ts" with { type: "text" };
 import proto_generated_console_ts from "../../proto/generated/console.ts" with { type: "text" };
@@ -183,6 +186,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/arguments.ts": client_arguments_ts,
   "client/contenders.ts": client_contenders_ts,
   "client/deletes.ts": client_deletes_ts,
+  "client/every_shard.ts": client_every_shard_ts,
   "client/index_query.ts": client_index_query_ts,
   "client/indexes.ts": client_indexes_ts,
   "client/keys.ts": client_keys_ts,
@@ -241,6 +245,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/index_entry.ts": proto_formats_index_entry_ts,
   "proto/formats/index_selection.ts": proto_formats_index_selection_ts,
   "proto/formats/index_text.ts": proto_formats_index_text_ts,
+  "proto/formats/index_totals.ts": proto_formats_index_totals_ts,
   "proto/formats/index_value.ts": proto_formats_index_value_ts,
   "proto/formats/json_text.ts": proto_formats_json_text_ts,
   "proto/formats/json_wrappers.ts": proto_formats_json_wrappers_ts,
@@ -249,6 +254,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/revert.ts": proto_formats_revert_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,
   "proto/formats/shard_layout.ts": proto_formats_shard_layout_ts,
+  "proto/formats/tenant.ts": proto_formats_tenant_ts,
   "proto/formats/violation_trailer.ts": proto_formats_violation_trailer_ts,
   "proto/formats/write_id.ts": proto_formats_write_id_ts,
   "proto/generated/console.ts": proto_generated_console_ts,

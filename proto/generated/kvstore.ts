@@ -7627,7 +7627,11 @@ export function writeLockCandidate(writer: pb.Writer, message: LockCandidate): v
  * every change of such a record. Two indexes are the same only if all their fields are equal. A
  * missing field and an empty array count as null. A record has one entry for each distinct element
  * if a field is an array. Values sort as null < booleans < numbers of all kinds < text < dates <
- * bytes < UUIDs < ObjectIds. What JSON lacks is written in MongoDB's Extended JSON.
+ * bytes < UUIDs < ObjectIds. What JSON lacks is written in MongoDB's Extended JSON. A prefix that
+ * begins with the byte 0xfe and `every-tenant/` declares the index for every tenant, which is the
+ * part of a key before its first `/`. Create and drop a declaration in every shard, with the
+ * permission for all keys. Each tenant then has the index under its own prefix, such as
+ * `acme/member/`, with its own unique values and its own state. A declaration can't be queried.
  */
 export interface Index {
   /**
@@ -7768,6 +7772,12 @@ export interface IndexInfo {
   readonly progress: number;
   /** Why the build has failed. */
   readonly error?: Error | undefined;
+  /**
+   * True if a tenant has the index through a declaration, and so can't drop it. Such an index
+   * reports no progress. It has failed only while old records of this tenant are at fault, and
+   * still checks writes. The declaration itself has failed while the index of any tenant has.
+   */
+  readonly isInherited?: boolean | undefined;
 }
 
 export function readIndexInfo(reader: pb.Reader): IndexInfo {
@@ -7776,6 +7786,7 @@ export function readIndexInfo(reader: pb.Reader): IndexInfo {
   let $entries: IndexInfo["entries"] = 0;
   let $progress: IndexInfo["progress"] = 0;
   let $error: IndexInfo["error"];
+  let $isInherited: IndexInfo["isInherited"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -7802,11 +7813,15 @@ export function readIndexInfo(reader: pb.Reader): IndexInfo {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        $isInherited = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
   $index ??= reader.absent(readIndex);
-  return { index: $index, state: $state, entries: $entries, progress: $progress, error: $error };
+  return { index: $index, state: $state, entries: $entries, progress: $progress, error: $error, isInherited: $isInherited };
 }
 
 export function writeIndexInfo(writer: pb.Writer, message: IndexInfo): void {
@@ -7828,6 +7843,9 @@ export function writeIndexInfo(writer: pb.Writer, message: IndexInfo): void {
     const opened = writer.open(5);
     writeError(writer, message.error);
     writer.close(opened);
+  }
+  if (message.isInherited !== undefined) {
+    writer.boolean(6, message.isInherited);
   }
 }
 
@@ -8587,7 +8605,10 @@ export function writeListIndexesRequest(writer: pb.Writer, message: ListIndexesR
 export interface ListIndexesResponse {
   /** As in all responses. */
   readonly header?: Header | undefined;
-  /** Sorted by prefix and name. */
+  /**
+   * Sorted by prefix and name. If the requested prefix includes a tenant and its `/`, the list also
+   * has that tenant's inherited indexes, which sort like their declarations.
+   */
   readonly indexes: readonly (IndexInfo)[];
   /** Where the next page begins; empty if this is the last page. */
   readonly cursor: string;

@@ -17,6 +17,7 @@ import { parseDenoKvText } from "../../proto/formats/denokv_key_text.ts";
 import { parseEntryKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvParts } from "../../proto/formats/folder.ts";
 import { conditionText } from "../../proto/formats/index_text.ts";
+import { inTenant, isDeclaration } from "../../proto/formats/tenant.ts";
 import type { Entry, Index } from "../../proto/generated/console_data.ts";
 import type { Bytes } from "./api.ts";
 import { currentPlace, href } from "./location.ts";
@@ -181,8 +182,10 @@ export function indexCommand(
   { prefix, name, fields, unique, ignoreCase = false, where = [] }: Index,
   options: Parameters<typeof commandText>[2],
 ): string {
+  const isDeclared = isDeclaration(prefix);
   return commandText("index", [verb, name], {
-    prefix: keyWord(prefix),
+    prefix: keyWord(isDeclared ? inTenant(prefix, "") : prefix),
+    "all-tenants": isDeclared,
     fields: fields.join(),
     unique,
     "ignore-case": ignoreCase,

@@ -8,6 +8,7 @@
 import { type ComponentChildren, h } from "preact";
 import { hasCode } from "../../base/errors.ts";
 import { prefixEnd } from "../../base/latin1.ts";
+import type { ClientMethod } from "../../base/protobuf.ts";
 import { formatCount } from "../../base/text.ts";
 import {
   optionTexts,
@@ -15,6 +16,12 @@ import {
   typedCondition,
   typedFields,
 } from "../../proto/formats/index_text.ts";
+import { combineIndexLists } from "../../proto/formats/index_totals.ts";
+import {
+  EVERY_TENANT,
+  isDeclaration,
+  shownPath,
+} from "../../proto/formats/tenant.ts";
 import type { Database } from "../../proto/generated/console.ts";
 import {
   type Index,
@@ -22,7 +29,14 @@ import {
   type IndexInfo,
 } from "../../proto/generated/console_data.ts";
 import { type Action, actionButton, type Answers } from "./action.ts";
-import { type Bytes, call, callOwner, inTurn, shardsOf } from "./api.ts";
+import {
+  type Bytes,
+  call,
+  callAcross,
+  callOwner,
+  inTurn,
+  shardsOf,
+} from "./api.ts";
 import { bytesOf, indexCommand, keyText, keyView, lineOf } from "./display.ts";
 import { currentPlace, href, selectionHref } from "./location.ts";
 import type { QueryProps } from "./query.ts";
@@ -86,7 +100,9 @@ async function listIndexes(
   const none = (error: unknown) =>
     hasCode(error, "PERMISSION_DENIED") ? [] : Promise.reject(error);
   const all = await Promise.all(lists.map((list) => list.catch(none)));
-  return all.flat().sort((a, b) => idOf(a.index) < idOf(b.index) ? -1 : 1);
+  return combineIndexLists(all, idOf).sort((a, b) =>
+    idOf(a.index) < idOf(b.index) ? -1 : 1
+  );
 }
 
 export function Indexes(props: IndexesProps): ComponentChildren {
@@ -97,13 +113,18 @@ export function Indexes(props: IndexesProps): ComponentChildren {
   const tools = actionButton("New index", createAction(database, prefix), "");
   const list = cardOf({ title: "Indexes", tools }, loaded, (all) => {
     const shown = all.slice(0, SHOWN_INDEXES_MAX);
-    const rows = shown.map((info) => rowOf(info, shardOf(info.index)));
+    const rows = shown.map((info) => rowOf(info, database));
     const headings = ["Index", "Fields", "State", "#Entries", "_Actions"];
     const none = "No index has this prefix, or a longer prefix.";
     return [
       grid(headings, rows, { none }),
       all.length > shown.length &&
       p({ class: "note" }, "Open a folder to see further indexes."),
+      shown.some(({ index }) => isDeclaration(index.prefix)) &&
+      p(
+        { class: "note" },
+        "To query an index for all tenants, open the folder of a tenant.",
+      ),
       shown.map(({ error }) => error && p({ class: "banner" }, error.message)),
     ];
   });
@@ -125,19 +146,23 @@ function LoadedQuery(props: QueryProps): ComponentChildren {
   return when(module, ({ QueryCard }) => h(QueryCard, props));
 }
 
-function rowOf(info: IndexInfo, shard: string): ComponentChildren[] {
-  const { index, state, entries } = info;
+function rowOf(info: IndexInfo, database: Database): ComponentChildren[] {
+  const { index, state, entries, isInherited } = info;
+  const isDeclared = isDeclaration(index.prefix);
+  const hasQuery = state === "ready" && !isDeclared;
   const link = a({ href: queryHref(idOf(index)) }, index.name);
   const options = [...index.unique ? ["unique"] : [], ...optionTexts(index)];
+  if (isDeclared) options.push("all tenants");
+  if (isInherited) options.push("inherited");
   return [
-    [keyView(index.prefix), " ", state === "ready" ? link : index.name],
+    [keyView(shownPath(index.prefix)), " ", hasQuery ? link : index.name],
     [
       code(null, index.fields.join(", ")),
       options.map((text) => [" ", badge(text)]),
     ],
     badge(stateText(info), TONES[state]),
     formatCount(entries),
-    actionButton("Drop", dropAction(index, shard)),
+    !isInherited && actionButton("Drop", dropAction(index, database)),
   ];
 }
 
@@ -148,7 +173,8 @@ function createAction(database: Database, prefix: Bytes): Action {
       typedCondition,
     );
   const indexOf = (answer: Answers): Index => ({
-    prefix: bytesOf(answer("Prefix")),
+    prefix: (answer("In every tenant") === "yes" ? EVERY_TENANT : "") +
+      bytesOf(answer("Prefix")),
     name: answer("Name"),
     fields: typedFields(answer("Fields") || answer("Name")),
     unique: answer("Unique") === "yes",
@@ -159,7 +185,7 @@ function createAction(database: Database, prefix: Bytes): Action {
     title: "New index",
     verb: "Create",
     about:
-      "Fields are paths into the JSON values, such as customer, address.city. By default, the name is the only field. With conditions such as deletedAt=null, one per line, the index has only the records that meet them all. Programs can go on writing during the build.",
+      "Fields are paths into the JSON values, such as customer, address.city. By default, the name is the only field. With conditions such as deletedAt=null, one per line, the index has only the records that meet them all. In every tenant, the prefix member/ covers acme/member/ and so on. Programs can go on writing during the build.",
     questions: [
       {
         name: "Prefix",
@@ -171,6 +197,7 @@ function createAction(database: Database, prefix: Bytes): Action {
       { name: "Unique", kind: ["no", "yes"] },
       { name: "Ignore case", kind: ["no", "yes"] },
       { name: "Conditions", kind: "lines", isOptional: true },
+      { name: "In every tenant", kind: ["no", "yes"] },
     ],
     command: (answer) =>
       indexCommand("create", indexOf(answer), { database: database.name }),
@@ -179,21 +206,29 @@ function createAction(database: Database, prefix: Bytes): Action {
         throw new Error("Write each condition as FIELD=VALUE.");
       }
       const index = indexOf(answer);
-      const { indexes: [info] } = await callOwner(
-        CreateIndexes,
-        { indexes: [index] },
-        { database: shardsWith(database, index.prefix)[0]!, key: index.prefix },
-      );
-      if (info?.error) throw new Error(info.error.message);
+      const changes = change(CreateIndexes, { indexes: [index] }, {
+        database,
+        index,
+      });
+      for (const { indexes: [info] } of (await Promise.all(changes)).flat()) {
+        if (info?.error) throw new Error(info.error.message);
+      }
       // The list has only the indexes of the open prefix.
       if (index.prefix.startsWith(prefix)) return;
-      location.assign(selectionHref("folder", index.prefix));
+      location.assign(
+        selectionHref(
+          "folder",
+          isDeclaration(index.prefix) ? "" : index.prefix,
+        ),
+      );
     },
   };
 }
 
-function dropAction(index: Index, database: string): Action {
-  const keys = index.prefix === "" ? "all keys" : keyText(index.prefix);
+function dropAction(index: Index, database: Database): Action {
+  const keys = index.prefix === ""
+    ? "all keys"
+    : keyText(shownPath(index.prefix));
   const effect = index.unique ? "Duplicates are then accepted. " : "";
   return {
     title: `Drop the index ${index.name}`,
@@ -202,11 +237,32 @@ function dropAction(index: Index, database: string): Action {
       `This removes the index of ${keys}, but no records. ${effect}A program that declares the index creates it again.`,
     isDestructive: true,
     confirmation: index.name,
-    command: () => indexCommand("drop", index, { database }),
-    run: async () =>
-      void await callOwner(DropIndex, { index }, {
-        database,
-        key: index.prefix,
-      }),
+    command: () => indexCommand("drop", index, { database: database.name }),
+    async run() {
+      // After an interrupted call, only some shards have a declaration.
+      const ignoreMissing = (error: unknown) => {
+        if (
+          !isDeclaration(index.prefix) || !hasCode(error, "INDEX_NOT_FOUND")
+        ) throw error;
+      };
+      const changes = change(DropIndex, { index }, { database, index });
+      await Promise.all(changes.map((done) => done.catch(ignoreMissing)));
+    },
   };
+}
+
+/** Makes a call in the shard of an index, or for a declaration, in every shard. */
+function change<Request extends object, Response>(
+  method: ClientMethod<Request, Response>,
+  request: NoInfer<Request>,
+  { database, index: { prefix } }: { database: Database; index: Index },
+): Promise<Response | Response[]>[] {
+  if (!isDeclaration(prefix)) {
+    const owner = { database: shardsWith(database, prefix)[0]!, key: prefix };
+    return [callOwner(method, request, owner)];
+  }
+  const range = { start: "", end: "" };
+  return shardsOf(database, range).map((shard) =>
+    callAcross(method, request, { shards: [shard], range })
+  );
 }

@@ -7,6 +7,7 @@
  * @module
  */
 
+import { prefixEnd } from "../../base/latin1.ts";
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import {
@@ -14,17 +15,25 @@ import {
   parseRecord,
   type Tuple,
 } from "../../proto/formats/index_entry.ts";
+import {
+  inTenant,
+  isDeclaration,
+  tenantPrefixOf,
+} from "../../proto/formats/tenant.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
-import type { Key } from "../range.ts";
+import { type Key, keyAfter } from "../range.ts";
 import type { ErrorResult } from "../result.ts";
-import { type ActiveIndex, activeIndexOf } from "./definitions.ts";
 import {
+  type ActiveIndex,
+  activeIndexOf,
+  describeIndex,
   duplicateError,
   entriesBytes,
   entryKeyOf,
+  indexForKey,
   mustBeUnique,
   ownerOf,
   quoteKey,
@@ -32,9 +41,9 @@ import {
   unindexableError,
   VALUE_BYTES_PER_KEY,
 } from "./entries.ts";
-import { describeIndex } from "./index_reader.ts";
+import { duplicateFlawKey, unindexableFlawKey } from "./flaws.ts";
 import type { IndexWriter } from "./index_writer.ts";
-import { prefixRange } from "./layout.ts";
+import { buildRange } from "./layout.ts";
 
 /**
  * A step ends at the first of these limits or at `LIMITS.indexBuildStepRecords`, after a few
@@ -50,7 +59,7 @@ const REFUSALS_MAX = 10;
 /** What a step of a build needs from the store. */
 export interface BuildNeeds {
   readonly mvcc: Pick<Mvcc, "visit" | "values">;
-  readonly writer: Pick<IndexWriter, "add">;
+  readonly writer: Pick<IndexWriter, "add" | "put">;
   readonly pace: Pick<Pace, "take" | "spend">;
 }
 
@@ -76,7 +85,7 @@ export function* buildStep(
     }
     while (!pace.take()) yield;
     const added = addEntries(
-      index,
+      indexForKey(index, key),
       { key, value: values[at]!, revision },
       store,
     );
@@ -95,7 +104,7 @@ export function* buildStep(
   };
 }
 
-/** The records for a step, and the key of the record after them; null if there is none. */
+/** The records for a step, and the key at which the next step begins; null if no key is left. */
 export function nextRecords(
   { index, cursor }: Pick<StoredIndex, "index" | "cursor">,
   mvcc: Pick<Mvcc, "visit">,
@@ -103,24 +112,45 @@ export function nextRecords(
   const records: KeyRecord[] = [];
   let next: Key | null = null;
   let bytes = 0;
-  const { end } = prefixRange(index.prefix);
-  mvcc.visit({ start: cursor, end }, (record) => {
+  let visited = 0;
+  let start: Key | null = cursor;
+  const visit = (record: KeyRecord) => {
     if (
-      records.length === LIMITS.indexBuildStepRecords ||
-      bytes >= STEP.valueBytes
+      visited++ === LIMITS.indexBuildStepRecords || bytes >= STEP.valueBytes
     ) {
       next = record.key;
       return false;
     }
+    start = endOfGap(index.prefix, record.key);
+    if (start !== null) return false;
     records.push(record);
     bytes += record.key.length + record.valueBytes;
     return true;
-  });
+  };
+  while (start !== null) {
+    const range = { ...buildRange(index), start };
+    start = null;
+    mvcc.visit(range, visit);
+  }
   return { records, next };
 }
 
 /**
+ * Other keys lie between the records that a declaration covers in two tenants. For such a key,
+ * returns where the build looks next. Returns null for a record of the index.
+ */
+function endOfGap(prefix: Key, key: Key): Key | null {
+  if (!isDeclaration(prefix)) return null;
+  const tenantPrefix = tenantPrefixOf(key);
+  if (tenantPrefix === "") return keyAfter(key);
+  const records = inTenant(prefix, tenantPrefix);
+  if (key.startsWith(records)) return null;
+  return key < records ? records : prefixEnd(tenantPrefix);
+}
+
+/**
  * Adds the entries of a record. Returns their tuples, or the error with which the index refuses it.
+ * An inherited index notes a flaw instead of an error.
  */
 function addEntries(
   index: ActiveIndex,
@@ -129,13 +159,19 @@ function addEntries(
 ): readonly Tuple[] | ErrorResult {
   pace.spend(value.length / VALUE_BYTES_PER_KEY);
   const tuples = tuplesIn(index, key, parseRecord(value));
-  if (isUnindexable(tuples)) return unindexableError(index, key, tuples);
+  if (isUnindexable(tuples)) {
+    if (!index.tenantPrefix) return unindexableError(index, key, tuples);
+    const reason = new TextEncoder().encode(tuples.reason);
+    writer.put(unindexableFlawKey(index, key), reason, revision);
+    return [];
+  }
   for (const tuple of tuples) {
-    const owner = mustBeUnique(index, tuple)
-      ? ownerOf(mvcc, index, tuple)
+    const otherKey = mustBeUnique(index, tuple)
+      ? ownerOf(mvcc, index, { tuple, isIgnored: (owner) => owner === key })
       : null;
-    if (owner !== null && owner !== key) {
-      return duplicateError(index, { key, otherKey: owner });
+    if (otherKey !== null) {
+      if (!index.tenantPrefix) return duplicateError(index, { key, otherKey });
+      writer.add(duplicateFlawKey(index, tuple), revision);
     }
     writer.add(entryKeyOf(index, tuple, key), revision);
   }

@@ -6,6 +6,7 @@
  */
 
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
 import type { Key } from "../range.ts";
 
 /** A prefix that has indexes. */
@@ -56,6 +57,16 @@ export class Coverage<Item extends { readonly prefix: Key }> {
     const crowded = this.#nodes.find(({ items }) => items.length > countMax);
     return crowded?.prefix ?? null;
   }
+}
+
+/** One table for the declarations for all tenants, and one for the other items. */
+export function coveragesOf<Item extends { readonly prefix: Key }>(
+  items: readonly Item[],
+): Record<"own" | "declared", Coverage<Item>> {
+  return {
+    own: new Coverage(items.filter(({ prefix }) => !isDeclaration(prefix))),
+    declared: new Coverage(items.filter(({ prefix }) => isDeclaration(prefix))),
+  };
 }
 
 /**

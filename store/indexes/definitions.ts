@@ -7,7 +7,8 @@
  */
 
 import { encode } from "../../base/protobuf.ts";
-import { type EntryRules, rulesOf } from "../../proto/formats/index_entry.ts";
+import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
+import { declarationOf, isDeclaration } from "../../proto/formats/tenant.ts";
 import {
   type StoredIndex,
   writeStoredIndex,
@@ -15,18 +16,12 @@ import {
 import type { Index } from "../../proto/generated/kvstore.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
-import { Coverage } from "./coverage.ts";
+import { type Coverage, coveragesOf } from "./coverage.ts";
+import { type ActiveIndex, activeIndexOf, indexForKey } from "./entries.ts";
 import { decodeDefinition } from "./index_reader.ts";
 import type { IndexWriter } from "./index_writer.ts";
-import { definitionKey, definitionsRange, entryKey } from "./layout.ts";
-
-/** An index whose entries the store keeps up to date: it is ready, or is being built. */
-export interface ActiveIndex extends Index {
-  readonly id: number;
-  readonly rules: EntryRules;
-  /** What the keys of all its entries begin with. */
-  readonly entryPrefix: Key;
-}
+import { declaringIndexOf, type FoundIndex, inherit } from "./inheritance.ts";
+import { definitionKey, definitionsRange } from "./layout.ts";
 
 /** What {@linkcode Definitions} needs from the store. */
 export interface DefinitionsNeeds {
@@ -40,10 +35,12 @@ export class Definitions {
   /** Each of these maps has the key of a definition as its key. */
   readonly #stored = new Map<Key, StoredIndex>();
   readonly #active = new Map<Key, ActiveIndex>();
+  /** The part of `#stored` that is declared for all tenants. */
+  readonly #declared = new Map<Key, StoredIndex>();
   /** The indexes that are being built, each with the revision of its last step. */
   readonly #building = new Map<Key, number>();
   /** Made from `#active` when it is needed; null after a change. */
-  #coverage: Coverage<ActiveIndex> | null = null;
+  #coverage: Record<"own" | "declared", Coverage<ActiveIndex>> | null = null;
 
   constructor({ mvcc, writer }: DefinitionsNeeds) {
     this.#mvcc = mvcc;
@@ -74,6 +71,21 @@ export class Definitions {
     return this.#stored.get(definitionKey(index));
   }
 
+  /**
+   * The definition that the tenant of an index inherits, if a declaration has the same fields and
+   * options.
+   */
+  inherited(index: Index): FoundIndex | undefined {
+    const declaring = declaringIndexOf(index);
+    const declared = declaring && this.get(declaring);
+    return declared ? inherit(declared, index.prefix) : undefined;
+  }
+
+  /** The declarations for all tenants, in no order. */
+  declared(): StoredIndex[] {
+    return [...this.#declared.values()];
+  }
+
   /** The indexes in any state, in the same order on all replicas. */
   all(): StoredIndex[] {
     return [...this.#stored.keys()].sort().map((key) => this.#stored.get(key)!);
@@ -88,7 +100,12 @@ export class Definitions {
   /** The indexes that a change of this key must update; null if there are none. */
   covering(key: Key): readonly ActiveIndex[] | null {
     if (this.#active.size === 0) return null;
-    return (this.#coverage ??= new Coverage(this.active())).of(key);
+    const coverage = this.#coverage ??= coveragesOf(this.active());
+    const own = coverage.own.of(key);
+    if (this.#declared.size === 0 || isBookkeeping(key)) return own;
+    const inherited = coverage.declared.of(declarationOf(key) ?? "")
+      ?.map((declared) => indexForKey(declared, key));
+    return inherited === undefined ? own : own?.concat(inherited) ?? inherited;
   }
 
   /**
@@ -114,7 +131,9 @@ export class Definitions {
 
   /** Notes that a record has several entries in an index. */
   markMultikey(index: ActiveIndex, revision: number): void {
-    const stored = this.get(index)!;
+    const stored = this.get(
+      index.tenantPrefix ? declaringIndexOf(index)! : index,
+    )!;
     if (!stored.isMultikey) {
       this.save({ ...stored, isMultikey: true }, revision);
     }
@@ -124,6 +143,7 @@ export class Definitions {
     const key = definitionKey(index);
     this.#writer.delete(key, revision);
     this.#stored.delete(key);
+    this.#declared.delete(key);
     this.#building.delete(key);
     if (this.#active.delete(key)) this.#coverage = null;
   }
@@ -134,6 +154,7 @@ export class Definitions {
    */
   load({ isRestoring }: { isRestoring: boolean }): void {
     this.#stored.clear();
+    this.#declared.clear();
     this.#active.clear();
     this.#building.clear();
     this.#coverage = null;
@@ -147,6 +168,7 @@ export class Definitions {
 
   #remember(key: Key, stored: StoredIndex, revision: number): void {
     this.#stored.set(key, stored);
+    if (isDeclaration(stored.index.prefix)) this.#declared.set(key, stored);
     if (stored.state === "building") this.#building.set(key, revision);
     else this.#building.delete(key);
     const isActive = stored.state !== "failed";
@@ -157,10 +179,4 @@ export class Definitions {
     else this.#active.delete(key);
     this.#coverage = null;
   }
-}
-
-export function activeIndexOf(
-  { index, id }: Pick<StoredIndex, "index" | "id">,
-): ActiveIndex {
-  return { ...index, id, rules: rulesOf(index), entryPrefix: entryKey(id, "") };
 }

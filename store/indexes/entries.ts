@@ -8,19 +8,26 @@
 import { textOfKey } from "../../base/latin1.ts";
 import { LIMITS } from "../../base/limits.ts";
 import {
+  type EntryRules,
   hasNull,
   isUnindexable,
   type ParsedRecord,
+  rulesOf,
   type Tuple,
   tuplesOf,
   type Unindexable,
 } from "../../proto/formats/index_entry.ts";
+import {
+  inTenant,
+  isDeclaration,
+  shownPath,
+  tenantPrefixOf,
+} from "../../proto/formats/tenant.ts";
+import type { Index } from "../../proto/generated/kvstore.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
-import type { ActiveIndex } from "./definitions.ts";
-import { describeIndex } from "./index_reader.ts";
-import { prefixRange } from "./layout.ts";
+import { entryPrefixOf, type IndexPlace, prefixRange } from "./layout.ts";
 
 /** The bytes that limits count for an entry besides its position: about what it takes in memory. */
 export const ENTRY_OVERHEAD_BYTES = 64;
@@ -28,6 +35,34 @@ export const ENTRY_OVERHEAD_BYTES = 64;
 const SHOWN_KEY_BYTES = 200;
 /** Reading and parsing this many bytes of a value takes about as long as deleting a key. */
 export const VALUE_BYTES_PER_KEY = 256;
+
+/** An index whose entries the store keeps up to date: it is ready, or is being built. */
+export interface ActiveIndex extends Index, Omit<IndexPlace, "index"> {
+  readonly rules: EntryRules;
+  /** What the keys of all its entries begin with. */
+  readonly entryPrefix: Key;
+}
+
+export function activeIndexOf(place: IndexPlace): ActiveIndex {
+  const { index, id, tenantPrefix } = place;
+  const entryPrefix = entryPrefixOf(place);
+  return { ...index, id, tenantPrefix, rules: rulesOf(index), entryPrefix };
+}
+
+/**
+ * The index that has the entries of a key. For a declaration, that is the index of the key's
+ * tenant.
+ */
+export function indexForKey(index: ActiveIndex, key: Key): ActiveIndex {
+  if (!isDeclaration(index.prefix)) return index;
+  const tenantPrefix = tenantPrefixOf(key);
+  return {
+    ...index,
+    prefix: inTenant(index.prefix, tenantPrefix),
+    tenantPrefix,
+    entryPrefix: index.entryPrefix + tenantPrefix,
+  };
+}
 
 /** Like `tuplesOf`, and also refuses a record whose long key would be copied into many entries. */
 export function tuplesIn(
@@ -61,17 +96,21 @@ export function mustBeUnique(index: ActiveIndex, tuple: Tuple): boolean {
   return index.unique && !hasNull(tuple);
 }
 
-/** The record that has an entry with a unique tuple; null if none has. */
+/**
+ * The first record that has an entry with a unique tuple, and isn't ignored; null if there is none.
+ * Several records have the tuple only in a tenant with a flaw (`flaws.ts`).
+ */
 export function ownerOf(
   mvcc: Pick<Mvcc, "visit">,
   index: ActiveIndex,
-  tuple: Tuple,
+  { tuple, isIgnored }: { tuple: Tuple; isIgnored?: (key: Key) => boolean },
 ): Key | null {
   const head = index.entryPrefix + tuple;
   let owner: Key | null = null;
   mvcc.visit(prefixRange(head), ({ key }) => {
-    owner = index.prefix + key.slice(head.length);
-    return false;
+    const record = index.prefix + key.slice(head.length);
+    if (!isIgnored?.(record)) owner = record;
+    return owner === null;
   });
   return owner;
 }
@@ -100,6 +139,15 @@ export function unindexableError(
   }: ${reason}`;
   const violation = { index: index.name, key };
   return { ...errorResult("INDEX_VALUE_INVALID", text), violation };
+}
+
+/** Names an index in a message: `index "email" of "users/"`. */
+export function describeIndex(
+  { prefix, name }: Pick<Index, "prefix" | "name">,
+): string {
+  return `index ${JSON.stringify(name)} of ${
+    JSON.stringify(textOfKey(shownPath(prefix)))
+  }`;
 }
 
 /** Quotes a key for a message, and cuts a long key. */

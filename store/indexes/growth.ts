@@ -23,13 +23,16 @@ import {
 import type { Mvcc } from "../mvcc.ts";
 import { isOneKey, type Key } from "../range.ts";
 import { nextRecords, STEP } from "./build.ts";
+import type { Definitions } from "./definitions.ts";
 import {
   type ActiveIndex,
   activeIndexOf,
-  type Definitions,
-} from "./definitions.ts";
-import { ENTRY_OVERHEAD_BYTES, entryKeyOf, tuplesIn } from "./entries.ts";
-import { definitionKey } from "./layout.ts";
+  ENTRY_OVERHEAD_BYTES,
+  entryKeyOf,
+  indexForKey,
+  tuplesIn,
+} from "./entries.ts";
+import { buildRange, definitionKey } from "./layout.ts";
 
 /** What one access of a request adds to the keys of indexes. */
 export interface Growth {
@@ -63,7 +66,7 @@ const LARGEST: Growth = {
 /** What a prediction needs from the store. */
 export interface GrowthNeeds {
   readonly keys: Pick<Mvcc, "find" | "visit" | "read">;
-  readonly definitions: Pick<Definitions, "covering" | "get">;
+  readonly definitions: Pick<Definitions, "covering" | "get" | "inherited">;
 }
 
 /** Predicts the growth of the indexes if a request with this footprint were applied now. */
@@ -135,15 +138,17 @@ class Prediction {
 
   /** The definition of an index, and the entries that the first step of its build adds. */
   #ofCreation(index: Index): Growth {
-    const state = this.#definitions.get(index)?.state;
+    const { state } = this.#definitions.get(index) ??
+      this.#definitions.inherited(index) ?? {};
     if (state === "ready" || state === "building") return NO_GROWTH;
-    const stored = { index, id: 0, cursor: index.prefix };
-    const indexes = [activeIndexOf(stored)];
+    const stored = { index, id: 0, cursor: buildRange(index).start };
+    const active = activeIndexOf(stored);
     const added = [definitionKey(index)];
     let bytes = 0;
     for (const { key, position } of nextRecords(stored, this.#keys).records) {
       if (bytes >= STEP.entryBytes) break;
       const { value } = this.#keys.read(position);
+      const indexes = [indexForKey(active, key)];
       for (const entry of this.#entriesOf(key, value, indexes)) {
         added.push(entry);
         bytes += entry.length;

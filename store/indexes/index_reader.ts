@@ -6,9 +6,9 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { textOfKey } from "../../base/latin1.ts";
 import { isSameIndex } from "../../proto/formats/index_definition.ts";
 import { INDEX_FORMAT } from "../../proto/formats/index_entry.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
 import {
   readStoredIndex,
   type StoredIndex,
@@ -18,9 +18,14 @@ import { decodeRow } from "../decode_row.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key, KeyRange } from "../range.ts";
+import { describeIndex } from "./entries.ts";
+import { errorOfFlaw } from "./flaws.ts";
+import { declaringIndexOf, type FoundIndex, inherit } from "./inheritance.ts";
 import {
+  buildRange,
   definitionKey,
-  entriesRange,
+  entryPrefixOf,
+  flawPrefixOf,
   namesakesRange,
   prefixRange,
 } from "./layout.ts";
@@ -39,7 +44,7 @@ export class IndexReader {
    * The last answer of `findReady`. Queries come in batches that read one revision, and often one
    * index. Looking up the definition for each would take a fifth of the time of a small query.
    */
-  #lastReady: { stored: StoredIndex; revision: number } | null = null;
+  #lastReady: { stored: FoundIndex; revision: number } | null = null;
 
   constructor(mvcc: Pick<Mvcc, "findAt" | "visitAt" | "read" | "countAt">) {
     this.#mvcc = mvcc;
@@ -47,16 +52,17 @@ export class IndexReader {
 
   /**
    * Returns the definition of an index, in any state. An `index` without fields stands for the only
-   * index with its prefix and name.
+   * index with its prefix and name. A tenant's own index comes before an inherited index.
    *
    * @throws {DkvError} INDEX_NOT_FOUND, or INDEX_INVALID if several indexes match
    */
-  find(index: Index, revision: number): StoredIndex {
+  find(index: Index, revision: number): FoundIndex {
     if (index.fields.length > 0) {
-      const record = this.#mvcc.findAt(definitionKey(index), revision);
-      if (record !== undefined) return this.#decode(record);
+      const found = this.#findOwn(index, revision) ??
+        this.#findInherited(index, revision);
+      if (found !== undefined) return found;
     }
-    const namesakes = this.#within(namesakesRange(index), revision);
+    const namesakes = this.#namesakesOf(index, revision);
     if (namesakes.length === 0 || index.fields.length > 0) {
       throw notFoundError(index, namesakes);
     }
@@ -74,12 +80,22 @@ export class IndexReader {
    *
    * @throws {DkvError} also INDEX_NOT_READY, or the error with which the build has failed
    */
-  findReady(index: Index, revision: number): StoredIndex {
+  findReady(index: Index, revision: number): FoundIndex {
     const last = this.#lastReady;
     if (last?.revision === revision && isSameIndex(last.stored.index, index)) {
       return last.stored;
     }
-    const stored = this.find(index, revision);
+    if (isDeclaration(index.prefix)) {
+      const text = `The ${
+        describeIndex(index)
+      } can only be queried within one tenant`;
+      throw new DkvError("INDEX_INVALID", text);
+    }
+    let stored = this.find(index, revision);
+    if (stored.state !== "ready") {
+      stored = this.#findInherited(stored.index, revision) ?? stored;
+    }
+    stored = this.#withFlaws(stored, revision);
     if (stored.state === "ready") {
       this.#lastReady = { stored, revision };
       return stored;
@@ -92,17 +108,52 @@ export class IndexReader {
   }
 
   /** What users see of an index. */
-  infoOf(stored: StoredIndex, revision: number): IndexInfo {
-    const { index, id, state, cursor, error } = stored;
+  infoOf(found: FoundIndex, revision: number): IndexInfo {
+    const { index, state, cursor, error } = this.#withFlaws(found, revision);
     const count = (range: KeyRange) => this.#mvcc.countAt(range, { revision });
-    const entries = state === "failed" ? 0 : count(entriesRange(id));
-    let progress = state === "ready" ? 100 : 0;
-    if (state === "building") {
-      const records = prefixRange(index.prefix);
-      const done = count({ start: records.start, end: cursor });
-      progress = Math.floor(100 * done / (count(records) + 1));
+    let entries = found.state === "failed"
+      ? 0
+      : count(prefixRange(entryPrefixOf(found)));
+    if (isDeclaration(index.prefix)) {
+      entries -= count(prefixRange(flawPrefixOf(found)));
     }
-    return { index, state, entries, progress, error };
+    const progress = state === "ready" ? 100 : 0;
+    const info = { index, state, entries, progress, error };
+    // The progress of a declaration would tell a tenant how many keys the other tenants have.
+    if (found.tenantPrefix) return { ...info, isInherited: true };
+    if (state !== "building") return info;
+    const keys = buildRange(index);
+    const done = count({ start: keys.start, end: cursor });
+    return { ...info, progress: Math.floor(100 * done / (count(keys) + 1)) };
+  }
+
+  /** After its build, an index with a flaw counts as failed. */
+  #withFlaws(found: FoundIndex, revision: number): FoundIndex {
+    if (found.state !== "ready") return found;
+    const flaw = errorOfFlaw(found, { mvcc: this.#mvcc, revision });
+    if (flaw === undefined) return found;
+    const { code, message, violation } = flaw;
+    return { ...found, state: "failed", error: { code, message, violation } };
+  }
+
+  #findOwn(index: Index, revision: number): StoredIndex | undefined {
+    const record = this.#mvcc.findAt(definitionKey(index), revision);
+    return record && this.#decode(record);
+  }
+
+  #findInherited(index: Index, revision: number): FoundIndex | undefined {
+    const declaring = declaringIndexOf(index);
+    const declared = declaring && this.#findOwn(declaring, revision);
+    return declared ? inherit(declared, index.prefix) : undefined;
+  }
+
+  /** The indexes with the same prefix and name; if there are none, the inherited ones. */
+  #namesakesOf(index: Index, revision: number): FoundIndex[] {
+    const own = this.#within(namesakesRange(index), revision);
+    const declaring = declaringIndexOf(index);
+    if (own.length > 0 || declaring === null) return own;
+    return this.#within(namesakesRange(declaring), revision)
+      .map((declared) => inherit(declared, index.prefix));
   }
 
   #within(range: KeyRange, revision: number): StoredIndex[] {
@@ -128,16 +179,11 @@ export class IndexReader {
 export function decodeDefinition(value: Uint8Array): StoredIndex {
   const stored = decodeRow(readStoredIndex, value);
   if (stored.format >= INDEX_FORMAT || stored.state === "failed") return stored;
-  return { ...stored, state: "building", cursor: stored.index.prefix };
-}
-
-/** Names an index in a message: `index "email" of "users/"`. */
-export function describeIndex(
-  { prefix, name }: Pick<Index, "prefix" | "name">,
-): string {
-  return `index ${JSON.stringify(name)} of ${
-    JSON.stringify(textOfKey(prefix))
-  }`;
+  return {
+    ...stored,
+    state: "building",
+    cursor: buildRange(stored.index).start,
+  };
 }
 
 /** Says what tells an index from other indexes with its prefix and name: `city,age (unique)`. */

@@ -8,6 +8,8 @@
  * | `write_check.ts`  | refuses a command that would break a unique index   |
  * | `upkeep.ts`       | changes the entries of a record with the record     |
  * | `lifecycle.ts`    | creates and drops indexes, and builds them in steps |
+ * | `inheritance.ts`  | gives each tenant the index of a declaration        |
+ * | `flaws.ts`        | keeps a failed build within the tenant at fault     |
  * | `growth.ts`       | predicts the entries of a request, for the quotas   |
  * | `index_reader.ts` | finds a definition for a reader, at any revision    |
  *

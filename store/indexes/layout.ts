@@ -5,12 +5,17 @@
  *   kind         rest of the key                value
  *   definition   prefix, name, options, fields  StoredIndex (`proto/entry.proto`)
  *   entry        id, position                   none
+ *   entry        id, tenant, "/", position      none
+ *   entry        id, "/", tenant, "/", …        see `flaws.ts`
  *   discarded    id                             none
  * ```
  *
  * The id is a small number, so that an entry needn't repeat the prefix and the name of its index.
  * `proto/formats/index_entry.ts` describes positions. A "discarded" key says that the entries with
  * its id belong to an index that was dropped or has failed, and are still to be deleted.
+ *
+ * The entries with a tenant belong to a declaration (`proto/formats/tenant.ts`). All tenants share
+ * its definition and its id, and each tenant has its own range of entries.
  *
  * @module
  */
@@ -26,6 +31,7 @@ import {
   escapeBytes,
   terminatedText,
 } from "../../proto/formats/index_value.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
 import type { Index } from "../../proto/generated/kvstore.ts";
 import type { Key, KeyRange } from "../range.ts";
 
@@ -41,6 +47,14 @@ export const ID_MAX: number = 256 ** ID_BYTES - 1;
 export const INDEX_KEYS: readonly KeyRange[] = [DEFINITIONS, ENTRIES, DISCARDED]
   .map(prefixRange);
 
+/** An index, and where its entries are. */
+export interface IndexPlace {
+  readonly index: Index;
+  readonly id: number;
+  /** Set if a tenant inherits the index from a declaration: the tenant, with its `/`. */
+  readonly tenantPrefix?: Key | undefined;
+}
+
 /** True for a key that the store keeps for an index, such as a definition or an entry. */
 export function isIndexKey(key: Key): boolean {
   return key.startsWith(ENTRIES) || key.startsWith(DEFINITIONS) ||
@@ -50,6 +64,11 @@ export function isIndexKey(key: Key): boolean {
 /** The keys that begin with a prefix. For the prefix of an index, these are its records. */
 export function prefixRange(prefix: Key): KeyRange {
   return { start: prefix, end: prefixEnd(prefix) || null };
+}
+
+/** The keys among which a build looks for records. */
+export function buildRange({ prefix }: Index): KeyRange {
+  return prefixRange(isDeclaration(prefix) ? "" : prefix);
 }
 
 export function definitionKey(index: Index): Key {
@@ -73,20 +92,42 @@ export function entryKey(id: number, position: string): Key {
   return ENTRIES + encodeId(id) + position;
 }
 
-/** The keys of the entries at some positions, by default of all entries of the index. */
-export function entriesRange(id: number, positions?: PositionRange): KeyRange {
-  if (positions === undefined) return prefixRange(entryKey(id, ""));
-  const { start, end } = positions;
-  return { start: entryKey(id, start), end: entryKey(id, end) };
+/** The keys of all entries with an id. */
+export function entriesRange(id: number): KeyRange {
+  return prefixRange(entryKey(id, ""));
 }
 
-export function positionOfEntry(entry: Key): string {
-  return entry.slice(ENTRIES.length + ID_BYTES);
+/** What the keys of an index's entries have before their positions. */
+export function entryPrefixOf({ id, tenantPrefix = "" }: IndexPlace): Key {
+  return entryKey(id, tenantPrefix);
 }
 
-/** The key of the record to which an entry of `index` belongs. */
-export function recordKeyOfEntry(entry: Key, index: Index): Key {
-  return recordKeyOf(positionOfEntry(entry), index);
+/** The keys of the entries at some positions. */
+export function entriesAt(
+  place: IndexPlace,
+  { start, end }: PositionRange,
+): KeyRange {
+  const head = entryPrefixOf(place);
+  return { start: head + start, end: head + end };
+}
+
+export function positionOfEntry(
+  entry: Key,
+  { tenantPrefix = "" }: IndexPlace,
+): string {
+  return entry.slice(ENTRIES.length + ID_BYTES + tenantPrefix.length);
+}
+
+/** The key of the record to which an entry belongs. */
+export function recordKeyOfEntry(entry: Key, place: IndexPlace): Key {
+  return recordKeyOf(positionOfEntry(entry, place), place.index);
+}
+
+/** What the keys of a declaration's flaws begin with; with a tenant, of that tenant's flaws. */
+export function flawPrefixOf(
+  { id, tenantPrefix = "" }: Omit<IndexPlace, "index">,
+): Key {
+  return entryKey(id, `/${tenantPrefix}`);
 }
 
 export function discardedKey(id: number): Key {

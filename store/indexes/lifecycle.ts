@@ -23,19 +23,23 @@
 import { KIB, LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { INDEX_FORMAT } from "../../proto/formats/index_entry.ts";
+import { isDeclaration, shownPath } from "../../proto/formats/tenant.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { Index, IndexCounts } from "../../proto/generated/kvstore.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import { type BuildNeeds, buildStep } from "./build.ts";
-import { Coverage } from "./coverage.ts";
+import { coveragesOf } from "./coverage.ts";
 import type { Definitions } from "./definitions.ts";
 import { quoteKey } from "./entries.ts";
+import { firstFlaw } from "./flaws.ts";
 import type { IndexWriter } from "./index_writer.ts";
+import type { FoundIndex } from "./inheritance.ts";
 import {
   ALL_DISCARDED,
   ALL_ENTRIES,
+  buildRange,
   definitionKey,
   discardedKey,
   entriesRange,
@@ -48,9 +52,11 @@ const DELETE_STEP_BYTES = 256 * KIB;
 
 /** What {@linkcode IndexLifecycle} needs from the store. */
 export interface IndexLifecycleNeeds extends BuildNeeds {
-  readonly mvcc: BuildNeeds["mvcc"] & Pick<Mvcc, "revision" | "find" | "count">;
+  readonly mvcc:
+    & BuildNeeds["mvcc"]
+    & Pick<Mvcc, "revision" | "find" | "count" | "visitAt">;
   readonly definitions: Definitions;
-  readonly writer: Pick<IndexWriter, "add" | "delete">;
+  readonly writer: Pick<IndexWriter, "add" | "put" | "delete">;
 }
 
 /** What the leader must propose steps for. */
@@ -82,20 +88,35 @@ export class IndexLifecycle implements IndexWork {
 
   /**
    * The numbers for the status and the metrics; undefined if there are no indexes. After a split,
-   * `isOwned` chooses the indexes by their prefix.
+   * `isOwned` chooses the indexes by their prefix. The entries of a declaration include foreign
+   * tenants until these are trimmed.
    */
   countsOf(
     isOwned: ((prefix: Key) => boolean) | null,
   ): IndexCounts | undefined {
     if (this.#definitions.size === 0) return undefined;
     const { mvcc } = this.#store;
+    // A declaration is stored as ready, but counts as failed while a tenant has a flaw.
+    const flawed =
+      this.#definitions.declared().filter((stored) =>
+        stored.state === "ready" &&
+        firstFlaw(stored, { mvcc, revision: mvcc.revision })
+      ).length;
     if (isOwned === null) {
+      const { ready, building, failed } = this.#definitions.states;
       return {
-        ...this.#definitions.states,
+        ready: ready - flawed,
+        building,
+        failed: failed + flawed,
         entries: mvcc.count(ALL_ENTRIES, 0),
       };
     }
-    const counts = { ready: 0, building: 0, failed: 0, entries: 0 };
+    const counts = {
+      ready: 0 - flawed,
+      building: 0,
+      failed: flawed,
+      entries: 0,
+    };
     for (const { index, id, state } of this.#definitions.all()) {
       if (!isOwned(index.prefix)) continue;
       counts[state]++;
@@ -118,10 +139,10 @@ export class IndexLifecycle implements IndexWork {
   }
 
   /**
-   * Creates the indexes that don't exist, all in one revision. Returns the definitions of all
-   * `indexes`, or an error if nothing was changed because of a limit.
+   * Creates the indexes that neither exist nor are inherited, all in one revision. Returns the
+   * definitions of all `indexes`, or an error if nothing was changed because of a limit.
    */
-  *create(indexes: readonly Index[]): Steps<StoredIndex[] | ErrorResult> {
+  *create(indexes: readonly Index[]): Steps<FoundIndex[] | ErrorResult> {
     const distinct = new Map(
       indexes.map((index) => [definitionKey(index), index]),
     );
@@ -134,7 +155,9 @@ export class IndexLifecycle implements IndexWork {
     for (const index of wanted) {
       yield* this.#build(this.#unbuilt(index), revision);
     }
-    return indexes.map((index) => this.#definitions.get(index)!);
+    return indexes.map((index) =>
+      this.#definitions.get(index) ?? this.#definitions.inherited(index)!
+    );
   }
 
   /** Drops an index that exists. The same index can be created again at once, with another id. */
@@ -174,7 +197,7 @@ export class IndexLifecycle implements IndexWork {
       index,
       id: this.#freeId(),
       state: "building",
-      cursor: index.prefix,
+      cursor: buildRange(index).start,
       builtRevision: 0,
       culprits: [],
       isMultikey: false,
@@ -188,35 +211,44 @@ export class IndexLifecycle implements IndexWork {
    */
   #needsBuild(index: Index): boolean {
     const stored = this.#definitions.get(index);
-    if (stored === undefined) return true;
+    if (stored === undefined) return !this.#definitions.inherited(index);
     return stored.culprits.some((key) =>
       (this.#store.mvcc.find(key)?.modRevision ?? Infinity) >
         stored.builtRevision
     );
   }
 
+  /**
+   * Declarations are counted separately. Otherwise, a tenant's own indexes could use up their room.
+   */
   #checkLimits(wanted: readonly Index[]): ErrorResult | null {
     const definitions = this.#definitions;
     const indexesMax = LIMITS.indexesMax;
     const indexesPerKeyMax = LIMITS.indexesPerKeyMax;
     const added = wanted.filter((index) => !definitions.get(index));
-    const count = definitions.size + added.length;
+    const declared = definitions.declared().length +
+      added.filter(({ prefix }) => isDeclaration(prefix)).length;
+    const count = Math.max(
+      declared,
+      definitions.size + added.length - declared,
+    );
     if (count > indexesMax) {
       const text = `There would be ${count} indexes, at most ${indexesMax}`;
       return errorResult("INDEX_LIMIT", text);
     }
-    if (this.#discarded.size > ID_MAX - indexesMax) {
+    if (this.#discarded.size > ID_MAX - 2 * indexesMax) {
       const text =
         `The entries of ${this.#discarded.size} dropped indexes are still being deleted`;
       return errorResult("OVERLOADED", text);
     }
-    const crowded = new Coverage([...definitions.active(), ...wanted])
-      .findCrowded(indexesPerKeyMax);
+    const coverage = coveragesOf([...definitions.active(), ...wanted]);
+    const crowded = coverage.own.findCrowded(indexesPerKeyMax) ??
+      coverage.declared.findCrowded(indexesPerKeyMax);
     if (crowded === null) return null;
     return errorResult(
       "INDEX_LIMIT",
       `More than ${indexesPerKeyMax} indexes would cover the keys that begin with ${
-        quoteKey(crowded)
+        quoteKey(shownPath(crowded))
       }`,
     );
   }

@@ -14,21 +14,24 @@ import {
   parseRecord,
   type Tuple,
 } from "../../proto/formats/index_entry.ts";
-import type { Index } from "../../proto/generated/kvstore.ts";
+import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
-import type { ActiveIndex, Definitions } from "./definitions.ts";
+import type { Definitions } from "./definitions.ts";
 import {
+  type ActiveIndex,
+  describeIndex,
   entryKeyOf,
   tuplesIn,
   unindexableError,
   VALUE_BYTES_PER_KEY,
 } from "./entries.ts";
-import { describeIndex } from "./index_reader.ts";
+import { duplicateFlawKey, firstFlaw, unindexableFlawKey } from "./flaws.ts";
 import type { IndexWriter } from "./index_writer.ts";
+import { prefixRange } from "./layout.ts";
 
 /** The entries that a record will have after a write. */
 export interface RecordEntries {
@@ -40,10 +43,10 @@ export interface RecordEntries {
 
 /** What {@linkcode IndexUpkeep} needs from the store. */
 export interface IndexUpkeepNeeds {
-  readonly mvcc: Pick<Mvcc, "read">;
+  readonly mvcc: Pick<Mvcc, "read" | "find" | "count" | "visitAt" | "revision">;
   readonly definitions: Pick<
     Definitions,
-    "covering" | "hasActive" | "markMultikey" | "get"
+    "covering" | "hasActive" | "markMultikey" | "get" | "inherited"
   >;
   readonly writer: Pick<IndexWriter, "add" | "delete">;
   readonly pace: Pick<Pace, "spend">;
@@ -77,7 +80,7 @@ export class IndexUpkeep {
   checkReady(required: readonly Index[] | undefined): ErrorResult | null {
     if (required === undefined) return null;
     for (const index of required) {
-      const state = this.#definitions.get(index)?.state ?? "missing";
+      const state = this.#stateOf(index);
       if (state === "ready") continue;
       const text = `The write requires the ${
         describeIndex(index)
@@ -85,6 +88,15 @@ export class IndexUpkeep {
       return errorResult("INDEX_NOT_READY", text);
     }
     return null;
+  }
+
+  #stateOf(index: Index): IndexInfo["state"] | "missing" {
+    const own = this.#definitions.get(index)?.state ?? "missing";
+    if (own === "ready") return own;
+    const inherited = this.#definitions.inherited(index);
+    if (inherited === undefined) return own;
+    const keys = { mvcc: this.#mvcc, revision: this.#mvcc.revision };
+    return firstFlaw(inherited, keys) ? "failed" : inherited.state;
   }
 
   /**
@@ -140,8 +152,13 @@ export class IndexUpkeep {
     for (let at = 0; at < indexes.length; at++) {
       const index = indexes[at]!;
       const tuples = tuplesIn(index, key, record);
-      // Such a record is older than the index, and the build hasn't reached it: it has no entries.
-      if (isUnindexable(tuples)) continue;
+      // Such a record is older than the index, and has no entries. A build may have noted a flaw.
+      if (isUnindexable(tuples)) {
+        if (index.tenantPrefix) {
+          this.#writer.delete(unindexableFlawKey(index, key), revision);
+        }
+        continue;
+      }
       // Both lists are sorted, so one pass over each finds the difference.
       const staying = kept[at] ?? [];
       let next = 0;
@@ -149,7 +166,21 @@ export class IndexUpkeep {
         while (next < staying.length && staying[next]! < tuple) next++;
         if (staying[next] === tuple) continue;
         this.#writer.delete(entryKeyOf(index, tuple, key), revision);
+        if (index.tenantPrefix && index.unique) {
+          this.#deleteRepairedFlaw(index, { tuple, revision });
+        }
       }
     }
+  }
+
+  /** Deletes the flaw of a tuple, if there is one, once only one record has the tuple. */
+  #deleteRepairedFlaw(
+    index: ActiveIndex,
+    { tuple, revision }: { tuple: Tuple; revision: number },
+  ): void {
+    const flaw = duplicateFlawKey(index, tuple);
+    if (this.#mvcc.find(flaw) === undefined) return;
+    const owners = this.#mvcc.count(prefixRange(index.entryPrefix + tuple), 0);
+    if (owners < 2) this.#writer.delete(flaw, revision);
   }
 }

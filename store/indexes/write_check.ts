@@ -54,19 +54,20 @@ export class WriteCheck {
   findDuplicate(mvcc: Pick<Mvcc, "visit">): ErrorResult | null {
     /** Which of the command's records takes each unique tuple. A single put needs no such map. */
     const claims = this.#puts.size > 1 ? new Map<string, Key>() : null;
+    const isIgnored = (key: Key) => this.#changes(key);
     for (const { key, indexes, tuples } of this.#puts.values()) {
       for (let at = 0; at < indexes.length; at++) {
         const index = indexes[at]!;
         for (const tuple of tuples[at]!) {
           if (!mustBeUnique(index, tuple)) continue;
-          const owner = ownerOf(mvcc, index, tuple);
-          if (owner !== null && !this.#changes(owner)) {
+          const owner = ownerOf(mvcc, index, { tuple, isIgnored });
+          if (owner !== null) {
             return duplicateError(index, { key, otherKey: owner });
           }
           const rival = claims?.getOrInsert(index.entryPrefix + tuple, key);
           if (rival === undefined || rival === key) continue;
           // Blames the record that is new to the value, whichever of the two comes first.
-          return owner === key
+          return ownerOf(mvcc, index, { tuple }) === key
             ? duplicateError(index, { key: rival, otherKey: key })
             : duplicateError(index, { key, otherKey: rival });
         }

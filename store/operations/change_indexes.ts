@@ -16,8 +16,9 @@ import type {
   PutRequest,
 } from "../../proto/generated/kvstore.ts";
 import type { Access } from "../footprint.ts";
+import { describeIndex } from "../indexes/entries.ts";
 import { errorResult } from "../result.ts";
-import { describeIndex, IndexReader } from "../indexes/index_reader.ts";
+import { IndexReader } from "../indexes/index_reader.ts";
 import { prefixRange } from "../indexes/layout.ts";
 import { printable } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
@@ -69,6 +70,12 @@ export const DROP_INDEX: CommandDefinition<DropIndexRequest, "done"> = {
     } catch (error) {
       if (!hasCode(error, "INDEX_NOT_FOUND", "INDEX_INVALID")) throw error;
       return errorResult(error.code, error.message);
+    }
+    if (stored.tenantPrefix) {
+      const text = `The ${
+        describeIndex(index)
+      } is declared for all tenants, and can only be dropped for all`;
+      return errorResult("INDEX_NOT_FOUND", text);
     }
     yield* indexLifecycle.drop(stored);
     return { type: "done" };

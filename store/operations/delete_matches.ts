@@ -9,13 +9,11 @@
 import { assert } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { rangesOf } from "../../proto/formats/index_selection.ts";
-import type {
-  DeleteMatchesRequest,
-  Index,
-} from "../../proto/generated/kvstore.ts";
+import type { DeleteMatchesRequest } from "../../proto/generated/kvstore.ts";
 import { all } from "../footprint.ts";
 import {
-  entriesRange,
+  entriesAt,
+  type IndexPlace,
   prefixRange,
   recordKeyOfEntry,
 } from "../indexes/layout.ts";
@@ -47,10 +45,10 @@ export const DELETE_MATCHES: CommandDefinition<
   *apply({ range }, { store: { mvcc, keys, indexReader } }) {
     let matches;
     try {
-      const { index, id } = indexReader.findReady(range.index, mvcc.revision);
-      const ranges = rangesOf(range, index)
-        .map((positions) => entriesRange(id, positions));
-      matches = recordsIn(ranges, index, mvcc);
+      const found = indexReader.findReady(range.index, mvcc.revision);
+      const ranges = rangesOf(range, found.index)
+        .map((positions) => entriesAt(found, positions));
+      matches = recordsIn(ranges, found, mvcc);
     } catch (error) {
       return refusalOfQuery(error);
     }
@@ -76,13 +74,13 @@ export const DELETE_MATCHES: CommandDefinition<
 /** The record of each entry in the ranges. The caller may delete keys between two records. */
 function* recordsIn(
   ranges: readonly KeyRange[],
-  index: Index,
+  place: IndexPlace,
   mvcc: Mvcc,
 ): Generator<KeyRecord> {
   for (const range of ranges) {
     let entry = firstKeyIn(range, mvcc);
     while (entry !== null) {
-      const record = mvcc.find(recordKeyOfEntry(entry, index));
+      const record = mvcc.find(recordKeyOfEntry(entry, place));
       assert(record !== undefined, "An entry of an index has no record");
       yield record;
       entry = firstKeyIn({ start: keyAfter(entry), end: range.end }, mvcc);

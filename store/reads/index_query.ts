@@ -16,7 +16,6 @@ import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { IndexSelection } from "../../proto/formats/index_selection.ts";
-import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type {
   Index,
   QueriedRange,
@@ -32,8 +31,10 @@ import {
 } from "../range.ts";
 import { ENTRY_OVERHEAD_BYTES, type ResultOf } from "../result.ts";
 import { VALUE_BYTES_PER_KEY } from "../indexes/entries.ts";
+import type { FoundIndex } from "../indexes/inheritance.ts";
 import {
-  entriesRange,
+  entriesAt,
+  type IndexPlace,
   positionOfEntry,
   prefixRange,
   recordKeyOfEntry,
@@ -47,7 +48,7 @@ export interface IndexSource
   /** Set if `scan` hides expired records. Their entries still exist, and must be skipped. */
   readonly hiddenUntilMs: number | undefined;
   /** See `IndexReader.findReady`. */
-  readyIndex(index: Index): StoredIndex;
+  readyIndex(index: Index): FoundIndex;
 }
 
 /** Is told how many entries a read is about to visit. If it returns true, the read pauses first. */
@@ -169,7 +170,7 @@ type Bounds =
 class EntryWalk {
   readonly selection: IndexSelection;
   readonly #source: IndexSource;
-  readonly #index: Index;
+  readonly #place: IndexPlace;
   readonly #reverse: boolean;
   /** The keys of the entries, in the order of the walk. */
   readonly #ranges: KeyRange[] = [];
@@ -180,7 +181,7 @@ class EntryWalk {
   /** The work that the walk has done to read records, and not yet reported; in entries. */
   #readCost = 0;
 
-  constructor(source: IndexSource, stored: StoredIndex, bounds: Bounds) {
+  constructor(source: IndexSource, stored: FoundIndex, bounds: Bounds) {
     const { reverse } = bounds;
     const selection = new IndexSelection(stored.index, bounds);
     const cursor = selection.positionOfCursor(bounds.cursor);
@@ -191,13 +192,13 @@ class EntryWalk {
       if (lowest > start) start = lowest;
       if (beyond !== "" && beyond < end) end = beyond;
       if (start < end) {
-        this.#ranges.push(entriesRange(stored.id, { start, end }));
+        this.#ranges.push(entriesAt(stored, { start, end }));
       }
     }
     if (reverse) this.#ranges.reverse();
     this.selection = selection;
     this.#source = source;
-    this.#index = stored.index;
+    this.#place = stored;
     this.#reverse = reverse;
     this.#seen = stored.isMultikey && !selection.isOneTuple ? new Set() : null;
     this.#hasSeenAll = cursor === "";
@@ -237,7 +238,7 @@ class EntryWalk {
           if (this.#readCost > 0 && isStepOver(this.#readCost)) yield;
           this.#readCost = 0;
           const record = this.#recordOf(key);
-          const position = positionOfEntry(key);
+          const position = positionOfEntry(key, this.#place);
           if (!record || !this.#isFirstEntry(record, position)) continue;
           if (!visit(record, position)) return false;
         }
@@ -270,7 +271,7 @@ class EntryWalk {
   /** Undefined if the record has expired and is hidden. */
   #recordOf(entry: string): EntryMeta | undefined {
     const source = this.#source;
-    const key = recordKeyOfEntry(entry, this.#index);
+    const key = recordKeyOfEntry(entry, this.#place);
     const options = { at: source.point, keysMax: 1 };
     const [record] = source.scan(rangeOf(key), options).metas;
     assert(

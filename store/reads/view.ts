@@ -31,6 +31,7 @@ import {
   type StoredEntry,
 } from "../range.ts";
 import type { IndexReader } from "../indexes/index_reader.ts";
+import type { FoundIndex } from "../indexes/inheritance.ts";
 import { isIndexKey } from "../indexes/layout.ts";
 import type { IndexSource } from "./index_query.ts";
 import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
@@ -38,7 +39,6 @@ import type { VisibleKeys } from "./visible_keys.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
-import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
 
 /** What a view reads from the store. */
@@ -246,11 +246,11 @@ export class View implements RangeSource, IndexSource {
   }
 
   /** The definition of an index that can be queried: see `IndexReader.findReady`. */
-  readyIndex(index: Index): StoredIndex {
+  readyIndex(index: Index): FoundIndex {
     return this.#source().indexes.findReady(index, this.revision);
   }
 
-  indexInfo(stored: StoredIndex): IndexInfo {
+  indexInfo(stored: FoundIndex): IndexInfo {
     return this.#source().indexes.infoOf(stored, this.revision);
   }
 

@@ -1338,7 +1338,7 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --indexes",
     what: "a write may take the unique value of another record",
     file: "store/indexes/write_check.ts",
-    find: "owner !== null && !this.#changes(owner)",
+    find: "owner !== null",
     replace: "false",
   },
   {
@@ -1373,8 +1373,34 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --indexes",
     what: "a unique index gets ready over duplicates",
     file: "store/indexes/build.ts",
-    find: "owner !== null && owner !== key",
+    find: "otherKey !== null",
     replace: "false",
+  },
+  {
+    name: "build-skips-tenant",
+    test: "tests/store/indexes/inheritance_test.ts",
+    what:
+      "the build of a declaration skips a tenant whose first key isn't a record",
+    file: "store/indexes/build.ts",
+    find: "key < records ? records :",
+    replace: "",
+  },
+  {
+    name: "flaw-deleted-early",
+    test: "tests/store/indexes/inheritance_test.ts",
+    what:
+      "a tenant's unique index gets ready while two of three duplicates are left",
+    file: "store/indexes/upkeep.ts",
+    find: "owners < 2",
+    replace: "owners < 3",
+  },
+  {
+    name: "flaw-of-other-tenant",
+    test: "tests/store/indexes/inheritance_test.ts",
+    what: "the duplicates of one tenant fail the index of the other tenants",
+    file: "store/indexes/flaws.ts",
+    find: "firstKeys(flawPrefixOf(place),",
+    replace: "firstKeys(flawPrefixOf({ id: place.id }),",
   },
   {
     name: "build-forgotten-at-load",

@@ -334,6 +334,24 @@ const SHARDS = scenarios(async ({ client, name, cleanup }) => {
   return [kv, () => keysOf(kv)];
 }, { "KeyValue.delete in all shards": (kv) => kv.delete({ prefix: "" }) });
 
+const DECLARED_INDEXES = scenarios(async ({ client, name, cleanup }) => {
+  await client.databases.create(name, { shards: 2 });
+  cleanup.defer(() => client.databases.delete(name));
+  const { tenants } = cleanup.use(
+    await connect(client.endpoints, { database: name }),
+  );
+  await tenants.indexes.create(UNIQUE);
+  return [
+    tenants,
+    async () =>
+      (await tenants.indexes.list()).map(({ name, state }) => [name, state]),
+  ];
+}, {
+  "TenantViews.ready": (tenants) =>
+    tenants.json("a/", undefined, { indexes: { m: {} } }).ready(),
+  "Indexes.drop in all shards": (tenants) => tenants.indexes.drop(UNIQUE),
+});
+
 const DENO_KV = scenarios(async ({ client, name }) => {
   const db = new Kv(client, {
     name,
@@ -580,6 +598,7 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   ...DENO_KV,
   ...DENO_KV_LISTENERS,
   ...SHARDS,
+  ...DECLARED_INDEXES,
   ...ADAPTERS,
   ...DATABASES,
   ...USERS,

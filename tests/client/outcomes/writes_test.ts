@@ -29,7 +29,8 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Queue:
       "encode result settings listeners schedules status get messages deadLetters",
     QueueMessage: "text json",
-    Tenants: "of",
+    Tenants: "of json",
+    TenantViews: "of",
     Tx: "get getMany list count expiryOf",
     Users: "list",
     Watch: "started synced next return",

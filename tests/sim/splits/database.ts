@@ -27,7 +27,14 @@ import { AimedFaults } from "./aimed_faults.ts";
 import { SplitBackups } from "./backups.ts";
 import { SplitClient } from "./client.ts";
 import { DatabaseModel } from "./database_model.ts";
-import { DATA, indexOf, LOCKS, owns, SHARD_KEYS } from "./keys.ts";
+import {
+  DATA,
+  indexOf,
+  inheritsIndex,
+  LOCKS,
+  owns,
+  SHARD_KEYS,
+} from "./keys.ts";
 import { drawQuota, Quotas } from "./quotas.ts";
 import { checkRestores } from "./restores.ts";
 import type { Directory, Shard } from "./routing.ts";
@@ -183,8 +190,11 @@ export class SplitDatabase implements Directory {
         )
           .map(({ key }) => key),
         ...store.queues.names(),
-        ...SHARD_KEYS.map((shardKey) => indexOf(shardKey).prefix)
-          .filter((prefix) => this.#isIndexed(oracle, prefix)),
+        ...SHARD_KEYS.filter((shardKey) => {
+          // Every shard keeps a declaration, but not the entries of foreign tenants.
+          const count = this.#countIndexed(oracle, shardKey);
+          return count !== null && (count > 0 || !inheritsIndex(shardKey));
+        }),
       ].filter((key) => !owns(range, key));
       must(
         foreign.length === 0,
@@ -193,12 +203,11 @@ export class SplitDatabase implements Directory {
       );
       this.#model.queues.checkSchedules(range);
     }
-    const lost = [...this.#model.indexed].filter((prefix) =>
-      !this.#isIndexed(
-        this.shards[ownerOf(prefix, this.layout)]!.oracle,
-        prefix,
-      )
-    );
+    const lost = SHARD_KEYS.filter((shardKey) => {
+      const { oracle } = this.shards[ownerOf(shardKey, this.layout)]!;
+      return this.#model.indexed.has(indexOf(shardKey).prefix) &&
+        this.#countIndexed(oracle, shardKey) === null;
+    });
     must(lost.length === 0, "splits lose no index", () => lost.join(" "));
   }
 
@@ -220,9 +229,13 @@ export class SplitDatabase implements Directory {
     }
   }
 
-  #isIndexed({ store }: ShardOracle, prefix: string): boolean {
-    const query = indexQuery({ ...indexOf(""), prefix });
-    return typeof answerOf(query, new View(() => store)) !== "string";
+  /** The number of records in the index of a shard key; null if the index can't be queried. */
+  #countIndexed({ store }: ShardOracle, shardKey: string): number | null {
+    const answer = answerOf(
+      indexQuery(indexOf(shardKey)),
+      new View(() => store),
+    );
+    return typeof answer === "string" ? null : answer.entries.length;
   }
 
   toString(): string {

@@ -9,6 +9,7 @@
 import { deadlineOf, isDeadline } from "../../../proto/formats/deadline.ts";
 import { isLockKey } from "../../../proto/formats/lock_key.ts";
 import type { ShardRange } from "../../../proto/formats/shard_layout.ts";
+import { isDeclaration } from "../../../proto/formats/tenant.ts";
 import type { Command } from "../../../proto/generated/entry.ts";
 import type {
   Compare,
@@ -22,7 +23,16 @@ import type { OperationResult, Result } from "../../../store/result.ts";
 import type { LeaseTimes } from "../checks/leases.ts";
 import { textOf } from "../checks/states.ts";
 import { must } from "../violation.ts";
-import { DATA, isExpiring, isGuarded, isIn, owns } from "./keys.ts";
+import {
+  DATA,
+  inheritsIndex,
+  isExpiring,
+  isGuarded,
+  isIn,
+  owns,
+  recordsOf,
+  SHARD_KEYS,
+} from "./keys.ts";
 import { LockModel } from "./lock_model.ts";
 import { QueueModel } from "./queue_model.ts";
 import type { Change, ShardHistory } from "./shard_history.ts";
@@ -144,6 +154,8 @@ export class DatabaseModel {
     write.effect = { client: writeId.client, result };
     const isForAnyShard = request.type === "compact" ||
       request.type === "revert" ||
+      request.type === "createIndexes" &&
+        isDeclaration(request.indexes[0]!.prefix) ||
       request.type === "delete" && !isOneKey(request.range!);
     must(
       isForAnyShard || owns(shard.range, write.anchor),
@@ -216,7 +228,7 @@ export class DatabaseModel {
       case "revoke":
         return this.#endLease(request.lease);
       case "createIndexes":
-        return void this.indexed.add(request.indexes[0]!.prefix);
+        return this.#createIndex(shard, request.indexes[0]!.prefix);
       case "schedule":
         return this.queues.schedule(request.message.queue);
       case "listen":
@@ -227,6 +239,15 @@ export class DatabaseModel {
       case "finish":
         this.#stamp(shard, request.queue + request.id, null);
         return this.queues.finish(request.id);
+    }
+  }
+
+  /** A declaration serves the tenants that its shard owns, wherever later splits take them. */
+  #createIndex({ range }: ModelledShard, prefix: Key): void {
+    if (!isDeclaration(prefix)) return void this.indexed.add(prefix);
+    this.#count("indexes declared");
+    for (const shardKey of SHARD_KEYS.filter(inheritsIndex)) {
+      if (owns(range, shardKey)) this.indexed.add(recordsOf(shardKey));
     }
   }
 

@@ -11,6 +11,7 @@ import {
   positionOfLatin1,
   type ShardRange,
 } from "../../../proto/formats/shard_layout.ts";
+import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import type { Index } from "../../../proto/generated/kvstore.ts";
 import { rangeWith } from "../../../store/queues/keys.ts";
 import type { Key, KeyRange } from "../../../store/range.ts";
@@ -39,9 +40,21 @@ export const queueOf = (shardKey: Key): Key =>
 export const scheduledOf = (shardKey: Key): Key =>
   `t{${shardKey}}/${queuePath("ticks")}`;
 
+/** Half of the shard keys inherit their index from this declaration for all tenants. */
+export const DECLARED_INDEX: Index = {
+  prefix: EVERY_TENANT,
+  name: "declared",
+  fields: ["a"],
+  unique: false,
+};
+
+export function inheritsIndex(shardKey: Key): boolean {
+  return SHARD_KEYS.indexOf(shardKey) % 2 === 1;
+}
+
 export function indexOf(shardKey: Key): Index {
-  const prefix = recordsOf(shardKey);
-  return { prefix, name: "a", fields: ["a"], unique: false };
+  const name = inheritsIndex(shardKey) ? DECLARED_INDEX.name : "a";
+  return { ...DECLARED_INDEX, prefix: recordsOf(shardKey), name };
 }
 
 export function isExpiring(key: Key): boolean {

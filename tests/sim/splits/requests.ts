@@ -21,8 +21,10 @@ import {
 import type { Random } from "../random.ts";
 import {
   counterOf,
+  DECLARED_INDEX,
   expiringOf,
   indexOf,
+  inheritsIndex,
   queueOf,
   recordsOf,
   scheduledOf,
@@ -63,7 +65,10 @@ export class Requests {
     // The records of several shard keys, of which a shard must delete only its own.
     if (kind < 16) return delRange({ start: "k", end: `${record}\0` });
     if (kind < 18) {
-      return { type: "createIndexes", indexes: [indexOf(shardKey)] };
+      const index = inheritsIndex(shardKey)
+        ? DECLARED_INDEX
+        : indexOf(shardKey);
+      return { type: "createIndexes", indexes: [index] };
     }
     if (kind < 19) return this.#schedule(shardKey);
     if (kind < 20) {

@@ -57,9 +57,10 @@ function definitionOf(store: Store, index: Index) {
 
 /** The records of an index's entries, in order, without the prefix. */
 function entriesOf(store: Store, index: Index): string[] {
-  const range = entriesRange(definitionOf(store, index).id);
+  const found = definitionOf(store, index);
+  const range = entriesRange(found.id);
   return store.ranges.list(range, LIST).entries.map(({ key }) =>
-    recordKeyOfEntry(key, index).slice(index.prefix.length)
+    recordKeyOfEntry(key, found).slice(index.prefix.length)
   );
 }
 

@@ -1,0 +1,109 @@
+/**
+ * The indexes that a view declares for all tenants. Once they are ready in one tenant, the client
+ * assumes that they are ready in all, so a new tenant costs no request. That is safe, because the
+ * store refuses a query or a write whose index isn't ready. The client then checks that tenant.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { allWrites } from "../../base/outcome.ts";
+import type { CallOptions } from "../arguments.ts";
+import { isSameDefinition } from "../index_query.ts";
+import { Indexes, type IndexInfo } from "../indexes.ts";
+import type { Requests } from "../requests.ts";
+import { Deadline } from "../transport/deadline.ts";
+import {
+  type Declaration,
+  DeclaredIndexes,
+  type IndexSupply,
+  isBuildError,
+} from "../views/json_index.ts";
+
+/** Beyond this number, the client forgets the recent tenants, which costs no request. */
+const RECENT_TENANTS_MAX = 256;
+
+/** @internal */
+export class TenantIndexes implements IndexSupply {
+  seemsReady = false;
+  readonly #requests: Requests;
+  readonly #declarations: readonly Declaration[];
+  /** By tenant. The concurrent calls of a tenant share their checks through these objects. */
+  readonly #recent = new Map<string, DeclaredIndexes>();
+  /** The running creation in all shards, which all tenants share. */
+  #creating: Promise<unknown> | null = null;
+
+  /** The prefix of `requests` begins with the placeholder for tenants. */
+  constructor(requests: Requests, declarations: readonly Declaration[]) {
+    this.#requests = requests;
+    this.#declarations = declarations;
+  }
+
+  /** The indexes of one tenant's view, whose keys `requests` reaches. */
+  of(tenant: string, requests: Requests): DeclaredIndexes {
+    let indexes = this.#recent.get(tenant);
+    if (indexes === undefined) {
+      if (this.#recent.size === RECENT_TENANTS_MAX) this.#recent.clear();
+      indexes = new DeclaredIndexes(requests, this.#declarations, {
+        supply: this,
+      });
+      this.#recent.set(tenant, indexes);
+    }
+    return indexes;
+  }
+
+  /**
+   * Unless an index is missing, this needs only the tenant's shard and the tenant's permissions.
+   */
+  async provide(ofTenant: Indexes, limits: CallOptions): Promise<IndexInfo[]> {
+    let infos = await this.#findInherited(ofTenant, limits);
+    if (infos === null) {
+      await (this.#creating ??= new Indexes(this.#requests.withTurn())
+        .start(this.#declarations, limits)
+        .finally(() => this.#creating = null));
+      infos = await this.#findInherited(ofTenant, limits);
+    }
+    if (infos === null) {
+      const text =
+        "An index of the view was dropped while it was being created";
+      throw new DkvError("INDEX_NOT_FOUND", text);
+    }
+    this.seemsReady ||= infos.every(({ unique, state }) =>
+      !unique || state === "ready"
+    );
+    return infos;
+  }
+
+  /** The states of the view's indexes in a tenant; null if an index is missing. */
+  async #findInherited(
+    ofTenant: Indexes,
+    limits: CallOptions,
+  ): Promise<IndexInfo[] | null> {
+    const infos = (await ofTenant.list(limits)).filter((info) =>
+      info.isInherited &&
+      this.#declarations.some((index) => isSameDefinition(index, info))
+    );
+    return infos.length === this.#declarations.length ? infos : null;
+  }
+
+  /** See `TenantViews.ready`. It reads first, because a full disk would refuse the creation. */
+  async build(options: CallOptions): Promise<void> {
+    if (this.#declarations.length === 0) return;
+    const deadline = new Deadline(options);
+    const indexes = new Indexes(this.#requests);
+    const built = (await indexes.list(deadline.left()))
+      .filter(({ state, error }) => state === "ready" || isBuildError(error));
+    const unbuilt = this.#declarations.filter((index) =>
+      !built.some((info) => isSameDefinition(index, info))
+    );
+    await allWrites(unbuilt.map(async (index) => {
+      try {
+        await indexes.create(index, deadline.left());
+      } catch (error) {
+        // The old records of one tenant must not keep a program from starting.
+        if (!isBuildError(error)) throw error;
+      }
+    }));
+    this.seemsReady = true;
+  }
+}

@@ -1,0 +1,100 @@
+/**
+ * A "flaw" marks old records that a declaration for all tenants would have refused: duplicates, or
+ * a record that can't be indexed. The build notes the flaw and goes on. Otherwise, one tenant could
+ * keep the index from all others.
+ *
+ * A tenant's index counts as failed while the tenant has a flaw. The write that repairs or deletes
+ * the records also deletes the flaw, so no build is ever repeated.
+ *
+ * ```text
+ *   key after `flawPrefixOf`               value                  entries of the records
+ *   "d", tuple                             none                   all
+ *   "u", record's key without the prefix   the reason, as UTF-8   none
+ * ```
+ *
+ * @module
+ */
+
+import type { Tuple } from "../../proto/formats/index_entry.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
+import type { Mvcc } from "../mvcc.ts";
+import type { Key } from "../range.ts";
+import type { ErrorResult } from "../result.ts";
+import {
+  type ActiveIndex,
+  activeIndexOf,
+  duplicateError,
+  indexForKey,
+  quoteKey,
+  unindexableError,
+} from "./entries.ts";
+import { flawPrefixOf, type IndexPlace, prefixRange } from "./layout.ts";
+
+const KIND = { duplicate: "d", unindexable: "u" } as const;
+
+/** The keys of a store at one revision. */
+interface KeysAt<Methods extends keyof Mvcc = "visitAt"> {
+  readonly mvcc: Pick<Mvcc, Methods>;
+  readonly revision: number;
+}
+
+export function duplicateFlawKey(index: ActiveIndex, tuple: Tuple): Key {
+  return flawPrefixOf(index) + KIND.duplicate + tuple;
+}
+
+export function unindexableFlawKey(index: ActiveIndex, key: Key): Key {
+  return flawPrefixOf(index) + KIND.unindexable +
+    key.slice(index.prefix.length);
+}
+
+/**
+ * The first flaw of an inherited index, or of any tenant of a declaration. Other indexes have none.
+ */
+export function firstFlaw(
+  place: IndexPlace,
+  keys: KeysAt,
+): KeyRecord | undefined {
+  if (!place.tenantPrefix && !isDeclaration(place.index.prefix)) {
+    return undefined;
+  }
+  return firstKeys(flawPrefixOf(place), 1, keys)[0];
+}
+
+/** The error for the {@linkcode firstFlaw}. It names only records below the prefix of the index. */
+export function errorOfFlaw(
+  place: IndexPlace,
+  keys: KeysAt<"visitAt" | "read">,
+): Omit<ErrorResult, "type"> | undefined {
+  const flaw = firstFlaw(place, keys);
+  if (flaw === undefined) return undefined;
+  const fromTenantOn = flaw.key.slice(flawPrefixOf({ id: place.id }).length);
+  const index = indexForKey(activeIndexOf(place), fromTenantOn);
+  const kindAt = flawPrefixOf(index).length;
+  const subject = flaw.key.slice(kindAt + 1);
+  if (flaw.key[kindAt] === KIND.unindexable) {
+    const reason = new TextDecoder().decode(
+      keys.mvcc.read(flaw.position).value,
+    );
+    return unindexableError(index, index.prefix + subject, { reason });
+  }
+  const head = index.entryPrefix + subject;
+  const [otherKey = "", key = ""] = firstKeys(head, 2, keys)
+    .map((entry) => index.prefix + entry.key.slice(head.length));
+  const error = duplicateError(index, { key, otherKey });
+  return { ...error, message: `${error.message}: ${quoteKey(otherKey)}` };
+}
+
+function firstKeys(
+  prefix: Key,
+  limit: number,
+  { mvcc, revision }: KeysAt,
+): KeyRecord[] {
+  const records: KeyRecord[] = [];
+  mvcc.visitAt(
+    prefixRange(prefix),
+    revision,
+    (record) => records.push(record) < limit,
+  );
+  return records;
+}

@@ -1,0 +1,199 @@
+/** Views and indexes that are declared for all tenants, on a real node. */
+
+import { assert, assertEquals } from "@std/assert";
+import { z } from "zod";
+import { fromLatin1 } from "../../../base/latin1.ts";
+import { type Client, connect, json, Users } from "../../../client/client.ts";
+import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
+import { CommandLine } from "../../cli/command_line.ts";
+import { eventually } from "../../harness/cluster.ts";
+import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
+
+const TENANTS = ["acme", "bärn", "c", "d", "e", "f", "g", "h"];
+const ANN = { email: "ann", team: "red" };
+const BOB = { email: "bob", team: "red" };
+
+function membersOf(kv: Client) {
+  const Member = z.object({ email: z.string(), team: z.string() });
+  return kv.tenants.json("member/", Member, {
+    indexes: { email: { unique: true }, team: {} },
+  });
+}
+
+async function statesOf({ indexes }: Pick<Client["tenants"], "indexes">) {
+  return (await indexes.list()).map(({ prefix, name, state, entries }) =>
+    `${prefix}${name} ${state} ${entries}`
+  );
+}
+
+clientSteps("tenant views", {
+  "queries, unique values, transactions and deletes stay within a tenant":
+    inEachKind(async (kv) => {
+      const members = membersOf(kv);
+      await Promise.all(
+        TENANTS.map((tenant) => members.of(tenant).put("1", ANN)),
+      );
+      const acme = members.of("acme");
+      await rejectsWith("UNIQUE_VIOLATION", acme.put("2", ANN));
+      await kv.transaction(async (tx) => {
+        await acme.in(tx).put("2", BOB);
+        assertEquals(await acme.in(tx).by("team").count({ equals: "red" }), 2);
+      });
+      const { cursor } = await acme.by("team").page({ limit: 1 });
+      assertEquals(
+        (await acme.by("team").page({ cursor })).entries.map(({ key }) => key),
+        ["2"],
+      );
+      await rejectsWith(
+        "MALFORMED",
+        members.of("c").by("team").page({ cursor }),
+      );
+      assertEquals(await acme.by("team").delete({ equals: "red" }), {
+        deleted: 2,
+      });
+      await kv.tenants.erase("c");
+      assertEquals(await statesOf(kv.tenants), [
+        "member/email ready 6",
+        "member/team ready 6",
+      ]);
+      await kv.clear();
+      assertEquals(await kv.indexes.list(), []);
+      await members.of("new").put("1", ANN);
+      await rejectsWith("UNIQUE_VIOLATION", members.of("new").put("2", ANN));
+      await rejectsWith(
+        "MALFORMED",
+        kv.put(fromLatin1(`${EVERY_TENANT}member/1`), ""),
+      );
+      await kv.clear();
+    }),
+
+  "old duplicates stop only their tenant, also after a split, until they are repaired":
+    async (admin, cluster) => {
+      await using kv = await create(cluster, "split", { shards: 1 });
+      for (const tenant of TENANTS) {
+        await kv.put(`${tenant}/member/1`, json(ANN));
+      }
+      await kv.put("acme/member/2", json(ANN));
+      const members = membersOf(kv);
+      await members.ready();
+      await admin.databases.split("split", { shards: 2 });
+      // The client doesn't know the split yet.
+      await kv.tenants.indexes.drop({ prefix: "member/", name: "team" });
+      await eventually(
+        "the end of trimming",
+        async () => `${await statesOf(kv.tenants)}` === "member/email failed 9",
+      );
+      const error = await rejectsWith(
+        "UNIQUE_VIOLATION",
+        members.of("acme").put("3", BOB),
+      );
+      assertEquals([error.otherKey, error.key], [
+        "acme/member/1",
+        "acme/member/2",
+      ]);
+      for (const tenant of TENANTS.slice(1)) {
+        await members.of(tenant).put("3", BOB);
+      }
+      let count = 0;
+      await members.of("acme").migrate(
+        (old) => ({ ...old, email: `ann${count++}` }),
+        { name: "repair" },
+      );
+      await members.of("acme").put("3", BOB);
+      assertEquals(await statesOf(kv.tenants), [
+        "member/email ready 17",
+        "member/team ready 17",
+      ]);
+    },
+
+  "a declaration that only some shards have is reported, completed and dropped":
+    async (_, cluster) => {
+      await using kv = await create(cluster, "half", { shards: 2 });
+      await using shard = await connect(cluster.addresses, {
+        database: "half#1",
+      });
+      await membersOf(shard).ready();
+      await kv.tenants.indexes.drop({ prefix: "member/", name: "team" });
+      assertEquals(await statesOf(kv.tenants), ["member/email failed 0"]);
+      await membersOf(kv).ready();
+      assertEquals(await statesOf(kv.tenants), [
+        "member/email ready 0",
+        "member/team ready 0",
+      ]);
+    },
+
+  "the commands create, list, query, revert, export and drop": async (
+    _,
+    cluster,
+  ) => {
+    await using kv = await create(cluster, "commands", { shards: 2 });
+    const dkv = new CommandLine(cluster);
+    const prints = (words: string, text: RegExp) =>
+      dkv.prints(`${words} --database commands`, text);
+    for (const tenant of TENANTS) await kv.put(`${tenant}/member/1`, json(ANN));
+    await prints(
+      "index create email --prefix member/ --unique --all-tenants",
+      /8 entries/,
+    );
+    await prints("index list", /ENTRIES\n\*\/member\/ +email .* ready +8\n$/);
+    await prints("index list --json", /"prefix":"member\/","allTenants":true/);
+    await prints("index list --prefix c/", /c\/member\/ .*inherited.* 1\n$/);
+    const { revision } = await kv.put("c/member/2", json(BOB));
+    await kv.atomic().put("c/member/1", json(BOB)).put("c/member/2", json(ANN))
+      .commit();
+    await prints(`revert --prefix c/ --revision ${revision}`, /2/);
+    await prints(
+      "index query email --prefix c/member/ --equals ann --keys-only",
+      /^c\/member\/1\n$/,
+    );
+    const { err } = await dkv.run("export --prefix c/ --database commands");
+    assert(err.includes("email of */member/"), err);
+    await prints("index drop email --prefix member/ --all-tenants", /dropped/);
+    assertEquals(await kv.indexes.list(), []);
+  },
+
+  "a user of one tenant uses the index, and learns nothing about other tenants":
+    async (kv, cluster) => {
+      for (const key of ["1", "2"]) {
+        await kv.put(`secret/member/${key}`, json(ANN));
+      }
+      await membersOf(kv).ready();
+      const users = new Users(kv);
+      await users.addRole("ann");
+      await users.grantPermission("ann", "readWrite", { prefix: "acme/" });
+      for (const user of ["root", "ann"]) {
+        await users.add(user, "password");
+        await users.grantRole(user, user);
+      }
+      await users.enableAuth();
+      await using ann = await connect(cluster.addresses, {
+        user: "ann",
+        password: "password",
+      });
+      const acme = membersOf(ann).of("acme");
+      await acme.put("1", ANN);
+      assertEquals(await acme.by("email").get("ann"), ANN);
+      assertEquals(await statesOf(ann.tenants.of("acme")), [
+        "member/email ready 1",
+        "member/team ready 1",
+      ]);
+      const email = { prefix: "member/", name: "email" };
+      await rejectsWith(
+        "INDEX_NOT_FOUND",
+        ann.tenants.of("acme").indexes.drop(email),
+      );
+      for (
+        const call of [
+          () => ann.indexes.list(),
+          () => ann.tenants.indexes.list(),
+          () => ann.tenants.indexes.drop(email),
+          () => ann.tenants.of("secret").indexes.list(),
+          () => membersOf(ann).of("secret").by("team").count(),
+          () =>
+            ann.tenants.json("new/", undefined, { indexes: { n: {} } }).of(
+              "acme",
+            ).put("1", {}),
+        ]
+      ) await rejectsWith("PERMISSION_DENIED", call());
+    },
+});
