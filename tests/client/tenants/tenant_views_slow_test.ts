@@ -3,7 +3,8 @@
 import { assert, assertEquals } from "@std/assert";
 import { z } from "zod";
 import { fromLatin1 } from "../../../base/latin1.ts";
-import { type Client, connect, json, Users } from "../../../client/client.ts";
+import { type Client, connect, json } from "../../../client/client.ts";
+import { Users } from "../../../client/users.ts";
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import { CommandLine } from "../../cli/command_line.ts";
 import { eventually } from "../../harness/cluster.ts";
