@@ -266,6 +266,11 @@ export type {
   JsonView,
 } from "./views/json_view.ts";
 export type { TenantViews } from "./tenants/tenant_views.ts";
+export type {
+  TenantContext,
+  TenantHandler,
+  TenantQueues,
+} from "./tenants/tenant_queues.ts";
 export type { Tenants } from "./tenants/tenants.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";

@@ -6,19 +6,25 @@
 
 import { allWrites } from "../base/outcome.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
-import type { ShardCall, Shards } from "./shards.ts";
+import type { Shard, ShardCall, Shards } from "./shards.ts";
 import type { RetryOptions } from "./transport/endpoints.ts";
+
+/** The range of all keys. @internal */
+export const ALL_KEYS = { start: NO_BYTES, end: NO_BYTES };
 
 /**
  * Makes a write in each shard, or in the successors of a shard that has split, and returns all
- * results. That isn't atomic, so the write must be one that the program can repeat.
+ * results. That isn't atomic, so the write must be one that the program can repeat. `among` limits
+ * the write to some shards.
  *
  * @throws {OutcomeUnknownError} if some shards have failed and others haven't.
  * @internal
  */
 export async function writeInEveryShard<Result>(
   shards: Shards,
-  options: RetryOptions,
+  { among = shards.all, ...options }: RetryOptions & {
+    readonly among?: readonly Shard[];
+  },
   write: ShardCall<Result>,
 ): Promise<Result[]> {
   const outcomes: Promise<unknown>[] = [];
@@ -33,8 +39,8 @@ export async function writeInEveryShard<Result>(
     }
     outcomes.push(outcome);
   };
-  const call = { ...options, target: { start: NO_BYTES, end: NO_BYTES } };
-  await Promise.all(shards.all.map((shard) => {
+  const call = { ...options, target: ALL_KEYS };
+  await Promise.all(among.map((shard) => {
     const routed = shards.across([shard], call, attempt);
     return routed.catch(() => outcomes.push(routed));
   }));

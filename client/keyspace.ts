@@ -26,7 +26,7 @@ import { type JsonOptions, JsonView } from "./views/json_view.ts";
 import { Lock, type LockOptions } from "./recipes/lock.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
 import { Queue, queuesOf } from "./queues/queue.ts";
-import { checkQueueName } from "./queues/queue_message.ts";
+import { queueSchemasOf } from "./queues/queue_schemas.ts";
 import type { ResultTypes, TypedResults } from "./queues/result_types.ts";
 import type { Requests } from "./requests.ts";
 
@@ -184,13 +184,9 @@ export class Keyspace extends KeyValue {
     schema?: StandardSchema<Input, Output>,
     options: { readonly result?: StandardSchema } = {},
   ): Queue<Input, Output, Results> {
-    checkQueueName(name);
-    checkSchema(schema);
-    checkOptions(options, { result: "any" });
-    const { result: resultSchema } = options;
-    checkSchema(resultSchema);
+    const schemas = queueSchemasOf(name, schema, options);
     const path = this.#requests.prefix.add(queuePath(name));
-    return new Queue(this.#requests, { name, path, schema, resultSchema });
+    return new Queue(this.#requests, { ...schemas, path });
   }
 
   /**

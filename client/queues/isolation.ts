@@ -6,7 +6,8 @@
  * the harmless suspect would become a dead letter, too.
  *
  * So a listener that gets a suspect while another suspect runs gives it back unstarted, which
- * counts as nothing, and listens again when the process is free.
+ * counts as nothing, and listens again when the process is free. A listener of all tenants keeps
+ * the suspect instead, because the store blames only the suspects whose start it has reported.
  *
  * The state is global, because all clients and listeners of a program crash together.
  *
@@ -36,6 +37,11 @@ export const isolation: {
   reserved: Promise<void> | null;
 } = { listeners: 0, reserved: null };
 
+/** For how long a suspect against which `crashes` count may keep other messages from starting. */
+export function reservedMsOf(crashes: number): number {
+  return RESERVED_MS * GROWTH ** crashes;
+}
+
 /**
  * Reserves the process for a suspect against which `crashes` count, and calls `run`. Call it only
  * while `isolation.reserved` is null.
@@ -50,7 +56,7 @@ export async function runIsolated(
     if (isolation.reserved === promise) isolation.reserved = null;
     resolve();
   };
-  const timer = after(RESERVED_MS * GROWTH ** crashes, release);
+  const timer = after(reservedMsOf(crashes), release);
   try {
     if (isolation.listeners > 1) await delay(HAND_BACK_MS);
     await run();

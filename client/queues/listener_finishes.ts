@@ -29,8 +29,11 @@ export interface FinishesOptions {
 export class Finishes {
   readonly #requests: Requests;
   readonly #options: FinishesOptions;
-  /** The completions that wait for the end of this turn of the event loop. */
-  readonly #batch: Finish[] = [];
+  /**
+   * The completions that wait for the end of this turn of the event loop, by the hash of their
+   * shard key: in a sharded database, two tenants can't share a transaction.
+   */
+  readonly #batches = new Map<number, Finish[]>();
 
   constructor(requests: Requests, options: FinishesOptions) {
     this.#requests = requests;
@@ -40,10 +43,17 @@ export class Finishes {
   /** Sends a finish. A failure goes alone, because a full disk may refuse its whole transaction. */
   add(finish: Finish): void {
     if (finish.errors.length > 0) return void this.#send([finish]);
-    if (this.#batch.push(finish) > 1) return;
+    const hash = this.#requests.shardHashOf(finish.queue);
+    const waiting = this.#batches.get(hash);
+    if (waiting !== undefined) return void waiting.push(finish);
+    if (this.#batches.set(hash, [finish]).size > 1) return;
     this.#requests.connections.atEndOfIteration(() => {
-      while (this.#batch.length > 0) {
-        void this.#send(this.#batch.splice(0, LIMITS.transactionOperationsMax));
+      const batches = [...this.#batches.values()];
+      this.#batches.clear();
+      for (const batch of batches) {
+        while (batch.length > 0) {
+          void this.#send(batch.splice(0, LIMITS.transactionOperationsMax));
+        }
       }
     });
   }
@@ -55,8 +65,12 @@ export class Finishes {
         await this.#requests.finishMessages(finishes);
         break;
       } catch (error) {
-        // A single message that is no longer held fails the whole transaction.
-        if (hasCode(error, "MESSAGE_NOT_HELD") && finishes.length > 1) {
+        // A single message that is no longer held fails the whole transaction. So do two tenants,
+        // if the client is connected to one shard by its name, and so computes no hashes.
+        if (
+          hasCode(error, "MESSAGE_NOT_HELD", "CROSS_SHARD") &&
+          finishes.length > 1
+        ) {
           for (const finish of finishes) void this.#send([finish]);
           return;
         }

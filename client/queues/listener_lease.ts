@@ -47,8 +47,11 @@ export interface ListenerLeaseOptions {
   readonly id: bigint;
   /** As in `ListenOptions`. */
   readonly leaseTtlMs: number;
-  /** When the request that has created the lease was sent, by `performance.now()`. */
-  readonly sentMs: number;
+  /**
+   * When the request that has created the lease was sent, by `performance.now()`; or the lease of
+   * which a split has made this copy.
+   */
+  readonly since: number | ListenerLease;
   /** Called after each successful renewal. */
   readonly onRenewed: () => void;
   /** Called when the store may have ended the lease, and given its messages to others. */
@@ -86,9 +89,16 @@ export class ListenerLease {
     this.#owner = owner;
     this.#options = options;
     this.#intervalMs = options.leaseTtlMs / RENEWALS_PER_TTL;
-    this.#confirmedMs = this.#sentMs = options.sentMs;
+    const { since, leaseTtlMs } = options;
+    if (typeof since === "number") {
+      this.#confirmedMs = this.#sentMs = since;
+      this.#doubtAt(since + grantedTtlMs(leaseTtlMs));
+    } else {
+      this.#confirmedMs = this.#sentMs = since.#confirmedMs;
+      this.doubt = since.doubt;
+      if (this.doubt === null) this.#doubtAt(since.#doubtAtMs);
+    }
     owner.endpoints.connections.dependents.add(this.#dependent);
-    this.#doubtAt(options.sentMs + grantedTtlMs(options.leaseTtlMs));
     this.#scheduleRenewal();
   }
 

@@ -1,7 +1,8 @@
 /**
  * The messages that a queue's listener holds under one lease, from their arrival until the store
  * knows how they have ended. A listener begins a new session after it has lost its lease, or has
- * given back a suspect (`isolation.ts`).
+ * given back a suspect (`isolation.ts`). A listener of all tenants has a session for each shard,
+ * and when a shard splits, the sessions of its halves take over the messages in every stage.
  *
  * ```text
  *   receive ─▶ waiting ─▶ running ─▶ finishing ─▶ gone
@@ -12,16 +13,17 @@
  * @module
  */
 
-import { delay } from "../../base/timer.ts";
+import { hasCode } from "../../base/errors.ts";
+import { after, delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_GET_MESSAGE } from "../../proto/generated/kvstore_client.ts";
-import type { Key } from "../keys.ts";
 import { randomLeaseId } from "../lease.ts";
 import type { Requests } from "../requests.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { DeliveryAges, TOLERANCE_MS } from "./delivery_ages.ts";
 import { GiveUpError, RetryAfterError } from "./handler_errors.ts";
 import {
+  type DeliveryName,
   HandlerRun,
   type ResultEncoder,
   type RunContext,
@@ -29,8 +31,9 @@ import {
 import { runIsolated } from "./isolation.ts";
 import { type Finish, Finishes } from "./listener_finishes.ts";
 import type { ListenerLease } from "./listener_lease.ts";
+import type { ListenerRoute, MessageSource } from "./listener_route.ts";
 import { failuresOf, QueueMessage } from "./queue_message.ts";
-import { RecentStarts } from "./recent_starts.ts";
+import { StartsByTenant } from "./recent_starts.ts";
 import {
   type FailureKind,
   failureKindOf,
@@ -41,13 +44,14 @@ import type { RunningHandlers } from "./running_handlers.ts";
 
 /** The pause before a message runs again that has gone back to the store after a refusal. */
 const REFUSAL_PAUSE_MS = 2000;
+/** How long a handler stays free for the message that replaces a tenant's late message. */
+const REPLACEMENT_MS_MAX = 250;
 
 /** The program's handler, bound to one message. */
 type Job = (context: RunContext) => unknown;
 
 export interface SessionOptions {
-  /** The path of the queue. */
-  readonly queue: Key;
+  readonly route: ListenerRoute;
   /** Null if the queue has no schema for results. */
   readonly encodeResult: ResultEncoder | null;
   /** Checks a message against the queue's schema. The run begins only after this check. */
@@ -66,19 +70,48 @@ export interface SessionOptions {
   readonly onClusterError: (error: unknown) => void;
 }
 
-/** A message that the store has handed to this session. */
-interface Held {
+/** A message that the store has handed to a listener. */
+export class Held {
+  /** A split can change the session during any `await`. */
+  session: ListenerSession;
   readonly message: api.QueueMessage;
+  readonly source: MessageSource;
   /** By `performance.now()`. */
   readonly arrivedMs: number;
   /** Under a rate limit, the delivery allows only one start, and only while it is fresh. */
   readonly rateLimit: api.RateLimit | null;
   /** The latest run of the handler for the message; null before the first run. */
-  run: HandlerRun | null;
+  run: HandlerRun | null = null;
+  /** How the job has ended; null until the listener begins to tell the store. */
+  finish: Finish | null = null;
+
+  constructor(
+    session: ListenerSession,
+    delivery: Pick<Held, "message" | "source" | "arrivedMs" | "rateLimit">,
+  ) {
+    this.session = session;
+    this.message = delivery.message;
+    this.source = delivery.source;
+    this.arrivedMs = delivery.arrivedMs;
+    this.rateLimit = delivery.rateLimit;
+  }
+
+  /** Why another listener may have the message by now; null if none can. */
+  get doubt(): unknown {
+    return this.session.doubt;
+  }
 }
 
+/** Whether a handler may be called now. Otherwise, its message goes back to the store. */
+type Timing = "early" | "on time" | "late";
+
 export class ListenerSession {
-  readonly leaseId = randomLeaseId();
+  readonly route: ListenerRoute;
+  readonly leaseId: bigint;
+  /** The number of places of `concurrency` that the runs from {@linkcode startNext} take. */
+  handlers = 0;
+  /** Among equally busy sessions, the lowest turn gets the next handler (`handler_pool.ts`). */
+  turn = 0;
   /** Null until the node has created the lease. */
   lease: ListenerLease | null = null;
   /** Aborted when the session takes no more messages. Its running handlers may still finish. */
@@ -95,13 +128,24 @@ export class ListenerSession {
   readonly #refused: RefusedMessages<Held>;
   readonly #finishes: Finishes;
   readonly #ages = new DeliveryAges();
-  readonly #starts = new RecentStarts();
+  readonly #starts: StartsByTenant;
   /** The messages whose runs were cut short after the session closed. They go back at its end. */
-  readonly #stoppedIds: string[] = [];
+  readonly #stoppedDeliveries: number[] = [];
+  /** The functions to call when the next response arrives. */
+  readonly #onArrival = new Set<() => void>();
 
-  constructor(requests: Requests, options: SessionOptions) {
+  /**
+   * `parent` is the session of a shard that has split, if this session is for one of its halves.
+   */
+  constructor(
+    requests: Requests,
+    { parent, ...options }: SessionOptions & { parent?: ListenerSession },
+  ) {
     this.#requests = requests;
     this.#options = options;
+    this.route = options.route;
+    this.leaseId = parent?.leaseId ?? randomLeaseId();
+    this.#starts = parent ? parent.#starts : new StartsByTenant();
     this.#refused = new RefusedMessages((held) => {
       this.#waiting.push(held);
       options.onChange();
@@ -132,15 +176,52 @@ export class ListenerSession {
     return this.#waiting.length > 0 && !this.closed.signal.aborted;
   }
 
-  /** True if the message that {@linkcode startNext} would start is a suspect (`isolation.ts`). */
-  get isNextSuspect(): boolean {
-    return this.#waiting[0]?.message.crashes !== undefined;
+  /** The message that {@linkcode startNext} would start. */
+  get next(): Held | undefined {
+    return this.#waiting[0];
   }
 
-  /** After {@linkcode dropUnstarted}: the unfinished messages whose attempts count. */
-  get startedIds(): string[] {
-    return Array.from(this.#held.values(), ({ message }) => message.id)
-      .concat(this.#stoppedIds);
+  /** True if a crash would count against the next message while it waits (`isolation.ts`). */
+  get isNextBlamable(): boolean {
+    const { next } = this;
+    return next?.message.crashes !== undefined &&
+      next.source.tenant === undefined;
+  }
+
+  /** After {@linkcode dropUnstarted}: the unfinished deliveries whose attempts count. */
+  get startedDeliveries(): number[] {
+    return [...this.#held.keys(), ...this.#stoppedDeliveries];
+  }
+
+  /** True until the store knows how the message has ended, or the session has given it up. */
+  has({ message }: Held): boolean {
+    return this.#held.has(message.delivery);
+  }
+
+  /** Ends this session after a split, and returns the sessions that have its messages now. */
+  divide(routes: readonly ListenerRoute[]): ListenerSession[] {
+    const halves = routes.map((route) =>
+      new ListenerSession(this.#requests, {
+        ...this.#options,
+        route,
+        parent: this,
+      })
+    );
+    const unstarted = new Set([
+      ...this.#waiting.splice(0),
+      ...this.#refused.close(),
+    ]);
+    for (const [delivery, held] of this.#held) {
+      const half = halves.find(({ route }) => route.covers(held.source.queue))!;
+      held.session = half;
+      half.#held.set(delivery, held);
+      if (unstarted.has(held)) half.#waiting.push(held);
+      // If this session's own attempt gets through too, the store refuses the later finish.
+      if (held.finish !== null) half.#finishes.add(held.finish);
+    }
+    this.#held.clear();
+    this.lose(new Error("The shard was split"));
+    return halves;
   }
 
   /**
@@ -152,21 +233,26 @@ export class ListenerSession {
   receiver(): (response: api.ListenResponse) => void {
     const known = new Set(this.#held.keys());
     const sentMs = performance.now();
-    return ({ messages, nowMs: storeMs, rateLimit }) => {
+    return (response) => {
+      const { messages, origins, nowMs: storeMs } = response;
       if (storeMs !== undefined) this.#ages.calibrate({ sentMs, storeMs });
       const arrivedMs = performance.now();
-      for (const message of messages) {
+      for (const [at, message] of messages.entries()) {
         if (known.has(message.delivery)) continue;
-        const held = { message, arrivedMs, rateLimit, run: null };
+        const source = this.route.sourceOf(origins[at]);
+        const { rateLimit } = origins[at] ?? response;
+        const held = new Held(this, { message, source, arrivedMs, rateLimit });
         this.#held.set(message.delivery, held);
         this.#waiting.push(held);
       }
+      for (const wake of this.#onArrival) wake();
       this.#options.onChange();
     };
   }
 
   /** Runs the handler for the first waiting message. `onHandlerEnd` follows exactly once. */
   startNext(nowMs: number): void {
+    this.handlers++;
     void this.#handle(this.#waiting.shift()!, nowMs);
   }
 
@@ -190,17 +276,17 @@ export class ListenerSession {
   }
 
   async #handle(held: Held, nowMs: number): Promise<void> {
-    const { queue, prepare, running, graceMs } = this.#options;
+    const { prepare, running, graceMs } = this.#options;
     const { onHandlerEnd, onHandlerError } = this.#options;
-    const delivered = held.message;
+    const { message: delivered, source: { queue, requests, tenant } } = held;
     const { id, delivery, timeoutMs: timeLimitMs = 0, crashes } = delivered;
     const lease = this.leaseId;
     const name = { queue, lease, id, delivery };
     const waitedMs = Math.floor(Math.max(0, nowMs - held.arrivedMs)) ||
       undefined;
-    const run = new HandlerRun(this.#requests, {
+    const run = new HandlerRun(requests, {
       name,
-      holder: this,
+      holder: held,
       encodeResult: this.#options.encodeResult,
       waitedMs,
       hasKey: delivered.orderKey !== "",
@@ -211,12 +297,17 @@ export class ListenerSession {
     // The handler gets a copy of the value: it may change these bytes, and then run again.
     const value = new Uint8Array(delivered.value);
     const message = new QueueMessage(delivered, value);
+    if (tenant) Object.assign(message, { tenant });
     const { tracing } = this.#requests.connections;
     let isUnstarted = false;
     const start = async () => {
+      if (crashes !== undefined && tenant !== undefined) {
+        isUnstarted = !await this.#reportStart(name);
+        if (isUnstarted) return;
+      }
       const prepared = prepare(message);
       const job = prepared instanceof Promise ? await prepared : prepared;
-      const timing = this.#admit(held, nowMs - held.arrivedMs);
+      const timing = held.session.#admit(held, nowMs - held.arrivedMs);
       isUnstarted = timing !== "on time";
       if (!isUnstarted) await run.execute(job);
       // Without a pause, the message would go back and forth at the rate of commits.
@@ -233,12 +324,63 @@ export class ListenerSession {
       thrown = { error };
       if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
     }
+    held.session.#conclude(held, { run, thrown, isUnstarted, waitedMs });
+    if (isUnstarted && tenant !== undefined) await held.session.#keepTurn();
+    this.handlers--;
+    onHandlerEnd();
+  }
+
+  /**
+   * Tells the store that a crash from now on counts against a suspect. False if that has failed.
+   */
+  async #reportStart(name: DeliveryName): Promise<boolean> {
+    try {
+      await this.#requests.changeQueue(name.queue, {
+        change: { type: "report", ...name },
+      });
+      return true;
+    } catch (error) {
+      if (!hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) {
+        this.#options.onClusterError(error);
+      }
+      return false;
+    }
+  }
+
+  /**
+   * After a message has gone back unstarted, waits briefly for the next message of this shard. If
+   * another shard got the handler, that message would be too late for its rate limit too, for ever.
+   */
+  async #keepTurn(): Promise<void> {
+    this.turn = 0;
+    if (this.hasWaiting || this.closed.signal.aborted) return;
+    await new Promise<void>((resolve) => {
+      const wake = () => {
+        clearTimeout(timer);
+        this.#onArrival.delete(wake);
+        resolve();
+      };
+      const timer = after(REPLACEMENT_MS_MAX, wake);
+      this.#onArrival.add(wake);
+    });
+  }
+
+  /** Decides what follows a run. `thrown` is null if the run hasn't thrown. */
+  #conclude(
+    held: Held,
+    { run, thrown, isUnstarted, waitedMs }: {
+      run: HandlerRun;
+      thrown: { error: unknown } | null;
+      isUnstarted: boolean;
+      waitedMs: number | undefined;
+    },
+  ): void {
     const finish: Finish = {
       type: "finish",
-      queue,
-      lease,
-      id,
-      delivery,
+      queue: held.source.queue,
+      lease: this.leaseId,
+      id: held.message.id,
+      delivery: held.message.delivery,
       errors: [],
       waitedMs,
     };
@@ -251,20 +393,21 @@ export class ListenerSession {
         (thrown ? thrown.error : "The handler's signal was aborted");
       void this.#fail(held, { run, finish, error });
     }
-    onHandlerEnd();
   }
 
   /** The last check before a handler is called. Nothing may be awaited between the two. */
-  #admit(
-    { message, rateLimit }: Held,
-    waitedMs: number,
-  ): "early" | "on time" | "late" {
+  #admit({ message, source, rateLimit }: Held, waitedMs: number): Timing {
     if (this.closed.signal.aborted || this.doubt !== null) return "late";
     if (rateLimit === null) return "on time";
     const nowMs = performance.now();
-    if (!this.#ages.admit(message, { nowMs, waitedMs })) return "late";
-    const start = { startMs: nowMs, deliveredAtMs: message.deliveredAtMs ?? 0 };
-    return this.#starts.admit(start, rateLimit) ? "on time" : "early";
+    const tenant = source.tenant ?? "";
+    const { deliveredAtMs = 0 } = message;
+    const delivery = { id: `${tenant}/${message.id}`, deliveredAtMs };
+    if (!this.#ages.admit(delivery, { nowMs, waitedMs })) return "late";
+    const start = { startMs: nowMs, deliveredAtMs };
+    return this.#starts.of(tenant).admit(start, rateLimit)
+      ? "on time"
+      : "early";
   }
 
   /** Decides what follows a run that has thrown `error`, or has been interrupted. */
@@ -274,7 +417,7 @@ export class ListenerSession {
   ): Promise<void> {
     const kind = kindOfEnd(run, error);
     const failure = { ...finish, errors: failuresOf(error) };
-    const { id, attempt } = held.message;
+    const { delivery, attempt } = held.message;
     // Only the store can give another place in a rate limit. And only the store knows whether a
     // message that keeps its key has succeeded, because it counts as running either way.
     const goesBack = held.rateLimit !== null ||
@@ -283,13 +426,16 @@ export class ListenerSession {
       ? attempt <= TIMEOUTS_MAX
       : this.#refused.mayWait(held, kind);
     if (isExcused && this.closed.signal.aborted) {
-      this.#stoppedIds.push(id);
+      this.#stoppedDeliveries.push(delivery);
       this.#end(held, null);
     } else if (isExcused && goesBack) {
       this.#end(held, { ...failure, retryAfterMs: REFUSAL_PAUSE_MS });
     } else if (isExcused) {
-      const isHeld = !run.mayHaveCompleted || await this.#holds(held.message);
-      if (!isHeld || !this.#refused.add(held, kind)) this.#end(held, null);
+      const isHeld = !run.mayHaveCompleted || await this.#holds(held);
+      const { session } = held;
+      if (!isHeld || !session.#refused.add(held, kind)) {
+        session.#end(held, null);
+      }
     } else if (error instanceof RetryAfterError) {
       this.#end(held, { ...failure, retryAfterMs: error.delayMs });
     } else if (error instanceof GiveUpError) {
@@ -300,6 +446,7 @@ export class ListenerSession {
   /** Ends the work on a message. `finish` is null if the store needn't be told anything. */
   #end(held: Held, finish: Finish | null): void {
     this.#refused.end(held);
+    held.finish = finish;
     if (finish === null) this.#forget(held.message);
     else this.#finishes.add(finish);
   }
@@ -310,11 +457,12 @@ export class ListenerSession {
   }
 
   /** Asks the store whether a delivery is still running. False once the session is lost. */
-  async #holds({ id, delivery }: api.QueueMessage): Promise<boolean> {
-    const { queue, onClusterError } = this.#options;
-    const { signal } = this.#lost;
+  async #holds(held: Held): Promise<boolean> {
+    const { message: { id, delivery }, source: { queue } } = held;
+    const { onClusterError } = this.#options;
     const owner = this.#requests.ownerOf(queue);
-    for (let attempts = 1; !signal.aborted; attempts++) {
+    for (let attempts = 1; !held.session.isLost; attempts++) {
+      const { signal } = held.session.#lost;
       try {
         const { message } = await owner
           .call(QUEUES_GET_MESSAGE, { queue, id }, { signal });

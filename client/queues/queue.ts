@@ -30,12 +30,8 @@ import {
 import type { Key, Value } from "../keys.ts";
 import type { Requests } from "../requests.ts";
 import type { Shard } from "../shards.ts";
-import {
-  parseJson,
-  type StandardSchema,
-  toStored,
-} from "../views/json_schema.ts";
-import type { RunContext } from "./handler_run.ts";
+import { parseJson, type StandardSchema } from "../views/json_schema.ts";
+import { routeOfQueue } from "./listener_route.ts";
 import {
   LISTEN_OPTIONS,
   type ListenOptions,
@@ -52,6 +48,7 @@ import {
   type QueueTarget,
 } from "./queue_message.ts";
 import { awaitResult, type ResultOptions } from "./queue_result.ts";
+import { bindHandler, toJson } from "./queue_schemas.ts";
 import {
   changesOf,
   type QueueConfiguration,
@@ -207,7 +204,7 @@ export class Queue<
       checkBytes("value", value);
       return value;
     }
-    return this.#toJson(value, this.#schema);
+    return toJson({ key: this.name, value }, this.#schema);
   }
 
   /**
@@ -246,24 +243,17 @@ export class Queue<
     handler: MessageHandler<Output, Results>,
     options: ListenOptions = {},
   ): Promise<QueueListener> {
-    checkArgument("handler", { kind: "callback", value: handler });
+    const bound = bindHandler(handler, {
+      name: this.name,
+      schema: this.#schema,
+      resultSchema: this.#resultSchema,
+    });
     checkOptions(options, LISTEN_OPTIONS);
-    const resultSchema = this.#resultSchema;
+    const routes = [routeOfQueue(this.#requests, this.path)];
     return await QueueListener.start(this.#requests, {
       ...options,
-      queue: this.path,
-      encodeResult: resultSchema
-        ? (result) => this.#toJson(result, resultSchema)
-        : null,
-      prepare: (message) => {
-        // Without a schema, the type `Output` is `Uint8Array`, so the cast is safe.
-        const data = this.#schema
-          ? this.#parse(message.value)
-          : message.value as Output;
-        const bind = (data: Output) => (context: RunContext) =>
-          handler(Object.assign(message, { data }), context);
-        return data instanceof Promise ? data.then(bind) : bind(data);
-      },
+      ...bound,
+      routes,
     });
   }
 
@@ -324,7 +314,10 @@ export class Queue<
     await this.#configure(changesOf(configuration), options);
   }
 
-  /** Returns what {@linkcode Queue.configure} and {@linkcode Queue.pause} have set. */
+  /**
+   * Returns what {@linkcode Queue.configure} and {@linkcode Queue.pause} have set, together with
+   * what the queue inherits from {@linkcode TenantQueues.configure}.
+   */
   async settings(options: CallOptions = {}): Promise<QueueSettings> {
     return settingsOf((await this.#describe(options)).settings);
   }
@@ -534,17 +527,6 @@ export class Queue<
     const queue = this.path;
     const change = { type: "configureQueue", queue, ...changes } as const;
     await this.#requests.changeQueue(queue, { ...options, change });
-  }
-
-  #toJson(value: unknown, schema: StandardSchema): string | Promise<string> {
-    const stored = toStored({ key: this.name, value }, schema);
-    return stored instanceof Promise
-      ? stored.then(({ text }) => text)
-      : stored.text;
-  }
-
-  #parse(value: Uint8Array): Output | Promise<Output> {
-    return parseJson({ key: this.name, value }, this.#schema);
   }
 
   #describe(options: CallOptions): Promise<api.GetQueueResponse> {

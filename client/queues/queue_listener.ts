@@ -1,7 +1,7 @@
 /**
  * Runs a handler for the messages that the store hands to a listener: see the service `Queues` in
- * `proto/kvstore.proto`. This module keeps the stream open, and decides when a handler starts.
- * `listener_session.ts` follows each message from its arrival to its end.
+ * `proto/kvstore.proto`. This module keeps the streams open. `handler_pool.ts` decides when a
+ * handler starts, and `listener_session.ts` follows each message from its arrival to its end.
  *
  * The messages that a listener is handling are tied to its lease (`listener_lease.ts`), so other
  * listeners get them if its program dies.
@@ -33,10 +33,10 @@ import { Deadline } from "../transport/deadline.ts";
 import type { Endpoint } from "../transport/endpoints.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { emitWarning, holderName, inspect } from "../transport/runtime.ts";
-import { KeyValue } from "../key_value.ts";
 import { responseReader } from "../transport/messages.ts";
 import type { Requests } from "../requests.ts";
 import { Condition } from "../condition.ts";
+import { HandlerPool } from "./handler_pool.ts";
 import type { MessageContext } from "./handler_run.ts";
 import { isolation } from "./isolation.ts";
 import {
@@ -44,12 +44,12 @@ import {
   LEASE_TTL_MS_MAX,
   ListenerLease,
 } from "./listener_lease.ts";
+import type { ListenerRoute } from "./listener_route.ts";
 import { ListenerSession, type SessionOptions } from "./listener_session.ts";
 import { checkBetween } from "./queue_limits.ts";
 import type { QueueMessage } from "./queue_message.ts";
 import type { PlainResults, ResultTypes } from "./result_types.ts";
 import { RunningHandlers } from "./running_handlers.ts";
-import { claimTurn } from "./turn_budget.ts";
 
 /**
  * Handles one message, and completes it by returning. The returned value is the result if the
@@ -115,7 +115,8 @@ export const LISTEN_OPTIONS = {
 
 type Options =
   & ListenOptions
-  & Pick<SessionOptions, "queue" | "encodeResult" | "prepare">;
+  & Pick<SessionOptions, "encodeResult" | "prepare">
+  & { readonly routes: readonly ListenerRoute[] };
 
 const LEASE_TTL_MS = 10_000;
 const GRACE_MS = 5000;
@@ -126,19 +127,13 @@ const LEAVE_MS = 250;
 export class QueueListener implements AsyncDisposable {
   readonly #requests: Requests;
   readonly #options: Required<Omit<Options, "signal">>;
-  /**
-   * Resolves `start`, and becomes null, when the first stream is open. Until then, an error ends
-   * the listener instead of causing a retry.
-   */
-  #starting: PromiseWithResolvers<void> | null = Promise.withResolvers();
+  /** Resolves `start` when no session is starting any more. */
+  readonly #started = Promise.withResolvers<void>();
+  /** The first sessions, until their streams are open. Their errors end the listener. */
+  readonly #starting: Set<ListenerSession>;
   readonly #stopping = new AbortController();
   readonly #finished: Promise<void>;
-  #session: ListenerSession;
-  /**
-   * The number of running handlers, including the handlers of earlier sessions. A handler that was
-   * left behind no longer counts: if it hangs, it would block the listener for ever.
-   */
-  #handlers = 0;
+  readonly #pool: HandlerPool;
   readonly #running = new RunningHandlers();
   /** True once `stop` has exceeded its timeout, and no longer waits for handlers. */
   #isOverdue = false;
@@ -158,8 +153,10 @@ export class QueueListener implements AsyncDisposable {
       graceMs,
       onError,
     };
-    this.#session = this.#newSession();
-    this.#finished = this.#run();
+    this.#pool = new HandlerPool(concurrency);
+    const sessions = options.routes.map((route) => this.#newSession(route));
+    this.#starting = new Set(sessions);
+    this.#finished = this.#run(sessions);
   }
 
   /**
@@ -184,7 +181,7 @@ export class QueueListener implements AsyncDisposable {
     }
     const listener = new QueueListener(requests, options);
     await new Deadline({ timeoutMs, signal }).wait(
-      listener.#starting!.promise,
+      listener.#started.promise,
       "The listener did not start",
     ).catch((error) => {
       void listener.stop();
@@ -208,20 +205,17 @@ export class QueueListener implements AsyncDisposable {
   async stop(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     checkOptions(options, { timeoutMs: "duration" });
     const { timeoutMs = Infinity } = options;
-    this.#stopping.abort();
-    this.#session.closed.abort();
-    this.#session.lease?.stopOutlastingOutages();
-    this.#state.notify();
+    this.#beginStop();
     if (await resolvesWithin(this.#finished, timeoutMs)) return;
     const reason = new Error("The listener was stopped");
     this.#running.abortAll(reason);
     // Each run ends its own grace period. This bound is for a schema or a commit that hangs.
-    const settled = this.#state.until(() => this.#handlers === 0);
+    const settled = this.#state.until(() => this.#pool.isIdle);
     await resolvesWithin(settled, this.#options.graceMs);
     // Jobs that have ended in the grace period would run again if the listener left first.
     if (await resolvesWithin(this.#finished, LEAVE_MS / 2)) return;
     this.#isOverdue = true;
-    this.#lose(this.#session, reason);
+    this.#loseAll(reason);
     await resolvesWithin(this.#finished, LEAVE_MS / 2);
   }
 
@@ -230,13 +224,22 @@ export class QueueListener implements AsyncDisposable {
     await this.stop();
   }
 
-  #newSession(): ListenerSession {
+  #beginStop(): void {
+    this.#stopping.abort();
+    for (const session of this.#pool.sessions) {
+      session.closed.abort();
+      session.lease?.stopOutlastingOutages();
+    }
+    this.#state.notify();
+  }
+
+  #newSession(route: ListenerRoute): ListenerSession {
     const onChange = () => {
-      this.#dispatch();
+      this.#pool.dispatch();
       this.#state.notify();
     };
-    return new ListenerSession(this.#requests, {
-      queue: this.#options.queue,
+    const session = new ListenerSession(this.#requests, {
+      route,
       encodeResult: this.#options.encodeResult,
       prepare: this.#options.prepare,
       running: this.#running,
@@ -244,60 +247,84 @@ export class QueueListener implements AsyncDisposable {
       stopping: this.#stopping.signal,
       onChange,
       onHandlerEnd: () => {
-        this.#handlers--;
+        this.#pool.release();
         onChange();
       },
       onHandlerError: (error, message) => this.#report(error, message),
       onClusterError: (error) => this.#onClusterError(error),
     });
+    this.#pool.sessions.add(session);
+    return session;
   }
 
-  async #run(): Promise<void> {
-    const { signal } = this.#stopping;
-    const { concurrency } = this.#options;
+  async #run(sessions: readonly ListenerSession[]): Promise<void> {
     isolation.listeners++;
-    while (!signal.aborted) {
-      const session = this.#session;
-      await this.#listen(session);
-      const reserved = session.isNextSuspect && isolation.reserved;
+    await Promise.all(sessions.map((session) => this.#serve(session)));
+    isolation.listeners--;
+    await this.#handlersEnded();
+    this.#running.close();
+    this.#pool.close();
+  }
+
+  /** Runs a session, and the sessions that follow it on its route, until the listener stops. */
+  async #serve(first: ListenerSession): Promise<void> {
+    const { signal } = this.#stopping;
+    for (let session = first;; session = this.#newSession(session.route)) {
+      const routes = await this.#listen(session);
+      if (routes && !session.closed.signal.aborted) {
+        const halves = this.#divide(session, routes);
+        return void await Promise.all(halves.map((half) => this.#serve(half)));
+      }
+      const reserved = session.isNextBlamable && isolation.reserved;
       await this.#leave(session);
-      this.#session = this.#newSession();
+      this.#pool.sessions.delete(session);
       // If the listener returned now, it would get the suspect again that it has just given back.
       if (reserved) {
         await new Deadline({ signal }).wait(reserved).catch(() => {});
       }
-      await this.#state.until(() =>
-        this.#handlers < concurrency || signal.aborted
-      );
+      await this.#state.until(() => !this.#pool.isClogged || signal.aborted);
+      if (signal.aborted) return;
     }
-    isolation.listeners--;
-    await this.#handlersEnded();
-    this.#running.close();
+  }
+
+  /** Replaces the session of a shard that has split. Its running handlers notice nothing. */
+  #divide(
+    session: ListenerSession,
+    routes: readonly ListenerRoute[],
+  ): ListenerSession[] {
+    const halves = session.divide(routes);
+    for (const half of halves) {
+      this.#pool.sessions.add(half);
+      if (this.#starting.has(session)) this.#starting.add(half);
+      if (session.lease !== null) this.#begin(half, session.lease);
+    }
+    this.#pool.sessions.delete(session);
+    this.#endStart(session);
+    return halves;
   }
 
   #handlersEnded(): Promise<void> {
-    return this.#state.until(() => this.#handlers === 0 || this.#isOverdue);
+    return this.#state.until(() => this.#pool.isIdle || this.#isOverdue);
   }
 
-  /** Keeps a stream open until the session is closed. */
-  async #listen(session: ListenerSession): Promise<void> {
-    const { signal } = session.closed;
-    const owner = this.#requests.ownerOf(this.#options.queue);
+  /** Keeps a stream open until the session is closed, or returns the routes after a split. */
+  async #listen(session: ListenerSession): Promise<ListenerRoute[] | void> {
+    const { route, closed: { signal } } = session;
     for (let attempts = 1; !signal.aborted; attempts++) {
       try {
-        return await owner.retry(
+        return await route.streams.retry(
           (endpoint, attempt) =>
             this.#stream(endpoint, { ...attempt, session }),
           { timeoutMs: Infinity, signal },
-        );
+        ).catch((error) => route.successors(error, signal));
       } catch (error) {
         if (signal.aborted) return;
         // A program must be able to start although the store is full. Its listener waits for room.
-        if (hasClass(error, "full")) this.#endStart();
-        this.#starting?.reject(error);
+        if (hasClass(error, "full")) this.#endStart(session);
         // CANCELLED means that the client is closed.
-        if (this.#starting || hasCode(error, "CANCELLED")) {
-          return this.#stopping.abort();
+        if (this.#starting.has(session) || hasCode(error, "CANCELLED")) {
+          this.#started.reject(error);
+          return this.#beginStop();
         }
         if (hasCode(error, "LEASE_NOT_FOUND")) {
           return this.#lose(session, error);
@@ -315,7 +342,7 @@ export class QueueListener implements AsyncDisposable {
       session: ListenerSession;
     },
   ): Promise<void> {
-    const { queue, concurrency, prefetch, leaseTtlMs: ttlMs } = this.#options;
+    const { concurrency, prefetch, leaseTtlMs: ttlMs } = this.#options;
     const { promise, reject } = Promise.withResolvers<void>();
     const sentMs = performance.now();
     const receive = session.receiver();
@@ -340,7 +367,7 @@ export class QueueListener implements AsyncDisposable {
       () => call.fail(noResponse(endpoint.address)),
     );
     call.send(encode(QUEUES_LISTEN.writeRequest, {
-      queue,
+      queue: session.route.queue,
       lease: session.leaseId,
       ttlMs: session.lease === null ? grantedTtlMs(ttlMs) : 0,
       concurrency,
@@ -352,25 +379,29 @@ export class QueueListener implements AsyncDisposable {
   }
 
   /** Starts to renew the lease that the node has created for a session. */
-  #begin(session: ListenerSession, sentMs: number): void {
-    const { queue, leaseTtlMs } = this.#options;
-    session.lease = new ListenerLease(this.#requests.ownerOf(queue), {
+  #begin(session: ListenerSession, since: number | ListenerLease): void {
+    session.lease = new ListenerLease(session.route.leaseOwner, {
       id: session.leaseId,
-      leaseTtlMs,
-      sentMs,
-      onRenewed: this.#dispatch,
+      leaseTtlMs: this.#options.leaseTtlMs,
+      since,
+      onRenewed: this.#pool.dispatch,
       onDoubt: (reason) => {
         this.#report(reason);
         session.interrupt(reason);
       },
       onLost: (reason) => this.#lose(session, reason),
     });
-    this.#endStart();
+    this.#endStart(session);
   }
 
-  #endStart(): void {
-    this.#starting?.resolve();
-    this.#starting = null;
+  #endStart(session: ListenerSession): void {
+    this.#starting.delete(session);
+    if (this.#starting.size === 0) this.#started.resolve();
+  }
+
+  #loseAll(reason: unknown): void {
+    for (const session of this.#pool.sessions) session.lose(reason);
+    this.#state.notify();
   }
 
   #lose(session: ListenerSession, reason: unknown): void {
@@ -387,18 +418,17 @@ export class QueueListener implements AsyncDisposable {
    * running handlers, and revokes the lease. If that fails, the lease expires by itself.
    */
   async #leave(session: ListenerSession): Promise<void> {
-    const { queue } = this.#options;
+    const { route, leaseId: lease } = session;
     session.dropUnstarted();
+    // The other sessions may have waited for a suspect among the dropped messages.
+    this.#pool.dispatch();
     const stop = (leave: boolean) =>
-      this.#requests.changeQueue(queue, {
-        change: {
-          type: "stopListening",
-          queue,
-          lease: session.leaseId,
-          started: session.startedIds,
-          startedDeliveries: [],
-          leave,
-        },
+      route.stop({
+        queue: route.queue,
+        lease,
+        started: [],
+        startedDeliveries: session.startedDeliveries,
+        leave,
       });
     if (!session.isEmpty) stop(false).catch(() => {});
     await this.#state.until(() => session.isEmpty || session.isLost);
@@ -409,8 +439,7 @@ export class QueueListener implements AsyncDisposable {
     const hasLeft = await this.#untilAccepted(() => stop(true));
     session.lease?.close();
     if (!hasLeft || session.lease === null) return;
-    await new KeyValue(this.#requests.beside(queue)).revoke(session.leaseId)
-      .catch(() => {});
+    await route.revoke(lease).catch(() => {});
   }
 
   /**
@@ -434,22 +463,6 @@ export class QueueListener implements AsyncDisposable {
     }
   }
 
-  /** Starts handlers for the waiting messages, as far as `concurrency` and the lease allow. */
-  readonly #dispatch = (): void => {
-    const session = this.#session;
-    while (this.#handlers < this.#options.concurrency && session.hasWaiting) {
-      // Closing the session gives the suspect back to the store (`isolation.ts`).
-      if (isolation.reserved && session.isNextSuspect) {
-        return session.closed.abort();
-      }
-      const nowMs = performance.now();
-      if (!session.lease?.allowsStart(nowMs)) return;
-      if (!claimTurn(nowMs, this.#dispatch)) return;
-      this.#handlers++;
-      session.startNext(nowMs);
-    }
-  };
-
   /** Reports the failure of one of the listener's own calls. */
   #onClusterError(error: unknown): void {
     const failure = lastFailureOf(error);
@@ -466,7 +479,7 @@ export class QueueListener implements AsyncDisposable {
     this.#isReplaced = true;
     this.#report(error);
     this.#stopping.abort();
-    this.#lose(this.#session, error);
+    this.#loseAll(error);
   }
 
   #report(error: unknown, message?: QueueMessage): void {

@@ -157,6 +157,8 @@ export class QueueMessage {
   readonly waitedMs: number | null;
   /** Milliseconds from the start of the last run to the completion; null unless it is completed. */
   readonly ranMs: number | null;
+  /** Only in the handler and in `onError` of a listener for all tenants: the message's tenant. */
+  declare readonly tenant?: string;
 
   /** @internal */
   constructor(message: api.QueueMessage, value: Uint8Array = message.value) {

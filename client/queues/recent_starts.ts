@@ -6,6 +6,7 @@
  * @module
  */
 
+import { LIMITS } from "../../base/limits.ts";
 import type { RateLimit } from "../../proto/generated/kvstore_client.ts";
 import { TOLERANCE_MS } from "./delivery_ages.ts";
 
@@ -36,5 +37,24 @@ export class RecentStarts {
       this.#starts = this.#starts.slice(-count);
     }
     return true;
+  }
+}
+
+/** The recent starts of each tenant, because each tenant has its own rate limit. */
+export class StartsByTenant {
+  /** When `#current` is full, it replaces `#previous`. So tenants without jobs are forgotten. */
+  #current = new Map<string, RecentStarts>();
+  #previous = new Map<string, RecentStarts>();
+
+  of(tenant: string): RecentStarts {
+    let starts = this.#current.get(tenant);
+    if (starts !== undefined) return starts;
+    starts = this.#previous.get(tenant) ?? new RecentStarts();
+    if (this.#current.size === LIMITS.listenerConcurrencyMax) {
+      this.#previous = this.#current;
+      this.#current = new Map();
+    }
+    this.#current.set(tenant, starts);
+    return starts;
   }
 }

@@ -16,11 +16,15 @@ import {
 } from "../arguments.ts";
 import { Indexes } from "../indexes.ts";
 import { keyOf } from "../keys.ts";
+import type { Value } from "../keys.ts";
 import { Keyspace } from "../keyspace.ts";
+import { queueSchemasOf } from "../queues/queue_schemas.ts";
+import type { ResultTypes, TypedResults } from "../queues/result_types.ts";
 import type { Requests } from "../requests.ts";
 import type { IndexDeclarations } from "../views/json_index_types.ts";
 import { checkSchema, type StandardSchema } from "../views/json_schema.ts";
 import type { JsonOptions } from "../views/json_view.ts";
+import { TenantQueues } from "./tenant_queues.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
 import { TenantViews } from "./tenant_views.ts";
 
@@ -93,6 +97,50 @@ export class Tenants {
    */
   get indexes(): Pick<Indexes, "create" | "drop" | "list"> {
     return new Indexes(this.#requests.within(keyOf(EVERY_TENANT)));
+  }
+
+  /**
+   * Returns the queues with this name in all tenants, so that one listener can serve them. The
+   * arguments are as in {@linkcode Client.queue}.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const greetings = kv.tenants.queue("greetings");
+   * await greetings.of("acme").enqueue("hello");
+   *
+   * const greeted = Promise.withResolvers<string>();
+   * await using _ = await greetings.listen((_, { tenant }) => greeted.resolve(tenant));
+   * console.log(await greeted.promise); // acme
+   * ```
+   */
+  queue(name: string): TenantQueues;
+  /** Returns queues whose values are JSON. */
+  queue<Input, Output = Input>(
+    name: string,
+    schema: StandardSchema<Input, Output>,
+  ): TenantQueues<Input, Output>;
+  /** Returns queues whose results are JSON, too. */
+  queue<
+    Input = Value,
+    Output = Uint8Array,
+    ResultInput = never,
+    ResultOutput = ResultInput,
+  >(
+    name: string,
+    schema: StandardSchema<Input, Output> | undefined,
+    options: { readonly result: StandardSchema<ResultInput, ResultOutput> },
+  ): TenantQueues<Input, Output, TypedResults<ResultInput, ResultOutput>>;
+  queue<Input, Output, Results extends ResultTypes>(
+    name: string,
+    schema?: StandardSchema<Input, Output>,
+    options: { readonly result?: StandardSchema } = {},
+  ): TenantQueues<Input, Output, Results> {
+    return new TenantQueues(
+      this.#requests,
+      queueSchemasOf(name, schema, options),
+    );
   }
 
   /**

@@ -84,6 +84,8 @@ const WRONG: readonly (readonly [string, Call])[] = [
   ["concurrency", (kv) => kv.queue("q").listen(() => {}, { concurrency: 0 })],
   ["id", (kv) => kv.queue("q").drop(undefined as never)],
   ["timeout", (kv) => kv.queues({ timeout: 5 } as never).next()],
+  ["tenant", (kv) => kv.tenants.queue("q").of("")],
+  ["handler", (kv) => kv.tenants.queue("q").listen(undefined as never)],
   ["tenant", (kv) => kv.tenants.erase("a/b")],
   ["timeout", (kv) => kv.tenants.erase("a", { timeout: 5 } as never)],
   ["prefx", (kv) => kv.delete({ prefx: "a" } as never)],

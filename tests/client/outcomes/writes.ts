@@ -288,6 +288,25 @@ const STARTS = scenarios(async ({ kv }) => {
     cleanup.use(await queue.listen(() => {}, LISTENER)),
 });
 
+const TENANT_QUEUES = scenarios(async ({ client, name }) => {
+  const queues = client.tenants.queue(name),
+    paused = client.tenants.queue(`${name} paused`);
+  await paused.pause();
+  return [
+    { queues, paused },
+    () =>
+      Promise.all([queues.settings(), paused.settings(), queues.listeners()]),
+  ];
+}, {
+  "TenantQueues.configure": ({ queues }) =>
+    queues.configure({ defaults: { backoffMs: [1] } }),
+  "TenantQueues.pause": ({ queues }) => queues.pause(),
+  "TenantQueues.resume": ({ paused }) => paused.resume(),
+  "TenantQueues.undeclare": ({ paused }) => paused.undeclare(),
+  "TenantQueues.listen": async ({ queues }, { cleanup }) =>
+    cleanup.use(await queues.listen(() => {}, LISTENER)),
+});
+
 const STOPS = scenarios(async ({ kv }) => {
   const queue = kv.queue("q");
   return [await queue.listen(() => {}, LISTENER), () => stateOfQueue(queue)];
@@ -595,6 +614,7 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   ...HANDLERS,
   ...STARTS,
   ...STOPS,
+  ...TENANT_QUEUES,
   ...DENO_KV,
   ...DENO_KV_LISTENERS,
   ...SHARDS,

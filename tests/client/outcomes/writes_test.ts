@@ -29,7 +29,8 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Queue:
       "encode result settings listeners schedules status get messages deadLetters",
     QueueMessage: "text json",
-    Tenants: "of json",
+    TenantQueues: "of settings listeners status",
+    Tenants: "of queue json",
     TenantViews: "of",
     Tx: "get getMany list count expiryOf",
     Users: "list",

@@ -29,6 +29,7 @@ import { SplitClient } from "./client.ts";
 import { DatabaseModel } from "./database_model.ts";
 import {
   DATA,
+  DECLARED_QUEUE,
   indexOf,
   inheritsIndex,
   LOCKS,
@@ -189,7 +190,7 @@ export class SplitDatabase implements Directory {
           listAll(store, { range, revision: 0 })
         )
           .map(({ key }) => key),
-        ...store.queues.names(),
+        ...store.queues.names().filter((name) => name !== DECLARED_QUEUE),
         ...SHARD_KEYS.filter((shardKey) => {
           // Every shard keeps a declaration, but not the entries of foreign tenants.
           const count = this.#countIndexed(oracle, shardKey);

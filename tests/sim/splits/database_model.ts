@@ -25,6 +25,7 @@ import { textOf } from "../checks/states.ts";
 import { must } from "../violation.ts";
 import {
   DATA,
+  DECLARED_QUEUE,
   inheritsIndex,
   isExpiring,
   isGuarded,
@@ -154,6 +155,7 @@ export class DatabaseModel {
     write.effect = { client: writeId.client, result };
     const isForAnyShard = request.type === "compact" ||
       request.type === "revert" ||
+      request.type === "listen" && request.request.queue === DECLARED_QUEUE ||
       request.type === "createIndexes" &&
         isDeclaration(request.indexes[0]!.prefix) ||
       request.type === "delete" && !isOneKey(request.range!);
@@ -232,7 +234,7 @@ export class DatabaseModel {
       case "schedule":
         return this.queues.schedule(request.message.queue);
       case "listen":
-        return this.queues.listen(request.request, shard.store.state.timeMs);
+        return this.queues.listen(request.request, shard);
       case "enqueue":
         this.#stamp(shard, request.queue + request.id, "");
         return this.queues.enqueue(request.queue, request.id);

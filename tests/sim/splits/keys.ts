@@ -36,6 +36,8 @@ export const counterOf = (shardKey: Key): Key => `n{${shardKey}}`;
 /** The queue whose messages the clients enqueue and finish. */
 export const queueOf = (shardKey: Key): Key =>
   `q{${shardKey}}/${queuePath("jobs")}`;
+/** The declaration that covers these queues. */
+export const DECLARED_QUEUE: Key = EVERY_TENANT + queuePath("jobs");
 /** The queue that has a schedule, and no listener. */
 export const scheduledOf = (shardKey: Key): Key =>
   `t{${shardKey}}/${queuePath("ticks")}`;

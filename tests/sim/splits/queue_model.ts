@@ -11,7 +11,7 @@ import type { ListenRequest } from "../../../proto/generated/kvstore.ts";
 import type { Store } from "../../../store.ts";
 import type { Key } from "../../../store/range.ts";
 import { must } from "../violation.ts";
-import { owns } from "./keys.ts";
+import { DECLARED_QUEUE, owns } from "./keys.ts";
 
 /** How far a schedule has come. */
 interface Progress {
@@ -23,11 +23,26 @@ interface Progress {
   readonly isOverdue: boolean;
 }
 
+/** A shard after a log entry, with its range before that entry. */
+interface Shard {
+  readonly store: Store;
+  readonly range: ShardRange;
+}
+
+/** A listener of all tenants, and the range of the shard when the listener last called there. */
+interface SharedListener {
+  readonly lease: bigint;
+  readonly range: ShardRange;
+  readonly untilMs: number;
+}
+
 export class QueueModel {
   /** The queue of each message that was enqueued and isn't finished, by id. */
   readonly #unfinished = new Map<string, Key>();
   /** By lease. `untilMs` is the log time before which the lease can't expire. */
   readonly #listeners = new Map<bigint, { queue: Key; untilMs: number }>();
+  /** By lease and range. */
+  readonly #shared = new Map<string, SharedListener>();
   /** By queue. Null during the log entry that first sets the schedule. */
   readonly #schedules = new Map<Key, Progress | null>();
   readonly #count: (what: string) => void;
@@ -49,8 +64,18 @@ export class QueueModel {
     );
   }
 
-  listen({ queue, lease, ttlMs }: ListenRequest, timeMs: number): void {
-    this.#listeners.set(lease, { queue, untilMs: timeMs + ttlMs });
+  listen(
+    { queue, lease, ttlMs }: ListenRequest,
+    { store, range }: Shard,
+  ): void {
+    const untilMs = store.state.timeMs + ttlMs;
+    if (queue !== DECLARED_QUEUE) {
+      this.#listeners.set(lease, { queue, untilMs });
+    } else {this.#shared.set(`${lease} ${range.start} ${range.end}`, {
+        lease,
+        range,
+        untilMs,
+      });}
   }
 
   /** The clients always set the same schedule, and setting it again changes nothing. */
@@ -59,7 +84,7 @@ export class QueueModel {
   }
 
   /** Checks the queues of a shard after a log entry. */
-  compare({ store, range }: { store: Store; range: ShardRange }): void {
+  compare({ store, range }: Shard): void {
     for (const [id, queue] of this.#unfinished) {
       must(
         !owns(range, queue) || store.queues.message(queue, id) !== null,
@@ -75,8 +100,45 @@ export class QueueModel {
         () => `${queue} lacks the listener ${lease}`,
       );
     }
+    for (const listener of this.#shared.values()) {
+      this.#checkShared(listener, { store, range });
+    }
     for (const queue of this.#schedules.keys()) {
       if (owns(range, queue)) this.#followSchedule(store, queue);
+    }
+  }
+
+  #checkShared(listener: SharedListener, { store, range }: Shard): void {
+    const { lease, untilMs, range: { start, end } } = listener;
+    const isHeir = range.start >= start && range.end <= end;
+    if (!isHeir || store.state.timeMs >= untilMs) return;
+    must(
+      store.queues.streamOf(DECLARED_QUEUE, lease) !== null,
+      "listeners go on after a split",
+      () =>
+        `${JSON.stringify(range)} lacks the listener ${lease} of all tenants`,
+    );
+    // After a split, a listener gets its messages only when it has called again.
+    if (range.start !== start || range.end !== end) return;
+    const { origins } = store.queues.deliveries(DECLARED_QUEUE, lease, {
+      after: 0,
+      bytesMax: Infinity,
+    });
+    must(
+      origins.every(({ prefix }) => owns(range, prefix)),
+      "a shard hands out only its own messages",
+      () => `the listener ${lease} holds ${JSON.stringify(origins)}`,
+    );
+    if (origins.length > 0) return this.#count("entries with tenants served");
+    for (const [id, queue] of this.#unfinished) {
+      const message = owns(range, queue)
+        ? store.queues.message(queue, id)
+        : null;
+      must(
+        message?.state !== "ready" || message.attempt > 1,
+        "no tenant waits beside an idle listener",
+        () => `${queue} has ${id}, and the listener ${lease} has nothing`,
+      );
     }
   }
 

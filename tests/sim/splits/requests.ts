@@ -22,6 +22,7 @@ import type { Random } from "../random.ts";
 import {
   counterOf,
   DECLARED_INDEX,
+  DECLARED_QUEUE,
   expiringOf,
   indexOf,
   inheritsIndex,
@@ -100,16 +101,27 @@ export class Requests {
     return { type: kind < 9 ? "keepAlive" : "revoke", lease };
   }
 
-  /** Finishes a message that the client's listener holds, or else listens again. */
+  /**
+   * Finishes a message that the client's listener holds, or else listens again. For every other
+   * shard key, that is the client's listener of all tenants.
+   */
   #work(shardKey: Key, sequence: number, store: Store | undefined): Request {
     const queue = queueOf(shardKey);
+    const place = SHARD_KEYS.indexOf(shardKey);
+    const isShared = (place + this.#number) % 2 === 0;
     const lease = LISTENER_LEASES * BigInt(this.#number) +
-      BigInt(SHARD_KEYS.indexOf(shardKey));
+      BigInt(isShared ? SHARD_KEYS.length : place);
     const holder = `${lease}`;
     const held = store && messagesIn(store, "running", queue)
       .find((message) => message.holder === holder);
     if (held === undefined) {
-      const request = { queue, lease, ttlMs: 4000, concurrency: 2, holder };
+      const request = {
+        queue: isShared ? DECLARED_QUEUE : queue,
+        lease,
+        ttlMs: 4000,
+        concurrency: 2,
+        holder,
+      };
       return { type: "listen", request, stream: sequence };
     }
     const { id, delivery } = held;

@@ -84,7 +84,13 @@ export function messagesIn(
   const messages: api.QueueMessage[] = [];
   let start = "";
   do {
-    const page = store.queues.messages({ queue, state, start, limit: 7 });
+    const page = store.queues.messages({
+      queue,
+      state,
+      start,
+      limit: 7,
+      seesDeclaration: true,
+    });
     messages.push(...page.messages);
     start = page.next;
   } while (start !== "");

@@ -1,0 +1,106 @@
+/**
+ * The way to one shard's copy of a queue that is declared for every tenant. A split leaves the
+ * declaration, its listeners and their leases in both halves, so each call goes on in both.
+ *
+ * @module
+ */
+
+import { type ClientMethod, NO_BYTES } from "../../base/protobuf.ts";
+import { decodeUtf8 } from "../../base/text.ts";
+import { queuePath } from "../../proto/formats/queue_path.ts";
+import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import {
+  KEY_VALUE_REVOKE,
+  KEY_VALUE_TRANSACT,
+} from "../../proto/generated/kvstore_client.ts";
+import { ALL_KEYS, writeInEveryShard } from "../every_shard.ts";
+import { type Key, keyOf, nameOf } from "../keys.ts";
+import { Owner } from "../owner.ts";
+import type { ListenerRoute, MessageSource } from "../queues/listener_route.ts";
+import type { Requests } from "../requests.ts";
+import type { Shard } from "../shards.ts";
+
+/** The path of the declaration of the queues with this name. */
+export function declaredPath(name: string): Key {
+  return keyOf(EVERY_TENANT + nameOf(queuePath(name)));
+}
+
+export class ShardRoute implements ListenerRoute {
+  readonly queue: Key;
+  readonly streams: ListenerRoute["streams"];
+  readonly leaseOwner: Owner;
+  /** These requests have no prefix. */
+  readonly #requests: Requests;
+  readonly #shard: Shard;
+  /** The name of the queue. */
+  readonly #name: string;
+
+  constructor(
+    requests: Requests,
+    { shard, name }: { shard: Shard; name: string },
+  ) {
+    this.#requests = requests;
+    this.#shard = shard;
+    this.#name = name;
+    this.queue = declaredPath(name);
+    this.streams = shard.endpoints;
+    // A listener that is stopping has no stream to tell it of a split, but still needs its leases.
+    this.leaseOwner = new Owner({
+      find: () => shard.endpoints,
+      async follow(options, call) {
+        const [result] = await requests.shards.across(
+          [shard],
+          { ...options, target: ALL_KEYS },
+          ({ endpoints }, left) => call(endpoints, left),
+        );
+        return result!;
+      },
+    });
+  }
+
+  sourceOf(origin: api.MessageOrigin | undefined): MessageSource {
+    const { prefix = NO_BYTES } = origin ?? {};
+    const text = decodeUtf8(prefix);
+    const requests = this.#requests.within(text ?? prefix);
+    const queue = requests.prefix.add(queuePath(this.#name));
+    return { queue, requests, tenant: text ? text.slice(0, -1) : null };
+  }
+
+  covers(queue: Key): boolean {
+    return this.#requests.shards.has(
+      this.#shard,
+      this.#requests.shardHashOf(queue),
+    );
+  }
+
+  async successors(error: unknown, signal: AbortSignal): Promise<ShardRoute[]> {
+    const { shards } = this.#requests;
+    if (!shards.isSplit(error)) throw error;
+    const limits = { timeoutMs: Infinity, signal };
+    const halves = await shards.successors(this.#shard, ALL_KEYS, limits);
+    return halves.map((shard) =>
+      new ShardRoute(this.#requests, { shard, name: this.#name })
+    );
+  }
+
+  stop(request: api.StopListeningRequest): Promise<unknown> {
+    const then = [{ type: "stopListening", ...request }] as const;
+    return this.#write(KEY_VALUE_TRANSACT, { compares: [], then, else: [] });
+  }
+
+  revoke(lease: bigint): Promise<unknown> {
+    return this.#write(KEY_VALUE_REVOKE, { lease });
+  }
+
+  #write<Request, Response>(
+    method: ClientMethod<Request, Response>,
+    request: NoInfer<Request>,
+  ): Promise<unknown> {
+    return writeInEveryShard(
+      this.#requests.shards,
+      { among: [this.#shard] },
+      ({ endpoints }, left) => endpoints.write(method, request, left),
+    );
+  }
+}

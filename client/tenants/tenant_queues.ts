@@ -1,0 +1,231 @@
+/**
+ * A queue that is declared once for every tenant (`store/queues/declarations.ts`).
+ *
+ * @module
+ */
+
+import {
+  ALL_MESSAGE_STATES,
+  queuePath,
+} from "../../proto/formats/queue_path.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import {
+  KEY_VALUE_TRANSACT,
+  QUEUES_GET_QUEUE,
+} from "../../proto/generated/kvstore_client.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkArgument,
+  checkOptions,
+} from "../arguments.ts";
+import { ALL_KEYS, writeInEveryShard } from "../every_shard.ts";
+import type { Value } from "../keys.ts";
+import { GiveUpError } from "../queues/handler_errors.ts";
+import type { MessageContext } from "../queues/handler_run.ts";
+import {
+  type ListenerStatus,
+  Queue,
+  type QueueStatus,
+} from "../queues/queue.ts";
+import {
+  LISTEN_OPTIONS,
+  type ListenOptions,
+  QueueListener,
+} from "../queues/queue_listener.ts";
+import type { QueueMessage } from "../queues/queue_message.ts";
+import { bindHandler, type QueueSchemas } from "../queues/queue_schemas.ts";
+import {
+  changesOf,
+  type QueueConfiguration,
+  type QueueSettings,
+  settingsOf,
+} from "../queues/queue_settings.ts";
+import type { PlainResults, ResultTypes } from "../queues/result_types.ts";
+import type { Requests } from "../requests.ts";
+import { declaredPath, ShardRoute } from "./shard_route.ts";
+import { requestsOfTenant } from "./tenant_requests.ts";
+
+/** The context of a handler for all tenants. Its transactions have the prefix of the tenant. */
+export interface TenantContext<Input = Value> extends MessageContext<Input> {
+  /** The tenant whose queue has the message. */
+  readonly tenant: string;
+}
+
+/** Like {@linkcode MessageHandler}, for the messages of all tenants. */
+export type TenantHandler<
+  Data = Uint8Array,
+  Results extends ResultTypes = PlainResults,
+> = (
+  message: QueueMessage & { readonly data: Data },
+  context: TenantContext<Results["input"]>,
+) => Results["returned"];
+
+/**
+ * The queues with one name in all tenants. {@linkcode Tenants.queue} returns them.
+ *
+ * All methods but `of` throw PERMISSION_DENIED unless the user may use all keys. They work in each
+ * shard by itself: after an {@linkcode OutcomeUnknownError}, call the method again.
+ */
+export class TenantQueues<
+  Input = Value,
+  Output = Uint8Array,
+  Results extends ResultTypes = PlainResults,
+> {
+  /** The name that was passed to {@linkcode Tenants.queue}. */
+  readonly name: string;
+  /** These requests have no prefix. */
+  readonly #requests: Requests;
+  readonly #schemas: QueueSchemas<Input, Output>;
+
+  /** @internal */
+  constructor(requests: Requests, schemas: QueueSchemas<Input, Output>) {
+    this.name = schemas.name;
+    this.#requests = requests;
+    this.#schemas = schemas;
+  }
+
+  /**
+   * Returns the queue of one tenant, which is an ordinary queue. It sends nothing.
+   *
+   * @throws {TypeError} if the name is empty, or contains a `/`.
+   */
+  of(tenant: string): Queue<Input, Output, Results> {
+    const requests = requestsOfTenant(this.#requests, tenant);
+    const path = requests.prefix.add(queuePath(this.name));
+    return new Queue(requests, { ...this.#schemas, path });
+  }
+
+  /**
+   * Like {@linkcode Queue.listen}, for the messages of all tenants that no listener of their own
+   * queue takes. A free handler goes to the tenant with the fewest running jobs, and equal tenants
+   * take turns. `concurrency` limits the handlers in all shards together. But the listener holds
+   * that many messages in each shard, and the surplus waits as if it were prefetched.
+   */
+  async listen(
+    handler: TenantHandler<Output, Results>,
+    options: ListenOptions = {},
+  ): Promise<QueueListener> {
+    checkArgument("handler", { kind: "callback", value: handler });
+    checkOptions(options, LISTEN_OPTIONS);
+    const bound = bindHandler((message, context) => {
+      const { tenant } = message;
+      // Any text for such a name could be the name of another tenant.
+      if (tenant === undefined) {
+        throw new GiveUpError("The name of the message's tenant isn't UTF-8");
+      }
+      return handler(message, Object.assign(context, { tenant }));
+    }, this.#schemas);
+    const routes = this.#requests.shards.all.map((shard) =>
+      new ShardRoute(this.#requests, { shard, name: this.name })
+    );
+    return await QueueListener.start(this.#requests, {
+      ...options,
+      ...bound,
+      routes,
+    });
+  }
+
+  /**
+   * Like {@linkcode Queue.configure}. Each tenant's queue gets the settings that it doesn't have
+   * itself. So each tenant has its own rate limit, and its own room for completed messages.
+   */
+  async configure(
+    configuration: QueueConfiguration,
+    options: CallOptions = {},
+  ): Promise<void> {
+    await this.#configure(changesOf(configuration), options);
+  }
+
+  /** Like {@linkcode Queue.pause}, for the queues of all tenants. */
+  async pause(options: CallOptions = {}): Promise<void> {
+    await this.#configure({ ...changesOf({}), isPaused: true }, options);
+  }
+
+  /** Ends a pause. The queues that were paused by themselves stay paused. */
+  async resume(options: CallOptions = {}): Promise<void> {
+    await this.#configure({ ...changesOf({}), isPaused: false }, options);
+  }
+
+  /**
+   * Removes the declaration and its settings. The tenants' queues keep their messages. Stop the
+   * listeners first: they go on listening, and declare the queue again when they reconnect.
+   */
+  async undeclare(options: CallOptions = {}): Promise<void> {
+    await this.#configure({ ...changesOf({}), undeclare: true }, options);
+  }
+
+  /** Returns the declared settings, as the first shard has them. */
+  async settings(options: CallOptions = {}): Promise<QueueSettings> {
+    const [first] = await this.#describe(options);
+    return settingsOf(first!.settings);
+  }
+
+  /** Returns the first 1000 listeners of each shard. A listener appears once for each shard. */
+  async listeners(
+    options: CallOptions = {},
+  ): Promise<readonly ListenerStatus[]> {
+    return (await this.#describe(options)).flatMap(({ listeners }) =>
+      listeners
+    );
+  }
+
+  /** Counts the messages of all tenants, once `listen` or `configure` has declared the queue. */
+  async status(options: CallOptions = {}): Promise<QueueStatus> {
+    const statuses = (await this.#describe(options)).map(({ status }) =>
+      status
+    );
+    const { queue: _, ...status } = statuses.reduce(sumOfStatuses);
+    return status;
+  }
+
+  async #configure(
+    changes: Omit<api.ConfigureQueueRequest, "queue">,
+    options: CallOptions,
+  ): Promise<void> {
+    checkOptions(options, CALL_OPTIONS);
+    const queue = declaredPath(this.name);
+    const change = { type: "configureQueue", queue, ...changes } as const;
+    const request = { compares: [], then: [change], else: [] };
+    // Without a turn, a resume could overtake a pause that the program hasn't awaited.
+    await this.#requests.inTurn(
+      { ...options, targets: [queue] },
+      ({ shards }, deadline) =>
+        writeInEveryShard(
+          shards,
+          { ...deadline.left(), hasTurn: true },
+          ({ endpoints }, left) =>
+            endpoints.write(KEY_VALUE_TRANSACT, request, left),
+        ),
+    );
+  }
+
+  #describe(options: CallOptions): Promise<api.GetQueueResponse[]> {
+    checkOptions(options, CALL_OPTIONS);
+    const queue = declaredPath(this.name);
+    return this.#requests.across(
+      ALL_KEYS,
+      options,
+      ({ endpoints }, left) =>
+        endpoints.call(QUEUES_GET_QUEUE, { queue }, left),
+    );
+  }
+}
+
+/** Adds up two shards. Each shard has the same listeners. */
+function sumOfStatuses(
+  a: api.QueueStatus,
+  b: api.QueueStatus,
+): api.QueueStatus {
+  const sum = {
+    ...a,
+    ageMs: Math.max(a.ageMs, b.ageMs),
+    listeners: Math.max(a.listeners, b.listeners),
+    isPaused: a.isPaused || b.isPaused,
+  };
+  const totals = ["enqueuedTotal", "completedTotal", "failedTotal"] as const;
+  for (const field of [...ALL_MESSAGE_STATES, ...totals]) {
+    sum[field] += b[field];
+  }
+  return sum;
+}

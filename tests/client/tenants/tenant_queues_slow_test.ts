@@ -1,0 +1,239 @@
+/** One listener serves the queues of all tenants, on a real node. */
+
+import { assert, assertEquals } from "@std/assert";
+import { z } from "zod";
+import { hasCode } from "../../../base/errors.ts";
+import { encode } from "../../../base/protobuf.ts";
+import { delay } from "../../../base/timer.ts";
+import { type Client, connect, type Queue } from "../../../client/client.ts";
+import { Users } from "../../../client/users.ts";
+import { layoutOf, ownerOf } from "../../../proto/formats/shard_layout.ts";
+import { QUEUES_LISTEN } from "../../../proto/generated/kvstore_client.ts";
+import { eventually } from "../../harness/cluster.ts";
+import { aborted, clientSteps, create, rejectsWith } from "../helpers.ts";
+
+const TENANTS = ["ann", "bob", "cat", "dan", "eve", "fay", "gus", "\ufeffhäl"];
+const [IN_FIRST, IN_SECOND] = [0, 1].map((shard) =>
+  TENANTS.find((tenant) => ownerOf(tenant, layoutOf(2, [])) === shard)!
+) as [string, string];
+const keep = { ageMs: 600_000, bytes: 100_000 };
+
+/** Lets a listener take the only message of a queue, and be lost. `kv` is for the queue's shard. */
+async function loseMessage(kv: Client, queue: Queue): Promise<void> {
+  const listen = {
+    queue: queue.path,
+    lease: 1n,
+    ttlMs: 600_000,
+    concurrency: 1,
+    holder: "",
+  };
+  const call = await kv.retry(
+    (endpoint) =>
+      Promise.resolve(
+        endpoint.open(QUEUES_LISTEN, { onMessage() {}, onEnd() {} }),
+      ),
+    {},
+  );
+  call.send(encode(QUEUES_LISTEN.writeRequest, listen));
+  call.end();
+  await eventually(
+    "the delivery",
+    async () => (await queue.status()).running === 1,
+  );
+  await kv.revoke(listen.lease);
+  call.cancel();
+}
+
+clientSteps("tenant_queues", {
+  async "all shards share one concurrency, and each job has its tenant's keys and result"(
+    _,
+    cluster,
+  ) {
+    await using kv = await create(cluster, "shared", { shards: 3 });
+    const jobs = kv.tenants.queue("jobs", z.number(), { result: z.string() });
+    await jobs.configure({ keep });
+    await Promise.all(
+      TENANTS.map((tenant) => jobs.of(tenant).enqueue(7, { id: "same" })),
+    );
+    assertEquals((await jobs.status()).ready, TENANTS.length);
+    let running = 0, runningMax = 0;
+    await using _listener = await jobs.listen(
+      async ({ data }, { tenant, transaction }) => {
+        runningMax = Math.max(runningMax, ++running);
+        await transaction((tx) => tx.increment("sum", { by: data }));
+        running--;
+        return tenant;
+      },
+      { concurrency: 2 },
+    );
+    for (const tenant of TENANTS) {
+      assertEquals((await jobs.of(tenant).result("same")).output, tenant);
+      assertEquals((await kv.get(`${tenant}/sum`))?.text(), "7");
+    }
+    assertEquals([runningMax, (await jobs.listeners()).length], [2, 3]);
+  },
+
+  async "a declared time limit fails a run, and a name that isn't text reaches no handler"(
+    kv,
+  ) {
+    const jobs = kv.tenants.queue("limited");
+    await jobs.configure({ defaults: { timeLimitMs: 1, backoffMs: [] } });
+    const failed: unknown[] = [];
+    await using _ = await jobs.listen((_, { signal }) => aborted(signal), {
+      onError: (error, message) =>
+        failed.push([(error as Error).name, message?.tenant]),
+    });
+    const binary = kv.prefix(Uint8Array.of(0x80, 0x2f)).queue(jobs.name);
+    for (const queue of [jobs.of("ann"), binary]) {
+      await rejectsWith(
+        "MESSAGE_FAILED",
+        queue.result(await queue.enqueue("")),
+      );
+    }
+    assertEquals(failed, [["TimeoutError", "ann"], ["GiveUpError", undefined]]);
+  },
+
+  async "a tenant with a rate limit gets its turn beside the long jobs of another shard"(
+    _,
+    cluster,
+  ) {
+    await using kv = await create(cluster, "rates", { shards: 2 });
+    const jobs = kv.tenants.queue("jobs");
+    await jobs.of(IN_SECOND).configure({
+      rateLimit: { count: 1, perMs: 60_000 },
+    });
+    const backlog = 30;
+    await Promise.all(
+      Array.from({ length: backlog }, () => jobs.of(IN_FIRST).enqueue("")),
+    );
+    const served: string[] = [];
+    await using _listener = await jobs.listen(async (_, { tenant }) => {
+      if (served.push(tenant) === 1) await jobs.of(IN_SECOND).enqueue("");
+      // Each job makes the waiting delivery too old for its rate limit.
+      await delay(130);
+    }, { prefetch: 2 });
+    await eventually("the limited job", () => served.includes(IN_SECOND));
+    assert(served.indexOf(IN_SECOND) < backlog, served.join());
+  },
+
+  async "a suspect keeps the jobs of other shards from starting"(_, cluster) {
+    await using kv = await create(cluster, "suspects", { shards: 2 });
+    await using shard = await connect(cluster.addresses, {
+      database: "suspects#0",
+    });
+    const jobs = kv.tenants.queue("jobs");
+    await jobs.of(IN_FIRST).enqueue("");
+    for (let loss = 0; loss < 4; loss++) {
+      await loseMessage(shard, jobs.of(IN_FIRST));
+    }
+    const ended: string[] = [];
+    await using _listener = await jobs.listen(
+      async (_, { tenant, progress }) => {
+        if (tenant === IN_FIRST) {
+          await jobs.of(IN_SECOND).enqueue("");
+          await progress("The other job has arrived by now");
+        }
+        ended.push(tenant);
+      },
+      { concurrency: 2 },
+    );
+    await eventually("both jobs", () => ended.length === 2);
+    assertEquals(ended, [IN_FIRST, IN_SECOND]);
+  },
+
+  async "splits neither abort nor repeat a job, also while the listener stops"(
+    admin,
+    cluster,
+  ) {
+    await using kv = await create(cluster, "halves", { shards: 1 });
+    const jobs = kv.tenants.queue("jobs");
+    const errors: unknown[] = [], runs: string[] = [];
+    let split = Promise.withResolvers<void>();
+    const listener = await jobs.listen(async ({ id }, { tenant, signal }) => {
+      runs.push(`${tenant} ${id}`);
+      await split.promise;
+      signal.throwIfAborted();
+    }, { concurrency: 5, prefetch: 1, onError: (error) => errors.push(error) });
+    const sendToAll = (id: string) =>
+      Promise.all(TENANTS.map((tenant) => jobs.of(tenant).enqueue("", { id })));
+    const left = async () => {
+      const { ready, running, listeners } = await jobs.status();
+      return { jobs: ready + running, listeners };
+    };
+
+    await sendToAll("before");
+    await eventually("the handlers", () => runs.length === 5);
+    await admin.databases.split("halves", { shards: 3 });
+    await sendToAll("after");
+    assertEquals(runs.length, 5);
+    split.resolve();
+    await eventually("all jobs", async () => (await left()).jobs === 0);
+    assertEquals([runs.length, new Set(runs).size], [16, 16]);
+
+    split = Promise.withResolvers();
+    await sendToAll("last");
+    await eventually("the handlers", () => runs.length === 21);
+    const stopped = listener.stop();
+    await admin.databases.split("halves", { shards: 4 });
+    split.resolve();
+    await stopped;
+    assertEquals([await left(), errors], [{ jobs: 3, listeners: 0 }, []]);
+  },
+
+  // The last step, because it enables authentication.
+  async "a worker that loses its role gets nothing further, and its job keeps its retries"(
+    kv,
+    cluster,
+  ) {
+    const users = new Users(kv);
+    await users.add("root", "secret");
+    await users.add("worker", "secret");
+    for (const [role, prefix] of [["all", ""], ["ann", "ann/"]] as const) {
+      await users.addRole(role);
+      await users.grantPermission(role, "readWrite", { prefix });
+      await users.grantRole("worker", role);
+    }
+    await users.enableAuth();
+    const logIn = (user: string) =>
+      connect(cluster.addresses, {
+        user,
+        password: "secret",
+        timeoutMs: 60_000,
+      });
+    await using root = await logIn("root");
+    await using worker = await logIn("worker");
+    const jobs = root.tenants.queue("secret"),
+      own = worker.tenants.queue("secret");
+    const errors: unknown[] = [], seen: string[] = [];
+    await using _revoked = await own.listen(async (_, { tenant, signal }) => {
+      seen.push(tenant);
+      await aborted(signal);
+    }, {
+      concurrency: 2,
+      leaseTtlMs: 1000,
+      onError: (error) => errors.push(error),
+    });
+    await jobs.of("bob").enqueue("", { backoffMs: [] });
+    await eventually("the first job", () => seen.length > 0);
+    await new Users(root).revokeRole("worker", "all");
+    const id = await jobs.of("ann").enqueue("");
+
+    const holders: boolean[][] = [];
+    await using _next = await jobs.listen(async (_, { tenant }) => {
+      const views = tenant === "ann" ? [jobs, own] : [];
+      const found = await Promise.all(
+        views.map((queues) => queues.of(tenant).get(id)),
+      );
+      holders.push(found.map((message) => message!.holder !== null));
+    });
+    await eventually("both jobs", () => holders.length === 2);
+    assertEquals([new Set(seen), holders.flat()], [new Set(["bob"]), [
+      true,
+      false,
+    ]]);
+    assert(errors.some((error) => hasCode(error, "PERMISSION_DENIED")));
+    await rejectsWith("PERMISSION_DENIED", own.status());
+    await rejectsWith("PERMISSION_DENIED", own.pause());
+    await rejectsWith("PERMISSION_DENIED", own.listen(() => {}));
+  },
+});
