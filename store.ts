@@ -201,7 +201,11 @@ export class Store {
     this.eventHistory = new EventHistory({ ...forReaders, keyHistory });
     this.indexes = new IndexReader(mvcc);
     const messageIndex = new MessageIndex(base, loader.messages);
-    this.queues = new QueueReader({ keys: visible, index: messageIndex });
+    this.queues = new QueueReader({
+      keys: visible,
+      index: messageIndex,
+      ownership,
+    });
     const users = this.users = new Users(base);
     const catalogue = this.catalogue = new Catalogue(base);
     const pace = this.pace = new Pace();
@@ -333,9 +337,13 @@ export class Store {
     return contentsOf({ ...this.#parts, index: this.#index });
   }
 
-  /** Call on every tick, so that {@linkcode contents} is soon exact after a split. */
+  /**
+   * Call on every tick, so that {@linkcode contents} is soon exact after a split, and readers find
+   * the queues of declarations added up.
+   */
   advanceCensus(): void {
     advanceCensus({ index: this.#index, ownership: this.ownership });
+    this.queues.advanceGroups();
   }
 
   /** Estimates from a sample which shard key has the most data; undefined if it can't tell. */

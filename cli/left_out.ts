@@ -75,7 +75,9 @@ export async function countQueues(
     const { schedules, settings } = await shard
       .request(QUEUES_METHODS.GetQueue, { queue: status.queue }, limits);
     const configured = Number(Object.values(settings ?? {}).some(Boolean));
-    return { ...status, queues: 1, schedules: schedules.length, configured };
+    // The status of a declaration repeats the messages of its tenants' queues.
+    const messages = status.tenants === undefined ? status : sumOf([]);
+    return { ...messages, queues: 1, schedules: schedules.length, configured };
   };
   try {
     let total = sumOf([]);

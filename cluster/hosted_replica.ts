@@ -254,7 +254,6 @@ export class HostedReplica {
     return {
       database: this.database,
       queues: store.queues,
-      isOwned: store.ownership.currentFilter,
       contents: store.contents,
       wallMs: this.group.clock.wallMs,
     };

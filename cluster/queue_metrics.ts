@@ -10,19 +10,24 @@ import {
   ALL_MESSAGE_STATES,
   queuePartsOf,
 } from "../proto/formats/queue_path.ts";
+import {
+  EVERY_TENANT,
+  isDeclaration,
+  shownPath,
+} from "../proto/formats/tenant.ts";
 import type { QueueStatus } from "../proto/generated/kvstore.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
 import type { QueueReader } from "../store/queues/reader.ts";
 
 /** Clients choose the names of queues, so the number of series needs a limit. */
 const QUEUES_MAX = 200;
+/** Declarations have their own limit, so that no tenant can crowd them out. Each shard counts. */
+const DECLARATIONS_MAX = 1000;
 
 /** What a group holds that this node leads. */
 export interface LedKeys {
   readonly database: string;
-  readonly queues: Pick<QueueReader, "names" | "status">;
-  /** False for a queue that a split has given to another shard. Null if there is no such queue. */
-  readonly isOwned: ((queue: string) => boolean) | null;
+  readonly queues: Pick<QueueReader, "ungroupedNames" | "status">;
   /** The numbers of keys and indexes, as users count them. */
   readonly contents: Contents;
   /** The Unix time by which the group decides which messages are due. */
@@ -31,17 +36,13 @@ export interface LedKeys {
 
 export function writeQueueMetrics(
   text: MetricsText,
-  groups: Iterable<LedKeys>,
+  groups: readonly LedKeys[],
 ): void {
-  const queues: { labels: Labels; status: QueueStatus }[] = [];
-  for (const { database, queues: reader, isOwned, wallMs } of groups) {
-    const names = reader.names().filter((name) => isOwned?.(name) ?? true);
-    for (const queue of names.take(QUEUES_MAX - queues.length)) {
-      const status = reader.status(queue, wallMs);
-      const labels = { database, queue: labelOf(status.queue) };
-      queues.push({ labels, status });
-    }
-  }
+  const queues = [
+    ...queuesIn(groups, EVERY_TENANT).take(DECLARATIONS_MAX),
+    ...queuesIn(groups, "").filter(({ status }) => !isDeclaration(status.queue))
+      .take(QUEUES_MAX),
+  ];
   const messages = queues.flatMap(({ labels, status }) =>
     ALL_MESSAGE_STATES.map((
       state,
@@ -62,6 +63,12 @@ export function writeQueueMetrics(
       "On the leader: the listeners of a queue.",
       seriesOf(({ listeners }) => listeners),
     ],
+    dkv_queue_tenants: [
+      "On the leader: the tenants with unfinished messages in a queue that is declared for all tenants.",
+      queues.flatMap(({ labels, status: { tenants } }): Series[] =>
+        tenants === undefined ? [] : [[labels, tenants]]
+      ),
+    ],
     dkv_queue_paused: [
       "On the leader: whether a queue is paused.",
       seriesOf(({ isPaused }) => Number(isPaused)),
@@ -79,6 +86,19 @@ export function writeQueueMetrics(
       seriesOf(({ failedTotal }) => failedTotal),
     ],
   });
+}
+
+/** Yields the queues with a prefix. A declaration stands for the queues of all its tenants. */
+function* queuesIn(
+  groups: readonly LedKeys[],
+  prefix: string,
+): Generator<{ labels: Labels; status: QueueStatus }> {
+  for (const { database, queues, wallMs } of groups) {
+    for (const queue of queues.ungroupedNames({ prefix })) {
+      const labels = { database, queue: labelOf(shownPath(queue)) };
+      yield { labels, status: queues.status(queue, wallMs) };
+    }
+  }
 }
 
 /**

@@ -9,7 +9,7 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Views } from "../../cluster/group/views.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
-import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
+import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import {
   checkMessageId,
@@ -45,10 +45,14 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
       function* (views) {
         const { prefix } = request;
         const queues: api.QueueStatus[] = [];
+        const skips = request.skipDeclared && viewerOf(views).seesDeclaration;
+        while (!views.queues.advanceGroups()) yield;
         let bytes = 0;
         for (let { start } = request;;) {
           // Each step searches anew, because a snapshot may have replaced the store meanwhile.
-          const [queue] = views.queues.names({ prefix, start });
+          const [queue] = skips
+            ? views.queues.ungroupedNames({ prefix, start })
+            : views.queues.names({ prefix, start });
           if (queue === undefined) break;
           if (views.ownsQueue(queue) && views.isAllowed(readQueue(queue))) {
             bytes += queue.length + STATUS_BYTES;
@@ -78,6 +82,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
       schedules: queues.schedules(queue),
       settings: queues.settings(queue),
       sequence: queues.sequence,
+      backlogs: queues.backlogs(queue, timeline.wallMs),
     })),
 
   ListMessages(request, { service }, options) {
@@ -137,6 +142,7 @@ function inspect<Result>(
     function* (views) {
       // The step may be long. After a yield, the read queue runs it in turn with other large reads.
       yield;
+      while (isDeclaration(queue) && !views.queues.advanceGroups()) yield;
       return read(views);
     },
   );

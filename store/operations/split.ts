@@ -13,8 +13,9 @@ export const SPLIT: CommandDefinition<Split, "done"> = {
   check() {},
   footprint: () => ({ type: "administer", action: "split a shard" }),
 
-  apply(split, { store: { splitting } }) {
+  apply(split, { store: { splitting, queues } }) {
     splitting.request(split);
+    queues.resetDeclaredTotals();
     return { type: "done" };
   },
 };

@@ -17,6 +17,7 @@ import {
   ORDER,
   timerMsOf,
 } from "./head.ts";
+import { QueueGroups } from "./queue_groups.ts";
 import { QueueIndex } from "./queue_index.ts";
 import { TenantLines } from "./tenant_lines.ts";
 import { SegmentedMap } from "../segmented_map.ts";
@@ -40,12 +41,13 @@ interface Wake {
   readonly queue: QueueIndex;
 }
 
-/** The members of {@linkcode MessageHeads} that change nothing. */
+/** The members of {@linkcode MessageHeads} that change no replicated state. */
 export type HeadReader =
   & { readonly totals: Readonly<MessageTotals> }
   & Pick<
     MessageHeads,
     | "queue"
+    | "groups"
     | "declarationOf"
     | "holdingQueue"
     | "names"
@@ -57,6 +59,7 @@ export type HeadReader =
 export class MessageHeads {
   readonly totals: MessageTotals = { unfinished: 0, completed: 0, bytes: 0 };
   readonly lines = new TenantLines();
+  readonly groups = new QueueGroups();
   readonly #queues = new SegmentedMap<string, QueueIndex>();
   readonly #names = newSortedSet<Key>(compareTexts);
   /** The delayed and the completed messages, by the Unix time of their next change. */
@@ -107,6 +110,7 @@ export class MessageHeads {
   removeQueue(queue: QueueIndex): void {
     this.#unfileWake(queue);
     this.lines.unfile(queue);
+    this.groups.remove(queue);
     this.#queues.delete(queue.queue);
     this.#names.delete(queue.queue);
     this.totals.bytes -= QUEUE_OVERHEAD_BYTES + queue.queue.length;
@@ -115,6 +119,7 @@ export class MessageHeads {
   /** Call after the `state` of a queue may have changed. */
   fileState(queue: QueueIndex): void {
     this.lines.file(queue);
+    this.groups.markChanged(queue);
     const atMs = queue.state.wakeAtMs;
     if (atMs === (this.#wakeOf.get(queue)?.atMs ?? 0)) return;
     this.#unfileWake(queue);
@@ -169,6 +174,7 @@ export class MessageHeads {
     Object.assign(this.totals, { unfinished: 0, completed: 0, bytes: 0 });
     this.#queues.clear();
     this.lines.clear();
+    this.groups.clear();
     this.#names.clear();
     this.#timers.clear();
     this.#wakes.clear();

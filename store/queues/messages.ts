@@ -101,6 +101,13 @@ export class Messages {
     this.#settings = parts.settings;
   }
 
+  /** A declaration has its own totals, because the totals of a tenant end with its idle queue. */
+  #count(queue: QueueIndex, total: "enqueued" | "completed" | "failed"): void {
+    queue.state[total]++;
+    const declaration = this.#index.heads.declarationOf(queue);
+    if (declaration !== undefined) declaration.state[total]++;
+  }
+
   // ---------------------------------------------------------------- waiting messages
 
   /** Adds a message, unless its id is taken and the request lacks `rerun`. */
@@ -111,7 +118,7 @@ export class Messages {
     if (old !== undefined && !rerun && isIdTaken(old, this.#writer.nowMs)) {
       return { id, isNew: false };
     }
-    queue.state.enqueued++;
+    this.#count(queue, "enqueued");
     const head = this.#newHead(queue, request);
     head.isSuccessor = old !== undefined &&
       (old.state === "running" || old.isSuccessor);
@@ -304,7 +311,7 @@ export class Messages {
     const result = (head.hasSucceeded ? this.#index.note(head) : finish)
       ?.result;
     const deliveredAtMs = head.deliveredAtMs + (finish.waitedMs ?? 0);
-    queue.state.completed++;
+    this.#count(queue, "completed");
     this.#changes.messageEnds(head, {
       state: "completed",
       dueAtMs: this.#writer.nowMs,
@@ -330,7 +337,7 @@ export class Messages {
     failure: Pick<FinishRequest, "errors" | "giveUp" | "retryAfterMs">,
   ): void {
     const { errors, giveUp = false, retryAfterMs } = failure;
-    queue.state.failed++;
+    this.#count(queue, "failed");
     // If the waiters went on to the successor, reruns that all fail would keep them for ever.
     if (queue.successorOf(head.id) && retryAfterMs === undefined) {
       this.#announceFailure(head, errors);

@@ -30,6 +30,12 @@ import {
 import { ListenerLoads } from "./listener_loads.ts";
 import { SegmentedMap } from "../segmented_map.ts";
 
+/**
+ * A queue's age is the longest wait among the first ready messages of its priorities. Only this
+ * many of the highest priorities are searched, so that the status of any queue is cheap.
+ */
+const AGED_PRIORITIES_MAX = 16;
+
 export class QueueIndex {
   /** The name of the queue. */
   readonly queue: Key;
@@ -156,6 +162,17 @@ export class QueueIndex {
    */
   bareIds(cursor: string): IterableIterator<Head> {
     return this.#bareIds.keys(headAtCursor(cursor) ?? undefined);
+  }
+
+  /** The Unix time since which the oldest ready message is due; Infinity if none is ready. */
+  get readySinceMs(): number {
+    let oldestMs = Infinity;
+    let head = this.first("ready");
+    for (let left = AGED_PRIORITIES_MAX; head && left > 0; left--) {
+      oldestMs = Math.min(oldestMs, head.dueAtMs);
+      head = this.firstReadyBelow(head.priority);
+    }
+    return oldestMs;
   }
 
   /** The first ready message whose priority is below the given one. */

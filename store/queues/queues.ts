@@ -12,7 +12,7 @@
 
 import type { Steps } from "../../base/scheduler.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
-import { isDeclaration } from "../../proto/formats/tenant.ts";
+import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
 import type {
   ChangeMessagesRequest,
   ConfigureQueueRequest,
@@ -215,6 +215,15 @@ export class Queues {
   clocksJumped(): void {
     for (const { queue } of this.#index.heads.waitingQueues()) {
       this.#changes.open(queue);
+    }
+  }
+
+  /** Call at a split. Both successors would otherwise report the totals of each declaration. */
+  resetDeclaredTotals(): void {
+    for (const name of this.#index.heads.names(EVERY_TENANT)) {
+      if (!isDeclaration(name)) return;
+      const { state } = this.#changes.open(name);
+      state.enqueued = state.completed = state.failed = 0;
     }
   }
 

@@ -11,7 +11,11 @@
 
 import { LIMITS } from "../../base/limits.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
-import { declarationOf, tenantPrefixOf } from "../../proto/formats/tenant.ts";
+import {
+  declarationOf,
+  isDeclaration,
+  tenantPrefixOf,
+} from "../../proto/formats/tenant.ts";
 import {
   readScheduleTimer,
   readStoredListener,
@@ -19,6 +23,7 @@ import {
 } from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import type { Mvcc } from "../mvcc.ts";
+import type { Ownership } from "../ownership.ts";
 import type { Key } from "../range.ts";
 import type { Head } from "./head.ts";
 import {
@@ -32,18 +37,15 @@ import {
   readStored,
 } from "./keys.ts";
 import type { MessageIndex } from "./message_index.ts";
-import type { QueueIndex } from "./queue_index.ts";
+import { countsOf, type QueueGroups } from "./queue_groups.ts";
 import { readSchedule } from "./schedules.ts";
 import { inherit, readOwnSettings, readSettings } from "./settings.ts";
 import { type NumberedMessage, readMessage } from "./whole_message.ts";
 
 /** The most messages in a page, and the most listeners and schedules in a list. */
 const ITEMS_MAX = 1000;
-/**
- * A queue's age is the longest wait among the first ready messages of its priorities. Only this
- * many of the highest priorities are searched, so that the status of any queue is cheap.
- */
-const AGED_PRIORITIES_MAX = 16;
+/** A declaration names this many tenants with dead letters, and as many with a backlog. */
+const BACKLOGS_MAX = 50;
 /** The most bytes that the numbers and the tags of a QueueMessage take in a response. */
 const FIELD_BYTES_MAX = 160;
 /** The most bytes that the `holder` of a listener takes in UTF-8. */
@@ -52,6 +54,7 @@ const HOLDER_BYTES_MAX = 3 * LIMITS.messageIdBytesMax;
 export interface QueueReaderParts {
   /** The keys after the last complete command. Listeners, schedules and settings are keys. */
   readonly keys: Pick<Mvcc, "count" | "find" | "read" | "visit">;
+  readonly ownership: Pick<Ownership, "shard" | "currentFilter">;
   readonly index: Pick<
     MessageIndex,
     "body" | "heads" | "note" | "sequence"
@@ -67,8 +70,10 @@ export interface Viewer {
 export class QueueReader {
   readonly #keys: QueueReaderParts["keys"];
   readonly #index: QueueReaderParts["index"];
+  readonly #ownership: QueueReaderParts["ownership"];
 
-  constructor({ keys, index }: QueueReaderParts) {
+  constructor({ keys, index, ownership }: QueueReaderParts) {
+    this.#ownership = ownership;
     this.#keys = keys;
     this.#index = index;
   }
@@ -96,19 +101,53 @@ export class QueueReader {
     }
   }
 
-  /** Counts the messages in each state. `nowMs` is the Unix time, for the age of the backlog. */
+  /** Like {@linkcode names}, without foreign queues and the queues that a declaration covers. */
+  *ungroupedNames(
+    { prefix = "", start = "" }: { prefix?: Key; start?: Key } = {},
+  ): Generator<Key> {
+    let name = this.#groups.firstUngrouped(start > prefix ? start : prefix);
+    while (name?.startsWith(prefix)) {
+      yield name;
+      name = this.#groups.firstUngrouped(`${name}\x01`);
+    }
+  }
+
+  /**
+   * Makes one step of adding up the queues of declarations, and returns true after the last step.
+   * A method that needs the sums makes all missing steps at once, which may take long.
+   */
+  advanceGroups(): boolean {
+    return this.#index.heads.groups.advance(this.#ownership);
+  }
+
+  get #groups(): QueueGroups {
+    while (!this.advanceGroups());
+    return this.#index.heads.groups;
+  }
+
+  /** See `backlogs` in the message GetQueueResponse. */
+  backlogs(queue: Key, nowMs: number): api.QueueStatus[] {
+    if (!isDeclaration(queue)) return [];
+    const names = this.#groups.of(queue)?.backlogs(BACKLOGS_MAX) ?? [];
+    return names.map((name) => this.status(name, nowMs));
+  }
+
+  /**
+   * Counts the messages in each state, for a declaration in all its tenants. `nowMs` is the Unix
+   * time, for the age of the backlog.
+   */
   status(queue: Key, nowMs: number): api.QueueStatus {
     const index = this.#index.heads.queue(queue);
     const listeners = rangeWith(baseOf(queue) + KIND.listener);
+    const group = isDeclaration(queue) ? this.#groups.of(queue) : undefined;
+    const readySinceMs = (group ?? index)?.readySinceMs ?? Infinity;
+    const isDeclared = index &&
+      this.#index.heads.declarationOf(index) !== undefined;
     return {
       queue,
-      ready: index?.count("ready") ?? 0,
-      blocked: index?.count("blocked") ?? 0,
-      delayed: index?.count("delayed") ?? 0,
-      running: index?.count("running") ?? 0,
-      dead: index?.count("dead") ?? 0,
-      completed: index?.count("completed") ?? 0,
-      ageMs: index === undefined ? 0 : ageMsOf(index, nowMs),
+      ...group ? { ...group.counts, tenants: group.tenants } : countsOf(index),
+      ...isDeclared && { isDeclared },
+      ageMs: Math.max(0, Math.round(nowMs - readySinceMs)),
       isPaused: this.settings(queue).isPaused,
       listeners: this.#keys.count(listeners, 0),
       enqueuedTotal: index?.state.enqueued ?? 0,
@@ -280,15 +319,4 @@ export class QueueReader {
 /** The most bytes that a message takes in a response, without its `holder`. */
 function responseBytesOf({ id, orderKey, bodyBytes, noteBytes }: Head): number {
   return FIELD_BYTES_MAX + id.length + orderKey.length + bodyBytes + noteBytes;
-}
-
-/** How long the oldest ready message has been due at the Unix time `nowMs`. */
-function ageMsOf(queue: QueueIndex, nowMs: number): number {
-  let oldestMs = nowMs;
-  let head = queue.first("ready");
-  for (let left = AGED_PRIORITIES_MAX; head !== undefined && left > 0; left--) {
-    oldestMs = Math.min(oldestMs, head.dueAtMs);
-    head = queue.firstReadyBelow(head.priority);
-  }
-  return Math.round(nowMs - oldestMs);
 }

@@ -49,9 +49,9 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a split takes effect before the later commands of its log entry",
     file: "store/operations/split.ts",
     find:
-      "apply(split, { store: { splitting } }) {\n    splitting.request(split);",
+      "apply(split, { store: { splitting, queues } }) {\n    splitting.request(split);",
     replace:
-      "apply(split, { store: { splitting }, at }) {\n    splitting.request(split);\n    splitting.endEntry(at.index);",
+      "apply(split, { store: { splitting, queues }, at }) {\n    splitting.request(split);\n    splitting.endEntry(at.index);",
   },
   {
     name: "refusal-before-session",

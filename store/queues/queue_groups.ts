@@ -1,0 +1,186 @@
+/**
+ * Adds up the queues of all tenants for each declaration, so that lists and metrics needn't visit
+ * 100,000 queues. Only readers use these sums, so they aren't a part of the replicated state.
+ *
+ * A change only marks its queue. Ticks and readers count the marked queues later, so a quick job is
+ * usually gone before anybody counts it.
+ *
+ * @module
+ */
+
+import { ALL_MESSAGE_STATES } from "../../proto/formats/queue_path.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
+import { type Ownership, widthOf } from "../ownership.ts";
+import type { Key } from "../range.ts";
+import {
+  compareTexts,
+  type MessageState,
+  newSortedSet,
+  type SortedSet,
+} from "./head.ts";
+import type { QueueIndex } from "./queue_index.ts";
+
+/** One step counts this many queues, in a few milliseconds. */
+const STEP_QUEUES = 2000;
+
+/** The numbers of messages in each state. */
+export type MessageCounts = Record<MessageState, number>;
+
+export function countsOf(queue: QueueIndex | undefined): MessageCounts {
+  return {
+    ready: queue?.count("ready") ?? 0,
+    blocked: queue?.count("blocked") ?? 0,
+    delayed: queue?.count("delayed") ?? 0,
+    running: queue?.count("running") ?? 0,
+    dead: queue?.count("dead") ?? 0,
+    completed: queue?.count("completed") ?? 0,
+  };
+}
+
+/** What the queue of one tenant has added to its group, when it was last counted. */
+interface Share {
+  readonly group: QueueGroup;
+  readonly queue: Key;
+  readonly counts: MessageCounts;
+  readonly hasUnfinished: boolean;
+  readonly readySinceMs: number;
+}
+
+/** The queues that one declaration covers in this shard. */
+export class QueueGroup {
+  readonly counts: MessageCounts = countsOf(undefined);
+  /** The number of tenants with messages that haven't completed. */
+  tenants = 0;
+  readonly #byWait = newSortedSet<Share>((a, b) =>
+    a.readySinceMs - b.readySinceMs || compareTexts(a.queue, b.queue)
+  );
+  readonly #byDeadLetters = newSortedSet<Share>((a, b) =>
+    b.counts.dead - a.counts.dead || compareTexts(a.queue, b.queue)
+  );
+
+  /** As in {@linkcode QueueIndex}. */
+  get readySinceMs(): number {
+    return this.#byWait.minKey()?.readySinceMs ?? Infinity;
+  }
+
+  /** The `count` queues with the most dead letters, and the `count` queues that wait longest. */
+  backlogs(count: number): Key[] {
+    const firstOf = (sorted: SortedSet<Share>) =>
+      Iterator.from<Share>(sorted.keys()).take(count);
+    const shares = [...firstOf(this.#byDeadLetters), ...firstOf(this.#byWait)];
+    return Array.from(new Set(shares), ({ queue }) => queue);
+  }
+
+  add(share: Share): void {
+    this.#count(share, 1);
+    if (share.counts.ready > 0) this.#byWait.set(share, undefined);
+    if (share.counts.dead > 0) this.#byDeadLetters.set(share, undefined);
+  }
+
+  remove(share: Share): void {
+    this.#count(share, -1);
+    if (share.counts.ready > 0) this.#byWait.delete(share);
+    if (share.counts.dead > 0) this.#byDeadLetters.delete(share);
+  }
+
+  #count({ counts, hasUnfinished }: Share, sign: 1 | -1): void {
+    for (const state of ALL_MESSAGE_STATES) {
+      this.counts[state] += sign * counts[state];
+    }
+    if (hasUnfinished) this.tenants += sign;
+  }
+}
+
+export class QueueGroups {
+  /** By the path of the declaration. */
+  readonly #groups = new Map<Key, QueueGroup>();
+  /** The queues that have been counted. Null for a queue that is in no group. */
+  readonly #shares = new Map<QueueIndex, Share | null>();
+  /** The declarations, and the owned queues that no declaration covers. */
+  readonly #ungrouped = newSortedSet<Key>(compareTexts);
+  readonly #changed = new Set<QueueIndex>();
+  /** True if a declaration has come or gone, so that all queues must be counted again. */
+  #isOutdated = false;
+  /** The width of the shard's range in the last step; 0 if the shard had no foreign state. */
+  #width = 0;
+
+  /** Undefined unless the path is a declaration that exists. */
+  of(path: Key): QueueGroup | undefined {
+    return this.#groups.get(path);
+  }
+
+  /** The first declaration, or queue outside of all groups, from the name `start` on. */
+  firstUngrouped(start: Key): Key | undefined {
+    return this.#ungrouped.getPairOrNextHigher(start)?.[0];
+  }
+
+  /** Call after a queue was added or has changed. */
+  markChanged(queue: QueueIndex): void {
+    this.#changed.add(queue);
+    if (!isDeclaration(queue.queue) || this.#groups.has(queue.queue)) return;
+    this.#groups.set(queue.queue, new QueueGroup());
+    this.#isOutdated = true;
+  }
+
+  remove(queue: QueueIndex): void {
+    this.#changed.delete(queue);
+    this.#uncount(queue);
+    this.#shares.delete(queue);
+    if (this.#groups.delete(queue.queue)) this.#isOutdated = true;
+  }
+
+  clear(): void {
+    this.#groups.clear();
+    this.#shares.clear();
+    this.#ungrouped.clear();
+    this.#changed.clear();
+  }
+
+  /**
+   * Counts some of the changed queues, and returns true if all answers are now exact. Foreign
+   * queues don't count, or both successors of a split would report them.
+   */
+  advance(ownership: Pick<Ownership, "shard" | "currentFilter">): boolean {
+    const isOwned = ownership.currentFilter;
+    const width = isOwned === null ? 0 : widthOf(ownership.shard!.range);
+    if (this.#isOutdated || width !== this.#width) {
+      for (const queue of this.#shares.keys()) this.#changed.add(queue);
+      this.#isOutdated = false;
+      this.#width = width;
+    }
+    if (this.#changed.size === 0) return true;
+    for (const queue of this.#changed.values().take(STEP_QUEUES)) {
+      this.#changed.delete(queue);
+      this.#uncount(queue);
+      const isForeign = isOwned !== null && !isOwned(queue.queue);
+      this.#shares.set(queue, isForeign ? null : this.#count(queue));
+    }
+    return this.#changed.size === 0;
+  }
+
+  #count(index: QueueIndex): Share | null {
+    const { queue, declaration } = index;
+    const group = declaration === null
+      ? undefined
+      : this.#groups.get(declaration);
+    if (group === undefined) {
+      this.#ungrouped.set(queue, undefined);
+      return null;
+    }
+    const share = {
+      group,
+      queue,
+      counts: countsOf(index),
+      hasUnfinished: index.totals.unfinished > 0,
+      readySinceMs: index.readySinceMs,
+    };
+    group.add(share);
+    return share;
+  }
+
+  #uncount(queue: QueueIndex): void {
+    const share = this.#shares.get(queue);
+    if (share === null) this.#ungrouped.delete(queue.queue);
+    else share?.group.remove(share);
+  }
+}
