@@ -4154,6 +4154,10 @@ export interface ListQueuesRequest {
   readonly prefix?: string | undefined;
   /** The `next` of the previous page. */
   readonly start?: string | undefined;
+  /**
+   * Leave out the tenants' queues that a declaration covers, if the user may read the declaration.
+   */
+  readonly skipDeclared?: boolean | undefined;
 }
 
 export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesRequest): void {
@@ -4162,6 +4166,9 @@ export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesReq
   }
   if (message.start !== undefined) {
     writer.latin1(2, message.start);
+  }
+  if (message.skipDeclared !== undefined) {
+    writer.boolean(3, message.skipDeclared);
   }
 }
 
@@ -4236,6 +4243,16 @@ export interface QueueStatus {
   readonly completedTotal: number;
   /** The number of deliveries that have ever failed. */
   readonly failedTotal: number;
+  /**
+   * Only for a declaration, whose counts cover the queues of all tenants in the shard: the number
+   * of tenants with messages that haven't completed. Its totals also begin at 0 again after a
+   * split.
+   */
+  readonly tenants?: number | undefined;
+  /**
+   * True for a tenant's queue that a declaration covers. `listeners` counts only its own listeners.
+   */
+  readonly isDeclared?: boolean | undefined;
 }
 
 export function readQueueStatus(reader: pb.Reader): QueueStatus {
@@ -4252,6 +4269,8 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
   let $enqueuedTotal: QueueStatus["enqueuedTotal"] = 0;
   let $completedTotal: QueueStatus["completedTotal"] = 0;
   let $failedTotal: QueueStatus["failedTotal"] = 0;
+  let $tenants: QueueStatus["tenants"];
+  let $isDeclared: QueueStatus["isDeclared"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4306,10 +4325,18 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
         $failedTotal = reader.int64("failedTotal");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
+      case 112: {
+        $tenants = reader.int64("tenants");
+        break;
+      }
+      case 120: {
+        $isDeclared = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
     }
   }
-  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs, completed: $completed, isPaused: $isPaused, listeners: $listeners, enqueuedTotal: $enqueuedTotal, completedTotal: $completedTotal, failedTotal: $failedTotal };
+  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs, completed: $completed, isPaused: $isPaused, listeners: $listeners, enqueuedTotal: $enqueuedTotal, completedTotal: $completedTotal, failedTotal: $failedTotal, tenants: $tenants, isDeclared: $isDeclared };
 }
 
 export interface GetQueueRequest {
@@ -4335,6 +4362,11 @@ export interface GetQueueResponse {
   readonly settings: QueueSettings;
   /** Marks the moment of this response, for `all_through` in a ChangeMessagesRequest. */
   readonly sequence: number;
+  /**
+   * Only for a declaration: the 50 tenants' queues with the most dead letters, and the 50 whose
+   * ready messages have waited longest.
+   */
+  readonly backlogs: readonly (QueueStatus)[];
 }
 
 export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
@@ -4344,6 +4376,7 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
   const $schedules: GetQueueResponse["schedules"][number][] = [];
   let $settings: GetQueueResponse["settings"] | null = null;
   let $sequence: GetQueueResponse["sequence"] = 0;
+  const $backlogs: GetQueueResponse["backlogs"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4382,12 +4415,19 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
         $sequence = reader.int64("sequence");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 58: {
+        const outer = reader.enter();
+        reader.countElement($backlogs);
+        $backlogs.push(readQueueStatus(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
   $status ??= reader.absent(readQueueStatus);
   $settings ??= reader.absent(readQueueSettings);
-  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence };
+  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence, backlogs: $backlogs };
 }
 
 /** A listener of a queue. */

@@ -126,6 +126,7 @@ import proto_formats_json_text_ts from "../../proto/formats/json_text.ts" with {
 import proto_formats_json_wrappers_ts from "../../proto/formats/json_wrappers.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
+import proto_formats_queue_totals_ts from "../../proto/formats/queue_totals.ts" with { type: "text" };
 import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
 import proto_formats_shard_layout_ts from "../../proto/formats/shard_layout.ts" with { type: "text" };
@@ -154,6 +155,7 @@ import service_console_queue_actions_ts from "../../service/console/queue_action
 import service_console_queue_charts_ts from "../../service/console/queue_charts.ts" with { type: "text" };
 import service_console_queue_messages_ts from "../../service/console/queue_messages.ts" with { type: "text" };
 import service_console_queue_samples_ts from "../../service/console/queue_samples.ts" with { type: "text" };
+import service_console_queue_table_ts from "../../service/console/queue_table.ts" with { type: "text" };
 import service_console_queue_text_ts from "../../service/console/queue_text.ts" with { type: "text" };
 import service_console_queue_view_ts from "../../service/console/queue_view.ts" with { type: "text" };
 import service_console_queues_ts from "../../service/console/queues.ts" with { type: "text" };
@@ -251,6 +253,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/json_wrappers.ts": proto_formats_json_wrappers_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
+  "proto/formats/queue_totals.ts": proto_formats_queue_totals_ts,
   "proto/formats/revert.ts": proto_formats_revert_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,
   "proto/formats/shard_layout.ts": proto_formats_shard_layout_ts,
@@ -279,6 +282,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "service/console/queue_charts.ts": service_console_queue_charts_ts,
   "service/console/queue_messages.ts": service_console_queue_messages_ts,
   "service/console/queue_samples.ts": service_console_queue_samples_ts,
+  "service/console/queue_table.ts": service_console_queue_table_ts,
   "service/console/queue_text.ts": service_console_queue_text_ts,
   "service/console/queue_view.ts": service_console_queue_view_ts,
   "service/console/queues.ts": service_console_queues_ts,

@@ -10371,11 +10371,16 @@ export interface ListQueuesRequest {
   readonly prefix: string;
   /** The `next` of the previous page. */
   readonly start: string;
+  /**
+   * Leave out the tenants' queues that a declaration covers, if the user may read the declaration.
+   */
+  readonly skipDeclared?: boolean | undefined;
 }
 
 export function readListQueuesRequest(reader: pb.Reader): ListQueuesRequest {
   let $prefix: ListQueuesRequest["prefix"] = "";
   let $start: ListQueuesRequest["start"] = "";
+  let $skipDeclared: ListQueuesRequest["skipDeclared"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10386,10 +10391,14 @@ export function readListQueuesRequest(reader: pb.Reader): ListQueuesRequest {
         $start = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $skipDeclared = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { prefix: $prefix, start: $start };
+  return { prefix: $prefix, start: $start, skipDeclared: $skipDeclared };
 }
 
 export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesRequest): void {
@@ -10398,6 +10407,9 @@ export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesReq
   }
   if (message.start !== "") {
     writer.latin1(2, message.start);
+  }
+  if (message.skipDeclared !== undefined) {
+    writer.boolean(3, message.skipDeclared);
   }
 }
 
@@ -10488,6 +10500,16 @@ export interface QueueStatus {
   readonly completedTotal: number;
   /** The number of deliveries that have ever failed. */
   readonly failedTotal: number;
+  /**
+   * Only for a declaration, whose counts cover the queues of all tenants in the shard: the number
+   * of tenants with messages that haven't completed. Its totals also begin at 0 again after a
+   * split.
+   */
+  readonly tenants?: number | undefined;
+  /**
+   * True for a tenant's queue that a declaration covers. `listeners` counts only its own listeners.
+   */
+  readonly isDeclared?: boolean | undefined;
 }
 
 export function readQueueStatus(reader: pb.Reader): QueueStatus {
@@ -10504,6 +10526,8 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
   let $enqueuedTotal: QueueStatus["enqueuedTotal"] = 0;
   let $completedTotal: QueueStatus["completedTotal"] = 0;
   let $failedTotal: QueueStatus["failedTotal"] = 0;
+  let $tenants: QueueStatus["tenants"];
+  let $isDeclared: QueueStatus["isDeclared"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10558,10 +10582,18 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
         $failedTotal = reader.int64("failedTotal");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
+      case 112: {
+        $tenants = reader.int64("tenants");
+        break;
+      }
+      case 120: {
+        $isDeclared = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
     }
   }
-  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs, completed: $completed, isPaused: $isPaused, listeners: $listeners, enqueuedTotal: $enqueuedTotal, completedTotal: $completedTotal, failedTotal: $failedTotal };
+  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs, completed: $completed, isPaused: $isPaused, listeners: $listeners, enqueuedTotal: $enqueuedTotal, completedTotal: $completedTotal, failedTotal: $failedTotal, tenants: $tenants, isDeclared: $isDeclared };
 }
 
 export function writeQueueStatus(writer: pb.Writer, message: QueueStatus): void {
@@ -10604,6 +10636,12 @@ export function writeQueueStatus(writer: pb.Writer, message: QueueStatus): void 
   if (message.failedTotal !== 0) {
     writer.int64(13, message.failedTotal);
   }
+  if (message.tenants !== undefined) {
+    writer.int64(14, message.tenants);
+  }
+  if (message.isDeclared !== undefined) {
+    writer.boolean(15, message.isDeclared);
+  }
 }
 
 export interface GetQueueRequest {
@@ -10643,6 +10681,11 @@ export interface GetQueueResponse {
   readonly settings: QueueSettings | null;
   /** Marks the moment of this response, for `all_through` in a ChangeMessagesRequest. */
   readonly sequence: number;
+  /**
+   * Only for a declaration: the 50 tenants' queues with the most dead letters, and the 50 whose
+   * ready messages have waited longest.
+   */
+  readonly backlogs: readonly (QueueStatus)[];
 }
 
 export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
@@ -10652,6 +10695,7 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
   const $schedules: GetQueueResponse["schedules"][number][] = [];
   let $settings: GetQueueResponse["settings"] | null = null;
   let $sequence: GetQueueResponse["sequence"] = 0;
+  const $backlogs: GetQueueResponse["backlogs"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10690,10 +10734,17 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
         $sequence = reader.int64("sequence");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 58: {
+        const outer = reader.enter();
+        reader.countElement($backlogs);
+        $backlogs.push(readQueueStatus(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence };
+  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence, backlogs: $backlogs };
 }
 
 export function writeGetQueueResponse(writer: pb.Writer, message: GetQueueResponse): void {
@@ -10724,6 +10775,11 @@ export function writeGetQueueResponse(writer: pb.Writer, message: GetQueueRespon
   }
   if (message.sequence !== 0) {
     writer.int64(6, message.sequence);
+  }
+  for (const element of message.backlogs) {
+    const opened = writer.open(7, element.queue.length + 2);
+    writeQueueStatus(writer, element);
+    writer.close(opened);
   }
 }
 

@@ -6,7 +6,9 @@
  */
 
 import type { VNode } from "preact";
+import { allWrites } from "../../base/outcome.ts";
 import { shownQueue } from "../../proto/formats/queue_path.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
 import {
   type ConfigureQueueRequest,
   KEY_VALUE_METHODS,
@@ -17,7 +19,7 @@ import {
   type QueueStatus,
 } from "../../proto/generated/console_data.ts";
 import { actionButton, type Answers } from "./action.ts";
-import { type Bytes, callOwner, type OwnerOptions } from "./api.ts";
+import { type Bytes, callAcross, callOwner, type OwnerOptions } from "./api.ts";
 import { bytesOf, commandText, lineOf } from "./display.ts";
 import { nameOf, type Place } from "./queue_text.ts";
 import { capitalized } from "./units.ts";
@@ -106,7 +108,8 @@ export function rateLimitButton(
     title: "Rate limit",
     verb: "Save",
     about:
-      "The listeners together get at most this many messages in any period, retries included. Without a number, the queue has no limit.",
+      "The listeners together get at most this many messages in any period, retries included. Without a number, the queue has no limit." +
+      (isDeclaration(place.queue) ? " The limit applies to each tenant." : ""),
     questions: [
       { name: COUNT, kind: "number", value: `${count}`, isOptional: true },
       { name: PERIOD, kind: "number", value: `${perMs}` },
@@ -183,13 +186,23 @@ export function scheduleButtons(place: Place, name: string): VNode[] {
 }
 
 async function configure(
-  { queue, database }: Place,
+  { queue, database, shards }: Place,
   settings: Partial<ConfigureQueueRequest>,
 ): Promise<void> {
-  await write({ type: "configureQueue", ...settings, queue }, {
-    database,
-    key: queue,
-  });
+  const operation = { type: "configureQueue", ...settings, queue } as const;
+  if (!isDeclaration(queue)) {
+    return void await write(operation, { database, key: queue });
+  }
+  const request = { compares: [], then: [operation], else: [] };
+  const range = { start: "", end: "" };
+  await allWrites(
+    shards.map((shard) =>
+      callAcross(KEY_VALUE_METHODS.Transact, request, {
+        shards: [shard],
+        range,
+      })
+    ),
+  );
 }
 
 /** Runs one operation. The count is 0 for an operation that reports none, such as an enqueue. */
@@ -216,7 +229,8 @@ function commandFor(
   const { prefix, name } = shownQueue(queue);
   return commandText(`queue ${action}`, [lineOf(name), ...words], {
     ...options,
-    prefix: lineOf(prefix) || false,
+    prefix: !isDeclaration(queue) && lineOf(prefix) || false,
+    "all-tenants": isDeclaration(queue),
     database,
   });
 }

@@ -7,6 +7,7 @@
 import type { ComponentChildren } from "preact";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { DENO_KV_QUEUE, shownQueue } from "../../proto/formats/queue_path.ts";
+import { shownPath } from "../../proto/formats/tenant.ts";
 import type {
   QueueMessage,
   QueueStatus,
@@ -34,20 +35,23 @@ export const STATES: readonly State[] = [
 export interface Place {
   readonly queue: Bytes;
   readonly database: string;
+  /** All shards that have the queue. Only a declaration has more shards than `database`. */
+  readonly shards: readonly string[];
 }
 
 const PROGRESS_CHARACTERS_MAX = 60;
 
 /** The name of a queue, with its prefix if it has one. */
 export function nameOf(queue: Bytes): string {
-  const { prefix, name } = shownQueue(queue);
+  const { prefix, name } = shownQueue(shownPath(queue));
   return lineOf(prefix ? `${name} in ${prefix}` : name);
 }
 
 /** Says why the ready messages of a queue don't run, if they don't. */
 export function stateBadge(status: QueueStatus): ComponentChildren {
   if (status.isPaused) return badge("paused", "warn");
-  const isDeserted = status.ready > 0 && status.listeners === 0;
+  const isDeserted = status.ready > 0 && status.listeners === 0 &&
+    !status.isDeclared;
   return isDeserted && badge("no listeners", "bad");
 }
 

@@ -7,6 +7,9 @@
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useRef } from "preact/hooks";
 import { formatCount } from "../../base/text.ts";
+import { byUrgency, sumOfStatuses } from "../../proto/formats/queue_totals.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
+import type { Database } from "../../proto/generated/console.ts";
 import {
   type GetQueueResponse,
   type MessageDefaults,
@@ -15,7 +18,7 @@ import {
   type QueueSchedule,
   type QueueStatus,
 } from "../../proto/generated/console_data.ts";
-import { call } from "./api.ts";
+import { call, callShards } from "./api.ts";
 import { databaseOf } from "./display.ts";
 import { href, type Parameters } from "./location.ts";
 import {
@@ -28,6 +31,7 @@ import {
 import { queueCharts } from "./queue_charts.ts";
 import { Message, Messages } from "./queue_messages.ts";
 import { samplesOf } from "./queue_samples.ts";
+import { queueTable } from "./queue_table.ts";
 import {
   factList,
   nameOf,
@@ -43,6 +47,8 @@ import { card, grid, tags, useLoad, when } from "./view.ts";
 const { a, code, span } = tags;
 
 const POLL = { everyMs: 2000 };
+/** The view of a declaration shows at most this many tenants. */
+const TENANTS_MAX = 100;
 
 /** If the URL names no state, the page opens the first of these states that has messages. */
 const URGENCY: readonly State[] = [
@@ -79,9 +85,51 @@ export function QueueView(
       id && h(Message, { place, id, key: id }),
       h(Messages, { place, status, isKeeping, state, start }),
       scheduleCard(place, schedules),
-      listenerCard(listeners),
+      listenerCard(
+        listeners,
+        status.isDeclared ? "Listeners of only this tenant" : "Listeners",
+      ),
     ];
   });
+}
+
+/** A queue that is declared for all tenants. Its messages are in the views of the tenants. */
+export function DeclarationView(
+  { place, database }: { place: Place; database: Database },
+): ComponentChildren {
+  const { queue, shards } = place;
+  const samples = samplesOf("queue", database.name, queue);
+  const load = async (signal: AbortSignal): Promise<GetQueueResponse> => {
+    const parts = await callShards(QUEUES_METHODS.GetQueue, { queue }, {
+      shards,
+      signal,
+    });
+    const status = parts.map(({ status }) => status).reduce(sumOfStatuses);
+    samples.add([status], Date.now());
+    return {
+      ...parts[0]!,
+      status,
+      listeners: parts.flatMap(({ listeners }) => listeners),
+      backlogs: parts.flatMap(({ backlogs }) => backlogs).sort(byUrgency).slice(
+        0,
+        TENANTS_MAX,
+      ),
+    };
+  };
+  const none = "No tenant has dead letters or ready messages.";
+  return when(useLoad(load, [], POLL), (response) => [
+    summary(place, response),
+    queueCharts(samples),
+    card(
+      "Tenants with dead letters or the longest waits",
+      null,
+      queueTable(response.backlogs, { database, none }),
+    ),
+    listenerCard(
+      response.listeners,
+      shards.length > 1 ? "Listeners, once for each shard" : "Listeners",
+    ),
+  ]);
 }
 
 function summary(place: Place, { status, settings }: GetQueueResponse): VNode {
@@ -94,12 +142,13 @@ function summary(place: Place, { status, settings }: GetQueueResponse): VNode {
     stateBadge(status),
   ];
   const tools = [
-    addButton(place),
+    !isDeclaration(place.queue) && addButton(place),
     rateLimitButton(place, settings),
     keepButton(place, settings),
     pauseButton(place, status, status.isPaused ? "primary" : ""),
   ];
   const facts = factList({
+    "Tenants with messages": status.tenants && formatCount(status.tenants),
     ...totalsOf(status),
     "Rate limit": rateLimit
       ? `${formatCount(rateLimit.count)} in ${spanText(rateLimit.perMs)}`
@@ -157,7 +206,10 @@ function nextRunView(nextAtMs: number): ComponentChildren {
   return [`${left} `, span({ class: "note" }, timeText(nextAtMs))];
 }
 
-function listenerCard(listeners: readonly QueueListener[]): VNode {
+function listenerCard(
+  listeners: readonly QueueListener[],
+  title: string,
+): VNode {
   const rows = listeners.map(({ holder, running, concurrency, prefetch }) => [
     // Without the remark, the listener of a killed program looks like a live one.
     (holder || "unnamed") +
@@ -168,5 +220,5 @@ function listenerCard(listeners: readonly QueueListener[]): VNode {
   ]);
   const headings = ["Program", "#Running", "#Concurrency", "#Prefetch"];
   const none = "No listener is connected.";
-  return card("Listeners", null, grid(headings, rows, { none }));
+  return card(title, null, grid(headings, rows, { none }));
 }

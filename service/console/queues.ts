@@ -6,30 +6,20 @@
 
 import { type ComponentChildren, h } from "preact";
 import { useState } from "preact/hooks";
-import { counted, formatCount } from "../../base/text.ts";
+import { formatCount } from "../../base/text.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
-import {
-  QUEUES_METHODS,
-  type QueueStatus,
-} from "../../proto/generated/console_data.ts";
+import { sumOfStatuses } from "../../proto/formats/queue_totals.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
+import { QUEUES_METHODS } from "../../proto/generated/console_data.ts";
 import { type Bytes, callShards, shardsOf } from "./api.ts";
 import { keyField } from "./display.ts";
 import { href } from "./location.ts";
-import { pauseButton } from "./queue_actions.ts";
 import { queueCharts } from "./queue_charts.ts";
 import { samplesOf } from "./queue_samples.ts";
-import {
-  nameOf,
-  type Place,
-  spanText,
-  stateBadge,
-  STATES,
-} from "./queue_text.ts";
-import { QueueView } from "./queue_view.ts";
-import { capitalized } from "./units.ts";
+import { placeOf, queueTable } from "./queue_table.ts";
+import { DeclarationView, QueueView } from "./queue_view.ts";
 import {
   card,
-  grid,
   note,
   type PageProps,
   quietButton,
@@ -38,7 +28,7 @@ import {
   when,
 } from "./view.ts";
 
-const { a, code, p, span, strong } = tags;
+const { a, p } = tags;
 
 /** How many queues the list shows at first, and how many more each "Show more" adds. */
 const PAGE_QUEUES = 50;
@@ -46,28 +36,17 @@ const PAGE_QUEUES = 50;
 const PAUSE_MS_MIN = 2000;
 const SHARD_PAUSE_MS = 50;
 
-const HEADINGS = [
-  "Name",
-  "Messages",
-  ...STATES.map((state) => `#${capitalized(state)}`),
-  "#Longest wait",
-  "#Listeners",
-  "_Actions",
-];
-
 export function Queues(props: PageProps): ComponentChildren {
-  const { parameters } = props;
+  const { database, parameters } = props;
   const { queue, prefix = "" } = parameters;
   if (queue === undefined) {
     return h(QueueList, { ...props, prefix, key: prefix });
   }
-  const place = placeOf(props, queue);
+  const place = placeOf(database, queue);
+  if (isDeclaration(queue)) {
+    return h(DeclarationView, { place, database, key: queue });
+  }
   return h(QueueView, { place, parameters, key: queue });
-}
-
-function placeOf({ database }: PageProps, queue: Bytes): Place {
-  const [shard = ""] = shardsOf(database, folderRange(queue));
-  return { queue, database: shard };
 }
 
 /** The queues below a prefix in all shards, with charts of their sum. */
@@ -78,9 +57,21 @@ function QueueList(props: PageProps & { prefix: Bytes }): ComponentChildren {
   const shards = shardsOf(database, folderRange(prefix));
   const load = async (signal: AbortSignal) => {
     const { ListQueues } = QUEUES_METHODS;
-    const pages = await callShards(ListQueues, { prefix }, { shards, signal });
-    const queues = pages.flatMap(({ queues }) => queues)
-      .sort((a, b) => a.queue < b.queue ? -1 : 1);
+    const request = { prefix, skipDeclared: prefix === "" };
+    const pages = await callShards(ListQueues, request, { shards, signal });
+    // Every shard lists each declaration.
+    const byPath = Map.groupBy(
+      pages.flatMap(({ queues }) => queues),
+      ({ queue }) => queue,
+    );
+    const queues = Array.from(
+      byPath.values(),
+      (parts) => parts.reduce(sumOfStatuses),
+    )
+      .sort((a, b) =>
+        Number(isDeclaration(b.queue)) - Number(isDeclaration(a.queue)) ||
+        (a.queue < b.queue ? -1 : 1)
+      );
     const nowMs = Date.now();
     samples.add(queues, nowMs);
     // The charts of a single queue then already have a past when the user opens that queue.
@@ -92,11 +83,10 @@ function QueueList(props: PageProps & { prefix: Bytes }): ComponentChildren {
   const everyMs = Math.max(PAUSE_MS_MIN, SHARD_PAUSE_MS * shards.length);
   const loaded = useLoad(load, [], { everyMs });
   const list = when(loaded, ({ queues, isComplete }) => [
-    grid(
-      HEADINGS,
-      queues.slice(0, shownMax).map((status) => rowOf(props, status)),
-      { none: "No queue is in use." },
-    ),
+    queueTable(queues.slice(0, shownMax), {
+      database,
+      none: "No queue is in use.",
+    }),
     queues.length > shownMax &&
     quietButton("Show more", () => setShownMax(shownMax + PAGE_QUEUES)),
     !isComplete && note("This list is incomplete. Choose a longer prefix."),
@@ -106,41 +96,6 @@ function QueueList(props: PageProps & { prefix: Bytes }): ComponentChildren {
     card(`In ${database.name}`, field, list, otherDatabases(props)),
     Boolean(loaded.data?.queues.length) && queueCharts(samples),
   ];
-}
-
-function rowOf(props: PageProps, status: QueueStatus): ComponentChildren[] {
-  const { queue, ageMs, listeners } = status;
-  const counts = STATES.map((state) =>
-    status[state] === 0 ? "0" : a({
-      class: `tally ${state}`,
-      href: href("queues", { queue, state }),
-      "aria-label": counted(status[state], `${state} message`),
-    }, formatCount(status[state]))
-  );
-  const name = a(
-    { href: href("queues", { queue }) },
-    code(null, nameOf(queue)),
-  );
-  return [
-    [strong(null, name), " ", stateBadge(status)],
-    shareBar(status),
-    ...counts,
-    ageMs === 0 ? "–" : spanText(ageMs),
-    formatCount(listeners),
-    pauseButton(placeOf(props, queue), status),
-  ];
-}
-
-/** A bar that shows which share of the messages is in each state. */
-function shareBar(status: QueueStatus): ComponentChildren {
-  const parts = STATES.filter((state) => status[state] > 0).map((state) =>
-    span({
-      class: state,
-      title: `${formatCount(status[state])} ${state}`,
-      style: { flexGrow: status[state] },
-    })
-  );
-  return span({ class: "shares", "aria-hidden": true }, parts);
 }
 
 /** Links to the other databases that have messages, so that nobody overlooks a backlog there. */

@@ -1,0 +1,93 @@
+/**
+ * A table of queues: all queues of a database, or some tenants' queues of one declaration.
+ *
+ * @module
+ */
+
+import type { ComponentChildren } from "preact";
+import { counted, formatCount } from "../../base/text.ts";
+import { folderRange } from "../../proto/formats/folder.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
+import type { Database } from "../../proto/generated/console.ts";
+import type { QueueStatus } from "../../proto/generated/console_data.ts";
+import { type Bytes, shardsOf } from "./api.ts";
+import { href } from "./location.ts";
+import { pauseButton } from "./queue_actions.ts";
+import {
+  nameOf,
+  type Place,
+  spanText,
+  stateBadge,
+  STATES,
+} from "./queue_text.ts";
+import { capitalized } from "./units.ts";
+import { badge, grid, tags } from "./view.ts";
+
+const { a, code, span, strong } = tags;
+
+const HEADINGS = [
+  "Name",
+  "Messages",
+  ...STATES.map((state) => `#${capitalized(state)}`),
+  "#Longest wait",
+  "#Listeners",
+  "_Actions",
+];
+
+export function placeOf(database: Database, queue: Bytes): Place {
+  const shards = shardsOf(
+    database,
+    folderRange(isDeclaration(queue) ? "" : queue),
+  );
+  return { queue, database: shards[0] ?? "", shards };
+}
+
+/** `none` is the text for an empty table. */
+export function queueTable(
+  queues: readonly QueueStatus[],
+  { database, none }: { database: Database; none: string },
+): ComponentChildren {
+  return grid(HEADINGS, queues.map((status) => rowOf(database, status)), {
+    none,
+  });
+}
+
+function rowOf(database: Database, status: QueueStatus): ComponentChildren[] {
+  const { queue, ageMs, listeners, tenants } = status;
+  const counts = STATES.map((state) =>
+    status[state] === 0 ? "0" : a({
+      class: `tally ${state}`,
+      href: href("queues", { queue, state }),
+      "aria-label": counted(status[state], `${state} message`),
+    }, formatCount(status[state]))
+  );
+  const name = a(
+    { href: href("queues", { queue }) },
+    code(null, nameOf(queue)),
+  );
+  return [
+    [
+      strong(null, name),
+      " ",
+      tenants ? [badge(counted(tenants, "tenant")), " "] : null,
+      stateBadge(status),
+    ],
+    shareBar(status),
+    ...counts,
+    ageMs === 0 ? "–" : spanText(ageMs),
+    formatCount(listeners),
+    pauseButton(placeOf(database, queue), status),
+  ];
+}
+
+/** A bar that shows which share of the messages is in each state. */
+function shareBar(status: QueueStatus): ComponentChildren {
+  const parts = STATES.filter((state) => status[state] > 0).map((state) =>
+    span({
+      class: state,
+      title: `${formatCount(status[state])} ${state}`,
+      style: { flexGrow: status[state] },
+    })
+  );
+  return span({ class: "shares", "aria-hidden": true }, parts);
+}
