@@ -1,6 +1,9 @@
 import { connect } from "@dkv/client";
 
 export const client = await connect();
-export const orders = client.json("orders/", undefined, {
+
+// Each shop is a tenant. These declarations cover all shops, also the shops that open later.
+export const orders = client.tenants.json("orders/", undefined, {
   indexes: { newest: { fields: ["user", "createdAt"] } },
 });
+export const receipts = client.tenants.queue("receipts");

@@ -1,5 +1,6 @@
 /**
- * A shop that keeps nothing in memory: any number of copies can run, and any node of dkv can fail.
+ * Serves any number of shops, and keeps nothing in memory: any number of copies can run, and any
+ * node of dkv can fail.
  */
 
 import { DkvRateLimitStore } from "@dkv/client/express-rate-limit";
@@ -14,7 +15,7 @@ import { client, orders } from "./data.js";
 const cache = new Keyv({ store: new KeyvDkv({ client }), ttl: 600_000 });
 const limit = rateLimit({
   store: new DkvRateLimitStore({ client }),
-  keyGenerator: (request) => request.session.user,
+  keyGenerator: ({ session }) => `${session.shop}/${session.user}`,
   windowMs: 600_000,
   limit: 100,
 });
@@ -29,7 +30,10 @@ const app = express().use(session({
   saveUninitialized: false,
 }));
 
-app.post("/login/:user", ({ session, params }, response) => {
+app.post("/login/:shop/:user", ({ session, params }, response) => {
+  if (!/^\w+$/.test(params.shop)) return response.status(400).send("Invalid shop\n");
+  // Without "shop-", a shop could choose the prefix of the sessions or of the cache as its name.
+  session.shop = `shop-${params.shop}`;
   session.user = params.user; // A real shop would check a password here.
   response.send(`Hello, ${session.user}\n`);
 });
@@ -41,25 +45,30 @@ app.get("/prices/:item", async ({ params: { item } }, response) => {
   response.json({ item, price });
 });
 
-app.use("/orders", ({ session }, response, next) => {
+app.use(["/orders", "/shop"], ({ session }, response, next) => {
   if (session.user) next();
   else response.status(401).send("Please log in\n");
 });
 
-app.get("/orders", async ({ session: { user }, query }, response) => {
+app.get("/orders", async ({ session: { shop, user }, query }, response) => {
   const page = { reverse: true, cursor: query.cursor };
-  response.json(await orders.by("newest").page({ equals: user, ...page }));
+  response.json(await orders.of(shop).by("newest").page({ equals: user, ...page }));
 });
 
 app.post("/orders/:item", limit, async ({ session, params }, response) => {
   const id = crypto.randomUUID();
   const order = { user: session.user, item: params.item, createdAt: new Date() };
   // There is no order without its job, and no job without its order.
-  await client.transaction(async (tx) => {
-    await orders.in(tx).put(id, order);
+  await client.tenants.of(session.shop).transaction(async (tx) => {
+    await orders.of(session.shop).in(tx).put(id, order);
     tx.enqueue("receipts", id);
   });
   response.status(201).json({ id });
+});
+
+// A real shop would let only its owner do this, and end the logins of its users first.
+app.delete("/shop", async ({ session }, response) => {
+  response.json(await client.tenants.erase(session.shop));
 });
 
 app.listen(8001, "127.0.0.1", () => console.log("http://127.0.0.1:8001/"));

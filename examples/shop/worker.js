@@ -1,11 +1,11 @@
-/** Writes a receipt for each order. Start as many workers as you like: they share the jobs. */
+/** Writes the receipts of all shops, in turn. Start as many workers as you like. */
 
-import { client, orders } from "./data.js";
+import { orders, receipts } from "./data.js";
 
 // One commit writes the receipt and completes the job, so a crash can't cause a second receipt.
-await client.queue("receipts").listen((job, { transaction }) =>
+await receipts.listen((job, { tenant, transaction }) =>
   transaction(async (tx) => {
-    const { user, item } = await orders.in(tx).get(job.text());
-    tx.put(`receipts/${job.text()}`, `1 ${item} for ${user}`);
+    const { user, item } = await orders.of(tenant).in(tx).get(job.text());
+    tx.put(`receipts/${job.text()}`, `1 ${item} for ${user}`); // A key of this shop.
     tx.complete();
   }), { concurrency: 8 });

@@ -7,7 +7,7 @@ import { ClusterTask as Program } from "../harness/cluster_task.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 import { packInto } from "../harness/packed.ts";
-import { connect } from "../../client/client.ts";
+import { type Client, connect } from "../../client/client.ts";
 
 const EXAMPLES = `${ROOT}examples`;
 const BUN = "bun@1.4.5";
@@ -101,6 +101,28 @@ function onBun(file: string): string[] {
   return ["--call", `exec bun ${file}`];
 }
 
+/** Logs Ann in to a shop, and returns her cookie. */
+async function logIn(example: Example, shop: string): Promise<string> {
+  const login = await example.fetch(`/login/${shop}/ann`, { method: "POST" });
+  await login.text();
+  return login.headers.get("set-cookie")!.split(";")[0]!;
+}
+
+/** A new shop has its own orders and limits, shares the worker, and can be erased. */
+async function testSecondShop(example: Example, kv: Client): Promise<void> {
+  const headers = { cookie: await logIn(example, "globex") };
+  const send = async (method: string, path: string) =>
+    await (await example.fetch(path, { method, headers })).json();
+  const { id } = await send("POST", "/orders/fig");
+  assertEquals((await send("GET", "/orders")).entries.length, 1);
+  await eventually(
+    "the receipt",
+    async () => await kv.get(`shop-globex/receipts/${id}`) !== null,
+  );
+  await send("DELETE", "/shop");
+  assertEquals(await kv.count({ prefix: "shop-globex/" }), 0);
+}
+
 /** Places more orders than the limit allows, and kills the leader in between. */
 async function testShop(example: Example, cluster: TestCluster): Promise<void> {
   await using server = example.start("start");
@@ -117,9 +139,7 @@ async function testShop(example: Example, cluster: TestCluster): Promise<void> {
     : example.start("worker");
   const price = async () => await (await example.fetch("/prices/pear")).text();
   const firstPrice = await price();
-  const login = await example.fetch("/login/ann", { method: "POST" });
-  await login.text();
-  const [cookie = ""] = login.headers.get("set-cookie")!.split(";");
+  const cookie = await logIn(example, "acme");
   const order = async (headers: HeadersInit) => {
     const init = { method: "POST", headers };
     const response = await example.fetch("/orders/pear", init);
@@ -140,13 +160,14 @@ async function testShop(example: Example, cluster: TestCluster): Promise<void> {
   assertEquals(await price(), firstPrice);
   await using kv = await connect(cluster.addresses);
   const receipts = () =>
-    Array.fromAsync(kv.prefix("receipts/").list(), ({ key }) => key);
+    Array.fromAsync(kv.prefix("shop-acme/receipts/").list(), ({ key }) => key);
   orders.sort();
   await eventually(
     "all receipts",
     async () => (await receipts()).length >= orders.length,
   );
   assertEquals(await receipts(), orders);
+  await testSecondShop(example, kv);
   await server[Symbol.asyncDispose]();
   const runtimes = [
     ["deno", "run", "-qA", "server.js"],
