@@ -22,6 +22,7 @@ import { replica } from "./replica.ts";
 import { shards } from "./shards.ts";
 import { stall } from "./stall.ts";
 import { summary } from "./summary.ts";
+import { tenants } from "./tenants.ts";
 
 const BENCHMARKS = new Map(
   Object.entries({
@@ -40,6 +41,7 @@ const BENCHMARKS = new Map(
     backup,
     queue,
     indexes,
+    tenants,
   }),
 );
 const USAGE = [

@@ -32,6 +32,8 @@ const RANGES = {
   megabytes: [1, 1000],
   ballast: [0, 100_000],
   puts: [1, 2048],
+  tenants: [100, 1_000_000],
+  signups: [1, 100_000],
   mbits: [1, 10_000],
   reset: [1, 600],
   transfer: [1, 600],

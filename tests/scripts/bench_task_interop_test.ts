@@ -65,6 +65,7 @@ needs(CLUSTER_NEEDS, "bench: an interrupted run cleans up", async () => {
 for (
   const [line, expected] of Object.entries({
     "age --seconds=0.1 --keys=1024 --workloads=jobs": /jobs( +[\d.,]+){6}/,
+    "tenants --tenants=200 --signups=10 --rounds=1": /job, both( +[\d.,]+){3}/,
     "stall --parts=reads --megabytes=1 --rounds=1":
       /(once +dkv( +[\d.,]+){6}[^]*){3}/,
     "shards --parts=rate --seconds=0.2 --rounds=1":

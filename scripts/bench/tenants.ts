@@ -1,0 +1,156 @@
+/**
+ * Shows whether sign-ups and jobs get more expensive with the number of tenants. Two nodes, each a
+ * cluster of its own, take turns: one has few tenants, and the other has many.
+ *
+ * Both nodes first sign up the many tenants, so that V8 has compiled both alike. The node with few
+ * tenants then gets a new database for each round, because the measured sign-ups add tenants.
+ *
+ * @module
+ */
+
+import { cpuUsage } from "node:process";
+import { closedLoop } from "../../cli/load.ts";
+import type { Client } from "../../client/client.ts";
+import { TestCluster } from "../../tests/harness/cluster.ts";
+import { cpuMsDuring } from "../../tests/harness/memory.ts";
+import { connectTo } from "./dkv.ts";
+import { Figures } from "./figures.ts";
+import type { Benchmark } from "./options.ts";
+import * as report from "./report.ts";
+import { deploy } from "./system.ts";
+
+const FEW_TENANTS = 100;
+const IN_FLIGHT = 64;
+/** A job is cheaper than a sign-up, so a round has this many jobs for each sign-up. */
+const JOBS_PER_SIGN_UP = 4;
+/** A prime. Jobs that follow each other are this many tenants apart. */
+const STRIDE = 7919;
+const DATABASE = "desk";
+const VIEWS = ["member/", "ticket/", "project/", "invoice/"];
+const INDEXES = {
+  name: { unique: true },
+  owner: {},
+  status: {},
+  tags: {},
+  createdAt: {},
+} as const;
+const RECORD = {
+  name: "first",
+  owner: "ann",
+  status: "open",
+  tags: ["new"],
+  createdAt: new Date(),
+};
+
+export const tenants: Benchmark = {
+  usage:
+    `CPU time of a sign-up and of a job, with many tenants and with ${FEW_TENANTS}
+  --tenants N  the many tenants (100000)
+  --signups N  sign-ups in each round (3000)
+  --rounds N   number of rounds (7)`,
+  async run(options, cleanup) {
+    const count = options.number("tenants", 100_000);
+    const signUps = options.number("signups", 3000);
+    const rounds = options.number("rounds", 7);
+    const start = () => cleanup.own(() => TestCluster.start({ nodes: 1 }));
+    const [large, small] = await Promise.all([start(), start()]);
+    const [many] = await Promise.all([
+      cleanup.own(() => openProduct(large, count)),
+      cleanup.within((inner) => inner.own(() => openProduct(small, count))),
+    ]);
+    const figures = new Figures();
+    // Round 0 only warms up.
+    for (let round = 0; round <= rounds; round++) {
+      await using few = await openProduct(small, FEW_TENANTS);
+      const turns = Object.entries({ many, few });
+      if (round % 2 === 1) turns.reverse();
+      const calls = { "job": JOBS_PER_SIGN_UP * signUps, "sign-up": signUps };
+      for (const call of ["job", "sign-up"] as const) {
+        for (const [size, product] of turns) {
+          const costsUs = await measure(product[call], {
+            pid: product.pid,
+            count: calls[call],
+          });
+          for (const [side, us] of Object.entries(costsUs)) {
+            if (round > 0) figures.add(`${call}, ${side}`, size, us);
+          }
+        }
+      }
+      console.log(`${round}/${rounds} rounds`);
+    }
+    await report.print({ "CPU time in µs": figures.compare("many", "few") }, [
+      `Many: from ${count} tenants on. Few: ${FEW_TENANTS} before the ${signUps} sign-ups of a round.`,
+    ]);
+  },
+};
+
+/** The CPU time of one call, in µs. */
+async function measure(
+  call: () => Promise<unknown>,
+  { pid, count }: { pid: number; count: number },
+) {
+  const { result: client, cpuMs } = await cpuMsDuring([pid], async () => {
+    const before = cpuUsage();
+    await closedLoop(call, { count, inFlight: IN_FLIGHT });
+    const { user, system } = cpuUsage(before);
+    return (user + system) / count;
+  });
+  const node = 1000 * cpuMs / count;
+  return { node, client, both: node + client };
+}
+
+/** Creates a database with 20 indexes, one worker and `count` tenants. Disposing deletes it. */
+function openProduct(cluster: TestCluster, count: number) {
+  return deploy(async (stack) => {
+    const { databases } = stack.use(await connectTo(cluster));
+    await databases.create(DATABASE, { shards: 1 });
+    stack.defer(() => databases.delete(DATABASE));
+    const kv = stack.use(await connectTo(cluster, DATABASE));
+    const signUp = await declareViews(kv);
+    await closedLoop(signUp, { count, inFlight: 4 * IN_FLIGHT });
+    const job = await startWorker(kv, { count, stack });
+    return { "sign-up": signUp, job, pid: cluster.node("node1").pid };
+  });
+}
+
+/** Returns a call that gives a new tenant one record in each view. */
+async function declareViews(kv: Client) {
+  const views = VIEWS.map((prefix) =>
+    kv.tenants.json(prefix, undefined, { indexes: INDEXES })
+  );
+  await Promise.all(views.map((view) => view.ready()));
+  let signedUp = 0;
+  return () => {
+    const tenant = nameOf(signedUp++);
+    return Promise.all(views.map((view) => view.of(tenant).put("1", RECORD)));
+  };
+}
+
+/** Returns a call that enqueues a job for one of `count` tenants, and waits for its commit. */
+async function startWorker(
+  kv: Client,
+  { count, stack }: { count: number; stack: AsyncDisposableStack },
+) {
+  const mails = kv.tenants.queue("mail");
+  const waiting = new Map<string, () => void>();
+  const listener = await mails.listen(async (job, { atomic }) => {
+    await atomic().increment("mailed").complete().commit();
+    waiting.get(job.text())?.();
+  }, { concurrency: IN_FLIGHT });
+  stack.use(listener);
+  let sent = 0;
+  return async () => {
+    const job = `${++sent}`;
+    const committed = new Promise<void>((resolve) => waiting.set(job, resolve));
+    await mails.of(nameOf(sent * STRIDE % count)).enqueue(job);
+    await committed;
+    waiting.delete(job);
+  };
+}
+
+/**
+ * Real tenants don't sign up in alphabetical order, so a multiplicative hash scatters the names.
+ */
+function nameOf(tenant: number): string {
+  return (Math.imul(tenant, 0x9e3779b1) >>> 0).toString(16).padStart(8, "0");
+}
