@@ -9,7 +9,13 @@
 import { assertEquals } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { delay } from "../../base/timer.ts";
-import { type Client, connect, type Keyspace } from "../../client/client.ts";
+import {
+  type Client,
+  connect,
+  type Keyspace,
+  type MessageOptions,
+  type Queue,
+} from "../../client/client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { databaseOf, keyspaceOf } from "./keyspaces.ts";
 
@@ -26,10 +32,33 @@ const LISTENERS = 2;
 const RETRY_PAUSES_MS = Array<number>(100).fill(200);
 const DRAINED_MS_MAX = 60_000;
 
-/** The jobs of one keyspace. */
+/** Where jobs go, and what commits with them. */
+export interface JobRoute {
+  readonly queue: Pick<Queue, "status"> & {
+    listen(...parameters: Parameters<Queue["listen"]>): Promise<unknown>;
+  };
+  /** The keys that the handlers write to. Job number N belongs to number N modulo their count. */
+  readonly keyspaces: readonly Keyspace[];
+  enqueue(job: number, options: MessageOptions): Promise<unknown>;
+  /** Throws unless the data fits the jobs that were applied. */
+  check?(applied: ReadonlySet<number>): Promise<void>;
+}
+
+/** The route through one queue of a keyspace. */
+export function oneQueue(client: Client, keyspace: string): JobRoute {
+  const kv = keyspaceOf(client, keyspace);
+  const queue = kv.queue(QUEUE);
+  return {
+    queue,
+    keyspaces: [kv],
+    enqueue: (job, options) => queue.enqueue(`${job}`, options),
+  };
+}
+
+/** The jobs of one route. */
 export class Jobs implements AsyncDisposable {
   readonly #client: Client;
-  readonly #kv: Keyspace;
+  readonly #route: JobRoute;
   readonly #stop = new AbortController();
   /** By job: what the sender has learned about the enqueue. */
   readonly #outcomes: ("ok" | "failed" | "unknown")[] = [];
@@ -38,26 +67,29 @@ export class Jobs implements AsyncDisposable {
   /** Connects, starts the listeners, and begins to send jobs. */
   static async start(
     addresses: readonly string[],
-    keyspace: string,
+    { keyspace, open }: {
+      keyspace: string;
+      open(client: Client, keyspace: string): JobRoute;
+    },
   ): Promise<Jobs> {
     const database = databaseOf(keyspace);
     const client = await connect(addresses, {
       database,
       timeoutMs: TIMEOUT_MS,
     });
-    const jobs = new Jobs(client, keyspaceOf(client, keyspace));
+    const jobs = new Jobs(client, open(client, keyspace));
     for (let count = 0; count < LISTENERS; count++) await jobs.#listen();
     jobs.#sending = jobs.#send();
     return jobs;
   }
 
-  private constructor(client: Client, kv: Keyspace) {
+  private constructor(client: Client, route: JobRoute) {
     this.#client = client;
-    this.#kv = kv;
+    this.#route = route;
   }
 
   #listen() {
-    return this.#kv.queue(QUEUE).listen(async (message, { atomic }) => {
+    return this.#route.queue.listen(async (message, { atomic }) => {
       // Some jobs take longer than the pause between two jobs, so a fault finds some running.
       await delay(Number(message.text()) % (4 * PAUSE_MS));
       await atomic().increment(`${EFFECTS}${message.text()}`).complete()
@@ -66,11 +98,10 @@ export class Jobs implements AsyncDisposable {
   }
 
   async #send(): Promise<void> {
-    const queue = this.#kv.queue(QUEUE);
     while (!this.#stop.signal.aborted) {
-      const job = String(this.#outcomes.length);
+      const job = this.#outcomes.length;
       try {
-        await queue.enqueue(job, { backoffMs: RETRY_PAUSES_MS });
+        await this.#route.enqueue(job, { backoffMs: RETRY_PAUSES_MS });
         this.#outcomes.push("ok");
       } catch (error) {
         const hadNoEffect = error instanceof DkvError && error.noEffect;
@@ -91,15 +122,17 @@ export class Jobs implements AsyncDisposable {
     this.#stop.abort();
     await this.#sending;
     await eventually("the queue is empty", async () => {
-      const { ready, delayed, running } = await this.#kv.queue(QUEUE).status();
+      const { ready, delayed, running } = await this.#route.queue.status();
       return ready + delayed + running === 0;
     }, DRAINED_MS_MAX);
     const effects = new Map<number, number>();
-    for await (const entry of this.#kv.list({ prefix: EFFECTS })) {
-      effects.set(
-        Number(entry.key.slice(EFFECTS.length)),
-        Number(entry.text()),
-      );
+    const { keyspaces } = this.#route;
+    for (const [at, kv] of keyspaces.entries()) {
+      for await (const entry of kv.prefix(EFFECTS).list()) {
+        const job = Number(entry.key);
+        assertEquals(at, job % keyspaces.length, `The keyspace of job ${job}`);
+        effects.set(job, Number(entry.text()));
+      }
     }
     const wrong = this.#outcomes.flatMap((outcome, job) => {
       const times = effects.get(job) ?? 0;
@@ -109,6 +142,7 @@ export class Jobs implements AsyncDisposable {
       return isRight ? [] : [`job ${job} (${outcome}): applied ${times} times`];
     });
     assertEquals(wrong, []);
+    await this.#route.check?.(new Set(effects.keys()));
     return effects.size;
   }
 

@@ -22,7 +22,7 @@ import { ClientProcesses } from "./client_processes.ts";
 import { checkRecords, type CheckResult } from "./checker.ts";
 import { Databases, DEFAULT } from "./databases.ts";
 import { DiskImages, type FileSystem } from "./disk_images.ts";
-import { Jobs } from "./jobs.ts";
+import { Jobs, oneQueue } from "./jobs.ts";
 import { databaseOf, keyspaceOf, prefixOf } from "./keyspaces.ts";
 import { Memory } from "../harness/memory.ts";
 import {
@@ -45,6 +45,7 @@ import {
   type TortureRecord,
 } from "./record.ts";
 import { NodeOutput } from "./node_output.ts";
+import { allTenants } from "./tenants.ts";
 import { withTimeout } from "../harness/timeout.ts";
 
 export interface RoundOptions {
@@ -223,8 +224,13 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
   });
   await stack.use(clientProcesses).start();
   const queues: Jobs[] = [];
-  for (const keyspace of names.filter((name) => prefixOf(name) !== "")) {
-    queues.push(stack.use(await Jobs.start(cluster.addresses, keyspace)));
+  const sharded = names.filter((name) => prefixOf(name) !== "");
+  const routes = [
+    ...sharded.map((keyspace) => ({ keyspace, open: oneQueue })),
+    ...sharded.slice(0, 1).map((keyspace) => ({ keyspace, open: allTenants })),
+  ];
+  for (const route of routes) {
+    queues.push(stack.use(await Jobs.start(cluster.addresses, route)));
   }
   return {
     cluster,
