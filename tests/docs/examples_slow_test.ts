@@ -21,6 +21,7 @@ const PAGES: readonly string[] = [
   "docs/queues.md",
   "docs/transactions.md",
   "docs/errors.md",
+  "docs/tenants.md",
 ];
 /** The blocks of this page are the parts of one program. */
 const TUTORIAL = "docs/tutorial.md";
