@@ -6,11 +6,12 @@
 
 import { hasCode } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
-import { formatDuration, printable } from "../base/text.ts";
-import type { Client, Keyspace } from "../client/client.ts";
+import { counted, formatDuration, printable } from "../base/text.ts";
+import type { Client, QueueStatus, TenantQueues } from "../client/client.ts";
 import { toBytes } from "../client/keys.ts";
 import { bytesField } from "../client/result.ts";
 import { MESSAGE_STATES, shownQueue } from "../proto/formats/queue_path.ts";
+import { EVERY_TENANT, shownPath } from "../proto/formats/tenant.ts";
 import { connect, databaseOf } from "./connection.ts";
 import { notFound } from "./exit.ts";
 import type { Invocation } from "./invocation.ts";
@@ -26,14 +27,28 @@ const HEADINGS = [
   "PREFIX",
 ];
 
+/** Which queues to list. By default, a declaration stands for the queues of all its tenants. */
+interface Selection {
+  /** Each queue below this prefix. */
+  readonly prefix: string | undefined;
+  readonly onlyDeclared: boolean;
+}
+
+/** One row of the table. */
+interface Listed {
+  readonly name: string;
+  readonly prefix: Uint8Array;
+  readonly status: QueueStatus;
+}
+
 /**
- * Prints the queues below `prefix`. Unless the user has chosen a database, it covers all databases
+ * Prints the selected queues. Unless the user has chosen a database, it covers all databases
  * in which the user may read queues. A database that fails doesn't hide the queues of the others:
  * its error is thrown after the table.
  */
 export async function listQueues(
   cli: Invocation,
-  { client, prefix }: { client: Client; prefix: string | undefined },
+  { client, ...selection }: Selection & { client: Client },
 ): Promise<number | void> {
   const chosen = databaseOf(cli);
   const databases = chosen === undefined
@@ -47,11 +62,9 @@ export async function listQueues(
       await using other = database === chosen
         ? null
         : await connect(cli, { shard: database });
-      const all = other ?? client;
-      const queues = queuesIn(prefix ? all.prefix(prefix) : all, database);
-      for await (const { json, row } of queues) {
-        if (cli.isJson) await cli.print(json, "");
-        rows.push(row);
+      for await (const queue of queuesIn(other ?? client, selection)) {
+        if (cli.isJson) await cli.print(jsonOf(queue, database), "");
+        rows.push(rowOf(queue, database));
       }
     } catch (error) {
       if (hasCode(error, "PERMISSION_DENIED")) denials.push(error);
@@ -71,24 +84,66 @@ export async function listQueues(
   if (rows.length === 0) return notFound("No queue is in use");
 }
 
-/** Yields each queue of a keyspace, as the object for `--json` and as a row of the table. */
-async function* queuesIn(keyspace: Keyspace, database: string) {
-  for await (const queue of keyspace.queues()) {
-    const prefix = fromLatin1(shownQueue(toLatin1(toBytes(queue.path))).prefix);
-    const { name } = queue;
-    const status = await queue.status();
-    const { ageMs, listeners, isPaused } = status;
-    yield {
-      json: { name, database, ...bytesField("prefix", prefix), ...status },
-      row: [
-        name,
-        ...MESSAGE_STATES.map((state) => `${status[state]}`),
-        ageMs === 0 ? "-" : formatDuration(ageMs / 1000),
-        `${listeners}`,
-        isPaused ? "paused" : "active",
-        database,
-        printable(prefix),
-      ],
-    };
+/** Prints the tenants of a declaration that have dead letters, or the longest waits. */
+export async function listBacklogs(
+  cli: Invocation,
+  { client, queues }: { client: Client; queues: TenantQueues },
+): Promise<number | void> {
+  const { name } = queues;
+  const database = (await client.status()).database || "default";
+  const rows: string[][] = [];
+  for (const status of await queues.backlogs()) {
+    const queue = { name, prefix: toBytes(`${status.tenant}/`), status };
+    if (cli.isJson) await cli.print(jsonOf(queue, database), "");
+    rows.push(rowOf(queue, database));
   }
+  if (rows.length === 0) {
+    return notFound(
+      `No declared queue ${name} has dead letters or ready messages`,
+    );
+  }
+  if (!cli.isJson) await cli.out.line(table(HEADINGS, rows).join("\n"));
+}
+
+async function* queuesIn(
+  client: Client,
+  { prefix, onlyDeclared }: Selection,
+): AsyncGenerator<Listed> {
+  const declared = prefix
+    ? []
+    : await client.tenants.queues().catch((error) => {
+      // A user who is limited to some tenants gets their queues below.
+      if (onlyDeclared || !hasCode(error, "PERMISSION_DENIED")) throw error;
+      return [];
+    });
+  for (const queue of declared) {
+    const prefix = fromLatin1(shownPath(EVERY_TENANT));
+    yield { name: queue.name, prefix, status: await queue.status() };
+  }
+  if (onlyDeclared) return;
+  const others = prefix
+    ? client.prefix(prefix).queues()
+    : client.queues({ skipDeclared: true });
+  for await (const queue of others) {
+    const prefix = fromLatin1(shownQueue(toLatin1(toBytes(queue.path))).prefix);
+    yield { name: queue.name, prefix, status: await queue.status() };
+  }
+}
+
+function jsonOf({ name, prefix, status }: Listed, database: string): object {
+  return { name, database, ...bytesField("prefix", prefix), ...status };
+}
+
+function rowOf({ name, prefix, status }: Listed, database: string): string[] {
+  const { ageMs, listeners, isPaused, tenants } = status;
+  return [
+    name,
+    ...MESSAGE_STATES.map((state) => `${status[state]}`),
+    ageMs === 0 ? "-" : formatDuration(ageMs / 1000),
+    `${listeners}`,
+    isPaused ? "paused" : "active",
+    database,
+    printable(prefix) +
+    (tenants === undefined ? "" : ` (${counted(tenants, "tenant")})`),
+  ];
 }

@@ -7,7 +7,7 @@
 
 import { format } from "@std/fmt/bytes";
 import { formatDuration } from "../base/text.ts";
-import type { Queue, QueueSettings } from "../client/client.ts";
+import type { Queue, QueueSettings, TenantQueues } from "../client/client.ts";
 import { ALL_MESSAGE_STATES } from "../proto/formats/queue_path.ts";
 import { UsageError } from "./exit.ts";
 import {
@@ -70,7 +70,10 @@ function parsePriority(text: string, name: string): number {
 }
 
 /** Changes the settings that the flags name, and prints all settings. */
-export async function configure(cli: Cli, queue: Queue): Promise<void> {
+export async function configure(
+  cli: Cli,
+  queue: Queue | TenantQueues,
+): Promise<void> {
   const { flags } = cli;
   const before = await queue.settings();
   await queue.configure(defined({
@@ -116,7 +119,10 @@ function defaultsOf(flags: Cli["flags"], before: QueueSettings) {
 }
 
 /** Prints the counts, the totals and the settings of a queue. */
-export async function showStatus(cli: Invocation, queue: Queue): Promise<void> {
+export async function showStatus(
+  cli: Invocation,
+  queue: Queue | TenantQueues,
+): Promise<void> {
   const [status, settings] = await Promise.all([
     queue.status(),
     queue.settings(),
@@ -128,6 +134,7 @@ export async function showStatus(cli: Invocation, queue: Queue): Promise<void> {
     "waiting for": ageMs === 0 ? "-" : formatDuration(ageMs / 1000),
     totals:
       `${enqueuedTotal} enqueued, ${completedTotal} completed, ${failedTotal} failed`,
+    tenants: status.tenants ?? null,
     listeners: status.listeners,
     ...factsOf(settings),
   };

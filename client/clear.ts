@@ -19,8 +19,9 @@ import {
 import type { CallOptions } from "./arguments.ts";
 import { Indexes } from "./indexes.ts";
 import { keyOf } from "./keys.ts";
-import { queuesOf } from "./queues/queue.ts";
+import { queuesOf } from "./queues/queue_list.ts";
 import type { Requests } from "./requests.ts";
+import { Tenants } from "./tenants/tenants.ts";
 
 /** How many leases, queues or indexes are removed at the same time. */
 const CONCURRENCY = 32;
@@ -42,6 +43,10 @@ export async function clearDatabase(
     const queues = [];
     for await (const queue of queuesOf(requests, options)) queues.push(queue);
     await removeEach(queues, (queue) => queue.clear(options));
+    await removeEach(
+      await new Tenants(requests).queues(options),
+      (queue) => queue.undeclare(options),
+    );
     // Locks and elections end with the leases of their candidates.
     await removeEach(leases, ({ shard, lease }) =>
       // If the shard has split since, either half may have the lease.

@@ -140,6 +140,7 @@ export type {
   QueueMessage,
   QueueTarget,
 } from "./queues/queue_message.ts";
+export type { ListQueuesOptions } from "./queues/queue_list.ts";
 export type { ResultOptions } from "./queues/queue_result.ts";
 export type {
   CompletedMessage,
@@ -267,6 +268,7 @@ export type {
 } from "./views/json_view.ts";
 export type { TenantViews } from "./tenants/tenant_views.ts";
 export type {
+  TenantBacklog,
   TenantContext,
   TenantHandler,
   TenantQueues,

@@ -6,12 +6,7 @@
  */
 
 import { queuePath } from "../proto/formats/queue_path.ts";
-import {
-  CALL_OPTIONS,
-  type CallOptions,
-  checkBytes,
-  checkOptions,
-} from "./arguments.ts";
+import { CALL_OPTIONS, checkBytes, checkOptions } from "./arguments.ts";
 import { Indexes } from "./indexes.ts";
 import { KeyValue } from "./key_value.ts";
 import type { Key, Value } from "./keys.ts";
@@ -25,7 +20,8 @@ import { checkSchema, type StandardSchema } from "./views/json_schema.ts";
 import { type JsonOptions, JsonView } from "./views/json_view.ts";
 import { Lock, type LockOptions } from "./recipes/lock.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
-import { Queue, queuesOf } from "./queues/queue.ts";
+import { Queue } from "./queues/queue.ts";
+import { type ListQueuesOptions, queuesOf } from "./queues/queue_list.ts";
 import { queueSchemasOf } from "./queues/queue_schemas.ts";
 import type { ResultTypes, TypedResults } from "./queues/result_types.ts";
 import type { Requests } from "./requests.ts";
@@ -202,7 +198,9 @@ export class Keyspace extends KeyValue {
    * @throws {DkvError} PERMISSION_DENIED if the user may read no queue with the prefix of this
    *   client.
    */
-  queues(options: CallOptions = {}): AsyncGenerator<Queue, void, undefined> {
+  queues(
+    options: ListQueuesOptions = {},
+  ): AsyncGenerator<Queue, void, undefined> {
     return queuesOf(this.#requests, options);
   }
 

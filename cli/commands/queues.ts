@@ -6,7 +6,12 @@
 
 import { fromLatin1 } from "../../base/latin1.ts";
 import { counted, formatTime, printable, shortened } from "../../base/text.ts";
-import type { Client, Queue, QueueMessage } from "../../client/client.ts";
+import type {
+  Client,
+  Queue,
+  QueueMessage,
+  TenantQueues,
+} from "../../client/client.ts";
 import { bytesField } from "../../client/result.ts";
 import {
   ALL_MESSAGE_STATES,
@@ -19,7 +24,7 @@ import { v8Text } from "../denokv_text.ts";
 import { notFound, UsageError } from "../exit.ts";
 import { choice, durationText, number, text, toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
-import { listQueues } from "../queue_list.ts";
+import { listBacklogs, listQueues } from "../queue_list.ts";
 import {
   configure,
   factLines,
@@ -36,6 +41,7 @@ const FLAGS = {
   limit: number("list at most N messages of each state", { min: 1 }),
   all: toggle("cancel, retry, drop: all messages, instead of ID"),
   prefix: text("P", "the queues of a client for the prefix P"),
+  "all-tenants": toggle("the queue with this NAME in every tenant"),
   ...SETTING_FLAGS,
   ...DATABASE_FLAGS,
 };
@@ -67,6 +73,29 @@ const ACTIONS: Actions<Action> = {
     if (!await queue.unschedule(name)) return notFound(`No schedule ${name}`);
     await cli.print({ name }, `Removed the schedule ${name}`);
   },
+  "undeclare NAME --all-tenants": () => {
+    throw new UsageError("queue undeclare takes --all-tenants");
+  },
+};
+
+/** What the actions do with `--all-tenants`. The other actions need the queue of one tenant. */
+const DECLARED_ACTIONS: Readonly<
+  Record<
+    string,
+    (cli: Cli, queues: TenantQueues, client: Client) => Promise<number | void>
+  >
+> = {
+  list: (cli, queues, client) => listBacklogs(cli, { client, queues }),
+  status: showStatus,
+  listeners: listListeners,
+  pause,
+  resume,
+  configure,
+  async undeclare(cli, queues) {
+    const { name } = queues;
+    await queues.undeclare();
+    await cli.print({ name }, `Removed the declaration of the queue ${name}`);
+  },
 };
 
 export const queue = command({
@@ -76,6 +105,7 @@ export const queue = command({
     "list prints how many messages each queue has, and how long the oldest one has waited. It covers all databases, unless you choose one. With NAME, it prints the messages of that queue, the dead ones first, and the completed ones last, from the newest on: each with its id, its state, its holder, time or last error, the beginning of its value, and its progress or result. show prints all of one message.",
     "cancel removes waiting messages. retry makes dead letters ready again, and drop deletes them. The queue of Deno KV is called denokv. The exit code is 1 if there is nothing to show or change.",
     "After pause, listeners get no messages until resume. configure changes the settings that its options name; the value off removes a setting. run enqueues the message of a schedule now.",
+    "list shows a queue that is declared for all tenants as one row, with the prefix */. With --all-tenants, the actions status, listeners, pause, resume and configure mean that declaration, list NAME prints the tenants with dead letters or the longest waits, and undeclare removes the declaration, but no messages.",
   ],
   examples: [
     "dkv queue add mail hello",
@@ -88,7 +118,20 @@ export const queue = command({
   flags: FLAGS,
   async run(cli) {
     const [action, [name, word]] = cli.action(ACTIONS);
-    const { words: [verb = ""], flags: { prefix, all } } = cli;
+    const { words: [verb = "list"], flags: { prefix, all } } = cli;
+    const onlyDeclared = cli.flags["all-tenants"];
+    if (onlyDeclared) {
+      cli.refuse(
+        ["prefix", "state", "limit"],
+        "can't be combined with --all-tenants",
+      );
+    }
+    if (!(verb in DECLARED_ACTIONS)) {
+      cli.refuse(
+        ["all-tenants"],
+        `can't be used with ${verb}. Choose a tenant with --prefix`,
+      );
+    }
     if (/^(cancel|retry|drop)$/.test(verb) && all !== (word === "")) {
       throw new UsageError(`queue ${verb} takes NAME and ID (or --all)`);
     }
@@ -107,7 +150,16 @@ export const queue = command({
       throw new UsageError("The NAME of a queue has no /. Use --prefix");
     }
     await using client = await connect(cli);
-    if (name === "") return await listQueues(cli, { client, prefix });
+    if (name === "") {
+      return await listQueues(cli, { client, prefix, onlyDeclared });
+    }
+    if (onlyDeclared) {
+      return await DECLARED_ACTIONS[verb]!(
+        cli,
+        client.tenants.queue(name),
+        client,
+      );
+    }
     return await action(cli, await queueOf(client, { name, prefix }), word);
   },
 });
@@ -206,12 +258,12 @@ function change(verb: "cancel" | "retry" | "drop", done: string): Action {
   };
 }
 
-async function pause(cli: Cli, queue: Queue) {
-  const status = await queue.status();
+async function pause(cli: Cli, queue: Queue | TenantQueues) {
   await queue.pause();
-  await cli.print({ isPaused: true }, `Paused the queue ${queue.name}`);
+  await cli.print({ isPaused: true }, `Paused ${titleOf(cli, queue)}`);
   // A queue can be paused before its first use, so a wrong name or database is no error. Without
   // this note, the user would believe that the intended queue has stopped.
+  const status = await queue.status();
   if (
     status.listeners === 0 &&
     ALL_MESSAGE_STATES.every((state) => status[state] === 0)
@@ -222,14 +274,23 @@ async function pause(cli: Cli, queue: Queue) {
   }
 }
 
-async function resume(cli: Cli, queue: Queue) {
-  const { isPaused } = await queue.settings();
+async function resume(cli: Cli, queue: Queue | TenantQueues) {
+  const { isPaused } = await queue.status();
   if (!isPaused) return notFound(`The queue ${queue.name} isn't paused`);
   await queue.resume();
-  await cli.print({ isPaused: false }, `Resumed the queue ${queue.name}`);
+  if ((await queue.status()).isPaused) {
+    return notFound(
+      `The queue ${queue.name} stays paused for all tenants. Resume it with --all-tenants`,
+    );
+  }
+  await cli.print({ isPaused: false }, `Resumed ${titleOf(cli, queue)}`);
 }
 
-async function listListeners(cli: Cli, queue: Queue) {
+function titleOf({ flags }: Cli, { name }: Queue | TenantQueues): string {
+  return `the queue ${name}${flags["all-tenants"] ? " in all tenants" : ""}`;
+}
+
+async function listListeners(cli: Cli, queue: Queue | TenantQueues) {
   const listeners = await queue.listeners();
   if (listeners.length === 0) {
     return notFound(

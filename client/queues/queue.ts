@@ -5,19 +5,14 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
-import { hasCode, OutcomeUnknownError } from "../../base/errors.ts";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { OutcomeUnknownError } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
-import { type ClientMethod, NO_BYTES } from "../../base/protobuf.ts";
-import { decodeUtf8 } from "../../base/text.ts";
-import { queuePartsOf } from "../../proto/formats/queue_path.ts";
+import type { ClientMethod } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   QUEUES_GET_MESSAGE,
   QUEUES_GET_QUEUE,
   QUEUES_LIST_MESSAGES,
-  QUEUES_LIST_QUEUES,
 } from "../../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
@@ -29,7 +24,6 @@ import {
 } from "../arguments.ts";
 import type { Key, Value } from "../keys.ts";
 import type { Requests } from "../requests.ts";
-import type { Shard } from "../shards.ts";
 import { parseJson, type StandardSchema } from "../views/json_schema.ts";
 import { routeOfQueue } from "./listener_route.ts";
 import {
@@ -81,6 +75,10 @@ export interface QueueStatus extends Readonly<Record<MessageState, number>> {
   readonly completedTotal: number;
   /** The deliveries that have ever failed. */
   readonly failedTotal: number;
+  /** Only for {@linkcode TenantQueues}: the number of tenants with unfinished messages. */
+  readonly tenants?: number | undefined;
+  /** True if a declaration for all tenants covers the queue. `listeners` counts only its own. */
+  readonly isDeclared?: boolean | undefined;
 }
 
 /** A listener of a queue, in any program. */
@@ -540,47 +538,5 @@ export class Queue<
   ): Promise<Response> {
     checkOptions(options, CALL_OPTIONS);
     return this.#requests.ownerOf(this.path).call(method, request, options);
-  }
-}
-
-/** The queues in use that have the prefix of `requests`, sorted by their path. @internal */
-export async function* queuesOf(
-  requests: Requests,
-  options: CallOptions,
-): AsyncGenerator<Queue, void, undefined> {
-  checkOptions(options, CALL_OPTIONS);
-  const range = requests.prefix.range({ prefix: "" });
-  const listIn = async ({ endpoints }: Shard, left: CallOptions) => {
-    const paths: Uint8Array[] = [];
-    let start = NO_BYTES;
-    do {
-      const request = { prefix: range.start, start };
-      const page = await endpoints.call(QUEUES_LIST_QUEUES, request, left);
-      for (const { queue } of page.queues) paths.push(queue);
-      start = page.next;
-    } while (start.length > 0);
-    return paths;
-  };
-  // A shard reports a missing permission if it has no queue that the user may read. That must not
-  // hide the queues that the user may read in other shards.
-  let denial: unknown;
-  const noteDenial = (error: unknown) => {
-    if (!hasCode(error, "PERMISSION_DENIED")) throw error;
-    denial = error;
-    return [];
-  };
-  const lists = await requests.across(
-    range,
-    options,
-    (shard, left) => listIn(shard, left).catch(noteDenial),
-  );
-  const paths = lists.flat();
-  if (denial !== undefined && paths.length === 0) throw denial;
-  for (const path of paths.sort(compareBytes)) {
-    const parts = queuePartsOf(toLatin1(requests.prefix.strip(path)));
-    if (parts === null) continue;
-    const name = new TextDecoder().decode(fromLatin1(parts.name));
-    const own = requests.within(fromLatin1(parts.prefix));
-    yield new Queue(own, { name, path: decodeUtf8(path) ?? path });
   }
 }

@@ -4,10 +4,10 @@
  * @module
  */
 
-import {
-  ALL_MESSAGE_STATES,
-  queuePath,
-} from "../../proto/formats/queue_path.ts";
+import { textOfKey, toLatin1 } from "../../base/latin1.ts";
+import { queuePath } from "../../proto/formats/queue_path.ts";
+import { byUrgency, sumOfStatuses } from "../../proto/formats/queue_totals.ts";
+import { tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   KEY_VALUE_TRANSACT,
@@ -49,6 +49,12 @@ import { requestsOfTenant } from "./tenant_requests.ts";
 /** The context of a handler for all tenants. Its transactions have the prefix of the tenant. */
 export interface TenantContext<Input = Value> extends MessageContext<Input> {
   /** The tenant whose queue has the message. */
+  readonly tenant: string;
+}
+
+/** The status of one tenant's queue, as {@linkcode TenantQueues.backlogs} returns it. */
+export interface TenantBacklog extends QueueStatus {
+  /** The name of the tenant. */
   readonly tenant: string;
 }
 
@@ -179,6 +185,19 @@ export class TenantQueues<
     return status;
   }
 
+  /**
+   * Returns the tenants that need attention: of each shard, the 50 tenants with the most dead
+   * letters, and the 50 whose ready messages have waited longest. Dead letters come first.
+   */
+  async backlogs(options: CallOptions = {}): Promise<TenantBacklog[]> {
+    const shards = await this.#describe(options);
+    const statuses = shards.flatMap(({ backlogs }) => backlogs).sort(byUrgency);
+    return statuses.map(({ queue, ...status }) => ({
+      tenant: textOfKey(tenantPrefixOf(toLatin1(queue)).slice(0, -1)),
+      ...status,
+    }));
+  }
+
   async #configure(
     changes: Omit<api.ConfigureQueueRequest, "queue">,
     options: CallOptions,
@@ -210,22 +229,4 @@ export class TenantQueues<
         endpoints.call(QUEUES_GET_QUEUE, { queue }, left),
     );
   }
-}
-
-/** Adds up two shards. Each shard has the same listeners. */
-function sumOfStatuses(
-  a: api.QueueStatus,
-  b: api.QueueStatus,
-): api.QueueStatus {
-  const sum = {
-    ...a,
-    ageMs: Math.max(a.ageMs, b.ageMs),
-    listeners: Math.max(a.listeners, b.listeners),
-    isPaused: a.isPaused || b.isPaused,
-  };
-  const totals = ["enqueuedTotal", "completedTotal", "failedTotal"] as const;
-  for (const field of [...ALL_MESSAGE_STATES, ...totals]) {
-    sum[field] += b[field];
-  }
-  return sum;
 }

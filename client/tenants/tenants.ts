@@ -18,6 +18,7 @@ import { Indexes } from "../indexes.ts";
 import { keyOf } from "../keys.ts";
 import type { Value } from "../keys.ts";
 import { Keyspace } from "../keyspace.ts";
+import { declaredNames } from "../queues/queue_list.ts";
 import { queueSchemasOf } from "../queues/queue_schemas.ts";
 import type { ResultTypes, TypedResults } from "../queues/result_types.ts";
 import type { Requests } from "../requests.ts";
@@ -141,6 +142,16 @@ export class Tenants {
       this.#requests,
       queueSchemasOf(name, schema, options),
     );
+  }
+
+  /**
+   * Returns the queues that are declared for all tenants, sorted by name.
+   *
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys.
+   */
+  async queues(options: CallOptions = {}): Promise<TenantQueues[]> {
+    const names = await declaredNames(this.#requests, options);
+    return names.map((name) => this.queue(name));
   }
 
   /**

@@ -14,7 +14,7 @@ import {
   denoKvDatabaseOf,
   queuePartsOf,
 } from "../../proto/formats/queue_path.ts";
-import { isDeclaration } from "../../proto/formats/tenant.ts";
+import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { type Access, all, type Footprint } from "../footprint.ts";
@@ -61,6 +61,13 @@ export function checkQueue(queue: Key): void {
     0,
     LIMITS.queueBytesMax,
   ]);
+  if (isDeclaration(queue) && queuePartsOf(queue)?.prefix !== EVERY_TENANT) {
+    throw malformed(
+      `In a declaration, queue:NAME/ must follow the placeholder, unlike in ${
+        printable(queue)
+      }`,
+    );
+  }
   // In the store's keys, a slash and a zero byte mark the end of the queue's name. A name that
   // contained them would reach into the keys of another queue.
   if (queuePartsOf(queue) !== null && !queue.includes("/\0")) {

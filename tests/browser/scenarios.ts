@@ -527,6 +527,28 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see("This queue has no schedules.");
   },
 
+  async "pause the queue of all tenants, and find a backlog"({ kv, tab }) {
+    const texts = kv.tenants.queue("sms");
+    await texts.configure({});
+    for (const tenant of ["acme", "globex"]) {
+      await texts.of(tenant).enqueue(`to ${tenant}`);
+    }
+    await tab.follow("All queues");
+    await tab.see("2 tenants");
+    await tab.follow("sms in */");
+    await tab.see("sms in globex/");
+    await tab.assertAccessible();
+    assertEquals(
+      await tab.act("Pause sms in */", "Pause"),
+      "dkv queue pause sms --all-tenants --database default",
+    );
+    assert((await texts.of("acme").status()).isPaused);
+    await tab.follow("sms in acme/");
+    await tab.see("to acme");
+    for (const tenant of ["acme", "globex"]) await kv.tenants.erase(tenant);
+    await texts.undeclare();
+  },
+
   async "administer databases and users, and download a backup"(
     { cluster, tab, dkv },
   ) {

@@ -29,8 +29,8 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Queue:
       "encode result settings listeners schedules status get messages deadLetters",
     QueueMessage: "text json",
-    TenantQueues: "of settings listeners status",
-    Tenants: "of queue json",
+    TenantQueues: "of settings listeners status backlogs",
+    Tenants: "of queue queues json",
     TenantViews: "of",
     Tx: "get getMany list count expiryOf",
     Users: "list",

@@ -1,0 +1,100 @@
+/**
+ * Lists the queues of a database, in all its shards.
+ *
+ * @module
+ */
+
+import { hasCode } from "../../base/errors.ts";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
+import { decodeUtf8 } from "../../base/text.ts";
+import { queuePartsOf } from "../../proto/formats/queue_path.ts";
+import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
+import { QUEUES_LIST_QUEUES } from "../../proto/generated/kvstore_client.ts";
+import { CALL_OPTIONS, type CallOptions, checkOptions } from "../arguments.ts";
+import type { Requests } from "../requests.ts";
+import type { Shard } from "../shards.ts";
+import { Queue } from "./queue.ts";
+
+/** Options of {@linkcode Keyspace.queues}. */
+export interface ListQueuesOptions extends CallOptions {
+  /**
+   * Leave out the tenants' queues that {@linkcode Tenants.queues} stands for. It has no effect
+   * unless the user may read all keys. Default: false.
+   */
+  readonly skipDeclared?: boolean | undefined;
+}
+
+/** The queues in use that have the prefix of `requests`, sorted by their path. @internal */
+export async function* queuesOf(
+  requests: Requests,
+  options: ListQueuesOptions,
+): AsyncGenerator<Queue, void, undefined> {
+  checkOptions(options, { ...CALL_OPTIONS, skipDeclared: "boolean" });
+  for (const found of await pathsOf(requests, options)) {
+    const path = fromLatin1(found);
+    const parts = queuePartsOf(toLatin1(requests.prefix.strip(path)));
+    if (parts === null || isDeclaration(found)) continue;
+    const own = requests.within(fromLatin1(parts.prefix));
+    yield new Queue(own, {
+      name: textOf(parts.name),
+      path: decodeUtf8(path) ?? path,
+    });
+  }
+}
+
+/** The names of the queues that any shard has a declaration for, sorted. @internal */
+export async function declaredNames(
+  root: Requests,
+  options: CallOptions,
+): Promise<string[]> {
+  checkOptions(options, CALL_OPTIONS);
+  const paths = await pathsOf(root, {
+    ...options,
+    prefix: fromLatin1(EVERY_TENANT),
+  });
+  return Array.from(new Set(paths), (path) => textOf(queuePartsOf(path)!.name));
+}
+
+/** The sorted paths, as latin1. `prefix` replaces the prefix of `requests`, but not its shards. */
+async function pathsOf(
+  requests: Requests,
+  { prefix, skipDeclared, ...options }: ListQueuesOptions & {
+    prefix?: Uint8Array;
+  },
+): Promise<string[]> {
+  const range = requests.prefix.range({ prefix: "" });
+  const listIn = async ({ endpoints }: Shard, left: CallOptions) => {
+    const paths: string[] = [];
+    let start = NO_BYTES;
+    do {
+      const request = { prefix: prefix ?? range.start, start, skipDeclared };
+      const page = await endpoints.call(QUEUES_LIST_QUEUES, request, left);
+      for (const { queue } of page.queues) paths.push(toLatin1(queue));
+      start = page.next;
+    } while (start.length > 0);
+    return paths;
+  };
+  // A shard reports a missing permission if it has no queue that the user may read. That must not
+  // hide the queues that the user may read in other shards.
+  let denial: unknown;
+  const noteDenial = (error: unknown) => {
+    if (!hasCode(error, "PERMISSION_DENIED")) throw error;
+    denial = error;
+    return [];
+  };
+  const lists = await requests.across(
+    range,
+    options,
+    (shard, left) => listIn(shard, left).catch(noteDenial),
+  );
+  const paths = lists.flat();
+  if (denial !== undefined && paths.length === 0) throw denial;
+  return paths.sort();
+}
+
+function textOf(latin1: string): string {
+  return new TextDecoder("utf-8", { ignoreBOM: true }).decode(
+    fromLatin1(latin1),
+  );
+}

@@ -1,0 +1,121 @@
+/** What an operator sees of tenants in a sharded database: lists, metrics, and the erase. */
+
+import { assertEquals, assertMatch } from "@std/assert";
+import { type Client, GiveUpError } from "../../../client/client.ts";
+import { Users } from "../../../client/users.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  type TestCluster,
+} from "../../harness/cluster.ts";
+import { createDatabase } from "../../harness/kinds.ts";
+import { smallerLimits } from "../../harness/limits.ts";
+import { CommandLine } from "../command_line.ts";
+
+/** More tenants than the metrics have room for queues. */
+const TENANTS = Array.from({ length: 250 }, (_, at) => `t${at}`);
+const env = { DKV_DATABASE: "desk" };
+
+clusterTest("cli: tenants", ONE_NODE, async (cluster) => {
+  const database = await createDatabase(cluster, { name: "desk", shards: 2 });
+  await using kv = await database.connect();
+  const dkv = new CommandLine(cluster).with({ env });
+  await eraseDuringSplit(kv);
+  await clearDeclarations(dkv, kv);
+  await groupQueues(dkv, kv);
+  await groupMetrics(cluster);
+  await limitedUser(dkv, kv);
+});
+
+async function eraseDuringSplit(kv: Client): Promise<void> {
+  using _ = smallerLimits({ queryDeleteBatchKeys: 1 });
+  const members = kv.tenants.json("member/", undefined, {
+    indexes: { n: { unique: true } },
+  });
+  const tenants = TENANTS.slice(0, 12);
+  await Promise.all(
+    tenants.flatMap((tenant) =>
+      TENANTS.map((key, n) => members.of(tenant).put(key, { n }))
+    ),
+  );
+  const [erased] = await Promise.all([
+    Promise.all(tenants.slice(1).map((tenant) => kv.tenants.erase(tenant))),
+    kv.databases.split("desk", { shards: 3 }),
+  ]);
+  assertEquals(erased, Array(11).fill({ deleted: TENANTS.length }));
+  assertEquals(await kv.count({ prefix: "" }), TENANTS.length);
+  await members.of("t1").put("new", { n: 0 });
+  assertEquals(await members.of("t1").by("n").count(), 1);
+}
+
+async function clearDeclarations(dkv: CommandLine, kv: Client): Promise<void> {
+  await dkv.prints("queue configure a --all-tenants --rate 5/s", /5\/1s/);
+  await dkv.prints("queue status a --prefix t1/", /5\/1s/);
+  await dkv.prints("queue configure b --all-tenants --keep 1h");
+  await dkv.prints("queue undeclare a --all-tenants");
+  await dkv.prints("queue --all-tenants", /^NAME .*\nb .*\n$/);
+  await kv.clear();
+  await dkv.exits("queue list", 1, /No queue is in use/);
+}
+
+async function groupQueues(dkv: CommandLine, kv: Client): Promise<void> {
+  const mails = kv.tenants.queue("mail");
+  await mails.of("t7").enqueue("");
+  const listener = await mails.listen(
+    () => Promise.reject(new GiveUpError("no")),
+    { onError() {} },
+  );
+  await eventually(
+    "a dead letter",
+    async () => (await mails.status()).dead === 1,
+  );
+  await listener.stop();
+  await Promise.all(TENANTS.map((tenant) => mails.of(tenant).enqueue("")));
+  await dkv.prints("queue add sms hello --prefix t1/");
+  await dkv.prints("queue pause mail --all-tenants");
+  await kv.databases.split("desk", { shards: 4 });
+  await dkv.prints(
+    "queue list",
+    /^NAME .*\nmail +250 +0 +0 +1 .* paused +desk +\*\/ \(250 tenants\)\nsms .* t1\/\n$/,
+  );
+  await dkv.prints("queue list --prefix t7/", /^NAME .*\nmail +1 .* t7\/\n$/);
+  await dkv.prints("queue list mail --all-tenants", /^NAME .*\nmail .* t7\/\n/);
+  await dkv.exits("queue resume mail --prefix t7/", 1, /--all-tenants/);
+  await dkv.prints("queue resume mail --all-tenants");
+  await dkv.exits("queue retry mail --all --all-tenants", 2, /--prefix/);
+  assertMatch((await dkv.run("export")).err, /\b252\s+messages/);
+}
+
+async function groupMetrics(cluster: TestCluster): Promise<void> {
+  const { text } = await cluster.page("node1", "/metrics");
+  assertEquals(
+    new Set(text.match(/(?<=queue=")[^"]+/g)),
+    new Set(["*/queue:mail/", "t1/queue:sms/"]),
+  );
+  const series = text.matchAll(/^dkv_queue_tenants(\S+) (\d+)$/gm);
+  const byLabels = new Map(
+    series.map(([, labels, count]) => [labels, Number(count)]),
+  );
+  assertEquals(byLabels.values().reduce((a, b) => a + b), TENANTS.length);
+}
+
+async function limitedUser(dkv: CommandLine, kv: Client): Promise<void> {
+  const users = new Users(kv);
+  for (const user of ["root", "ann"]) await users.add(user, "secret");
+  await users.addRole("t7");
+  await dkv.prints("role grant t7 readwrite --prefix t7/ --database desk");
+  await users.grantRole("ann", "t7");
+  await users.enableAuth();
+  const ann = dkv.with({
+    env: { ...env, DKV_USER: "ann", DKV_PASSWORD: "secret" },
+  });
+  await ann.prints("queue list", /^NAME .*\nmail +1 .* t7\/\n$/);
+  for (
+    const line of ["queue list mail --all-tenants", "tenant erase t1 --yes"]
+  ) {
+    assertMatch((await ann.run(line)).err, /no permission/);
+  }
+  await ann.exits("tenant erase t7", 2, /Add --yes/);
+  await ann.prints("tenant erase t7 --yes", "2 items deleted\n");
+}
