@@ -22,7 +22,7 @@ const BUN = "bun@1.4.5";
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 
 /**
- * The size of the client, bundled and minified, which is about 288 KB:
+ * The size of the client, bundled and minified, which is about 339 KB:
  *
  * ```text
  *   21  base/http2/
@@ -33,13 +33,14 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
  *   20  queues, sharded databases, JSON views and the order of calls
  *   60  transactions, caches, mirrors, fetch and tracing
  *   12  splits of shards: requesting and following them
- *   70  queries of indexes, Extended JSON, migrations, the controls of queues, and the rest
+ *   13  tenants
+ *  108  queries of indexes, Extended JSON, migrations, the controls of queues, and the rest
  * ```
  *
  * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a
  * feature that is worth it.
  */
-const CLIENT_BYTES_MAX = 325_000;
+const CLIENT_BYTES_MAX = 345_000;
 
 /** Succeeds if the TLS hello names the host, which proxies route by. Node omits it by default. */
 const SERVER_NAME = `

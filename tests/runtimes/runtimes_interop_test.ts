@@ -12,7 +12,7 @@ import { programTest } from "../harness/programs.ts";
 
 const SOURCE = `${ROOT}tests/runtimes/project`;
 /** `web.js`, gzipped. docs/decisions.md says why a bundler can drop nothing of it. */
-const WEB_BYTES_MAX = 99_000;
+const WEB_BYTES_MAX = 104_000;
 const CONCURRENT_REQUESTS = 20;
 
 /** The names of the runtimes in docs/runtimes.md, and the shell commands that start them. */
