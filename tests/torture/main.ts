@@ -196,7 +196,8 @@ async function playRound(
   >,
 ): Promise<RoundResult> {
   const { round, random } = own;
-  const hasSeveral = random.below(2) === 0 || options.databases;
+  // By chance alone, a run could have no splits and no tenants.
+  const hasSeveral = random.below(2) === 0 || round === 1 || options.databases;
   const databases = hasSeveral ? SEVERAL : [DEFAULT];
   const nodes = options.nodes ||
     (hasSeveral ? random.between(4, 6) : random.pick([3, 5]));

@@ -104,7 +104,7 @@ async function limitedUser(dkv: CommandLine, kv: Client): Promise<void> {
   const users = new Users(kv);
   for (const user of ["root", "ann"]) await users.add(user, "secret");
   await users.addRole("t7");
-  await dkv.prints("role grant t7 readwrite --prefix t7/ --database desk");
+  await dkv.prints("role grant t7 read-write --prefix t7/ --database desk");
   await users.grantRole("ann", "t7");
   await users.enableAuth();
   const ann = dkv.with({
