@@ -156,7 +156,7 @@ export class Tenants {
 
   /**
    * Deletes a tenant: its jobs in every state, its schedules and settings of queues, its keys, its
-   * named migrations and its own indexes. Jobs that are running can no longer commit. Locks,
+   * named migrations and its own indexes. The transactions of running jobs are refused. Locks,
    * leases, listeners and the history stay.
    *
    * It takes steps, each with the timeout of `options`, until the tenant is empty. Programs can

@@ -142,7 +142,9 @@ export class Queues {
     }
     const all = { queue: name, id: "", allThrough: Number.MAX_SAFE_INTEGER };
     const { count } = this.change({ ...all, action: "clear" });
-    return count > 0 ? count : Number(this.#settings.remove(queue));
+    if (count > 0) return count;
+    clearWindow(queue.state);
+    return Number(this.#settings.remove(queue));
   }
 
   /**

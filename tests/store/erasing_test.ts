@@ -160,3 +160,32 @@ Deno.test("erase: needs no room, and refuses what isn't one tenant", () => {
     );
   }
 });
+
+Deno.test("erase: starts no further jobs, and leaves no queue behind under a declared rate limit", () => {
+  const store = newStore();
+  const queue = `${EVERY_TENANT}queue:mail/`;
+  const request = {
+    queue,
+    lease: 1n,
+    ttlMs: 60_000,
+    concurrency: 4,
+    holder: "",
+  };
+  const rateLimit = { count: 100, perMs: 60_000 };
+  succeed(
+    store,
+    transact({ type: "configureQueue", queue, ...UNSET, rateLimit }),
+    { type: "listen", request, stream: 1 },
+    ...Array<Request>(3000).fill(enqueue(MAIL)),
+  );
+  const running = () => store.queues.status(MAIL, 0).running;
+  assertEquals(running(), 4);
+  while (step(store).more) assertEquals(running(), 0);
+  assertEquals([...store.queues.names()], [queue]);
+});
+
+Deno.test("erase: a tenant with the name of a queue doesn't take that queue along", () => {
+  const store = newStore();
+  succeed(store, enqueue("queue:mail/"), erase("queue:mail"));
+  assertEquals(store.contents.messages, 1);
+});
