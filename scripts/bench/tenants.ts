@@ -9,10 +9,11 @@
  */
 
 import { cpuUsage } from "node:process";
+import { MIB } from "../../base/limits.ts";
 import { closedLoop } from "../../cli/load.ts";
 import type { Client } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
-import { cpuMsDuring } from "../../tests/harness/memory.ts";
+import { cpuMsDuring, memoryOf } from "../../tests/harness/memory.ts";
 import { connectTo } from "./dkv.ts";
 import { Figures } from "./figures.ts";
 import type { Benchmark } from "./options.ts";
@@ -42,16 +43,20 @@ const RECORD = {
   createdAt: new Date(),
 };
 
+type Workload = "sign-up" | "job" | "job in a backlog";
+/** Makes this many calls. */
+type Run = (count: number) => Promise<unknown>;
+
 export const tenants: Benchmark = {
   usage:
     `CPU time of a sign-up and of a job, with many tenants and with ${FEW_TENANTS}
   --tenants N  the many tenants (100000)
   --signups N  sign-ups in each round (3000)
-  --rounds N   number of rounds (7)`,
+  --rounds N   number of rounds (5)`,
   async run(options, cleanup) {
     const count = options.number("tenants", 100_000);
     const signUps = options.number("signups", 3000);
-    const rounds = options.number("rounds", 7);
+    const rounds = options.number("rounds", 5);
     const start = () => cleanup.own(() => TestCluster.start({ nodes: 1 }));
     const [large, small] = await Promise.all([start(), start()]);
     const [many] = await Promise.all([
@@ -64,34 +69,42 @@ export const tenants: Benchmark = {
       await using few = await openProduct(small, FEW_TENANTS);
       const turns = Object.entries({ many, few });
       if (round % 2 === 1) turns.reverse();
-      const calls = { "job": JOBS_PER_SIGN_UP * signUps, "sign-up": signUps };
-      for (const call of ["job", "sign-up"] as const) {
-        for (const [size, product] of turns) {
-          const costsUs = await measure(product[call], {
-            pid: product.pid,
-            count: calls[call],
-          });
+      const calls: [Workload, number][] = [
+        ["job", JOBS_PER_SIGN_UP * signUps],
+        ["sign-up", signUps],
+      ];
+      // A job for each of the many tenants takes too long for every round.
+      if (round === rounds) calls.push(["job in a backlog", count]);
+      for (const [workload, count] of calls) {
+        for (const [size, { workloads, pid }] of turns) {
+          const costsUs = await measure(workloads[workload], { pid, count });
           for (const [side, us] of Object.entries(costsUs)) {
-            if (round > 0) figures.add(`${call}, ${side}`, size, us);
+            if (round > 0) figures.add(`${workload}, ${side}`, size, us);
           }
         }
       }
       console.log(`${round}/${rounds} rounds`);
     }
+    const mib = Math.round((await memoryOf(many.pid) ?? NaN) / MIB);
     await report.print({ "CPU time in µs": figures.compare("many", "few") }, [
       `Many: from ${count} tenants on. Few: ${FEW_TENANTS} before the ${signUps} sign-ups of a round.`,
+      `The node with many tenants ends with ${mib} MiB.`,
     ]);
   },
 };
 
+function repeated(call: () => Promise<unknown>): Run {
+  return (count) => closedLoop(call, { count, inFlight: IN_FLIGHT });
+}
+
 /** The CPU time of one call, in µs. */
 async function measure(
-  call: () => Promise<unknown>,
+  run: Run,
   { pid, count }: { pid: number; count: number },
 ) {
   const { result: client, cpuMs } = await cpuMsDuring([pid], async () => {
     const before = cpuUsage();
-    await closedLoop(call, { count, inFlight: IN_FLIGHT });
+    await run(count);
     const { user, system } = cpuUsage(before);
     return (user + system) / count;
   });
@@ -108,8 +121,11 @@ function openProduct(cluster: TestCluster, count: number) {
     const kv = stack.use(await connectTo(cluster, DATABASE));
     const signUp = await declareViews(kv);
     await closedLoop(signUp, { count, inFlight: 4 * IN_FLIGHT });
-    const job = await startWorker(kv, { count, stack });
-    return { "sign-up": signUp, job, pid: cluster.node("node1").pid };
+    const jobs = await startWorker(kv, { count, stack });
+    return {
+      workloads: { "sign-up": repeated(signUp), ...jobs },
+      pid: cluster.node("node1").pid,
+    };
   });
 }
 
@@ -126,7 +142,7 @@ async function declareViews(kv: Client) {
   };
 }
 
-/** Returns a call that enqueues a job for one of `count` tenants, and waits for its commit. */
+/** Returns the workloads that send jobs to `count` tenants in turn, and wait for their commits. */
 async function startWorker(
   kv: Client,
   { count, stack }: { count: number; stack: AsyncDisposableStack },
@@ -139,12 +155,24 @@ async function startWorker(
   }, { concurrency: IN_FLIGHT });
   stack.use(listener);
   let sent = 0;
-  return async () => {
+  const enqueue = async () => {
     const job = `${++sent}`;
     const committed = new Promise<void>((resolve) => waiting.set(job, resolve));
     await mails.of(nameOf(sent * STRIDE % count)).enqueue(job);
-    await committed;
-    waiting.delete(job);
+    return { committed: committed.then(() => waiting.delete(job)) };
+  };
+  return {
+    // Idle queues close, so the store has only the queues of the jobs in flight.
+    "job": repeated(async () => await (await enqueue()).committed),
+    async "job in a backlog"(jobs: number) {
+      const commits: Promise<unknown>[] = [];
+      await mails.pause();
+      await repeated(async () => commits.push((await enqueue()).committed))(
+        jobs,
+      );
+      await mails.resume();
+      await Promise.all(commits);
+    },
   };
 }
 
