@@ -135,12 +135,12 @@ function jsonOf({ name, prefix, status }: Listed, database: string): object {
 }
 
 function rowOf({ name, prefix, status }: Listed, database: string): string[] {
-  const { ageMs, listeners, isPaused, tenants } = status;
+  const { ageMs, listeners, isPaused, tenants, isDeclared } = status;
   return [
     name,
     ...MESSAGE_STATES.map((state) => `${status[state]}`),
     ageMs === 0 ? "-" : formatDuration(ageMs / 1000),
-    `${listeners}`,
+    `${listeners}${isDeclared ? " own" : ""}`,
     isPaused ? "paused" : "active",
     database,
     printable(prefix) +

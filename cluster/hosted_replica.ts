@@ -253,6 +253,7 @@ export class HostedReplica {
     if (!this.isLeader || store.isRestoring) return null;
     return {
       database: this.database,
+      group: this.group.id,
       queues: store.queues,
       contents: store.contents,
       wallMs: this.group.clock.wallMs,

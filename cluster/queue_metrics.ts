@@ -27,6 +27,8 @@ const DECLARATIONS_MAX = 1000;
 /** What a group holds that this node leads. */
 export interface LedKeys {
   readonly database: string;
+  /** The id of the group. */
+  readonly group: string;
   readonly queues: Pick<QueueReader, "ungroupedNames" | "status">;
   /** The numbers of keys and indexes, as users count them. */
   readonly contents: Contents;
@@ -93,9 +95,14 @@ function* queuesIn(
   groups: readonly LedKeys[],
   prefix: string,
 ): Generator<{ labels: Labels; status: QueueStatus }> {
-  for (const { database, queues, wallMs } of groups) {
+  for (const { database, group, queues, wallMs } of groups) {
     for (const queue of queues.ungroupedNames({ prefix })) {
-      const labels = { database, queue: labelOf(shownPath(queue)) };
+      // Each shard of a database has the declaration, and needs its own series.
+      const labels = {
+        database,
+        queue: labelOf(shownPath(queue)),
+        ...isDeclaration(queue) && { group },
+      };
       yield { labels, status: queues.status(queue, wallMs) };
     }
   }

@@ -8,7 +8,7 @@
 import { INITIAL_WIDTH } from "../proto/formats/shard_layout.ts";
 import type { Contents } from "./key_index/key_census.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
-import { type KeyFilter, type Ownership, widthOf } from "./ownership.ts";
+import { type Ownership, widthOf } from "./ownership.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
 import type { IndexLifecycle } from "./indexes/lifecycle.ts";
 
@@ -37,25 +37,14 @@ export function contentsOf(store: ContentsNeeds): Contents {
   const { census } = store.index;
   const { shard, currentFilter: isOwned } = store.ownership;
   const indexes = store.indexLifecycle.countsOf(isOwned);
+  const { heads } = store.messageIndex;
+  const areQueuesCounted = heads.groups.advance(store.ownership);
+  const isExact = census.isExact && (areQueuesCounted || isOwned === null);
   const width = shard === null ? INITIAL_WIDTH : widthOf(shard.range);
   return {
     keys: census.keys,
-    messages: countMessages(store, isOwned),
+    messages: (isOwned === null ? heads.totals : heads.groups).unfinished,
     ...indexes && { indexes },
-    ...width < INITIAL_WIDTH && { countedWidth: census.isExact ? width : 0 },
+    ...width < INITIAL_WIDTH && { countedWidth: isExact ? width : 0 },
   };
-}
-
-function countMessages(
-  { messageIndex }: ContentsNeeds,
-  isOwned: KeyFilter | null,
-): number {
-  if (isOwned === null) return messageIndex.heads.totals.unfinished;
-  let count = 0;
-  for (const name of messageIndex.heads.names("")) {
-    if (isOwned(name)) {
-      count += messageIndex.heads.queue(name)!.totals.unfinished;
-    }
-  }
-  return count;
 }

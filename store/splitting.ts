@@ -32,14 +32,17 @@ export class Splitting {
   }
 
   /**
-   * Notes a split for the end of the current log entry. Ignores a split that has happened already:
-   * a new leader may propose it again.
+   * Notes a split for the end of the current log entry. Returns false for a split that has happened
+   * already: a new leader may propose it again.
    */
-  request(split: Split): void {
+  request(split: Split): boolean {
     const { shard } = this.#store.ownership;
-    if (shard === null || split.child < shard.shardsMin) return;
-    if (split.cut <= shard.range.start || split.cut >= shard.range.end) return;
+    if (shard === null || split.child < shard.shardsMin) return false;
+    if (split.cut <= shard.range.start || split.cut >= shard.range.end) {
+      return false;
+    }
     this.#requested ??= split;
+    return true;
   }
 
   /**

@@ -28,6 +28,7 @@ export function sumOfStatuses<Status extends Counts>(
     completedTotal: a.completedTotal + b.completedTotal,
     failedTotal: a.failedTotal + b.failedTotal,
     ageMs: Math.max(a.ageMs, b.ageMs),
+    // After an interrupted resume, the shards that are still paused must not go unnoticed.
     isPaused: a.isPaused || b.isPaused,
     // Each listener is in all shards.
     listeners: Math.max(a.listeners, b.listeners),

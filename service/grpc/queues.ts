@@ -46,9 +46,9 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
         const { prefix } = request;
         const queues: api.QueueStatus[] = [];
         const skips = request.skipDeclared && viewerOf(views).seesDeclaration;
-        while (!views.queues.advanceGroups()) yield;
         let bytes = 0;
         for (let { start } = request;;) {
+          while (!views.queues.advanceGroups()) yield;
           // Each step searches anew, because a snapshot may have replaced the store meanwhile.
           const [queue] = skips
             ? views.queues.ungroupedNames({ prefix, start })

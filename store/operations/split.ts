@@ -14,8 +14,7 @@ export const SPLIT: CommandDefinition<Split, "done"> = {
   footprint: () => ({ type: "administer", action: "split a shard" }),
 
   apply(split, { store: { splitting, queues } }) {
-    splitting.request(split);
-    queues.resetDeclaredTotals();
+    if (splitting.request(split)) queues.resetDeclaredTotals();
     return { type: "done" };
   },
 };

@@ -37,12 +37,13 @@ export function countsOf(queue: QueueIndex | undefined): MessageCounts {
   };
 }
 
-/** What the queue of one tenant has added to its group, when it was last counted. */
+/** What an owned queue has added to the sums, when it was last counted. */
 interface Share {
-  readonly group: QueueGroup;
+  /** Undefined if no declaration covers the queue. */
+  readonly group: QueueGroup | undefined;
   readonly queue: Key;
   readonly counts: MessageCounts;
-  readonly hasUnfinished: boolean;
+  readonly unfinished: number;
   readonly readySinceMs: number;
 }
 
@@ -83,18 +84,20 @@ export class QueueGroup {
     if (share.counts.dead > 0) this.#byDeadLetters.delete(share);
   }
 
-  #count({ counts, hasUnfinished }: Share, sign: 1 | -1): void {
+  #count({ counts, unfinished }: Share, sign: 1 | -1): void {
     for (const state of ALL_MESSAGE_STATES) {
       this.counts[state] += sign * counts[state];
     }
-    if (hasUnfinished) this.tenants += sign;
+    if (unfinished > 0) this.tenants += sign;
   }
 }
 
 export class QueueGroups {
+  /** The messages of all owned queues that haven't completed. */
+  unfinished = 0;
   /** By the path of the declaration. */
   readonly #groups = new Map<Key, QueueGroup>();
-  /** The queues that have been counted. Null for a queue that is in no group. */
+  /** The queues that have been counted. Null for a foreign queue. */
   readonly #shares = new Map<QueueIndex, Share | null>();
   /** The declarations, and the owned queues that no declaration covers. */
   readonly #ungrouped = newSortedSet<Key>(compareTexts);
@@ -130,6 +133,7 @@ export class QueueGroups {
   }
 
   clear(): void {
+    this.unfinished = 0;
     this.#groups.clear();
     this.#shares.clear();
     this.#ungrouped.clear();
@@ -158,29 +162,29 @@ export class QueueGroups {
     return this.#changed.size === 0;
   }
 
-  #count(index: QueueIndex): Share | null {
+  #count(index: QueueIndex): Share {
     const { queue, declaration } = index;
     const group = declaration === null
       ? undefined
       : this.#groups.get(declaration);
-    if (group === undefined) {
-      this.#ungrouped.set(queue, undefined);
-      return null;
-    }
     const share = {
       group,
       queue,
       counts: countsOf(index),
-      hasUnfinished: index.totals.unfinished > 0,
+      unfinished: index.totals.unfinished,
       readySinceMs: index.readySinceMs,
     };
-    group.add(share);
+    this.unfinished += share.unfinished;
+    if (group) group.add(share);
+    else this.#ungrouped.set(queue, undefined);
     return share;
   }
 
   #uncount(queue: QueueIndex): void {
     const share = this.#shares.get(queue);
-    if (share === null) this.#ungrouped.delete(queue.queue);
-    else share?.group.remove(share);
+    if (!share) return;
+    this.unfinished -= share.unfinished;
+    if (share.group) share.group.remove(share);
+    else this.#ungrouped.delete(queue.queue);
   }
 }

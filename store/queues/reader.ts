@@ -114,14 +114,13 @@ export class QueueReader {
 
   /**
    * Makes one step of adding up the queues of declarations, and returns true after the last step.
-   * A method that needs the sums makes all missing steps at once, which may take long.
+   * Until then, `ungroupedNames`, `backlogs` and the status of a declaration lag behind.
    */
   advanceGroups(): boolean {
     return this.#index.heads.groups.advance(this.#ownership);
   }
 
   get #groups(): QueueGroups {
-    while (!this.advanceGroups());
     return this.#index.heads.groups;
   }
 

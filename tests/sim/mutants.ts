@@ -48,8 +48,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/split_test.ts",
     what: "a split takes effect before the later commands of its log entry",
     file: "store/operations/split.ts",
-    find:
-      "apply(split, { store: { splitting, queues } }) {\n    splitting.request(split);",
+    find: "apply(split, { store: { splitting, queues } }) {",
     replace:
       "apply(split, { store: { splitting, queues }, at }) {\n    splitting.request(split);\n    splitting.endEntry(at.index);",
   },

@@ -34,17 +34,18 @@ async function eraseDuringSplit(kv: Client): Promise<void> {
     indexes: { n: { unique: true } },
   });
   const tenants = TENANTS.slice(0, 12);
+  const keys = TENANTS.slice(0, 50);
   await Promise.all(
     tenants.flatMap((tenant) =>
-      TENANTS.map((key, n) => members.of(tenant).put(key, { n }))
+      keys.map((key, n) => members.of(tenant).put(key, { n }))
     ),
   );
   const [erased] = await Promise.all([
     Promise.all(tenants.slice(1).map((tenant) => kv.tenants.erase(tenant))),
     kv.databases.split("desk", { shards: 3 }),
   ]);
-  assertEquals(erased, Array(11).fill({ deleted: TENANTS.length }));
-  assertEquals(await kv.count({ prefix: "" }), TENANTS.length);
+  assertEquals(erased, Array(11).fill({ deleted: keys.length }));
+  assertEquals(await kv.count({ prefix: "" }), keys.length);
   await members.of("t1").put("new", { n: 0 });
   assertEquals(await members.of("t1").by("n").count(), 1);
 }

@@ -140,6 +140,7 @@ Deno.test("queue groups: sums are exact through jobs, erases, restarts and a spl
       );
       if (random.below(30) === 0) store = open(rows, store.state);
       if (random.below(2) === 0) continue;
+      assert(store.queues.advanceGroups());
       const backlogs = store.queues.backlogs(MAIL, NOW_MS).map(({ queue }) =>
         queue
       );
@@ -156,6 +157,7 @@ Deno.test("queue groups: many tenants are counted in steps, and then only their 
     ...Array.from({ length: 2500 }, (_, at) => enqueue(`${at}/queue:mail/`)),
   );
   assert(!store.queues.advanceGroups());
+  assert(store.queues.advanceGroups());
   checkSums(store);
   apply(store, enqueue("7/queue:mail/"));
   assert(store.queues.advanceGroups());
