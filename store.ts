@@ -201,11 +201,8 @@ export class Store {
     this.eventHistory = new EventHistory({ ...forReaders, keyHistory });
     this.indexes = new IndexReader(mvcc);
     const messageIndex = new MessageIndex(base, loader.messages);
-    this.queues = new QueueReader({
-      keys: visible,
-      index: messageIndex,
-      ownership,
-    });
+    const queueSources = { keys: visible, index: messageIndex, ownership };
+    this.queues = new QueueReader(queueSources);
     const users = this.users = new Users(base);
     const catalogue = this.catalogue = new Catalogue(base);
     const pace = this.pace = new Pace();

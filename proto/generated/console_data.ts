@@ -4245,8 +4245,7 @@ export interface QueueStatus {
   readonly failedTotal: number;
   /**
    * Only for a declaration, whose counts cover the queues of all tenants in the shard: the number
-   * of tenants with messages that haven't completed. Its totals also begin at 0 again after a
-   * split.
+   * of tenants with unfinished messages. Its totals also begin at 0 again after a split.
    */
   readonly tenants?: number | undefined;
   /**

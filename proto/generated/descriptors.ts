@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "1c1adb0a68735c27d62aec08f288f7c010b38dcd01001fbb9d1ea78bef6f3424";
+export const SOURCES_HASH: string = "f40ff4b981ed04a9ca5c7a11c8a5f8cdded2dae18a9dc546854678cb974e937d";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `
