@@ -41,10 +41,14 @@ export interface Settings {
   readonly requestTimeoutMs: number;
   /** A request that takes this long is logged. */
   readonly slowRequestMs: number;
-  /** The size of an encoded request. */
+  /** The size of a value, and of a request apart from a margin of 64 KiB. */
   readonly requestBytesMax: number;
   /** The maximum number of comparisons, of `then` operations and of `else` operations, each. */
   readonly transactionOperationsMax: number;
+  /** A further limit for requests of etcd's API, like etcd's `--max-request-bytes`. */
+  readonly etcdRequestBytesMax: number;
+  /** A further limit for transactions of etcd's API, like etcd's `--max-txn-ops`. */
+  readonly etcdOperationsMax: number;
   /** How long replaced and deleted versions are kept. */
   readonly historyMs: number;
   /** Older revisions are compacted even before `historyMs` has passed. */
@@ -78,6 +82,13 @@ export interface Settings {
   readonly busyShardMs: number;
 }
 
+// The bounds for the sizes of requests and transactions. The lower bounds are etcd's defaults.
+const REQUEST_BYTES = { min: 1536 * KIB, max: LIMITS.valueBytesMax };
+const OPERATIONS = {
+  min: LIMITS.transactionOperationsSettingMin,
+  max: LIMITS.transactionOperationsMax,
+};
+
 /** The default and the bounds of every setting. All are integers. */
 export const SETTINGS: {
   readonly [Name in keyof Settings]: {
@@ -91,16 +102,10 @@ export const SETTINGS: {
   electionTicksMin: { default: 10, min: 4, max: 1000 },
   requestTimeoutMs: { default: 5000, min: 100, max: 10 * MINUTE_MS },
   slowRequestMs: { default: 500, min: 1, max: 10 * MINUTE_MS },
-  requestBytesMax: {
-    default: 1536 * KIB,
-    min: 1536 * KIB,
-    max: LIMITS.commandBytesMax,
-  },
-  transactionOperationsMax: {
-    default: LIMITS.transactionOperationsMax,
-    min: LIMITS.transactionOperationsMax,
-    max: LIMITS.transactionOperationsSettingMax,
-  },
+  requestBytesMax: { ...REQUEST_BYTES, default: REQUEST_BYTES.max },
+  transactionOperationsMax: { ...OPERATIONS, default: OPERATIONS.max },
+  etcdRequestBytesMax: { ...REQUEST_BYTES, default: REQUEST_BYTES.min },
+  etcdOperationsMax: { ...OPERATIONS, default: OPERATIONS.min },
   historyMs: { default: 1 * HOUR_MS, min: 1000, max: 365 * DAY_MS },
   historyRevisionsMax: { default: 1_000_000, min: 100, max: 1_000_000_000 },
   watchProgressMs: { default: 10 * MINUTE_MS, min: 100, max: DAY_MS },
@@ -136,6 +141,11 @@ export interface NodeConfig extends Address {
 export interface Address extends HostPort {
   /** As written in the file: `host:port`. */
   readonly address: string;
+}
+
+/** The size of the largest encoded command that a node with these settings proposes. */
+export function commandBytesMaxOf({ requestBytesMax }: Settings): number {
+  return requestBytesMax + LIMITS.requestMarginBytes;
 }
 
 /** Limits of one request from a Deno KV client. */

@@ -11,34 +11,46 @@ export const KIB = 1024;
 export const MIB = 1024 * KIB;
 const HOUR_MS = 3_600_000;
 
-/** The highest value of the setting `requestBytesMax`, and so the largest command. */
-const COMMAND_BYTES = 8 * MIB;
+/** The default and the highest value of the setting `requestBytesMax`. */
+const REQUEST_BYTES = 8 * MIB;
+const REQUEST_MARGIN_BYTES = 64 * KIB;
+const COMMAND_BYTES = REQUEST_BYTES + REQUEST_MARGIN_BYTES;
 /** The size at which a log entry takes no more commands. */
 const BATCH_BYTES = 1 * MIB;
 /**
  * The size of a frame between nodes, which must hold the largest log entry: a full batch plus the
- * largest command. The remaining 3 MiB are room for the encoding.
+ * largest request. The remaining 3 MiB are room for the request's margin and the encoding.
  */
-const FRAME_BYTES = COMMAND_BYTES + BATCH_BYTES + 3 * MIB;
+const FRAME_BYTES = REQUEST_BYTES + BATCH_BYTES + 3 * MIB;
 
 /** Sizes are in bytes and times in milliseconds, as the names say. */
 export const LIMITS = {
   // -------------------------------- Sizes and counts that are refused
 
-  /** The size that a value may have after an `append`. */
-  valueBytesMax: 1536 * KIB,
+  /** A value, also after an `append`. */
+  valueBytesMax: REQUEST_BYTES,
+  /**
+   * How far an encoded request may exceed the setting `requestBytesMax`. Without this room for its
+   * key and options, a value of that size could be neither put nor reverted.
+   */
+  requestMarginBytes: REQUEST_MARGIN_BYTES,
+  /**
+   * A key and its value together. Otherwise, an `append` or a `rename` could make an entry that no
+   * import or restore can write again.
+   */
+  entryBytesMax: REQUEST_BYTES + REQUEST_MARGIN_BYTES / 2,
   /**
    * The comparisons of a transaction, its `then` operations, and its `else` operations, each. The
-   * setting of the same name can raise this limit.
+   * setting of the same name can lower this limit.
    */
-  transactionOperationsMax: 128,
-  /** The highest value of the setting `transactionOperationsMax`. */
-  transactionOperationsSettingMax: 10_000,
+  transactionOperationsMax: 10_000,
   /**
-   * The operations of a transaction and all its nested transactions together. If three times the
-   * setting `transactionOperationsMax` is more, that number applies.
+   * The lowest value of the setting `transactionOperationsMax`. Work that needn't be atomic, such
+   * as an import, goes in transactions of this size, which every cluster accepts.
    */
-  nestedOperationsMax: 12_500,
+  transactionOperationsSettingMin: 128,
+  /** The comparisons and operations of a transaction and all its nested transactions together. */
+  nestedOperationsMax: 30_000,
   /**
    * The keys in all ranges that a transaction with writes compares. The limit is needed because
    * later writes to the database wait for the comparison.
@@ -52,7 +64,7 @@ export const LIMITS = {
    * The size of the entries that a transaction or a delete of dkv's own API returns. `List` has no
    * limit.
    */
-  responseBytesMax: 8 * MIB,
+  responseBytesMax: COMMAND_BYTES,
   /**
    * The keys that have expired but aren't deleted yet, because there is no leader, and that a
    * serializable read of a range must therefore hide. With more, the read fails.
@@ -145,7 +157,7 @@ export const LIMITS = {
   /** The entries of one record in one index. Each counts its values, the key, and 64 bytes. */
   indexBytesPerRecordMax: 512 * KIB,
   /** The index entries of all records that one write or transaction puts, counted the same way. */
-  indexBytesPerWriteMax: 16 * MIB,
+  indexBytesPerWriteMax: 32 * MIB,
   /** The alternatives of one query of an index, in `anyOf`. */
   indexQueryAlternativesMax: 1000,
   /** The values of one query. The values outside of `anyOf` count once for each alternative. */
@@ -187,9 +199,9 @@ export const LIMITS = {
    * The elements of all lists in a request together. It is well above `nestedOperationsMax`, so
    * that a transaction with too many operations gets that limit's clearer error.
    */
-  requestElementsMax: 48_000,
+  requestElementsMax: 100_000,
   /** The fields of a request, including the fields of nested messages. */
-  requestFieldsMax: 250_000,
+  requestFieldsMax: 350_000,
   /** A request to the reflection service. */
   reflectionRequestBytesMax: 4 * KIB,
   /** Backups that a node serves at the same time. */

@@ -24,11 +24,6 @@ import { counted } from "../base/text.ts";
 import type { Client } from "../client/client.ts";
 import { leaseOfDeadline } from "../proto/formats/deadline.ts";
 import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
-import { nested } from "../proto/formats/nested_transaction.ts";
-import {
-  KEY_VALUE_METHODS,
-  type Operation,
-} from "../proto/generated/kvstore_client.ts";
 import { CommandError, UsageError } from "./exit.ts";
 import { isPipe, openFile, streamOf } from "./input.ts";
 import {
@@ -291,11 +286,6 @@ interface Put {
 interface BatchWriterOptions {
   readonly source: Source;
   readonly status: NodeStatus;
-  /** Calls `run` with a client for the shard that has a key, and again if that shard has split. */
-  readonly withShardOf: (
-    key: Uint8Array,
-    run: (shard: Client) => Promise<void>,
-  ) => Promise<unknown>;
 }
 
 /** Groups records into transactions and keeps a limited number of them in flight. */
@@ -304,7 +294,6 @@ export class BatchWriter implements AsyncDisposable {
   records = 0;
   readonly #client: Client;
   readonly #source: Source;
-  readonly #withShardOf: BatchWriterOptions["withShardOf"];
   readonly #isSharded: boolean;
   readonly #database: string;
   /** The records that were skipped because their expiry time has passed. */
@@ -338,11 +327,10 @@ export class BatchWriter implements AsyncDisposable {
 
   constructor(
     client: Client,
-    { source, status, withShardOf }: BatchWriterOptions,
+    { source, status }: BatchWriterOptions,
   ) {
     this.#client = client;
     this.#source = source;
-    this.#withShardOf = withShardOf;
     this.#isSharded = status.shards > 0;
     this.#database = status.database || "default";
     this.#originMs = status.timeMs - performance.now();
@@ -363,7 +351,7 @@ export class BatchWriter implements AsyncDisposable {
     const lease = expiresAtMs < Infinity ? leaseOfDeadline(expiresAtMs) : 0n;
     const name = toLatin1(key);
     const bytes = key.length + value.length;
-    const isFull = this.#puts.size >= LIMITS.transactionOperationsMax ||
+    const isFull = this.#puts.size >= LIMITS.transactionOperationsSettingMin ||
       this.#bytes + bytes > BATCH_BYTES && this.#puts.size > 0;
     if (isFull || this.#busy.has(name)) {
       return this.#makeRoom(name).then(() => this.add(record, line));
@@ -469,11 +457,11 @@ export class BatchWriter implements AsyncDisposable {
   async #write(puts: readonly Put[]): Promise<void> {
     const { key, value, lease } = puts[0]!;
     if (puts.length === 1) await this.#client.put(key, value, { lease });
-    else if (puts.length <= LIMITS.transactionOperationsMax) {
+    else {
       await this.#client.transact({
         then: puts.map(({ line: _, ...put }) => put),
       });
-    } else await this.#withShardOf(key, (shard) => writeNested(shard, puts));
+    }
   }
 
   /** @throws {CommandError} if the postponed records would take too much memory. */
@@ -493,15 +481,4 @@ export class BatchWriter implements AsyncDisposable {
     this.#postponed.delete(key);
     this.#postponedBytes -= key.length + put.value.length;
   }
-}
-
-/** Writes more records in one transaction than `Client.transact` takes. */
-async function writeNested(shard: Client, puts: readonly Put[]): Promise<void> {
-  const operations = puts.map((put): Operation => ({
-    ...put,
-    returnPrevious: false,
-  }));
-  const then = nested(operations, (transaction) => transaction);
-  const request = { compares: [], then, else: [] };
-  await shard.request(KEY_VALUE_METHODS.Transact, request, { write: true });
 }

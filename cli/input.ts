@@ -47,9 +47,9 @@ export async function readValue(path: string): Promise<Uint8Array> {
   for await (const chunk of streamOf(path)) {
     chunks.push(chunk);
     length += chunk.length;
-    if (length <= LIMITS.commandBytesMax) continue;
+    if (length <= LIMITS.valueBytesMax) continue;
     const name = path === "-" ? "standard input" : path;
-    const text = `more than ${LIMITS.commandBytesMax} bytes in ${name}`;
+    const text = `more than ${LIMITS.valueBytesMax} bytes in ${name}`;
     throw new DkvError("VALUE_TOO_LARGE", `Value is too large: ${text}`);
   }
   return joinBytes(chunks);

@@ -160,9 +160,9 @@ export function parseRecord(
   const value = bytesOf(fields as Record<string, unknown>, "value");
   if (key.length === 0) throw new CommandError("key is empty");
   for (const [name, { length }] of Object.entries({ key, value })) {
-    if (length <= LIMITS.commandBytesMax) continue;
+    if (length <= LIMITS.valueBytesMax) continue;
     throw new CommandError(
-      `${name} is too large: ${length} bytes, at most ${LIMITS.commandBytesMax}`,
+      `${name} is too large: ${length} bytes, at most ${LIMITS.valueBytesMax}`,
     );
   }
   if (!("expiresAt" in fields)) return { key, value };

@@ -6,21 +6,25 @@
 
 import { DkvError } from "../base/errors.ts";
 import { toLatin1 } from "../base/latin1.ts";
+import { LIMITS } from "../base/limits.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
 import { allDeleted, sumOf } from "./deletes.ts";
-import { type Key, toBytes } from "./keys.ts";
+import { type Key, nameOf, toBytes } from "./keys.ts";
 import type {
   DeleteOptions,
   DeleteResult,
   GetOptions,
   OperationResult,
 } from "./operation.ts";
+import type { Prefix } from "./prefix.ts";
 import type { BatchOperation, Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 
-/** The default of the setting `transactionOperationsMax`. */
-const TRANSACTION_KEYS_MAX = 128;
+/**
+ * The most bytes that a transaction needs for the delete or comparison of a key, besides the key.
+ */
+const OPERATION_OVERHEAD_BYTES = 32;
 
 /**
  * Thrown by `Client.batch` if some of its operations failed. The other operations were applied.
@@ -105,11 +109,14 @@ export async function getMany(
       // Finds a revision at which to read all keys. Each transaction names its keys in comparisons
       // whose results don't matter: that puts it behind this client's earlier writes of the keys,
       // so that the revision includes these writes.
+      const keysMax = LIMITS.transactionOperationsSettingMin;
       const revisions = await Promise.all(
-        partsOf(group).map(async (part) => {
-          const compares = part.map((key) => ({ key, version: 0 }));
-          return (await requests.transact({ compares }, options)).revision;
-        }),
+        partsOf(group, { prefix: requests.prefix, keysMax }).map(
+          async (part) => {
+            const compares = part.map((key) => ({ key, version: 0 }));
+            return (await requests.transact({ compares }, options)).revision;
+          },
+        ),
       );
       read = { revision: Math.max(...revisions), ...deadline.left() };
     }
@@ -121,7 +128,7 @@ export async function getMany(
 }
 
 /**
- * Deletes several keys, with one transaction for each shard key and every 128 keys.
+ * Deletes several keys, with one transaction for each shard key if the keys fit into one.
  *
  * @internal
  */
@@ -130,7 +137,10 @@ export function deleteMany(
   keys: readonly Key[],
   { returnPrevious = false, ...call }: DeleteOptions,
 ): Promise<DeleteResult> {
-  const parts = groupsOf(requests, keys).flatMap(partsOf).map(async (keys) => {
+  const keysMax = LIMITS.transactionOperationsMax;
+  const divide = (group: Key[]) =>
+    partsOf(group, { prefix: requests.prefix, keysMax });
+  const parts = groupsOf(requests, keys).flatMap(divide).map(async (keys) => {
     const type = "delete" as const;
     const then = keys.map((key) => ({ type, key, returnPrevious }));
     const { revision, results } = await requests.transact({ then }, call);
@@ -156,10 +166,21 @@ function groupsOf(requests: Requests, keys: readonly Key[]): Key[][] {
   return [...groups.values()];
 }
 
-function partsOf(keys: readonly Key[]): Key[][] {
-  const parts = [];
-  for (let at = 0; at < keys.length; at += TRANSACTION_KEYS_MAX) {
-    parts.push(keys.slice(at, at + TRANSACTION_KEYS_MAX));
+/** Divides keys into parts of at most `keysMax` keys, each of which fits into a request. */
+function partsOf(
+  keys: readonly Key[],
+  { prefix, keysMax }: { prefix: Prefix; keysMax: number },
+): Key[][] {
+  const parts: Key[][] = [];
+  let bytesLeft = 0;
+  for (const key of keys) {
+    const bytes = OPERATION_OVERHEAD_BYTES + nameOf(prefix.add(key)).length;
+    if (bytes > bytesLeft || parts.at(-1)!.length === keysMax) {
+      parts.push([]);
+      bytesLeft = LIMITS.valueBytesMax;
+    }
+    parts.at(-1)!.push(key);
+    bytesLeft -= bytes;
   }
   return parts;
 }

@@ -91,7 +91,7 @@ export class KeyValue extends KeyReader {
 
   /**
    * Stores a value under a key. Resolves when a majority of the nodes has it on disk, with the
-   * revision of the write and the new version of the key. Key and value can have 1.5 MiB together.
+   * revision of the write and the new version of the key. Key and value can have 8 MiB together.
    *
    * A TTL ends by the time of day, also while the cluster is down, and no call sees the key
    * afterwards.
@@ -107,7 +107,8 @@ export class KeyValue extends KeyReader {
    * ```
    *
    * @throws {OutcomeUnknownError} if the write may or may not have been applied.
-   * @throws {DkvError} KEY_TOO_LARGE, VALUE_TOO_LARGE; LEASE_NOT_FOUND if the lease has ended.
+   * @throws {DkvError} KEY_TOO_LARGE, VALUE_TOO_LARGE, REQUEST_TOO_LARGE; LEASE_NOT_FOUND if the
+   * lease has ended.
    */
   put(key: Key, value: Value, options: PutOptions = {}): Promise<PutResult> {
     // This method isn't `async`, because the extra promise of each put takes measurable CPU time.
@@ -156,7 +157,8 @@ export class KeyValue extends KeyReader {
    * ```
    *
    * @throws {OutcomeUnknownError} if the value may or may not have been stored.
-   * @throws {DkvError} KEY_TOO_LARGE, VALUE_TOO_LARGE; LEASE_NOT_FOUND if the lease has ended.
+   * @throws {DkvError} KEY_TOO_LARGE, VALUE_TOO_LARGE, REQUEST_TOO_LARGE; LEASE_NOT_FOUND if the
+   * lease has ended.
    */
   async putIfAbsent(
     key: Key,
@@ -173,8 +175,8 @@ export class KeyValue extends KeyReader {
    * Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`. Returns how many
    * keys were deleted.
    *
-   * The delete is atomic, except across shards, and for more than 128 keys in an array. Then it
-   * consists of several writes, of which some can fail, and its `revision` is 0.
+   * The delete is atomic, except across shards, and for an array of more than 10,000 keys or 8 MiB.
+   * Then it consists of several writes, of which some can fail, and its `revision` is 0.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -219,7 +221,7 @@ export class KeyValue extends KeyReader {
    * ```
    *
    * @throws {OutcomeUnknownError} if the transaction may or may not have been applied.
-   * @throws {DkvError} DUPLICATE_KEY if it changes a key twice; TOO_MANY_OPERATIONS above 128 in
+   * @throws {DkvError} DUPLICATE_KEY if it changes a key twice; TOO_MANY_OPERATIONS above 10,000 in
    *   one list; CROSS_SHARD if the keys have different shard keys.
    */
   async transact(
@@ -251,7 +253,8 @@ export class KeyValue extends KeyReader {
    *
    * @throws {OutcomeUnknownError} if the writes may or may not have been applied. After any other
    *   error, they were not.
-   * @throws {DkvError} TOO_MANY_OPERATIONS above 128 writes, or if it writes after more than 128
+   * @throws {DkvError} TOO_MANY_OPERATIONS above 10,000 writes, or if it writes after more than
+   * 10,000
    *   reads, of which a list counts as two; REQUEST_TOO_LARGE; CROSS_SHARD if the keys have
    *   different shard keys.
    */

@@ -13,7 +13,7 @@ import { fromLatin1, textOfKey, toLatin1 } from "../base/latin1.ts";
 /** A key: text, which is stored as UTF-8, or bytes. Not empty. */
 export type Key = string | Uint8Array;
 
-/** A value: text, which is stored as UTF-8, or bytes. With its key, at most 1.5 MiB by default. */
+/** A value: text, which is stored as UTF-8, or bytes. With its key, at most 8 MiB by default. */
 export type Value = string | Uint8Array;
 
 /**

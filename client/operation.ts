@@ -666,8 +666,8 @@ export function withFullKey(key: Key, createRevision: number): Compare {
 }
 
 /**
- * Comparisons, and the operations to run depending on their result. Each list can have at most 128
- * elements.
+ * Comparisons, and the operations to run depending on their result. Each list can have at most
+ * 10,000 elements.
  */
 export interface Transaction {
   /** If all of them hold, `then` runs, otherwise `else`. Default: none, so `then` runs. */
@@ -948,7 +948,7 @@ export class Atomic<CommitOptions> {
    *
    * @throws {OutcomeUnknownError} if the changes may or may not have been applied.
    * @throws {DkvError} DUPLICATE_KEY for other changes of one key than puts and deletes;
-   *   TOO_MANY_OPERATIONS above 128 checks or changes; CROSS_SHARD if the keys have different shard
+   *   TOO_MANY_OPERATIONS above 10,000 checks or changes; CROSS_SHARD if the keys have different shard
    *   keys; and the errors of each change.
    */
   async commit(options?: CommitOptions): Promise<AtomicResult> {

@@ -456,8 +456,14 @@ export class TransactionRun {
         continue;
       }
       const { value, expiry, indexes } = write;
-      atomic.put(keyOf(name), value, { ...expiry, ...indexes?.required });
-      if (indexes !== undefined) views.add(indexes);
+      // A refused put fails the whole commit, so only the first put of a view names its indexes.
+      // Thousands of copies of their definitions would not fit into the request.
+      const isFirst = indexes !== undefined && !views.has(indexes);
+      if (isFirst) views.add(indexes);
+      atomic.put(keyOf(name), value, {
+        ...expiry,
+        ...isFirst && indexes.required,
+      });
     }
     for (const [name, { options }] of this.#increments) {
       atomic.increment(keyOf(name), options);

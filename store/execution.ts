@@ -474,6 +474,6 @@ export function responseTooLarge(
   return errorResult(
     "REQUEST_TOO_LARGE",
     `Response would be too large, or would require to read too much: more than ${responseBytesMax} ` +
-      "bytes of entries; request fewer at a time",
+      "bytes of entries (responseBytesMax); request fewer at a time",
   );
 }

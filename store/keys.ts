@@ -7,6 +7,7 @@
  */
 
 import { assert } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
@@ -114,6 +115,13 @@ export class Keys {
   /** The error if {@linkcode Keys.put} must not be called with this write, otherwise null. */
   checkPut(write: KeyWrite): ErrorResult | null {
     if (write.key === "") return errorResult("KEY_EMPTY", "Key is empty");
+    const bytes = write.key.length + write.value.length;
+    if (bytes > LIMITS.entryBytesMax) {
+      return errorResult(
+        "VALUE_TOO_LARGE",
+        `The key and its value are too large: ${bytes} bytes, at most ${LIMITS.entryBytesMax} (entryBytesMax)`,
+      );
+    }
     if (isDeadline(write.lease)) return null;
     return this.#leases.checkPut(write, this.#state.timeMs);
   }

@@ -218,12 +218,7 @@ export const importing = command({
       const { database, cluster } = status;
       const name = database || "default";
       source.setTarget(`database ${name} of cluster ${cluster}`);
-      await using writer = new BatchWriter(client, {
-        source,
-        status,
-        withShardOf: (key, run) =>
-          mapShards(cli, run, { client, key, ...PATIENT }),
-      });
+      await using writer = new BatchWriter(client, { source, status });
       const progress = new ProgressBar("importing");
       await source.each(stop.abortSignal, async (record, line) => {
         if (isFirst) await continueAfter(source.revision, { client, cli });

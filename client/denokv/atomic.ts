@@ -190,7 +190,7 @@ export class AtomicOperation {
 
   /**
    * Applies the changes, exactly once even if the client has to send them again. Keys and values
-   * can have 1.5 MiB together.
+   * can have 8 MiB together.
    *
    * @throws {TypeError} if a key is invalid, or `sum`, `min` or `max` meets another type. Nothing
    *   is changed then.

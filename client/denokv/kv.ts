@@ -190,7 +190,7 @@ export class Kv implements Disposable, AsyncDisposable {
   }
 
   /**
-   * Stores a value of up to 1.5 MiB. With `expireIn`, no call sees it after that many milliseconds.
+   * Stores a value of up to 8 MiB. With `expireIn`, no call sees it after that many milliseconds.
    *
    * @throws {OutcomeUnknownError} if it may or may not have been stored.
    */

@@ -52,7 +52,9 @@ export class Finishes {
       this.#batches.clear();
       for (const batch of batches) {
         while (batch.length > 0) {
-          void this.#send(batch.splice(0, LIMITS.transactionOperationsMax));
+          void this.#send(
+            batch.splice(0, LIMITS.transactionOperationsSettingMin),
+          );
         }
       }
     });

@@ -20,6 +20,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { after, delay } from "../../base/timer.ts";
 import { pathOfBytes } from "../../proto/formats/bookkeeping.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
@@ -104,9 +105,9 @@ export interface Copy {
 const STALE_MS_DEFAULT = 2000;
 /**
  * A feed buffers at least this much of one revision, whatever `bytesMax` is, so that the largest
- * transaction fits.
+ * transaction fits, with the overhead of its changes.
  */
-const REVISION_BYTES_MIN = 4 * 1024 * 1024;
+const REVISION_BYTES_MIN = 1.5 * LIMITS.commandBytesMax;
 /**
  * How many confirmations a feed asks for within `staleMsMax`. With several, one that is late or
  * fails doesn't make the copy stale.

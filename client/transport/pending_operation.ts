@@ -6,6 +6,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { encode, type Writer } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
@@ -14,11 +15,6 @@ import { afterFailure, type FailedCall, type RetryDecision } from "./retry.ts";
 
 /** The most bytes that a message adds to an encoded operation: a tag, a length and a timeout. */
 export const OPERATION_HEAD_BYTES = 10;
-/**
- * The client itself refuses a larger operation. A node would end the whole stream, and so disturb
- * the other operations on the stream.
- */
-const OPERATION_BYTES_MAX = 8 * 1024 * 1024;
 /** The approximate memory of a pending operation, besides its encoded bytes. */
 const OPERATION_OVERHEAD_BYTES = 400;
 /** The number of the field `operations` of a `PipelineRequest`. */
@@ -239,12 +235,15 @@ function writeJoined(writer: Writer, parts: readonly Uint8Array[]): void {
   for (const part of parts) writer.raw(part);
 }
 
-/** @throws {DkvError} REQUEST_TOO_LARGE */
+/**
+ * @throws {DkvError} REQUEST_TOO_LARGE for an operation that no cluster accepts. A node might end
+ *   the whole stream for it, and so disturb the other operations on the stream.
+ */
 export function encodeOperation(operation: api.PipelineOperation): Uint8Array {
   const bytes = encode(writePipelineOperation, operation);
   const size = bytes.length + OPERATION_HEAD_BYTES;
-  if (size <= OPERATION_BYTES_MAX) return bytes;
+  if (size <= LIMITS.commandBytesMax) return bytes;
   const text =
-    `The request is too large: ${size} bytes, at most ${OPERATION_BYTES_MAX}`;
+    `The request is too large: ${size} bytes, at most ${LIMITS.valueBytesMax} (the highest requestBytesMax)`;
   throw new DkvError("REQUEST_TOO_LARGE", text);
 }

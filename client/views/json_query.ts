@@ -206,12 +206,12 @@ export class TxIndexSource implements IndexSource {
       checkHasFilter(query);
       const keys: Uint8Array[] = [];
       // No node accepts more writes. Reading on could use up the memory, or the timeout.
-      const max = LIMITS.transactionOperationsSettingMax;
+      const max = LIMITS.transactionOperationsMax;
       for await (const { entry } of this.matches(query, Infinity)) {
         if (keys.length === max) {
           throw new DkvError(
             "TOO_MANY_OPERATIONS",
-            `The query matches more than ${max} records, which no transaction can delete. Delete them outside of a transaction`,
+            `The query matches more than ${max} records, which no transaction can delete (transactionOperationsMax). Delete them outside of a transaction`,
           );
         }
         keys.push(entry.keyBytes);

@@ -27,6 +27,7 @@
  * @module
  */
 
+import { commandBytesMaxOf } from "../../base/config.ts";
 import { GroupBudgets } from "../../base/resources.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import type { Message } from "../../replicate/message.ts";
@@ -103,7 +104,7 @@ export function createParts(
   // Each process numbers its read rounds and membership changes from another start. Otherwise, a
   // late response to the process before a restart could confirm a read or refuse a change.
   const firstId = (origin % 2 ** 20) * 2 ** 32;
-  const commandBytesMax = settings.requestBytesMax;
+  const commandBytesMax = commandBytesMaxOf(settings);
   const basics = {
     budgets,
     jobs: new Jobs(outputs),

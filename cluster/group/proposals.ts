@@ -140,7 +140,7 @@ export class Proposals {
     if (data.length > commandBytesMax) {
       throw new DkvError(
         "REQUEST_TOO_LARGE",
-        `The write is too large: ${data.length} bytes, at most ${commandBytesMax} (setting requestBytesMax)`,
+        `The write is too large: ${data.length} bytes, at most ${commandBytesMax} (setting requestBytesMax, and its margin)`,
       );
     }
     budgets.proposalBytes.check(

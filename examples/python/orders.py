@@ -20,7 +20,11 @@ RECEIPTS = b"queue:receipts/"
 BY_CUSTOMER = pb.Index(prefix=b"orders/", name="customer", fields=["customer"])
 LEASE_TTL_MS = 10_000
 
-channel = grpc.insecure_channel(sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:50051")
+channel = grpc.insecure_channel(
+    sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:50051",
+    # A value can have 8 MiB, and gRPC accepts only 4 MiB by default.
+    options=[("grpc.max_receive_message_length", 32 * 1024 * 1024)],
+)
 kv = services.KeyValueStub(channel)
 queues = services.QueuesStub(channel)
 indexes = services.IndexesStub(channel)

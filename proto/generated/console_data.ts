@@ -5055,7 +5055,7 @@ export interface RevertRequest {
   /**
    * If not empty, the call undoes the differences of exactly these keys of the range, in one
    * transaction, instead of a page. Use it for keys that exchange the values of a unique index. At
-   * most 4,000 keys, whose old values must fit into one request together.
+   * most 9,999 keys, whose old values must fit into one request together.
    */
   readonly keys?: readonly (string)[] | undefined;
 }

@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "f40ff4b981ed04a9ca5c7a11c8a5f8cdded2dae18a9dc546854678cb974e937d";
+export const SOURCES_HASH: string = "52b266a5d8a23237f82b56618ddbfd14c4e9be5796c0e01ac2b5b54dfb618f45";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

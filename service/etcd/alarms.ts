@@ -57,7 +57,10 @@ function quotaProblem({ service, space, config }: EtcdContext): string | null {
   const { bytesMax } = service.quota;
   if (bytesMax === 0) return null;
   const { usedBytes } = space.sizeOf(service.replica.id);
-  const marginBytes = Math.min(config.settings.requestBytesMax, bytesMax / 4);
+  const marginBytes = Math.min(
+    config.settings.etcdRequestBytesMax,
+    bytesMax / 4,
+  );
   return usedBytes + marginBytes < bytesMax
     ? null
     : `database ${service.database} uses ${usedBytes} of the ${bytesMax} bytes of its quota`;

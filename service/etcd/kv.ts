@@ -85,8 +85,8 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
     execute(toDeleteOperation(request), context, options),
 
   Txn(request, context, options) {
-    const { transactionOperationsMax } = context.config.settings;
-    const transact = toTransact(request, transactionOperationsMax);
+    const { etcdOperationsMax } = context.config.settings;
+    const transact = toTransact(request, etcdOperationsMax);
     const serializable = [...request.success, ...request.failure].every(
       ({ request }) => request?.type === "requestRange" && request.serializable,
     );

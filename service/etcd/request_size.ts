@@ -1,5 +1,5 @@
 /**
- * etcd's two limits for the size of a request: `requestBytesMax` applies to requests that go
+ * etcd's two limits for the size of a request: `etcdRequestBytesMax` applies to requests that go
  * through the log, and its gRPC server refuses any message that is more than 512 KiB larger.
  *
  * @module

@@ -58,7 +58,7 @@ export function addEtcdServices(
     ...context,
     toStatus: (error: unknown) => asLockStatus(toStatus(error)),
   };
-  const { requestBytesMax } = options.config.settings;
+  const { etcdRequestBytesMax } = options.config.settings;
   addService(server, [
     ...serve(etcd.KV_METHODS, context, KV),
     ...serve(etcd.WATCH_METHODS, forWatches, { Watch: serveWatch }),
@@ -70,7 +70,7 @@ export function addEtcdServices(
     ...serveAuth(context),
     ...serve(etcd.LOCK_METHODS, forLocks, LOCK),
     ...serve(etcd.ELECTION_METHODS, forLocks, ELECTION),
-  ], (name, decode) => withSizeLimits(name, decode, requestBytesMax));
+  ], (name, decode) => withSizeLimits(name, decode, etcdRequestBytesMax));
   return {
     gateway: gatewayRoute(() => loadServices(PROTOS, { keepCase: true })),
     alarms: () => alarmsOf(context, []).map(({ alarm }) => alarm.toUpperCase()),

@@ -101,7 +101,7 @@ export class WatchWriter {
       return this.#deliverPiece(to, events, { header, hasMore });
     }
     const fragments = to.fragment
-      ? splitEvents(events, this.#context.config.settings.requestBytesMax)
+      ? splitEvents(events, this.#context.config.settings.etcdRequestBytesMax)
       : [events];
     for (const [at, some] of fragments.entries()) {
       const fragment = hasMore || at < fragments.length - 1;

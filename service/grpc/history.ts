@@ -13,6 +13,7 @@
  */
 
 import type * as api from "../../proto/generated/kvstore.ts";
+import { commandBytesMaxOf } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
 import type { Steps } from "../../base/scheduler.ts";
@@ -35,13 +36,8 @@ import {
 } from "../../store/reads/history.ts";
 import { isWithin, type KeyRange, rangeOf } from "../../store/range.ts";
 import { PAGE_BYTES } from "../../store/reads/range_read.ts";
-import {
-  entryBytes,
-  type OperationResult,
-  sumBytes,
-} from "../../store/result.ts";
+import { entryBytes, sumBytes } from "../../store/result.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
-import { nested } from "../../proto/formats/nested_transaction.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
@@ -51,11 +47,6 @@ import type { View } from "../../store/reads/view.ts";
 
 /** The most keys or versions on a page. A revert makes one transaction of a page. */
 const PAGE_KEYS = 100;
-/**
- * The most keys that a revert may name. Each key takes three of the `nestedOperationsMax`
- * operations of a transaction: a nested transaction, its comparison and its write.
- */
-const NAMED_KEYS_MAX = 4000;
 /** Finding the time of a version takes about a millisecond. */
 const VERSIONS_PER_STEP = 4;
 const DENSITY_PARTS = 60;
@@ -292,9 +283,11 @@ function differencesOfKeys(
   checkRange(range);
   checkRevision(query.fromRevision);
   checkRevision(query.toRevision);
-  if (keys.length > NAMED_KEYS_MAX) {
+  // The nested transaction of each key needs a part of the limit, too.
+  const keysMax = service.settings.transactionOperationsMax - 1;
+  if (keys.length > keysMax) {
     const text =
-      `Too many keys to revert together: ${keys.length}, at most ${NAMED_KEYS_MAX}`;
+      `Too many keys to revert together: ${keys.length}, at most ${keysMax} (setting transactionOperationsMax)`;
     throw new DkvError("TOO_MANY_OPERATIONS", text);
   }
   const outside = keys.find((key) =>
@@ -305,7 +298,7 @@ function differencesOfKeys(
     throw new DkvError("MALFORMED", text);
   }
   // A difference has two values, and only the old value goes into the request.
-  const bytesMax = 2 * service.settings.requestBytesMax;
+  const bytesMax = 2 * commandBytesMaxOf(service.settings);
   return service.reads.read(
     { type: "read", range },
     { ...options, bytesOf: pageBytes },
@@ -326,7 +319,7 @@ function mayUndo(
   const request = revertRequest([difference], Number.MAX_SAFE_INTEGER);
   const command = { origin: 0, id: 0, writeId: null, caller, request };
   const bytes = encodeCommand(command).length + COMMAND_IDS_BYTES;
-  return bytes <= service.settings.requestBytesMax;
+  return bytes <= commandBytesMaxOf(service.settings);
 }
 
 /** The differences that one call of a revert tries to undo. */
@@ -367,7 +360,9 @@ async function undoAll(
 ): Promise<UndoCounts> {
   const request = revertRequest(wanted, toRevision);
   const { results, revision } = await service.write(request, options);
-  const wasUnchanged = results.flatMap(innermostOutcomes);
+  const wasUnchanged = results.map((result) =>
+    result.type === "transact" && result.succeeded
+  );
   const changed = wanted.filter((_, at) => wasUnchanged[at] === false);
   const reverted = wanted.length - changed.length;
   if (changed.length === 0) return { reverted, conflicts: 0 };
@@ -379,13 +374,6 @@ async function undoAll(
   );
   const text = "The keys were reverted, but the conflicts could not be counted";
   return { reverted, conflicts: await afterChange(counting, text) };
-}
-
-/** For each transaction without further transactions inside: whether its comparisons held. */
-function innermostOutcomes(result: OperationResult): boolean[] {
-  if (result.type !== "transact") return [];
-  const inner = result.results.flatMap(innermostOutcomes);
-  return inner.length > 0 ? inner : [result.succeeded];
 }
 
 /**
@@ -420,13 +408,12 @@ export function revertRequest(
 function undoing(
   some: readonly Difference[],
 ): TransactRequest {
-  const guarded = some.map((difference): Operation => ({
+  const then = some.map((difference): Operation => ({
     type: "transact",
     compares: [unchanged(difference)],
     then: undo(difference),
     else: [],
   }));
-  const then = nested(guarded, (transaction) => transaction);
   return { type: "transact", compares: [], then, else: [] };
 }
 

@@ -74,16 +74,20 @@ export function addService(
 /**
  * A decoder that returns an {@linkcode InvalidRequest} for a request that is too large or cannot be
  * decoded, so that each API reports the error in its own way. `setting` names the setting that
- * raises `bytesMax`, if there is one.
+ * chooses `bytesMax`, if there is one. A request may exceed `bytesMax` by `marginBytes`.
  */
 export function checked(
   name: string,
   decode: Decode,
-  { bytesMax, setting }: { bytesMax: number; setting?: keyof Settings },
+  { bytesMax, marginBytes = 0, setting }: {
+    bytesMax: number;
+    marginBytes?: number;
+    setting?: keyof Settings;
+  },
 ): Decode {
   const hint = setting ? ` (setting ${setting})` : "";
   return (bytes) => {
-    if (bytes.length > bytesMax) {
+    if (bytes.length > bytesMax + marginBytes) {
       const text =
         `The request is too large: ${bytes.length} bytes, at most ${bytesMax}${hint}`;
       return new InvalidRequest(new DkvError("REQUEST_TOO_LARGE", text));

@@ -75,7 +75,11 @@ export function addGrpcServices(
       name,
       decode,
       LARGER_REQUESTS[name] ??
-        { bytesMax: requestBytesMax, setting: "requestBytesMax" },
+        {
+          bytesMax: requestBytesMax,
+          marginBytes: LIMITS.requestMarginBytes,
+          setting: "requestBytesMax",
+        },
     );
   addService(server, [
     ...serve(METHODS, context, KEY_VALUE),

@@ -36,7 +36,7 @@ export class WriteCheck {
     if (this.#bytes <= max) return null;
     return errorResult(
       "REQUEST_TOO_LARGE",
-      `The index entries of the write would take ${this.#bytes} bytes or more, at most ${max}`,
+      `The index entries of the write would take ${this.#bytes} bytes or more, at most ${max} (indexBytesPerWriteMax)`,
     );
   }
 

@@ -52,9 +52,7 @@ export function defineTransact(
   return {
     check(request, { transactionOperationsMax: max }) {
       const total = checkBranches(request, { definitionOf, max, depth: 1 });
-      // `3 * max` lets every transaction without nested transactions pass: it can have `max`
-      // comparisons, and `max` operations in each branch.
-      const totalMax = Math.max(LIMITS.nestedOperationsMax, 3 * max);
+      const totalMax = LIMITS.nestedOperationsMax;
       if (total > totalMax) {
         throw tooMany("operations in nested transactions", total, totalMax);
       }

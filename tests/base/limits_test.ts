@@ -4,11 +4,10 @@ import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import { needs } from "../harness/needs.ts";
 
 Deno.test("limits: what must fit into something else does", () => {
-  const requestBytesMax = SETTINGS.requestBytesMax;
   const fits: [string, number, number][] = [
     [
       "an append with the largest entry in a frame",
-      LIMITS.batchBytesMax + requestBytesMax.max,
+      LIMITS.batchBytesMax + LIMITS.commandBytesMax,
       LIMITS.peerFrameBytesMax,
     ],
     ["a frame in flight", LIMITS.peerFrameBytesMax, LIMITS.peerUnackedBytesMax],
@@ -24,7 +23,7 @@ Deno.test("limits: what must fit into something else does", () => {
     ],
     [
       "the largest request in a pipeline",
-      requestBytesMax.max,
+      LIMITS.commandBytesMax,
       LIMITS.pipelineInFlightBytesMax,
     ],
     [
@@ -33,8 +32,13 @@ Deno.test("limits: what must fit into something else does", () => {
       LIMITS.pendingProposalBytesMax,
     ],
     [
-      "a page of a list in a response",
-      LIMITS.listPageBytes + requestBytesMax.min,
+      "the three lists of a transaction in its total",
+      3 * LIMITS.transactionOperationsMax,
+      LIMITS.nestedOperationsMax,
+    ],
+    [
+      "the largest entry in a response",
+      LIMITS.entryBytesMax + KIB,
       LIMITS.responseBytesMax,
     ],
   ];

@@ -4,6 +4,7 @@ import { assertEquals, assertLess, assertRejects } from "@std/assert";
 import { setImmediate, setTimeout as delay } from "node:timers/promises";
 import { z } from "zod";
 import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";
@@ -53,7 +54,10 @@ clientSteps("hot key", {
   async "a read behind a refused write sees neither it nor the next write"(kv) {
     const [, , entry] = await Promise.all([
       kv.put("k", "first"),
-      rejectsWith("VALUE_TOO_LARGE", kv.put("k", new Uint8Array(2e6))),
+      rejectsWith(
+        "VALUE_TOO_LARGE",
+        kv.put("k", new Uint8Array(LIMITS.valueBytesMax + 1)),
+      ),
       kv.get("k"),
       kv.put("k", "last"),
     ]);
@@ -239,7 +243,7 @@ clientSteps("hot key", {
   },
 
   async "a value that is too large fails only its own update"(kv) {
-    const sizes = [[2e6, "VALUE_TOO_LARGE"], [
+    const sizes = [[LIMITS.valueBytesMax + 1, "VALUE_TOO_LARGE"], [
       9e6,
       "REQUEST_TOO_LARGE",
     ]] as const;

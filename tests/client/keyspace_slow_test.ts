@@ -256,7 +256,10 @@ clientSteps("keyspace", {
     await rejectsWith("KEY_EMPTY", kv.put("", "x"));
     await rejectsWith("KEY_EMPTY", kv.get(""));
     await rejectsWith("KEY_EMPTY", kv.delete(""));
-    await rejectsWith("KEY_TOO_LARGE", kv.put("k".repeat(2e6), "x"));
+    await rejectsWith(
+      "KEY_TOO_LARGE",
+      kv.put("k".repeat(LIMITS.valueBytesMax + 1), "x"),
+    );
     await rejectsWith(
       "VALUE_TOO_LARGE",
       kv.put("k", "x".repeat(LIMITS.valueBytesMax + 1)),
@@ -278,7 +281,7 @@ clientSteps("keyspace", {
     await rejectsWith("DUPLICATE_KEY", kv.transact({ then: [put, put] }));
     await rejectsWith(
       "TOO_MANY_OPERATIONS",
-      kv.transact({ then: Array(129).fill({ type: "get", key: "k" }) }),
+      kv.transact({ then: Array(10_001).fill({ type: "get", key: "k" }) }),
     );
     // The stream that all these operations shared still works.
     assertEquals((await kv.put("k", "x")).version, 1);

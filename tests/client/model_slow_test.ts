@@ -20,8 +20,9 @@ import {
 import { PATIENT } from "../harness/cluster.ts";
 import "../harness/seed.ts";
 import { clientSteps } from "./helpers.ts";
+import { SMALL_REQUESTS } from "../harness/limits.ts";
 
-/** With this text, a value is beyond the default of `requestBytesMax`. */
+/** With this text, a value is beyond the lowest `requestBytesMax`. */
 const PADDING = "x".repeat(1536 * 1024);
 const KEYS = ["a", "b"] as const;
 type Key = typeof KEYS[number];
@@ -422,5 +423,5 @@ clientSteps("model", {
   },
 }, {
   inProcess: true,
-  settings: PATIENT,
+  settings: { ...PATIENT, ...SMALL_REQUESTS },
 });

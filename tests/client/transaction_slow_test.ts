@@ -391,15 +391,18 @@ clientSteps("transactions", {
     const { message } = await rejectsWith(
       "TOO_MANY_OPERATIONS",
       kv.transaction(async (tx) => {
-        await tx.getMany(Array.from({ length: 129 }, (_, at) => `${at}`));
+        await tx.getMany(Array.from({ length: 10_001 }, (_, at) => `${at}`));
         tx.put("read", "");
       }),
     );
-    assertMatch(message, /reads.*129, at most 128.*transactionOperationsMax/);
+    assertMatch(
+      message,
+      /reads.*10001, at most 10000.*transactionOperationsMax/,
+    );
     await rejectsWith(
       "TOO_MANY_OPERATIONS",
       kv.transaction((tx) => {
-        for (let at = 0; at < 200; at++) tx.put(`${at}`, "");
+        for (let at = 0; at <= 10_000; at++) tx.put(`${at}`, "");
       }),
     );
     const lock = await kv.lock("job");

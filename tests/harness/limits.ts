@@ -1,10 +1,17 @@
 /**
- * Smaller limits than the product's, so that a test in this process reaches them soon.
+ * Smaller limits than the product's, so that a test reaches them soon.
  *
  * @module
  */
 
+import { SETTINGS } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
+
+/** The settings with the lowest limits for requests: 1.5 MiB and 128 operations. */
+export const SMALL_REQUESTS = {
+  requestBytesMax: SETTINGS.requestBytesMax.min,
+  transactionOperationsMax: SETTINGS.transactionOperationsMax.min,
+};
 
 /** Changes some of `LIMITS` until the result is disposed. */
 export function smallerLimits(

@@ -159,7 +159,7 @@ async function elections(kv: Client): Promise<void> {
 async function failures(kv: Client): Promise<void> {
   await rejects(kv.put("", "x"), isCode("KEY_EMPTY"));
   await rejects(
-    kv.put(`${PREFIX}large`, new Uint8Array(2_000_000)),
+    kv.put(`${PREFIX}large`, new Uint8Array(8 * 1024 * 1024 + 1)),
     isCode("VALUE_TOO_LARGE"),
   );
   const signal = AbortSignal.abort(new Error("stopped"));

@@ -22,6 +22,7 @@ import { runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
 import { ROOT } from "../harness/needs.ts";
 import { Proxy } from "../harness/proxy.ts";
+import { SMALL_REQUESTS } from "../harness/limits.ts";
 
 type State = ReadonlyMap<string, string>;
 type WireEntry = { key: Uint8Array; value: Uint8Array } | null;
@@ -530,7 +531,7 @@ clusterTest(
 
 clusterTest(
   "history: unusual keys neither mislead nor block the commands",
-  ONE_NODE,
+  { ...ONE_NODE, settings: SMALL_REQUESTS },
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     const dkv = async (...args: string[]) =>

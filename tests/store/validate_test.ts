@@ -34,13 +34,13 @@ function refusal(request: Request): string {
 
 Deno.test("validate: nested transactions have a limit in total", () => {
   checkRequest(nested(15, 2), OPTIONS);
-  const thirty = (one: TransactRequest) =>
-    transact(...Array<TransactRequest>(30).fill(one));
+  const wide = (one: TransactRequest) =>
+    transact(...Array<TransactRequest>(31).fill(one));
   // Empty transactions count, too.
-  for (const request of [nested(30, 2), thirty(thirty(thirty(transact())))]) {
+  for (const request of [nested(31, 2), wide(wide(wide(transact())))]) {
     const text = refusal(request);
     assertStringIncludes(text, "TOO_MANY_OPERATIONS");
-    assertStringIncludes(text, `27930, at most ${LIMITS.nestedOperationsMax}`);
+    assertStringIncludes(text, `30783, at most ${LIMITS.nestedOperationsMax}`);
   }
 });
 

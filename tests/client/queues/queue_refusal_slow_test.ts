@@ -112,7 +112,8 @@ clientSteps("queue_refusal", {
     await using _ = await queue.listen((job, { atomic, transaction }) => {
       if (job.text() === "large") {
         runs.large++;
-        return atomic().put("large", new Uint8Array(2_000_000)).commit();
+        return atomic().put("large", new Uint8Array(LIMITS.valueBytesMax + 1))
+          .commit();
       }
       runs.slow++;
       return transaction(() => new Promise(() => {}), { timeoutMs: 1 });

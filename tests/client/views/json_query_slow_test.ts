@@ -118,10 +118,6 @@ clientSteps("queries of views", {
     );
     const deleteBelow = (tx: Tx, end: number) =>
       tickets.in(tx).by("board").delete({ equals: "new", range: { end } });
-    await rejectsWith(
-      "TOO_MANY_OPERATIONS",
-      kv.transaction((tx) => deleteBelow(tx, 200)),
-    );
     const counts: number[] = [];
     await kv.transaction(async (tx) => {
       await tickets.in(tx).put("own", {});
@@ -130,7 +126,7 @@ clientSteps("queries of views", {
     });
     assertEquals([counts, await tickets.count()], [[11, 10], 191]);
     // What no node would accept is refused before all matches are read.
-    using _limits = smallerLimits({ transactionOperationsSettingMax: 150 });
+    using _limits = smallerLimits({ transactionOperationsMax: 150 });
     await kv.transaction((tx) =>
       rejectsWith("TOO_MANY_OPERATIONS", deleteBelow(tx, 200))
     );

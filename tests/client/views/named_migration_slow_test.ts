@@ -99,7 +99,7 @@ clientSteps("named migrations", {
         await fares.delete("1001");
       }
       if (key === "1002") return DELETE_RECORD;
-      const note = "x".repeat(key === "1004" ? 1_600_000 : 600_000);
+      const note = "x".repeat(key === "1004" ? 8_400_000 : 600_000);
       return { ...toCents(fare), note };
     }, { name });
     assertEquals(first.failures.map(({ key }) => key), ["1004"]);

@@ -25,6 +25,7 @@ import {
 import { endpoints, run, runOn } from "../../harness/dkv.ts";
 import { createKinds, KINDS } from "../../harness/kinds.ts";
 import { Proxy } from "../../harness/proxy.ts";
+import { SMALL_REQUESTS } from "../../harness/limits.ts";
 
 const ROOT = { user: "root", password: "correct horse battery staple" };
 const HTTP = { kvConnect: {} };
@@ -32,7 +33,7 @@ const KEYS = 40;
 /** Each group gets several blocks. */
 const VALUE = new Uint8Array(50_000).fill(7);
 /** The largest put of any cluster, and far above the limit of the restored one. */
-const LARGE_BYTES = LIMITS.commandBytesMax - 32;
+const LARGE_BYTES = LIMITS.valueBytesMax;
 const READ = { ranges: [{ start: [0], end: [255], limit: 9 }] };
 const WRITE = {
   mutations: [{
@@ -60,11 +61,7 @@ async function codeOf(call: Promise<unknown>): Promise<string> {
  * entries.
  */
 async function save(path: string) {
-  await using source = await TestCluster.start({
-    ...ONE_NODE,
-    ...HTTP,
-    settings: { requestBytesMax: LIMITS.commandBytesMax },
-  });
+  await using source = await TestCluster.start({ ...ONE_NODE, ...HTTP });
   await using root = await open(source);
   // The other groups then have ids that they won't get again.
   await root.databases.create("deleted");
@@ -166,7 +163,7 @@ async function assertHidden(cluster: TestCluster): Promise<void> {
 
 clusterTest(
   "restore: no API shows an unfinished restore, and a second one takes over",
-  { nodes: 4, ...HTTP },
+  { nodes: 4, ...HTTP, settings: SMALL_REQUESTS },
   async (cluster) => {
     const path = cluster.path("all.backup");
     const { token, session, entries } = await save(path);

@@ -433,10 +433,9 @@ Deno.test("group: a malformed proposal of another node is refused", () => {
 });
 
 Deno.test("group: the largest writes of two nodes fit into messages", () => {
-  const requestBytesMax = LIMITS.commandBytesMax;
-  const { world, leader, follower } = elected(new World({ requestBytesMax }));
-  const value = new Uint8Array(LIMITS.valueBytesMax);
-  const then = ["a", "b", "c", "d", "e"].map((key) => ({ ...put(key), value }));
+  const { world, leader, follower } = elected();
+  const value = new Uint8Array(LIMITS.valueBytesMax / 4);
+  const then = ["a", "b", "c", "d"].map((key) => ({ ...put(key), value }));
   const request = transact(...then);
   // The writes of the follower arrive in the same turn as the writes of the leader.
   world.lost = ({ type }) => type === "forward";

@@ -48,7 +48,7 @@ async function keys(kv) {
   expect((await all(kv.list())).map(({ key }) => key), ["a", "c", "n"]);
   expect(await kv.count(), 3);
   expect(
-    await codeOf(kv.put("a", new Uint8Array(2_000_000))),
+    await codeOf(kv.put("a", new Uint8Array(8 * 1024 * 1024 + 1))),
     "VALUE_TOO_LARGE",
   );
 }

@@ -2,13 +2,13 @@
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { SETTINGS } from "../../../base/config.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import type { ErrorCode } from "../../../base/errors.ts";
 import { bytes } from "../../harness/load.ts";
 import { assertRefused, type Duplex, refused, Rpc } from "../../harness/rpc.ts";
 import { clusterSteps, type Steps } from "../../harness/steps.ts";
 import { kindsTest } from "../../harness/kinds.ts";
+import { SMALL_REQUESTS } from "../../harness/limits.ts";
 
 /**
  * A request, its expected error code, and what the message must contain: the limit and the value.
@@ -20,15 +20,15 @@ type Case = readonly [
   includes?: readonly (string | number)[],
 ];
 
-const { transactionOperationsMax } = LIMITS;
-const REQUEST_BYTES_MAX = SETTINGS.requestBytesMax.default;
+const { transactionOperationsMax, requestBytesMax } = SMALL_REQUESTS;
+const REQUEST_BYTES_MAX = requestBytesMax + LIMITS.requestMarginBytes;
 /** 2^60, which is beyond the safe integers. */
 const INEXACT = "1152921504606846976";
 
 const key = bytes("bad/key");
 const value = bytes("value");
 const noKey = new Uint8Array();
-const longKey = new Uint8Array(REQUEST_BYTES_MAX + 1).fill(97);
+const longKey = new Uint8Array(requestBytesMax + 1).fill(97);
 
 function then(...operations: object[]): object {
   return { then: operations };
@@ -544,7 +544,7 @@ const DEADLINES_AND_ENDS: Steps = {
 
 clusterSteps(
   "grpc: invalid requests get an error code and a message, and affect no other client",
-  {},
+  { settings: SMALL_REQUESTS },
   {
     ...TABLES,
     ...STREAMS,

@@ -165,7 +165,7 @@ clusterSteps("grpc: deadlines", { settings }, {
     }>("KeyValue.Pipeline");
     for (const id of others) cluster.freeze(id);
     const count = 24;
-    const big = new Uint8Array(LIMITS.valueBytesMax - 8192);
+    const big = new Uint8Array(1_500_000);
     for (let id = 0; id < count; id++) {
       const put = { key: bytes(`deadline/big/${id % 2}`), value: big };
       stream.send({ operations: [{ id, timeoutMs: 30_000, put }] });

@@ -62,9 +62,9 @@ needs(
 
 needs(
   ["env"],
-  "field limit: allows three times the largest transaction",
+  "field limit: allows the largest transaction",
   () => {
-    const max = LIMITS.nestedOperationsMax;
+    const max = LIMITS.transactionOperationsMax;
     const then = Array(max).fill({
       ...put("k", "v", 1n),
       returnPrevious: true,

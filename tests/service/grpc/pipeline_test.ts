@@ -218,7 +218,7 @@ needs(
   async () => {
     const fixture = new Fixture();
     const { pipelineInFlightMax, pipelineInFlightBytesMax } = LIMITS;
-    const bytes = LIMITS.valueBytesMax;
+    const bytes = 1_500_000;
     const large = Math.floor(pipelineInFlightBytesMax / bytes) - 1;
     for (let round = 0; round < 4; round++) {
       const many = pipelineInFlightMax - large;

@@ -284,7 +284,7 @@ Deno.test("indexes: their number, and the size of their entries, are limited", (
     (_, at) => ({ ...PLAIN, name: `${at}` }),
   );
   const elements = Array.from({ length: 1000 }, (_, at) => at);
-  const puts = [..."abcdefgh"].map((name) => record(name, elements));
+  const puts = [..."abcdefghijklmnop"].map((name) => record(name, elements));
   assertEquals(
     outcomes(
       store,
