@@ -77,10 +77,13 @@ export function compareAccess(compare: Compare): Access {
 /** Compares the current version of a key; `record` is undefined if the key does not exist. */
 export function isTrue(
   compare: Compare,
-  mvcc: Mvcc,
-  record?: KeyRecord,
+  record: KeyRecord | undefined,
+  { mvcc, pace }: { mvcc: Mvcc; pace: Pace },
 ): boolean {
-  return isTrueFor(compare, record, () => mvcc.read(record!.position).value);
+  return isTrueFor(compare, record, () => {
+    pace.spend(1 + record!.valueBytes / VALUE_BYTES_PER_KEY);
+    return mvcc.read(record!.position).value;
+  });
 }
 
 /**
@@ -96,12 +99,11 @@ export function* isTrueForAll(
     return isTrueOfCount(compare, mvcc.count(comparedRange(compare), 0));
   }
   let result = isTrueFor(compare);
-  yield* mvcc.visitInSteps(comparedRange(compare), pace, (record) => {
-    if (compare.value !== undefined) {
-      pace.spend(1 + record.valueBytes / VALUE_BYTES_PER_KEY);
-    }
-    return result = isTrue(compare, mvcc, record);
-  });
+  yield* mvcc.visitInSteps(
+    comparedRange(compare),
+    pace,
+    (record) => result = isTrue(compare, record, { mvcc, pace }),
+  );
   return result;
 }
 

@@ -20,9 +20,9 @@
 import { DkvError } from "../base/errors.ts";
 import { allSteps, type Steps } from "../base/scheduler.ts";
 import type { Index } from "../proto/generated/kvstore.ts";
+import { findDuplicateWrite } from "./duplicate_writes.ts";
 import {
   accessesOf,
-  findDuplicateWrite,
   type Footprint,
   hasAccess,
   type Scan,
@@ -84,6 +84,10 @@ export interface Selected {
  * of this size, and counts that much against the size limit of the result.
  */
 const COUNTED_KEY_BYTES = 16;
+/** A command pauses after this many comparisons, checks and changes: a few milliseconds of work. */
+const ACTIONS_PER_STEP = 1000;
+/** Testing this many keys against a range takes about as long as deleting a key. */
+const RANGE_TESTS_PER_KEY = 50;
 
 const NOTHING: Selected = { entries: [], count: 0, more: false, revision: 0 };
 const selectNothing = () => NOTHING;
@@ -121,10 +125,12 @@ export class Execution {
    * deferred.
    */
   #announced: {
-    readonly writes: KeyWrite[];
+    readonly writes: Map<Key, KeyWrite>;
     readonly deletes: { range: KeyRange; count: number }[];
   } | null = null;
   #bytesLeft: number;
+  /** The number of comparisons, checks and changes so far. */
+  #actions = 0;
   readonly #indexUpkeep: ExecutionNeeds["indexUpkeep"];
   /** The announced writes that matter for indexes; undefined as long as there are none. */
   #indexCheck: WriteCheck | undefined;
@@ -151,7 +157,7 @@ export class Execution {
    * bytes. Otherwise returns null.
    */
   *checkTransaction(footprint: Footprint): Steps<ErrorResult | null> {
-    if (!this.#deferReads) this.#announced = { writes: [], deletes: [] };
+    if (!this.#deferReads) this.#announced = { writes: new Map(), deletes: [] };
     const duplicate = findDuplicateWrite(footprint);
     if (duplicate !== null) {
       const text = `Transaction writes a key twice: ${
@@ -195,6 +201,15 @@ export class Execution {
     return bytes;
   }
 
+  /**
+   * Call before each comparison, check or change, and yield if it returns true. The count is for
+   * this command alone, so that a log entry of many small transactions doesn't pay for pauses.
+   */
+  mustPause(): boolean {
+    return ++this.#actions % ACTIONS_PER_STEP === 0 ||
+      this.keys.pace.isOverdrawn;
+  }
+
   /** What a read of an index needs. Such a read is only valid in the first phase. */
   indexReads(): { indexSource: IndexSource; isStepOver: StepCounter } {
     const { mvcc, keys: { pace } } = this;
@@ -225,7 +240,7 @@ export class Execution {
     write: KeyWrite,
     requiredIndexes?: readonly Index[],
   ): ErrorResult | null {
-    this.#announced?.writes.push(write);
+    this.#announced?.writes.set(write.key, write);
     const error = this.keys.checkPut(write) ??
       this.#indexUpkeep.checkReady(requiredIndexes);
     if (error !== null) return error;
@@ -238,11 +253,6 @@ export class Execution {
   put(write: KeyWrite): number {
     const entries = this.#indexCheck?.entriesOf(write.key) ?? null;
     return this.keys.put(write, this.revision, entries);
-  }
-
-  /** The error if the announced writes together would break a unique index, otherwise null. */
-  checkUniqueness(): ErrorResult | null {
-    return this.#indexCheck?.findDuplicate(this.mvcc) ?? null;
   }
 
   /**
@@ -284,14 +294,23 @@ export class Execution {
     const { range } = selection;
     const readsValues = !selection.keysOnly ||
       isRange && needsValues(selection);
-    for (const { key, value } of this.#announced.writes) {
-      if (!isWithin(range, key)) continue;
+    const { writes, deletes } = this.#announced;
+    const subtract = ({ key, value }: KeyWrite) => {
       this.#bytesLeft -= ENTRY_OVERHEAD_BYTES + key.length +
         (readsValues ? value.length : 0);
+    };
+    if (isOneKey(range)) {
+      const write = writes.get(range.start);
+      if (write !== undefined) subtract(write);
+      return selection;
+    }
+    this.keys.pace.spend((writes.size + deletes.length) / RANGE_TESTS_PER_KEY);
+    for (const write of writes.values()) {
+      if (isWithin(range, write.key)) subtract(write);
     }
     let { limit } = selection;
     if (limit === 0) return selection;
-    for (const deleted of this.#announced.deletes) {
+    for (const deleted of deletes) {
       if (overlap(deleted.range, range)) limit += deleted.count;
     }
     return { ...selection, limit };
@@ -374,9 +393,22 @@ export class Execution {
     return this.#bytesLeft < 0 ? responseTooLarge(this.limits) : null;
   }
 
-  /** The error if the announced entries are too large or cannot be read, otherwise null. */
-  checkSelections(): ErrorResult | null {
+  /** False if {@linkcode Execution.checkAnnounced} has nothing to check. */
+  get hasChecksLeft(): boolean {
+    return this.#indexCheck !== undefined || this.#selections.length > 0;
+  }
+
+  /**
+   * The error if the announced writes together would break a unique index, or if the announced
+   * entries are too large or cannot be read. Otherwise null.
+   */
+  *checkAnnounced(): Steps<ErrorResult | null> {
+    if (this.#indexCheck !== undefined) {
+      const duplicate = yield* this.#indexCheck.findDuplicate(this.mvcc, this);
+      if (duplicate !== null) return duplicate;
+    }
     for (const selection of this.#selections) {
+      if (this.mustPause()) yield;
       const isRange = "countOnly" in selection;
       const error = isRange ? this.#checkRevision(selection.revision) : null;
       if (error !== null) return error;
@@ -435,7 +467,7 @@ export class Execution {
       return { ...NOTHING, revision, deferred: this.#queryOf(selection) };
     }
     if ("countOnly" in selection) {
-      // This read needs no size limit: `checkSelections` has already checked that its entries fit.
+      // This read needs no size limit: `checkAnnounced` has already checked that its entries fit.
       const steps = new RangeReader(() => mvcc).select(
         this.#queryOf(selection),
       );

@@ -13,12 +13,7 @@
  */
 
 import type { Index } from "../proto/generated/kvstore.ts";
-import {
-  isWithin,
-  type Key,
-  type KeyRange,
-  type RangeOperation,
-} from "./range.ts";
+import type { Key, KeyRange, RangeOperation } from "./range.ts";
 
 /** What a caller wants to do. */
 export type Footprint =
@@ -280,84 +275,4 @@ export function needsRoom(access: Access): boolean {
   return access.type === "store" || access.type === "grantLease" ||
     access.type === "useQueue" && access.addedBytes > 0 ||
     access.type === "changeIndex" && access.creates;
-}
-
-// ------------------------------------------------------------------ duplicate keys
-
-/** The keys that some operations write. */
-interface Writes {
-  readonly keys: Set<Key>;
-  readonly deletes: KeyRange[];
-}
-
-/**
- * Returns a key that a transaction could write twice, or null. A key changes at most once per
- * revision. Deletes may overlap, because the second delete finds nothing left. Branches may write
- * the same keys, because only one branch runs.
- */
-export function findDuplicateWrite(footprint: Footprint): Key | null {
-  // Saves the sets for a transaction that stores no key, such as an enqueue.
-  if (!hasAccess(footprint, "store")) return null;
-  return addWrites(footprint, { keys: new Set(), deletes: [] });
-}
-
-/** Adds the writes of a footprint to `before`, or returns the first key that is in both. */
-function addWrites(footprint: Footprint, before: Writes): Key | null {
-  switch (footprint.type) {
-    case "store": {
-      const { key, from = key } = footprint;
-      return addKey(key, before) ??
-        (from === key ? null : addKey(from, before));
-    }
-    case "delete":
-      for (const key of before.keys) {
-        if (isWithin(footprint.range, key)) return key;
-      }
-      before.deletes.push(footprint.range);
-      return null;
-    case "all":
-      for (const part of footprint.parts) {
-        const duplicate = addWrites(part, before);
-        if (duplicate !== null) return duplicate;
-      }
-      return null;
-    case "either":
-      return addBranches(footprint.parts, before);
-    default:
-      return null;
-  }
-}
-
-function addKey(key: Key, { keys, deletes }: Writes): Key | null {
-  if (keys.has(key) || deletes.some((range) => isWithin(range, key))) {
-    return key;
-  }
-  keys.add(key);
-  return null;
-}
-
-/**
- * Like {@linkcode addWrites}, for the branches of a transaction. Each branch is checked against the
- * earlier writes, but not against the other branch, because only one branch runs. Afterwards,
- * `before` has the writes of all branches.
- */
-function addBranches(
-  branches: readonly Footprint[],
-  before: Writes,
-): Key | null {
-  const deletesBefore = before.deletes.length;
-  const copies = branches.map((_, at) =>
-    at === 0
-      ? before
-      : { keys: new Set(before.keys), deletes: [...before.deletes] }
-  );
-  for (const [at, branch] of branches.entries()) {
-    const duplicate = addWrites(branch, copies[at]!);
-    if (duplicate !== null) return duplicate;
-  }
-  for (const { keys, deletes } of copies.slice(1)) {
-    for (const key of keys) before.keys.add(key);
-    before.deletes.push(...deletes.slice(deletesBefore));
-  }
-  return null;
 }

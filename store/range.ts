@@ -26,6 +26,9 @@ export type { Key };
 /** The keys from `start` to `end` (exclusive; null for no upper bound). */
 export type KeyRange = Range;
 
+/** Sorts after every key, because keys have only code units up to 0xff. */
+export const NO_END = "\u0100";
+
 /** The key or the range that a delete or a watch applies to. A valid request has one of the two. */
 export interface Target {
   readonly key?: Key | undefined;

@@ -6,10 +6,7 @@
  * @module
  */
 
-import { endOf, type Key, type KeyRange } from "./range.ts";
-
-/** Sorts after every key, because keys have only code units up to 0xff. */
-const NO_END = "\u0100";
+import { endOf, type Key, type KeyRange, NO_END } from "./range.ts";
 
 interface Bounds {
   readonly start: Key;

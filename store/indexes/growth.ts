@@ -52,7 +52,7 @@ const noGrowth: GrowthOf = () => NO_GROWTH;
 
 /**
  * A prediction can't pause, so it examines only this many entries. Otherwise, a large transaction
- * could stall the node. The remaining writes of indexed keys count as {@linkcode LARGEST}.
+ * could stall the node. The remaining writes of indexed keys together count as {@linkcode LARGEST}.
  */
 const EXAMINED_MAX = 50_000;
 const LARGEST_COUNT = LIMITS.indexBytesPerWriteMax / ENTRY_OVERHEAD_BYTES;
@@ -104,6 +104,8 @@ class Prediction {
   readonly #definitions: GrowthNeeds["definitions"];
   /** The number of entries that were computed so far. */
   #examined = 0;
+  /** True once a write has counted as {@linkcode LARGEST}, which covers all later writes, too. */
+  #hasCountedRest = false;
 
   constructor({ keys, definitions }: GrowthNeeds) {
     this.#keys = keys;
@@ -113,7 +115,9 @@ class Prediction {
   growthOf(access: Access): Growth {
     if (access.type === "changeIndex") return this.#ofCreation(access.index);
     if (this.#examined > EXAMINED_MAX) {
-      return access.type === "store" ? LARGEST : NO_GROWTH;
+      if (access.type !== "store" || this.#hasCountedRest) return NO_GROWTH;
+      this.#hasCountedRest = true;
+      return LARGEST;
     }
     if (access.type === "store") return this.#ofStore(access);
     if (access.type !== "delete") return NO_GROWTH;

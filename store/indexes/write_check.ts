@@ -7,8 +7,10 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import type { Mvcc } from "../mvcc.ts";
-import { isOneKey, isWithin, type Key, type KeyRange } from "../range.ts";
+import { isOneKey, type Key, type KeyRange } from "../range.ts";
+import { RangeIndex } from "../range_index.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import {
   duplicateError,
@@ -22,7 +24,7 @@ export class WriteCheck {
   /** The entries of the indexed records that the command puts, by the keys of the records. */
   readonly #puts = new Map<Key, RecordEntries>();
   #deletedKeys: Set<Key> | undefined;
-  #deletedRanges: KeyRange[] | undefined;
+  #deletedRanges: RangeIndex<KeyRange> | undefined;
   #bytes = 0;
 
   /** Notes a put. Returns an error if the command's entries have become too large. */
@@ -42,7 +44,7 @@ export class WriteCheck {
 
   addDelete(range: KeyRange): void {
     if (isOneKey(range)) (this.#deletedKeys ??= new Set()).add(range.start);
-    else (this.#deletedRanges ??= []).push(range);
+    else (this.#deletedRanges ??= new RangeIndex()).add(range, range);
   }
 
   /** The entries that {@linkcode addPut} got for a key; null if no index covers the key. */
@@ -51,7 +53,10 @@ export class WriteCheck {
   }
 
   /** The error if two records would have the same unique values after the command, or null. */
-  findDuplicate(mvcc: Pick<Mvcc, "visit">): ErrorResult | null {
+  *findDuplicate(
+    mvcc: Pick<Mvcc, "visit">,
+    command: { mustPause(): boolean },
+  ): Steps<ErrorResult | null> {
     /** Which of the command's records takes each unique tuple. A single put needs no such map. */
     const claims = this.#puts.size > 1 ? new Map<string, Key>() : null;
     const isIgnored = (key: Key) => this.#changes(key);
@@ -60,6 +65,7 @@ export class WriteCheck {
         const index = indexes[at]!;
         for (const tuple of tuples[at]!) {
           if (!mustBeUnique(index, tuple)) continue;
+          if (command.mustPause()) yield;
           const owner = ownerOf(mvcc, index, { tuple, isIgnored });
           if (owner !== null) {
             return duplicateError(index, { key, otherKey: owner });
@@ -79,6 +85,6 @@ export class WriteCheck {
   /** True if the command puts or deletes a record, so that its present entries don't count. */
   #changes(key: Key): boolean {
     return this.#puts.has(key) || this.#deletedKeys?.has(key) === true ||
-      this.#deletedRanges?.some((range) => isWithin(range, key)) === true;
+      (this.#deletedRanges?.at(key).length ?? 0) > 0;
   }
 }

@@ -110,7 +110,8 @@ class SnapshotQuery implements Query {
         keysOnly,
         reverse,
       });
-      this.#count(entries.length, sumBytes(entries));
+      // The search for a missing key takes time, too.
+      this.#count(Math.max(1, entries.length), sumBytes(entries));
       left -= entries.length;
       if (!visit(entries) || !more || left === 0) return more;
       range = rangeAfter(range, { entries, reverse });

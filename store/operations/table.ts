@@ -13,7 +13,8 @@ import type { Command } from "../../proto/generated/entry.ts";
 import type { Request } from "../command.ts";
 import type { Operation } from "../../proto/generated/kvstore.ts";
 import { Execution } from "../execution.ts";
-import { findDuplicateWrite, type Footprint } from "../footprint.ts";
+import { findDuplicateWrite } from "../duplicate_writes.ts";
+import type { Footprint } from "../footprint.ts";
 import { andThen, isSteps, type Work } from "../pace.ts";
 import type {
   ErrorResult,
@@ -233,11 +234,26 @@ function makeChange(
   execution: Execution,
 ): Work<Result> {
   if (typeof change !== "function") return change;
-  return execution.checkUniqueness() ?? execution.checkSelections() ??
-    andThen(change(), finish, execution);
+  // Most writes have nothing left to check, and save the cost of a generator.
+  const work = execution.hasChecksLeft
+    ? checkThenChange(change, execution)
+    : change();
+  return andThen(work, finish, execution);
 }
 
-function finish(result: OperationResult, execution: Execution): Result {
+function* checkThenChange(
+  change: PreparedChange,
+  execution: Execution,
+): Steps<ErrorResult | OperationResult> {
+  const work = (yield* execution.checkAnnounced()) ?? change();
+  return isSteps(work) ? yield* work : work;
+}
+
+function finish(
+  result: ErrorResult | OperationResult,
+  execution: Execution,
+): Result {
+  if (result.type === "error") return result;
   if (!execution.finishQueues()) return result as Result;
   const revision = Math.min(execution.revision, execution.mvcc.revision);
   // Most operations on queues write no key, so the result has the right revision already.

@@ -20,8 +20,8 @@ import {
   isTrueForAll,
 } from "../compare.ts";
 import type { Footprint } from "../footprint.ts";
-import type { Mvcc } from "../mvcc.ts";
-import { isSteps, type Pace } from "../pace.ts";
+import type { Execution } from "../execution.ts";
+import { isSteps } from "../pace.ts";
 import { isUnchanged } from "../reads/index_query.ts";
 import type { OperationResult } from "../result.ts";
 import type { OperationDefinition, PreparedChange } from "./definition.ts";
@@ -73,6 +73,7 @@ export function defineTransact(
       const { mvcc, keys: { pace } } = execution;
       let succeeded = true;
       for (const compare of request.compares) {
+        if (execution.mustPause()) yield;
         if (compare.queried !== undefined) {
           const { indexSource, isStepOver } = execution.indexReads();
           succeeded = yield* isUnchanged(
@@ -82,17 +83,21 @@ export function defineTransact(
           );
         } else if (compare.end !== undefined) {
           succeeded = yield* isTrueForAll(compare, mvcc, pace);
-        } else succeeded = isTrue(compare, mvcc, mvcc.find(compare.key));
+        } else {succeeded = isTrue(compare, mvcc.find(compare.key), {
+            mvcc,
+            pace,
+          });}
         if (!succeeded) break;
       }
       const changes: PreparedChange[] = [];
       for (const operation of succeeded ? request.then : request.else) {
+        if (execution.mustPause()) yield;
         const work = definitionOf(operation).apply(operation, execution);
         const change = isSteps(work) ? yield* work : work;
         if (typeof change !== "function") return change;
         changes.push(change);
       }
-      return () => makeAll(changes, { mvcc, pace, succeeded });
+      return () => makeAll(changes, { execution, succeeded });
     },
 
     *query(request, query) {
@@ -116,15 +121,15 @@ export function defineTransact(
  */
 function* makeAll(
   changes: readonly PreparedChange[],
-  { mvcc, pace, succeeded }: { mvcc: Mvcc; pace: Pace; succeeded: boolean },
+  { execution, succeeded }: { execution: Execution; succeeded: boolean },
 ): Steps<OperationResult> {
   const made: OperationResult[] = [];
   for (const change of changes) {
-    while (pace.isOverdrawn) yield;
+    if (execution.mustPause()) yield;
     const work = change();
     made.push(isSteps(work) ? yield* work : work);
   }
-  const { revision } = mvcc;
+  const { revision } = execution.mvcc;
   const results = made.map((inner) => atRevision(inner, revision));
   return { type: "transact", revision, succeeded, results };
 }

@@ -89,6 +89,11 @@ const ENTRIES: Record<
     requests: [transact(put("k9"), delRange({ start: "k", end: "k9" }))],
     hasTtl: true,
   },
+  "a transaction of many puts": {
+    requests: [
+      transact(...Array.from({ length: 2000 }, (_, at) => put(`k${at}`))),
+    ],
+  },
   "a revoked lease": { requests: [{ type: "revoke", lease: 1n }] },
   "an expired lease": { requests: [], timeMs: LATE_MS },
   "expired keys": { requests: [put("k1")], timeMs: LATE_MS, hasTtl: true },

@@ -7,6 +7,8 @@ import type { Index, WriteId } from "../../../proto/generated/kvstore.ts";
 import { type Result, Store } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
+import { largestSum } from "../../../store/footprint.ts";
+import { commandOf } from "../../../store/operations/table.ts";
 import { Coverage } from "../../../store/indexes/coverage.ts";
 import {
   entriesRange,
@@ -275,6 +277,22 @@ Deno.test("indexes: puts with many entries and deletes of large values pause", (
   const large = JSON.stringify({ text: "x".repeat(200_000) });
   applyEntry(store, [put("u/a", large), put("u/b", large)]);
   assertLess(0, pausesOf(delRange(ALL)));
+  // This transaction changes nothing, so only its search for duplicates can pause.
+  applyOne(store, create({ ...UNIQUE, name: "unique" }));
+  assertLess(0, pausesOf(transact(...puts("ab"))));
+});
+
+Deno.test("indexes: a quota counts the writes that it can't examine only once", () => {
+  const { store } = emptyStore();
+  applyOne(store, create(PLAIN));
+  const elements = Array.from({ length: 1000 }, (_, at) => at);
+  const request = transact(
+    ...elements.slice(0, 60).map((at) => record(at, elements)),
+  );
+  const footprint = commandOf(request).footprint(request);
+  const growthOf = store.indexGrowth(footprint);
+  const bytes = largestSum(footprint, (access) => growthOf(access).addedBytes);
+  assertEquals(Math.floor(bytes / LIMITS.indexBytesPerWriteMax), 1);
 });
 
 Deno.test("indexes: their number, and the size of their entries, are limited", () => {
