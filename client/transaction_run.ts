@@ -8,6 +8,7 @@
  *   key       the same modRevision, which is 0 if the key is absent
  *   range     no key has a later modRevision, and the number of keys is the same
  *   query     the same, for the records in a range of an index
+ *   count     the number of records in a range of an index is the same
  * ```
  *
  * So a transaction that writes takes effect at its commit, and a transaction that only reads takes
@@ -382,7 +383,8 @@ export class TransactionRun {
       return count;
     }
     const { count } = await this.#queryPage({ ...query, countOnly: true });
-    this.#queried.push({ query, count, revision: this.#revision });
+    // The function has seen no record, so the commit accepts records of any revision.
+    this.#queried.push({ query, count, revision: Number.MAX_SAFE_INTEGER });
     return count;
   }
 

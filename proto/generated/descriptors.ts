@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "52b266a5d8a23237f82b56618ddbfd14c4e9be5796c0e01ac2b5b54dfb618f45";
+export const SOURCES_HASH: string = "5fe5a2128527c3daeba18e7804ade1c62faf8fbcc004cc2b834f7fc2244fbedc";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

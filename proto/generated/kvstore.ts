@@ -8478,7 +8478,10 @@ export interface QueriedRange {
   readonly last: string;
   /** The number of records that were read. */
   readonly count: number;
-  /** The revision of the queries. */
+  /**
+   * The revision of the queries. With 2^53 - 1, only `count` is compared, which takes as long as a
+   * query with `count_only`.
+   */
   readonly revision: number;
 }
 

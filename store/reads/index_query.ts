@@ -132,7 +132,12 @@ export function* isUnchanged(
 ): Steps<boolean> {
   const walk = walkAgain(queried, source);
   if (walk === null) return false;
-  if ((walk.knownCount ?? queried.count) !== queried.count) return false;
+  const { knownCount } = walk;
+  if (knownCount !== null) {
+    if (knownCount !== queried.count) return false;
+    // No record can be newer, so the writes behind this comparison needn't wait for a walk.
+    if (queried.revision >= source.point.revision) return true;
+  }
   let left = queried.count;
   const isComplete = yield* walk.visit(
     ({ modRevision }) => modRevision <= queried.revision && left-- > 0,
