@@ -23,10 +23,12 @@ import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Contested } from "./contenders.ts";
 import type { Deadline } from "./transport/deadline.ts";
-import type {
-  QueriedRange,
-  QueryOperation,
-  QueryResult,
+import {
+  type QueriedRange,
+  type QueryOperation,
+  type QueryResult,
+  selectionOf,
+  toIndex,
 } from "./index_query.ts";
 import {
   describeKey,
@@ -55,6 +57,7 @@ import { type ViewIndexes, writeWhenReady } from "./required_indexes.ts";
 import { Entry } from "./result.ts";
 import { includes, overlap, type Span, spanOf } from "./span.ts";
 import { type Match, matchesAmong, mergeMatches } from "./transaction_query.ts";
+import { WrittenKeys } from "./written_keys.ts";
 
 /** @internal */
 export type Commit = (
@@ -124,6 +127,13 @@ export class TransactionRun {
   readonly #writes = new Map<string, Write>();
   /** What the commit adds to stored values, by the name of their key, which isn't in `#writes`. */
   readonly #increments = new Map<string, PendingIncrement>();
+  /** The name of the key of each write and increment so far, in their order. */
+  readonly #log: string[] = [];
+  /** Where `#log` has the first write of each key. A query ignores the writes after its start. */
+  readonly #replacedAt = new Map<string, number>();
+  readonly #byName = new WrittenKeys(this.#log, (name) => [name]);
+  /** The written records in the order of each queried index, by the JSON of its definition. */
+  readonly #byIndex = new Map<string, WrittenKeys>();
   /**
    * The ranges that the function has deleted. A write in `#writes` is newer, and takes precedence.
    */
@@ -173,7 +183,7 @@ export class TransactionRun {
   get contested(): Contested {
     const written = [...this.#writes.keys(), ...this.#increments.keys()];
     const isChanged = (span: Span) =>
-      written.some((name) => includes(span, name)) ||
+      this.#byName.count(span) > 0 ||
       this.#cleared.some((deleted) => overlap(span, deleted));
     return {
       keys: written.filter((name) => this.#reads.has(name)),
@@ -242,21 +252,31 @@ export class TransactionRun {
     const increment = new PendingIncrement(keyOf(name), options);
     if (this.#own(name) === undefined) {
       this.#increments.set(name, increment.after(this.#increments.get(name)));
+      this.#log.push(name);
     } else this.#write(name, increment.applyTo(this.#writes.get(name) ?? null));
   }
 
   #write(name: string, write: Write): void {
     this.#increments.delete(name);
     this.#writes.set(name, write);
+    if (!this.#replacedAt.has(name)) {
+      this.#replacedAt.set(name, this.#log.length);
+    }
+    this.#log.push(name);
+  }
+
+  /** The names in a span that have a write or an increment waiting for the commit, sorted. */
+  #pendingIn(span: Span): string[] {
+    return this.#byName.within(span)
+      .filter((name) => this.#writes.has(name) || this.#increments.has(name));
   }
 
   clear(range: Range): void {
     this.use(range);
     const span = spanOf(range);
-    for (const pending of [this.#writes, this.#increments]) {
-      for (const name of pending.keys()) {
-        if (includes(span, name)) pending.delete(name);
-      }
+    for (const name of this.#pendingIn(span)) {
+      this.#writes.delete(name);
+      this.#increments.delete(name);
     }
     this.#cleared.push(span);
   }
@@ -312,9 +332,10 @@ export class TransactionRun {
     const { expected = Infinity, reverse = false } = options;
     const span = spanOf(range);
     this.#listed.push(span);
-    const increments = new Map(this.#increments);
-    const names = [...this.#writes.keys(), ...increments.keys()]
-      .filter((name) => includes(span, name));
+    const names = this.#pendingIn(span);
+    const increments = new Map(
+      names.map((name) => [name, this.#increments.get(name)]),
+    );
     const own = new Map(names.map((name) => [name, this.#own(name)]));
     // An incremented key counts from 0, unless the scan finds a stored entry for it.
     const increment = (name: string, stored: Write) => {
@@ -324,8 +345,7 @@ export class TransactionRun {
     for (const name of names) increment(name, null);
     const cleared = [...this.#cleared];
     // Sorts the names against the order of the list, so that `pop` returns the next name.
-    if (reverse) names.sort();
-    else names.sort().reverse();
+    if (!reverse) names.reverse();
     function* ownWhile(isDue: (name: string) => boolean) {
       while (names.length > 0 && isDue(names.at(-1)!)) {
         const written = own.get(names.pop()!);
@@ -355,27 +375,45 @@ export class TransactionRun {
     expected: number,
   ): AsyncGenerator<Match> {
     const span = this.#useIndex(query);
-    // Increments don't matter: they work only on numbers, which are in no index.
-    const written = new Set(
-      [...this.#writes.keys()].filter((name) => includes(span, name)),
-    );
-    const records = [...written].flatMap((name) => this.#own(name) ?? []);
+    const written = this.#byName.count(span);
+    const logLength = this.#log.length;
     const cleared = [...this.#cleared];
     const isReplaced = ({ keyBytes }: Entry) => {
       const name = toLatin1(keyBytes);
-      return written.has(name) ||
+      return (this.#replacedAt.get(name) ?? Infinity) < logLength ||
         cleared.some((deleted) => includes(deleted, name));
     };
-    const own = matchesAmong(records, query);
-    const stored = this.#storedMatches(query, expected + written.size);
+    const own = written === 0 ? [] : this.#ownMatches(query, span);
+    const stored = this.#storedMatches(query, expected + written);
     yield* mergeMatches(stored, { own, isReplaced, reverse: query.reverse });
+  }
+
+  /** The matches of a query among the run's own writes. `span` has the keys of its index. */
+  #ownMatches(query: QueryOperation, span: Span): Match[] {
+    const { prefix } = this.requests;
+    const selection = selectionOf(query, prefix);
+    const positionsOf = (name: string) => {
+      // Increments don't matter: they work only on numbers, which are in no index.
+      const put = includes(span, name) && this.#writes.get(name);
+      return put ? selection.positionsInIndex(name, toBytes(put.value)) : [];
+    };
+    const id = JSON.stringify(toIndex(query.index, prefix));
+    const written = this.#byIndex.get(id) ??
+      new WrittenKeys(this.#log, positionsOf);
+    this.#byIndex.set(id, written);
+    const names = new Set(
+      selection.ranges.flatMap((range) => written.within(range)),
+    );
+    return matchesAmong(
+      [...names].flatMap((name) => this.#own(name) ?? []),
+      query,
+    );
   }
 
   /** Counts what `matches` would yield. The store counts, unless the run has changed records. */
   async countMatches(query: QueryOperation): Promise<number> {
     const span = this.#useIndex(query);
-    const hasChanges =
-      [...this.#writes.keys()].some((name) => includes(span, name)) ||
+    const hasChanges = this.#byName.count(span) > 0 ||
       this.#cleared.some((deleted) => overlap(span, deleted));
     if (hasChanges) {
       let count = 0;
@@ -643,11 +681,8 @@ export class TransactionRun {
    * written since. The store would refuse a transaction that changes a key twice.
    */
   #deleteAroundWrites(span: Span): void {
-    const kept = [...this.#writes.keys()].filter((name) =>
-      includes(span, name)
-    );
     let { start } = span;
-    for (const end of [...kept.sort(), span.end]) {
+    for (const end of [...this.#pendingIn(span), span.end]) {
       const range = { start: fromLatin1(start), end: fromLatin1(end) };
       if (start !== end || end === "") this.atomic.delete({ range });
       start = `${end}\0`;

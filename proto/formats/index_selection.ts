@@ -92,14 +92,17 @@ export class IndexSelection {
     );
   }
 
-  /** Where the query returns a record below the index's prefix; undefined if it doesn't match. */
-  positionOfRecord(key: Key, value: Uint8Array): string | undefined {
+  /** All positions of a record below the index's prefix, whether or not the query selects them. */
+  positionsInIndex(key: Key, value: Uint8Array): string[] {
     this.#rules ??= rulesOf(this.#index);
     const tuples = tuplesOf(parseRecord(value), this.#rules);
-    if (isUnindexable(tuples)) return undefined;
-    const positions = tuples.map((tuple) =>
-      positionOf(tuple, key, this.#index.prefix)
-    );
+    if (isUnindexable(tuples)) return [];
+    return tuples.map((tuple) => positionOf(tuple, key, this.#index.prefix));
+  }
+
+  /** Where the query returns a record below the index's prefix; undefined if it doesn't match. */
+  positionOfRecord(key: Key, value: Uint8Array): string | undefined {
+    const positions = this.positionsInIndex(key, value);
     if (this.#reverse) positions.reverse();
     return positions.find((position) => this.#includes(position));
   }
