@@ -27,6 +27,7 @@ import { callOf } from "./transport/endpoints.ts";
 import {
   checkTarget,
   isKey,
+  isKeyList,
   type Key,
   type Keys,
   TARGET,
@@ -195,7 +196,7 @@ export class KeyValue extends KeyReader {
     options: DeleteOptions = {},
   ): Promise<DeleteResult> {
     checkOptions(options, DELETE_OPTIONS);
-    if (isArray(target)) {
+    if (isKeyList(target)) {
       return await deleteMany(this.#requests, target, options);
     }
     const keys = isKey(target) ? { key: target } : target;
@@ -673,6 +674,3 @@ function toNumber<Operand>(
 }
 
 /** `Array.isArray` doesn't narrow a readonly array. */
-function isArray(target: unknown): target is readonly Key[] {
-  return Array.isArray(target);
-}

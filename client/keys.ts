@@ -104,6 +104,11 @@ export function isKey(target: Key | object): target is Key {
   return typeof target === "string" || isBytes(target);
 }
 
+/** Unlike `Array.isArray`, it also tells the compiler about a readonly array. */
+export function isKeyList(target: unknown): target is readonly Key[] {
+  return Array.isArray(target);
+}
+
 const encoder = new TextEncoder();
 
 /** Encodes text as UTF-8; returns bytes unchanged. */

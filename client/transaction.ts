@@ -26,6 +26,7 @@ import {
   checkKeys,
   checkTarget,
   isKey,
+  isKeyList,
   type Key,
   KEYS,
   type Keys,
@@ -217,9 +218,13 @@ export class Tx {
     this.run.increment(this.#full(key), options);
   }
 
-  /** Deletes a key, or all keys in a `{ prefix }` or `{ range }`. */
-  delete(target: Key | Keys): void {
+  /** Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`. */
+  delete(target: Key | readonly Key[] | Keys): void {
     if (isKey(target)) return this.run.delete(this.#full(target));
+    if (isKeyList(target)) {
+      this.checkUsable(target);
+      return target.forEach((key) => this.delete(key));
+    }
     checkOptions(target, KEYS);
     checkTarget(target);
     this.run.clear(this.#prefix.range(target));
@@ -267,6 +272,16 @@ export class Tx {
     step: () => Result | Promise<Result>,
   ): Promise<Result> {
     return await this.run.inOrder(this.#full(key), step);
+  }
+
+  /**
+   * Throws for an invalid key, or a key of another shard. Call it before a write of several keys:
+   * a function that catches the error would otherwise commit a part of that write.
+   *
+   * @internal
+   */
+  checkUsable(keys: readonly Key[]): void {
+    for (const key of keys) this.run.use(this.#full(key));
   }
 
   #queue(name: string): QueueTarget<unknown> {

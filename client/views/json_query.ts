@@ -216,7 +216,7 @@ export class TxIndexSource implements IndexSource {
         }
         keys.push(entry.keyBytes);
       }
-      for (const key of keys) this.#tx.delete(key);
+      this.#tx.delete(keys);
       return { deleted: keys.length };
     };
     return this.#tx.run.track(deleteAll());

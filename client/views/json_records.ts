@@ -14,7 +14,7 @@ import {
 } from "../arguments.ts";
 import type { QueryDeleteResult } from "../index_query.ts";
 import { cursorOf } from "../indexes.ts";
-import { checkKeys, KEYS } from "../keys.ts";
+import { checkKeys, isKeyList, KEYS } from "../keys.ts";
 import {
   type ListOptions,
   type Page,
@@ -457,9 +457,16 @@ export class JsonTx<Input, Output = Input, Declared = never>
     });
   }
 
-  /** Deletes a record. */
-  delete(key: string): Promise<void> {
-    return this.#inOrder(key, () => this.#tx.delete(key));
+  /** Deletes a record, or an array of records. */
+  delete(target: string | readonly string[]): Promise<void> {
+    const tx = this.#tx;
+    const deleteAll = async (keys: readonly string[]) => {
+      tx.checkUsable(keys);
+      await Promise.all(
+        keys.map((key) => tx.inOrder(key, () => tx.delete(key))),
+      );
+    };
+    return tx.run.track(deleteAll(isKeyList(target) ? target : [target]));
   }
 
   /** Runs a write after the earlier writes of its key, and makes the commit wait for it. */
