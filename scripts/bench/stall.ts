@@ -20,6 +20,7 @@ import type { Cleanup } from "./cleanup.ts";
 import { rotated } from "./compare.ts";
 import { connectTo, deployDkv } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
+import { LARGE_WRITES } from "./large_writes.ts";
 import type { Benchmark, Options } from "./options.ts";
 import * as report from "./report.ts";
 import type { EtcdApi } from "./system.ts";
@@ -47,17 +48,26 @@ interface Series {
 
 export const stall: Benchmark = {
   usage:
-    `elections and waits of small requests during long work (about 7 minutes)
+    `elections and waits of small requests during long work (about 8 minutes)
   --parts A,B      reads: ten large reads from the leader, next to etcd;
                    open: a restarted node opens a large database;
                    steps: a large delete, and the end of a large lease;
+                   writes: the largest transactions and puts;
                    memory: what one range adds to a node, next to etcd (all)
   --megabytes N    size of each read (60; for memory, 500)
   --keys N         keys of the database (1000000)
   --rounds N       number of rounds (3)`,
   async run(options, cleanup) {
     const all: Series[] = [];
-    for (const part of options.select("parts", [reads, open, steps, memory])) {
+    for (
+      const part of options.select("parts", [
+        reads,
+        open,
+        steps,
+        writes,
+        memory,
+      ])
+    ) {
       all.push(...await cleanup.within((inner) => part(options, inner)));
     }
     const title =
@@ -149,9 +159,13 @@ async function readElsewhere(
     count: number;
   },
 ): Promise<void> {
+  await runProgram(import.meta.url, [JSON.stringify(load)]);
+}
+
+async function runProgram(url: string, args: readonly string[]): Promise<void> {
   const { success, stderr } = await outcomeOf([
-    ...["run", "-q", "--lock", "--frozen", "-P=test", import.meta.url],
-    JSON.stringify(load),
+    ...["run", "-q", "--lock", "--frozen", "-P=test", url],
+    ...args,
   ]);
   assert(success, stderr);
 }
@@ -244,12 +258,13 @@ async function open(options: Options, cleanup: Cleanup): Promise<Series[]> {
   return [{ work, system: "dkv", rounds }];
 }
 
-/** The small requests go to `default` on the leader of another database, which does the work. */
-async function steps(options: Options, cleanup: Cleanup): Promise<Series[]> {
-  const keys = options.number("keys", 1_000_000);
+/**
+ * Starts a cluster whose database `large` does the work. `measure` sends the small requests to
+ * `default`, on the leader of `large`. `series` compares each kind of work with the first kind.
+ */
+async function twoDatabases(cleanup: Cleanup) {
   const cluster = await cleanup.own(TestCluster.start);
   await (await cleanup.own(() => connectTo(cluster))).databases.create("large");
-  await using kv = await connectTo(cluster, "large");
   const terms = async () =>
     (await cluster.agreed())[0]!.term +
     (await cluster.agreed("large"))[0]!.term;
@@ -262,6 +277,17 @@ async function steps(options: Options, cleanup: Cleanup): Promise<Series[]> {
     rounds.push({ ...waits, elections: await terms() - before });
     all.set(work, { work, system: "dkv", rounds });
   };
+  const series = (): Series[] => {
+    const [idle, ...busy] = all.values();
+    return [idle!, ...busy.map((one) => ({ ...one, idle: idle! }))];
+  };
+  return { cluster, measure, series };
+}
+
+async function steps(options: Options, cleanup: Cleanup): Promise<Series[]> {
+  const keys = options.number("keys", 1_000_000);
+  const { cluster, measure, series } = await twoDatabases(cleanup);
+  await using kv = await connectTo(cluster, "large");
   const call = { timeoutMs: WORK_MS_MAX };
   for (let round = 0; round < options.number("rounds", 3); round++) {
     await fill(keys, (n) => kv.put(`a/${n}`, VALUE));
@@ -277,8 +303,22 @@ async function steps(options: Options, cleanup: Cleanup): Promise<Series[]> {
       () => lease.revoke(call),
     );
   }
-  const [idle, ...busy] = all.values();
-  return [idle!, ...busy.map((one) => ({ ...one, idle: idle! }))];
+  return series();
+}
+
+async function writes(options: Options, cleanup: Cleanup): Promise<Series[]> {
+  const { cluster, measure, series } = await twoDatabases(cleanup);
+  const program = import.meta.resolve("./large_writes.ts");
+  for (let round = 0; round < options.number("rounds", 3); round++) {
+    await measure("idle", () => delay(3000));
+    for (const work of Object.keys(LARGE_WRITES)) {
+      await measure(
+        work,
+        () => runProgram(program, [work, ...cluster.addresses]),
+      );
+    }
+  }
+  return series();
 }
 
 /** Sends small puts and linearizable gets through etcd's API at a fixed rate, while `work` runs. */
