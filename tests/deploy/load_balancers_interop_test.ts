@@ -11,6 +11,7 @@ import { eventually, TestCluster } from "../harness/cluster.ts";
 import { run } from "../harness/dkv.ts";
 import { programTest } from "../harness/programs.ts";
 import { type LoadBalancer, startLoadBalancer } from "./load_balancer.ts";
+import { LIMITS } from "../../base/limits.ts";
 
 const LOGIN = { user: "root", password: "correct horse battery staple" };
 const TIMEOUT_MS = 30_000;
@@ -155,6 +156,11 @@ async function check(name: "haproxy" | "nginx", setup: Setup): Promise<void> {
     }
   });
   for (const kv of clients) await exceedBodySize(kv);
+  // This nginx lacks `client_max_body_size 0`, without which its gRPC mode refuses large requests.
+  for (const kv of name === "nginx" ? [tcp] : clients) {
+    await kv.put("largest", new Uint8Array(LIMITS.valueBytesMax));
+    assertEquals((await kv.get("largest"))?.value.length, LIMITS.valueBytesMax);
+  }
   await exceedCallLimits(grpc);
   assertEquals(rejections.slice(0, 3), []);
   if (name === "nginx") {

@@ -1,0 +1,181 @@
+/** The largest values and transactions, with the default limits, on one real node. */
+
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertRejects,
+  assertThrows,
+} from "@std/assert";
+import { Buffer } from "node:buffer";
+import { KIB, LIMITS, MIB } from "../../base/limits.ts";
+import { connect } from "../../client/client.ts";
+import { runOn } from "../harness/dkv.ts";
+import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
+import { clientSteps, rejectsWith } from "./helpers.ts";
+
+const LARGEST = Buffer.alloc(LIMITS.valueBytesMax, "a");
+const KEYS = Array.from(
+  { length: LIMITS.transactionOperationsMax },
+  (_, at) => `${at}`,
+);
+const PATIENTLY = { timeoutMs: 60_000 };
+
+/** Unlike `assertEquals`, it doesn't try to print the difference of megabytes. */
+function assertLargest(entry: { value: Uint8Array } | null | undefined): void {
+  assert(entry && LARGEST.equals(entry.value), `${entry?.value.length} bytes`);
+}
+
+clientSteps("large requests", {
+  async "every kind of read returns the largest value"(kv, cluster) {
+    await using web = await connect(
+      `http://${cluster.addresses[0]}`,
+      PATIENTLY,
+    );
+    const { revision } = await web.put("photo", LARGEST);
+    assertLargest((await web.getMany(["photo", "none"]))[0]);
+    assertLargest((await Array.fromAsync(kv.list()))[0]);
+    assertLargest(
+      (await kv.delete("photo", { returnPrevious: true })).previous[0],
+    );
+    for await (
+      const { entry } of kv.watch({ key: "photo", fromRevision: revision })
+    ) {
+      assertLargest(entry);
+      break;
+    }
+  },
+
+  async "a revert and an import bring the largest value back"(kv, cluster) {
+    const { revision } = await kv.put("photo", LARGEST);
+    const file = cluster.path("export.jsonl");
+    await runOn(cluster, "export", "--file", file);
+    for (
+      const command of [["revert", "photo", `--revision=${revision}`], [
+        "import",
+        file,
+      ]]
+    ) {
+      await kv.put("photo", "lost");
+      const { code, err } = await runOn(cluster, ...command);
+      assertEquals(code, 0, err);
+      assertLargest(await kv.get("photo"));
+    }
+  },
+
+  async "beyond a limit, the error names it, and nothing is written"(kv) {
+    const { revision } = await kv.put("photo", LARGEST);
+    const refusals = [
+      [
+        "VALUE_TOO_LARGE",
+        /requestBytesMax/,
+        () => kv.put("a", new Uint8Array(LARGEST.length + 1)),
+      ],
+      [
+        "REQUEST_TOO_LARGE",
+        /requestBytesMax/,
+        () =>
+          kv.atomic().put("a", LARGEST).put("b", new Uint8Array(MIB)).commit(),
+      ],
+      [
+        "VALUE_TOO_LARGE",
+        /entryBytesMax/,
+        () => kv.rename("photo", "k".repeat(100 * KIB)),
+      ],
+      [
+        "TOO_MANY_OPERATIONS",
+        /transactionOperationsMax/,
+        () => kv.transaction((tx) => tx.delete(["photo", ...KEYS])),
+      ],
+    ] as const;
+    for (const [code, limit, write] of refusals) {
+      assertMatch((await rejectsWith(code, write())).message, limit);
+    }
+    assertEquals((await kv.status()).revision, revision);
+  },
+
+  async "etcd's API keeps its limits, but reads larger values"(kv, cluster) {
+    using etcd = await GrpcClient.open(cluster.addresses[0]!, ETCD_API);
+    const key = Buffer.from("photo");
+    await kv.put(key, LARGEST);
+    const put = { key, value: LARGEST.subarray(0, 1.5 * MIB) };
+    await assertRejects(() => etcd.unary("KV.Put", put), Error, "too large");
+    const txn = { compare: Array(129).fill({ key }) };
+    await assertRejects(
+      () => etcd.unary("KV.Txn", txn),
+      Error,
+      "too many operations",
+    );
+    const { kvs } = await etcd.unary<{ kvs: { value: Buffer }[] }>("KV.Range", {
+      key,
+    });
+    assertLargest(kvs[0]);
+  },
+
+  async "transactions read, write and delete 10,000 indexed records"(kv) {
+    // If each put named these indexes, the request would be too large.
+    const name = "a long name ".repeat(10);
+    const unique = [..."abcdefgh"].map((
+      end,
+    ) => [name + end, {
+      fields: ["id"],
+      unique: true,
+      where: { isAdmin: true },
+    }]);
+    const members = kv.json("member/", undefined, {
+      indexes: { team: {}, ...Object.fromEntries(unique) },
+    });
+    await kv.transaction(async (tx) => {
+      await members.in(tx).getMany(KEYS);
+      for (const id of KEYS) await members.in(tx).put(id, { id, team: "a" });
+    }, PATIENTLY);
+    assertEquals(await members.count(), KEYS.length);
+    await kv.transaction(
+      (tx) => members.in(tx).by("team").delete({ equals: "a" }),
+      PATIENTLY,
+    );
+    assertEquals(await members.count(), 0);
+  },
+
+  async "a delete of an array is divided only if it doesn't fit into a request"(
+    kv,
+  ) {
+    const { revision } = await kv.put(KEYS.at(-1)!, "");
+    assertEquals((await kv.delete(KEYS)).revision, revision + 1);
+    const long = KEYS.slice(0, 9).map((key) => key.repeat(MIB));
+    for (const keys of [KEYS, long]) {
+      await kv.put("last", "");
+      const { deleted, revision } = await kv.delete([...keys, "last"]);
+      assertEquals([deleted, revision], [1, 0]);
+    }
+  },
+
+  async "tx.delete deletes all keys of an array, or none"(kv) {
+    const notes = kv.json("note/");
+    for (const key of "abcde") await notes.put(key, {});
+    await kv.transaction(async (tx) => {
+      tx.delete(["note/a", "note/b", "note/a"]);
+      // The delete must wait for the update, which would otherwise bring the record back.
+      void notes.in(tx).update("c", () => ({}));
+      await notes.in(tx).delete(["c", "d"]);
+      assertThrows(() => tx.delete(["note/e", 1 as never]), TypeError);
+      await assertRejects(
+        () => notes.in(tx).delete(["e", 1 as never]),
+        TypeError,
+      );
+    });
+    assertEquals(await Array.fromAsync(notes.list(), ({ key }) => key), ["e"]);
+  },
+
+  async "the count of a query conflicts only if its number changes"(kv) {
+    const seats = kv.json("seat/", undefined, { indexes: { row: {} } });
+    await seats.put("a", { row: 1 });
+    const counts: number[] = [];
+    await kv.transaction(async (tx) => {
+      counts.push(await seats.in(tx).by("row").count({ equals: 1 }));
+      if (counts.length < 3) await seats.put("b", { row: 1 });
+      tx.put("taken", `${counts.at(-1)}`);
+    });
+    assertEquals(counts, [1, 2]);
+  },
+});
