@@ -384,13 +384,13 @@ export class Group {
    * {@linkcode beginCycle} are handled in the next cycle.
    */
   endCycle(): void {
-    const { applier, reads, syncs } = this.#parts;
+    const { applier, reads, requests, syncs } = this.#parts;
     syncs.begin();
     if (this.#disk.isCommitOverdue) this.#disk.commit({ inBackground: true });
     applier.apply();
     reads.applied(this.store.appliedIndex);
     applier.deliverHistory();
-    const isMore = syncs.isDue || applier.needsCycle ||
+    const isMore = syncs.isDue || applier.needsCycle || requests.mayForward ||
       this.#inbox.length > 0;
     if (isMore) this.#out.wake();
   }

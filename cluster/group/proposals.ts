@@ -104,6 +104,14 @@ export class Proposals {
     return this.#bytes;
   }
 
+  /** The total size of the commands that are submitted, and have no result yet. */
+  get submittedBytes(): number {
+    return this.#queue.reduce(
+      (rest, { data }) => rest - data.length,
+      this.#bytes,
+    );
+  }
+
   /** How many proposals are not submitted yet. */
   get queued(): number {
     return this.#queue.length;

@@ -24,6 +24,11 @@ import { RequestTimer } from "./request_timer.ts";
 
 /** Read rounds and forwarded proposals are sent again after this many ticks without a response. */
 const RETRY_TICKS = 8;
+/**
+ * While forwarded proposals of this size have no result, further proposals wait. The connection to
+ * the leader might drop them, and each would then have to wait for a retry of its own.
+ */
+const FORWARDED_BYTES_MAX = LIMITS.peerUnackedBytesMax - LIMITS.commandBytesMax;
 
 export interface RequestsOptions {
   readonly member: MemberId;
@@ -169,10 +174,20 @@ export class Requests {
     if (clients.length > 0) this.proposeOwn({ type: "endSessions", clients });
   }
 
-  /** Sends the queued proposals to the leader, which must be another replica. */
+  /** True if {@linkcode forwardProposals} has something to send, and room for it. */
+  get mayForward(): boolean {
+    const { core: { role, leader }, proposals } = this.#options;
+    if (proposals.queued === 0 || role === "leader" || leader === null) {
+      return false;
+    }
+    return proposals.bytes < FORWARDED_BYTES_MAX ||
+      proposals.submittedBytes < FORWARDED_BYTES_MAX;
+  }
+
+  /** Sends queued proposals to the leader, which must be another replica. */
   forwardProposals(leader: MemberId): void {
     const { core: { term }, clock, proposals } = this.#options;
-    while (proposals.queued > 0) {
+    while (this.mayForward) {
       const next = proposals.next(LIMITS.batchBytesMax);
       proposals.submitted(next, { term, tick: clock.ticks });
       this.#forward(leader, next);

@@ -441,6 +441,8 @@ Deno.test("group: the largest writes of two nodes fit into messages", () => {
   world.lost = ({ type }) => type === "forward";
   const forwarded = [1, 2].map(() => world.propose(follower, request));
   world.run();
+  // The second write waits, because the connection to the leader has no room for both.
+  assertEquals(world.forwards().length, 1);
   world.lost = () => false;
   for (const message of world.forwards()) leader.receive(message);
   const own = [1, 2, 3].map(() => world.propose(leader, request));
