@@ -150,6 +150,11 @@ export const LIMITS = {
   indexFieldsMax: 16,
   /** The prefix, the name, the fields and the conditions of an index together. */
   indexDefinitionBytesMax: 2 * KIB,
+  /**
+   * The objects, arrays and commas in the JSON of a record that an index covers. Every replica
+   * parses the record in one step, and megabytes of empty objects would exhaust a small node.
+   */
+  indexedJsonPartsMax: 1_000_000,
   /** The values in one entry of an index. The entries of all indexes are kept in memory. */
   indexTupleBytesMax: 4 * KIB,
   /** The entries of one record in one index: the different elements of an array. */

@@ -404,6 +404,8 @@ export class Execution {
    */
   *checkAnnounced(): Steps<ErrorResult | null> {
     if (this.#indexCheck !== undefined) {
+      // A large record has just been parsed, and its change will parse its old value.
+      if (this.mustPause()) yield;
       const duplicate = yield* this.#indexCheck.findDuplicate(this.mvcc, this);
       if (duplicate !== null) return duplicate;
     }

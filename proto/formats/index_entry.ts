@@ -24,7 +24,7 @@ import type { Key } from "../../base/latin1.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { foldCase } from "./case_folding.ts";
 import { encodeValue, isNullAt, valueEnd } from "./index_value.ts";
-import { parseExactly } from "./json_text.ts";
+import { countParts, parseExactly } from "./json_text.ts";
 import { unwrap } from "./json_wrappers.ts";
 
 /** A record's value, parsed by {@linkcode parseRecord}. */
@@ -97,12 +97,18 @@ export function rulesOf(
   };
 }
 
+/** Stands for a record beyond `LIMITS.indexedJsonPartsMax`, which every index refuses. */
+const TOO_MANY_PARTS: ParsedRecord = {};
+
 /** Parses a stored value. Returns null if it isn't a JSON object; such a value has no entries. */
 export function parseRecord(value: Uint8Array): ParsedRecord | null {
   // Most other values are recognized by their first byte, which saves the cost of an exception.
   if (!FIRST_BYTES.includes(value[0] ?? 0)) return null;
   try {
-    const parsed = parseExactly(decoder.decode(value));
+    const text = decoder.decode(value);
+    const max = LIMITS.indexedJsonPartsMax;
+    if (text.length > max && countParts(text) > max) return TOO_MANY_PARTS;
+    const parsed = parseExactly(text);
     return isObject(parsed) ? parsed : null;
   } catch (error) {
     if (error instanceof SyntaxError || error instanceof TypeError) return null;
@@ -121,6 +127,13 @@ export function tuplesOf(
   rules: EntryRules,
 ): readonly Tuple[] | Unindexable {
   if (record === null) return NO_TUPLES;
+  if (record === TOO_MANY_PARTS) {
+    const max = LIMITS.indexedJsonPartsMax;
+    return {
+      reason:
+        `its JSON has more than ${max} objects, arrays and commas (indexedJsonPartsMax)`,
+    };
+  }
   const { paths, conditions } = rules;
   for (const condition of conditions) {
     if (!meets(record, condition)) return NO_TUPLES;

@@ -57,6 +57,19 @@ export function isContainer(json: unknown): json is Container {
   return typeof json === "object" && json !== null;
 }
 
+/** Counts the objects, arrays and commas of a text, which needn't be valid, without parsing it. */
+export function countParts(text: string): number {
+  let count = 0;
+  for (let at = 0; at < text.length; at++) {
+    const character = text[at];
+    if (character === '"') at = closingQuote(text, at);
+    else if (character === "," || character === "{" || character === "[") {
+      count++;
+    }
+  }
+  return count;
+}
+
 /** Splits the valid JSON of an object or array. Fields with the same name are all returned. */
 export function membersOf(text: string): Member[] {
   const members: Member[] = [];

@@ -15,6 +15,7 @@ import {
   tuplesOf,
 } from "../../../proto/formats/index_entry.ts";
 import { rangesOf } from "../../../proto/formats/index_selection.ts";
+import { smallerLimits } from "../../harness/limits.ts";
 
 const bytesOf = (base64: string) =>
   `{"$binary":{"base64":"${base64}","subType":"00"}}`;
@@ -182,4 +183,19 @@ Deno.test("index entries: a range with one bound stays within the type of that b
     () => rangesOf({ equals: ["1", "2"] }, { fields: ["a"] }),
     DkvError,
   );
+});
+
+Deno.test("index entries: a record with too many parts is refused, but text has no parts", () => {
+  using _limits = smallerLimits({ indexedJsonPartsMax: 4 });
+  const isRefused = (other: unknown) => {
+    const value = new TextEncoder().encode(JSON.stringify({ a: 1, other }));
+    return isUnindexable(
+      tuplesOf(parseRecord(value), rulesOf({ fields: ["a"] })),
+    );
+  };
+  assertEquals([[{}], [{}, 1], '",,,{{{[[['].map(isRefused), [
+    false,
+    true,
+    false,
+  ]);
 });
