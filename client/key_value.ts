@@ -177,7 +177,8 @@ export class KeyValue extends KeyReader {
    * keys were deleted.
    *
    * The delete is atomic, except across shards, and for an array of more than 10,000 keys or 8 MiB.
-   * Then it consists of several writes, of which some can fail, and its `revision` is 0.
+   * Then it consists of several writes, of which some can fail, and its `revision` is 0. Each write
+   * has the limits of a transaction, so `returnPrevious` throws REQUEST_TOO_LARGE above 8 MiB.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -255,8 +256,7 @@ export class KeyValue extends KeyReader {
    * @throws {OutcomeUnknownError} if the writes may or may not have been applied. After any other
    *   error, they were not.
    * @throws {DkvError} TOO_MANY_OPERATIONS above 10,000 writes, or if it writes after more than
-   * 10,000
-   *   reads, of which a list counts as two; REQUEST_TOO_LARGE; CROSS_SHARD if the keys have
+   *   10,000 reads, of which a list counts as two; REQUEST_TOO_LARGE; CROSS_SHARD if the keys have
    *   different shard keys.
    */
   async transaction<Result>(
@@ -672,5 +672,3 @@ function toNumber<Operand>(
     `The key is ${text} now, which a number can't hold. Pass a bigint to get a bigint`,
   );
 }
-
-/** `Array.isArray` doesn't narrow a readonly array. */

@@ -948,8 +948,8 @@ export class Atomic<CommitOptions> {
    *
    * @throws {OutcomeUnknownError} if the changes may or may not have been applied.
    * @throws {DkvError} DUPLICATE_KEY for other changes of one key than puts and deletes;
-   *   TOO_MANY_OPERATIONS above 10,000 checks or changes; CROSS_SHARD if the keys have different shard
-   *   keys; and the errors of each change.
+   *   TOO_MANY_OPERATIONS above 10,000 checks or changes; CROSS_SHARD if the keys have different
+   *   shard keys; and the errors of each change.
    */
   async commit(options?: CommitOptions): Promise<AtomicResult> {
     const then = withoutReplaced(this.#then);

@@ -1,7 +1,8 @@
 /**
  * Finds the keys that a transaction's run has written, by a range of keys or of an index. A
  * function may list or query before each of 10,000 writes. If each of these reads looked at all
- * earlier writes, the run would take minutes.
+ * earlier writes, the run would take minutes. A read still looks at all writes within its own
+ * range.
  *
  * @module
  */

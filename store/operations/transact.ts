@@ -70,25 +70,8 @@ export function defineTransact(
     }),
 
     *apply(request, execution) {
-      const { mvcc, keys: { pace } } = execution;
-      let succeeded = true;
-      for (const compare of request.compares) {
-        if (execution.mustPause()) yield;
-        if (compare.queried !== undefined) {
-          const { indexSource, isStepOver } = execution.indexReads();
-          succeeded = yield* isUnchanged(
-            compare.queried,
-            indexSource,
-            isStepOver,
-          );
-        } else if (compare.end !== undefined) {
-          succeeded = yield* isTrueForAll(compare, mvcc, pace);
-        } else {succeeded = isTrue(compare, mvcc.find(compare.key), {
-            mvcc,
-            pace,
-          });}
-        if (!succeeded) break;
-      }
+      const succeeded = request.compares.length === 0 ||
+        (yield* areAllTrue(request, execution));
       const changes: PreparedChange[] = [];
       for (const operation of succeeded ? request.then : request.else) {
         if (execution.mustPause()) yield;
@@ -112,6 +95,26 @@ export function defineTransact(
       return { type: "transact", revision: query.revision, succeeded, results };
     },
   };
+}
+
+/** Evaluates the comparisons of a transaction that the store is applying. */
+function* areAllTrue(
+  { compares }: TransactRequest,
+  execution: Execution,
+): Steps<boolean> {
+  const { mvcc, keys: { pace } } = execution;
+  for (const compare of compares) {
+    if (execution.mustPause()) yield;
+    let holds;
+    if (compare.queried !== undefined) {
+      const { indexSource, isStepOver } = execution.indexReads();
+      holds = yield* isUnchanged(compare.queried, indexSource, isStepOver);
+    } else if (compare.end !== undefined) {
+      holds = yield* isTrueForAll(compare, mvcc, pace);
+    } else holds = isTrue(compare, mvcc.find(compare.key), { mvcc, pace });
+    if (!holds) return false;
+  }
+  return true;
 }
 
 /**

@@ -39,7 +39,7 @@ clientSteps("large requests", {
       (await kv.delete("photo", { returnPrevious: true })).previous[0],
     );
     for await (
-      const { entry } of kv.watch({ key: "photo", fromRevision: revision })
+      const { entry } of kv.watch({ key: "photo", from: revision })
     ) {
       assertLargest(entry);
       break;

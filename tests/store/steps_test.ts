@@ -39,7 +39,7 @@ function readAll(store: Store) {
   const expired = store.ranges.keysDue(LATE_MS, 100).sort();
   return {
     page: store.ranges.list(ALL, LIST),
-    scan: ranges.scan(ALL, { at: ranges.pointOf(0), keysMax: 100 }).metas,
+    scan: ranges.scan(ALL, { at: ranges.pointOf(0), keysMax: 5000 }).metas,
     counts: [store.ranges.count(ALL, 0), store.metrics.keys],
     single: [...KEYS, "a"].map((
       key,
