@@ -239,7 +239,7 @@ export class Node {
           : this.#services.admin.refusalOfLogin(credentials),
     });
     this.#server.setNotReady(`${id} is starting`, { isBrief: true });
-    this.#metrics = new NodeMetrics(config.settings);
+    this.#metrics = new NodeMetrics();
     this.#http = this.#makeRoutes();
     this.#bootstrap = new Bootstrap({
       config,

@@ -153,6 +153,9 @@ export class Replica implements ReplicaStatus {
   get isWithholding(): boolean {
     return this.#leading?.isWithholding ?? false;
   }
+  get ticksUntilDue(): number {
+    return this.#leading?.ticksUntilHeartbeat ?? this.#election.ticksLeft;
+  }
   get canPropose(): boolean {
     return this.#leading !== null && !this.#leading.isTransferring;
   }

@@ -203,6 +203,11 @@ export class NodeHealth {
     return this.#readAgeMs > this.#readValidMs;
   }
 
+  /** The readiness that was last reported. A node that isn't ready checks in every tick. */
+  get wasReady(): boolean {
+    return this.#last.isReady;
+  }
+
   /** Call on each tick of the node. */
   tick(): void {
     const { commitIndex, pendingWrites } = this.#options.main;

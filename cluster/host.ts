@@ -139,8 +139,8 @@ export class NodeHost<N extends Network = Network> {
       clock,
       settings,
       onTick: () => this.#try(() => this.#onTick()),
-      afterTicks: () => this.#try(() => this.#afterTicks()),
-      idleRole: () => this.#idleRole(),
+      afterTicks: (lateMs) => this.#try(() => this.#afterTicks(lateMs)),
+      ticksUntilDue: () => this.#ticksUntilDue,
     });
     this.#clocks = new PeerClocks(clock, { ...identity, ...settings });
     this.#clockWarning = new ClockWarning(logger);
@@ -150,6 +150,7 @@ export class NodeHost<N extends Network = Network> {
     this.#cycles = new ReadyCycles<HostedReplica>({
       clock,
       flush: () => this.peers.flush(),
+      afterCycle: ({ group }) => this.#ticker.wakeFor(group),
       maintenance: this.maintenance,
       onFailure: (error) => this.#fail(error),
     });
@@ -344,13 +345,16 @@ export class NodeHost<N extends Network = Network> {
     }
   }
 
-  /** The node's role in `default` if it has nothing to do but to exchange heartbeats; or null. */
-  #idleRole(): "leader" | "follower" | null {
-    const { leader, isLeader } = this.replicas.defaultGroup;
-    if (leader === null || this.#isStopping || !this.replicas.isIdle) {
-      return null;
-    }
-    return isLeader ? "leader" : "follower";
+  /** The earliest deadline of the parts. Some work, such as a split, goes on in every tick. */
+  get #ticksUntilDue(): number {
+    const needsEachTick = this.#isStopping || !this.health.wasReady ||
+      this.#splits.isUnderWay ||
+      this.memory.isTight || this.maintenance.isTight;
+    if (needsEachTick) return 1;
+    return this.replicas.all.reduce(
+      (ticks, { group }) => Math.min(ticks, group.ticksUntilDue),
+      this.#heartbeats.ticksUntilDue,
+    );
   }
 
   #onTick(): void {
@@ -378,7 +382,6 @@ export class NodeHost<N extends Network = Network> {
       this.#options.known.save();
       this.version.save();
     }
-    this.#options.metrics.tick(main);
     this.#slowDisk.tick();
     if (this.#clockWarning.seemsWrong || main.ticks % CHECK_TICKS === 0) {
       this.#checkClock();
@@ -387,7 +390,9 @@ export class NodeHost<N extends Network = Network> {
   }
 
   /** The regular work that goes by the clock. Ticks that run together need it only once. */
-  #afterTicks(): void {
+  #afterTicks(lateMs: number): void {
+    const { leader } = this.replicas.defaultGroup;
+    this.#options.metrics.woke({ lateMs, leader });
     if (this.#isStopping) this.#resign();
     this.#clocks.heldWallMs(); // Notices a jump of the clock, even if no group asks for the time.
     this.health.tick();
@@ -406,8 +411,7 @@ export class NodeHost<N extends Network = Network> {
   #onMessages(sender: Hello, messages: Messages): void {
     const { envelopes, position, clusterVersion, wallMs } = messages;
     const { memberId } = sender;
-    const isFromLeader = memberId === this.replicas.defaultGroup.leader;
-    this.#ticker.onMessages({ isFromLeader });
+    this.#ticker.onMessages();
     this.#heartbeats.received(sender.nodeId);
     if (wallMs) this.#clocks.received(sender.nodeId, wallMs);
     this.#try(() =>

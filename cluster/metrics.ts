@@ -75,26 +75,12 @@ export class NodeMetrics {
   };
   readonly #loopDelays = new Histogram(REQUEST_BOUNDS_S);
   readonly #startedS = Date.now() / 1000;
-  readonly #tickMs: number;
-  #lastTickMs = 0;
   #leader: string | null = null;
   #leaderChanges = 0;
 
-  constructor({ tickMs }: { tickMs: number }) {
-    this.#tickMs = tickMs;
-  }
-
-  /**
-   * Measures how late the tick is, and counts changes of the leader of `default`. Call it every
-   * `tickMs`.
-   */
-  tick({ leader }: { leader: string | null }): void {
-    const nowMs = performance.now();
-    if (this.#lastTickMs > 0) {
-      const lateMs = nowMs - this.#lastTickMs - this.#tickMs;
-      this.#loopDelays.observe(Math.max(0, lateMs) / 1000);
-    }
-    this.#lastTickMs = nowMs;
+  /** Records how late the node woke, and counts changes of the leader of `default`. */
+  woke({ lateMs, leader }: { lateMs: number; leader: string | null }): void {
+    this.#loopDelays.observe(lateMs / 1000);
     if (leader === null || leader === this.#leader) return;
     this.#leader = leader;
     this.#leaderChanges++;

@@ -54,6 +54,16 @@ export class NodeHeartbeats {
     this.#heardTicks.set(nodeId, this.#ticks);
   }
 
+  /** In how many ticks the next heartbeat is due, or a node counts as silent. */
+  get ticksUntilDue(): number {
+    let dueTick = Math.min(...this.#heardTicks.values()) + this.#silentTicksMax;
+    for (const nodeId of this.#followerNodes) {
+      const sentTick = this.#sentTicks.get(nodeId) ?? 0;
+      dueTick = Math.min(dueTick, sentTick + this.#intervalTicks);
+    }
+    return dueTick - this.#ticks;
+  }
+
   /** Call on every tick. */
   tick(): void {
     const { followerNodes, send, onSilent } = this.#options;

@@ -123,6 +123,13 @@ export class NodeMemory {
     this.#options = options;
   }
 
+  /** True while the process is so near its limit that each tick may have to collect garbage. */
+  get isTight(): boolean {
+    const { process } = this.#options;
+    return process !== undefined &&
+      this.#rssBytesMax >= PROCESS_PARTS.collect * process.bytesMax;
+  }
+
   /** Collects garbage if memory is short. Call in every tick: large values make garbage fast. */
   tick(): void {
     const { process } = this.#options;

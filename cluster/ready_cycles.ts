@@ -40,6 +40,8 @@ export interface ReadyCyclesOptions<Replica> {
   readonly clock: Pick<Clock, "nextIteration">;
   /** Writes the queued messages for other nodes to the sockets. */
   readonly flush: () => void;
+  /** Called for each replica at the end of its cycle, which may have changed its deadlines. */
+  readonly afterCycle: (replica: Replica) => void;
   readonly maintenance: IdleWork<Replica>;
   /** Called with an error that belongs to no single replica. It must stop the node. */
   readonly onFailure: (error: unknown) => void;
@@ -95,7 +97,10 @@ export class ReadyCycles<Replica extends CycledReplica> {
 
   #end(replicas: readonly Replica[]): void {
     for (const replica of replicas) {
-      replica.guard(() => replica.group.endCycle());
+      replica.guard(() => {
+        replica.group.endCycle();
+        this.#options.afterCycle(replica);
+      });
     }
     if (this.#isHalted) return;
     this.#options.flush();

@@ -330,15 +330,6 @@ export class Replicas {
     }
   }
 
-  /** True if `default` has no write or commit to finish, and all other groups are quiescent. */
-  get isIdle(): boolean {
-    const { main } = this;
-    return this.defaultGroup.pendingWrites === 0 && !main.disk.dirty &&
-      this.all.every((replica) =>
-        replica === main || replica.group.quiescence.isQuiescent
-      );
-  }
-
   /**
    * Offers each group that this node leads to another connected voter. Returns true if any group
    * has such a voter, so that a new leader is worth waiting for.

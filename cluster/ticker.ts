@@ -1,18 +1,16 @@
 /**
- * Produces the ticks of a node. Waking a process costs more CPU time than a tick does. So an idle
- * node sleeps longer, and then runs several ticks at once: a leader when its heartbeats are due,
- * and a follower when they arrive.
+ * Produces the ticks of a node. Waking a process costs more CPU time than a tick does. So the parts
+ * of the node say in which tick they next have work, and the node sleeps until the earliest of
+ * those ticks. Whenever it wakes, also for a message, it runs the ticks that have passed.
  *
  * ```text
- *   tick            1    2    3    4    5    6    7    8    9
- *   busy node       ●    ●    ●    ●    ●    ●    ●    ●    ●
- *   idle leader          ●●        ●●        ✕
- *   idle follower         ●●        ●●                 ●●●● ●
+ *   tick       1    2    3    4    5    6    7    8
+ *   leader          ●●        ●●   ●    ●         ●●    heartbeats; a lease ends in tick 5
+ *   follower         ●●        ●●   ●    ●         ●●   woken by the leader's messages
  * ```
  *
- * At ✕, the leader dies. The follower's own timer wakes it, and it then runs each tick on time.
- *
- * The price is that a lease or a key ends up to one tick later on an idle node.
+ * Regular checks, such as that of the free disk space, state no deadline. They run at the next
+ * wake-up, which is at most `SLEEP_TICKS_MAX` away.
  *
  * @module
  */
@@ -20,36 +18,36 @@
 import type { Cancel, Clock } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
 
-/** An idle leader runs at most this many ticks each time it wakes. */
-const IDLE_TICKS_MAX = 2;
-/**
- * An idle follower sets its timer this many ticks later than an idle leader. The leader's heartbeat
- * then wakes the follower first, so the follower wakes once instead of twice.
- */
-const HEARTBEAT_SLACK_TICKS = 2;
+/** The longest sleep. By default it lasts two heartbeats, so a follower's timer never fires. */
+const SLEEP_TICKS_MAX = 4;
 
 export interface TickerOptions {
   readonly clock: Clock;
-  readonly settings: Pick<Settings, "tickMs" | "heartbeatTicks">;
+  readonly settings: Pick<Settings, "tickMs" | "electionTicksMin">;
   readonly onTick: () => void;
-  /** Called once after all ticks of a wake-up, for the work that doesn't count ticks. */
-  readonly afterTicks: () => void;
-  /** The node's role if it has nothing to do but to exchange heartbeats; otherwise null. */
-  readonly idleRole: () => "leader" | "follower" | null;
+  /**
+   * Called once after all ticks of a wake-up, for the work that doesn't count ticks. `lateMs` is
+   * how long after the planned end of its sleep the node woke.
+   */
+  readonly afterTicks: (lateMs: number) => void;
+  /** In how many ticks a part of the node next has work; Infinity if none has a deadline. */
+  readonly ticksUntilDue: () => number;
 }
 
 export class Ticker {
   readonly #options: TickerOptions;
+  /** At most half an election timeout, because a stalled node catches up on as many ticks. */
+  readonly #sleepTicksMax: number;
   #lastTickMs: number;
   /** For how many ticks the timer was set. */
   #sleepTicks = 1;
   #cancelTimer: Cancel = () => {};
-  /** True if messages of the leader have arrived since the last ticks. */
-  #hasHeardLeader = false;
   #isStopped = false;
 
   constructor(options: TickerOptions) {
     this.#options = options;
+    const halfTimeoutTicks = Math.floor(options.settings.electionTicksMin / 2);
+    this.#sleepTicksMax = Math.min(SLEEP_TICKS_MAX, halfTimeoutTicks);
     this.#lastTickMs = options.clock.nowMs();
   }
 
@@ -73,12 +71,23 @@ export class Ticker {
     this.#cancelTimer();
   }
 
+  /** Shortens the sleep for a part that has got an earlier deadline, counted from the last tick. */
+  wakeFor(part: { readonly ticksUntilDue: number }): void {
+    if (this.#sleepTicks === 1) return;
+    const { ticksUntilDue } = part;
+    if (ticksUntilDue >= this.#sleepTicks) return;
+    // With a sleep that is shorter than the time already slept, that time would count as a stall.
+    const ticks = Math.max(1, ticksUntilDue, this.#dueTicks);
+    if (ticks >= this.#sleepTicks) return;
+    this.#cancelTimer();
+    this.#sleep(ticks);
+  }
+
   /**
-   * Call before messages of another node are handled. An idle node then runs its overdue ticks
-   * first, so that it handles the messages at the right time.
+   * Call before messages of another node are handled. A node that has slept then runs its overdue
+   * ticks first, so that it handles the messages at the right time.
    */
-  onMessages({ isFromLeader }: { isFromLeader: boolean }): void {
-    this.#hasHeardLeader ||= isFromLeader;
+  onMessages(): void {
     if (this.#sleepTicks === 1 || this.#dueTicks === 0) return;
     this.#cancelTimer();
     this.#run();
@@ -90,7 +99,7 @@ export class Ticker {
    * waiting heartbeats, and it would take its leader for dead.
    */
   get #ticksMax(): number {
-    return this.#sleepTicks + (this.#sleepTicks > IDLE_TICKS_MAX ? 0 : 1);
+    return Math.min(this.#sleepTicks + 1, this.#sleepTicksMax);
   }
 
   get #dueTicks(): number {
@@ -119,26 +128,22 @@ export class Ticker {
   }
 
   #run(): void {
-    const { settings: { tickMs, heartbeatTicks }, onTick, idleRole } =
+    const { clock, settings: { tickMs }, onTick, afterTicks, ticksUntilDue } =
       this.#options;
     const due = this.#dueTicks;
     // A timer may fire a little early.
     if (due === 0) return this.#sleep(1);
+    const nowMs = clock.nowMs();
+    const lateMs = nowMs - this.#lastTickMs - this.#sleepTicks * tickMs;
     const count = Math.min(due, this.#ticksMax);
     // After a pause, the time beyond the most ticks is dropped for good. `sinceTickMs` hasn't
     // counted that time, so if later ticks counted it, a lease that was granted meanwhile would end
     // early.
-    if (count === this.#ticksMax) {
-      this.#lastTickMs = this.#options.clock.nowMs();
-    } else this.#lastTickMs += count * tickMs;
+    if (count === this.#ticksMax) this.#lastTickMs = nowMs;
+    else this.#lastTickMs += count * tickMs;
     for (let tick = 0; tick < count && !this.#isStopped; tick++) onTick();
-    if (!this.#isStopped) this.#options.afterTicks();
-    const idleTicks = Math.min(heartbeatTicks, IDLE_TICKS_MAX);
-    const role = this.#isStopped ? null : idleRole();
-    if (role === "leader") this.#sleep(idleTicks);
-    else if (role === "follower" && this.#hasHeardLeader) {
-      this.#sleep(idleTicks + HEARTBEAT_SLACK_TICKS);
-    } else this.#sleep(1);
-    this.#hasHeardLeader = false;
+    if (!this.#isStopped) afterTicks(Math.max(0, lateMs));
+    if (this.#isStopped) return;
+    this.#sleep(Math.max(1, Math.min(ticksUntilDue(), this.#sleepTicksMax)));
   }
 }

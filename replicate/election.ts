@@ -50,6 +50,11 @@ export class Election {
     return this.#elapsedTicks < this.#ticksMin;
   }
 
+  /** In how many ticks the election timeout ends. */
+  get ticksLeft(): number {
+    return this.#timeoutTicks - this.#elapsedTicks;
+  }
+
   /** Advances the timer; true if the timeout has passed and the replica must campaign. */
   tick(): boolean {
     this.#elapsedTicks += 1;

@@ -136,6 +136,10 @@ export class Leader {
     return this.#host.log.commit >= this.#termStartIndex;
   }
 
+  get ticksUntilHeartbeat(): number {
+    return this.#options.heartbeatTicks - this.#heartbeatElapsed;
+  }
+
   /**
    * Advances the timers for heartbeats and for a transfer. Resigns if no majority has responded
    * within an election timeout, so that the clients of a leader that is cut off look for another

@@ -47,6 +47,8 @@ export interface ReplicaStatus {
    * `effect.ts`). The group must then flush again, or the follower would never get them.
    */
   readonly isWithholding: boolean;
+  /** In how many ticks a leader sends its heartbeats, or another replica campaigns. */
+  readonly ticksUntilDue: number;
   /** True if this replica leads and no leadership transfer is in progress. */
   readonly canPropose: boolean;
   /**

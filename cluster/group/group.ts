@@ -181,6 +181,20 @@ export class Group {
     return this.#parts.clock.givenTicks;
   }
 
+  /**
+   * In how many ticks this replica next has work (`../ticker.ts`). While ticks wait for the next
+   * cycle, the deadline isn't known yet: ask again after that cycle.
+   */
+  get ticksUntilDue(): number {
+    const { clock } = this.#parts;
+    if (this.#core.leader === null || this.rowRemoval.isRunning) return 1;
+    if (clock.givenTicks > clock.ticks) return Infinity;
+    return Math.min(
+      this.quiescence.isQuiescent ? Infinity : this.#core.ticksUntilDue,
+      this.#leading?.duties.ticksUntilDue ?? Infinity,
+    );
+  }
+
   /** The number of writes and reads without a result. */
   get pending() {
     const { size: proposals, bytes: proposalBytes } = this.#parts.proposals;
@@ -234,7 +248,7 @@ export class Group {
     this.#quota = quota;
   }
 
-  /** Call every `settings.tickMs`. */
+  /** Call once for each `settings.tickMs` that has passed. */
   tick(): void {
     if (this.quiescence.tick()) return this.#onQuiescentTick();
     this.#parts.clock.tickGiven();

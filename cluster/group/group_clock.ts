@@ -38,6 +38,7 @@ export interface GroupClockOptions {
     Store,
     | "timeMs"
     | "wallTimeMs"
+    | "dueLogMs"
     | "dueWallMs"
     | "nextLeaseDeadlineMs"
     | "hasExpired"
@@ -107,6 +108,17 @@ export class GroupClock {
     const lateTicks = Math.floor(outputs.sinceTickMs() / tickMs);
     return this.#givenTicks + lateTicks +
       Math.max(1, Math.floor(timeoutMs / tickMs));
+  }
+
+  /** How many ticks after the last tick a lease, a key or a timer of a queue ends. */
+  get ticksUntilExpiry(): number {
+    const { logClock, outputs, settings, store } = this.#options;
+    const { dueLogMs, dueWallMs } = store();
+    const untilWallMs = dueWallMs === Infinity
+      ? Infinity
+      : dueWallMs - this.wallMs + outputs.sinceTickMs();
+    const untilMs = Math.min(dueLogMs - logClock.timeMs, untilWallMs);
+    return Math.ceil(untilMs / settings.tickMs);
   }
 
   /** The Unix time by the clocks of a majority; null if too few clocks have been heard. */

@@ -46,7 +46,7 @@ export interface LeaderDutiesOptions {
   readonly timeline: Timeline;
   readonly clock: Pick<
     GroupClock,
-    "majorityWallMs" | "hasExpired" | "detectStep"
+    "majorityWallMs" | "ticksUntilExpiry" | "hasExpired" | "detectStep"
   >;
   readonly logClock: Pick<
     LogClock,
@@ -84,6 +84,12 @@ export class LeaderDuties {
     const { clock, planner, series } = this.#options;
     return clock.hasExpired() || this.#isLogTimeDue || planner.isReviewing ||
       series.some((steps) => steps.isDue);
+  }
+
+  /** In how many ticks something expires, or long work takes its next step. */
+  get ticksUntilDue(): number {
+    const { clock, series } = this.#options;
+    return series.some((steps) => steps.isDue) ? 1 : clock.ticksUntilExpiry;
   }
 
   /** Call on each tick. Proposes what is due, except for compactions. */

@@ -86,6 +86,11 @@ export class Splits {
     this.pauses = new SplitPauses({ ...options, knowsLeader });
   }
 
+  /** True while any database of the cluster is splitting. */
+  get isUnderWay(): boolean {
+    return this.#options.main.catalogue.splittingDatabases().length > 0;
+  }
+
   /** Call on every tick. */
   tick(): void {
     this.children.advance();

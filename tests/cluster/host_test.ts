@@ -37,7 +37,7 @@ async function openHost(directory: string) {
     { isInitialMember: true },
   );
   const logger = new Logger({ node: "node1", sink: () => {} });
-  const metrics = new NodeMetrics(config.settings);
+  const metrics = new NodeMetrics();
   const { processEnvironment } = await import("../../cluster/environment.ts");
   const environment = processEnvironment(directory, {
     timeZones: () => BUILT_IN_ZONES,

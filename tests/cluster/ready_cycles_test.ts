@@ -12,6 +12,7 @@ Deno.test("cycles: a group that is closed in the middle of a cycle doesn't conti
   const cycles = new ReadyCycles({
     clock: { nextIteration },
     flush() {},
+    afterCycle() {},
     maintenance: { hasIdleWork: () => true, onIdle() {} },
     onFailure(error) {
       throw error;

@@ -1,12 +1,12 @@
 import { assertEquals, assertLessOrEqual } from "@std/assert";
 import type { Clock } from "../../base/clock.ts";
-import { Ticker, type TickerOptions } from "../../cluster/ticker.ts";
+import { Ticker } from "../../cluster/ticker.ts";
 import { Clock as Events } from "../sim/clock.ts";
 
 /** A started ticker with 50 ms per tick, which records when its ticks run. */
-function start(role: ReturnType<TickerOptions["idleRole"]>) {
+function start(dueTicks: number) {
   const events = new Events();
-  const node = { role, ticksMs: [] as number[], stalledMs: 0 };
+  const node = { dueTicks, ticksMs: [] as number[], lateMs: 0, stalledMs: 0 };
   const nowMs = () => events.nowMs + node.stalledMs;
   const after = (delayMs: number, run: () => void) => {
     let isCancelled = false;
@@ -16,10 +16,10 @@ function start(role: ReturnType<TickerOptions["idleRole"]>) {
   const afterPoll = (run: () => void) => after(0, run);
   const ticker = new Ticker({
     clock: { nowMs, after, afterPoll } as Partial<Clock> as Clock,
-    settings: { tickMs: 50, heartbeatTicks: 2 },
+    settings: { tickMs: 50, electionTicksMin: 10 },
     onTick: () => node.ticksMs.push(nowMs()),
-    afterTicks() {},
-    idleRole: () => node.role,
+    afterTicks: (lateMs) => node.lateMs += lateMs,
+    ticksUntilDue: () => node.dueTicks,
   });
   ticker.start();
   const runUntil = (timeMs: number) => {
@@ -28,60 +28,61 @@ function start(role: ReturnType<TickerOptions["idleRole"]>) {
   return { node, ticker, runUntil };
 }
 
-Deno.test("ticker: an idle leader has as many ticks as a busy node, and wakes half as often", () => {
-  const { node, runUntil } = start("leader");
+Deno.test("ticker: a node sleeps until its deadline, and neither loses a tick nor counts as late", () => {
+  const { node, runUntil } = start(2);
   runUntil(250);
-  node.role = null;
+  node.dueTicks = 1;
   runUntil(450);
   assertEquals(node.ticksMs, [50, 150, 150, 250, 250, 350, 350, 400, 450]);
+  assertEquals(node.lateMs, 0);
+  node.stalledMs = 30;
+  runUntil(500);
+  assertEquals(node.lateMs, 30);
 });
 
-Deno.test("ticker: an idle follower ticks when heartbeats arrive, and one by one once they stop", () => {
-  const { node, ticker, runUntil } = start("follower");
+Deno.test("ticker: a node without a deadline ticks when messages arrive, or after its longest sleep", () => {
+  const { node, ticker, runUntil } = start(Infinity);
   for (const timeMs of [20, 120, 220]) {
     runUntil(timeMs);
-    ticker.onMessages({ isFromLeader: true });
+    ticker.onMessages();
   }
-  runUntil(460);
-  ticker.onMessages({ isFromLeader: false });
   runUntil(550);
-  assertEquals(node.ticksMs, [
-    50,
-    120,
-    220,
-    220,
-    400,
-    400,
-    400,
-    400,
-    450,
-    500,
-    550,
-  ]);
+  assertEquals(node.ticksMs, [50, 120, 220, 220, 400, 400, 400, 400]);
+});
+
+Deno.test("ticker: a new deadline shortens the sleep, also if it has passed already", () => {
+  const { node, ticker, runUntil } = start(Infinity);
+  runUntil(60);
+  ticker.wakeFor({ ticksUntilDue: 2 });
+  ticker.wakeFor({ ticksUntilDue: 3 });
+  runUntil(310);
+  ticker.wakeFor({ ticksUntilDue: -5 });
+  runUntil(400);
+  assertEquals(node.ticksMs, [50, 150, 150, 311, 311, 311]);
 });
 
 Deno.test("ticker: the time that it counts never runs faster than the clock, however late its timer is", () => {
-  for (const role of [null, "leader"] as const) {
+  for (const dueTicks of [1, 2, Infinity]) {
     for (const lateMs of [10, 40, 90, 140, 1020]) {
-      const { node, ticker, runUntil } = start(role);
+      const { node, ticker, runUntil } = start(dueTicks);
       const countedMs = () => 50 * node.ticksMs.length + ticker.sinceTickMs;
       runUntil(149);
       node.stalledMs = lateMs;
       const beforeMs = countedMs();
       runUntil(1149);
-      assertLessOrEqual(countedMs() - beforeMs, 1000, `${role}, ${lateMs}`);
+      assertLessOrEqual(countedMs() - beforeMs, 1000, `${dueTicks}, ${lateMs}`);
     }
   }
 });
 
 Deno.test("ticker: after a stall, no node catches up on half an election timeout", () => {
-  for (const role of [null, "leader", "follower"] as const) {
-    const { node, ticker, runUntil } = start(role);
-    ticker.onMessages({ isFromLeader: true });
+  for (const dueTicks of [1, 2, Infinity]) {
+    const { node, ticker, runUntil } = start(dueTicks);
+    ticker.onMessages();
     runUntil(50);
     node.stalledMs = 10_000;
     node.ticksMs.length = 0;
-    ticker.onMessages({ isFromLeader: true });
+    ticker.onMessages();
     runUntil(100);
     assertLessOrEqual(node.ticksMs.length, 4);
     ticker.stop();

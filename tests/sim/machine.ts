@@ -143,7 +143,7 @@ export class Process implements Clock {
     this.#cluster = cluster;
     this.#rate = cluster.plan.clockRates[cluster.machines.indexOf(machine)]! /
       1000;
-    this.#metrics = new NodeMetrics(cluster.config.settings);
+    this.#metrics = new NodeMetrics();
     this.#known = new KnownMembers(name, {
       readJson: () => directory.peers,
       writeJson: (_path, peers) => directory.peers = structuredClone(peers),
