@@ -6,9 +6,9 @@
  * Each leaf counts its live keys, so that a range is counted without visiting all its keys. It also
  * knows the revision of its last change, so that a search for changes skips unchanged leaves.
  *
- * A leaf marks which of its keys are live, so that a read passes deleted keys without looking at
- * their records. Each change of an indexed field leaves a deleted entry behind, so a secondary
- * index soon has hundreds of deleted keys for each live key.
+ * Bits mark the live keys of each leaf, and the leaves with live keys, so that a read jumps over
+ * deleted keys. Each change of an indexed field leaves a deleted entry behind, so a secondary index
+ * soon has hundreds of deleted keys for each live key.
  *
  * ```text
  *   leaves   ids     7 4 9      2 5      1 8 3 6
@@ -25,6 +25,7 @@ import { assert } from "../../base/errors.ts";
 import type { Mutable } from "../../base/protobuf.ts";
 import { BOOKKEEPING_HEAD_BYTES } from "../../proto/formats/bookkeeping.ts";
 import { endOf, type KeyRange } from "../range.ts";
+import { BitList } from "./bit_list.ts";
 import { type KeyArena, KeyView } from "./key_arena.ts";
 
 /** A full leaf is divided into two halves. */
@@ -43,8 +44,8 @@ const CHUNK_IDS = 1 << CHUNK_BITS;
 
 class Leaf {
   readonly ids = new Int32Array(LEAF_IDS_MAX);
-  /** For each of `ids`, 1 if its key exists now, and otherwise 0. */
-  readonly liveMarks = new Uint8Array(LEAF_IDS_MAX);
+  /** For each of `ids`, whether its key exists now. */
+  readonly liveMarks = new BitList(LEAF_IDS_MAX);
   size = 0;
   live = 0;
   /** No key of this leaf has changed after this revision. */
@@ -58,20 +59,21 @@ class Leaf {
     this.number = number;
   }
 
-  /** Counts the keys that exist now among the first `end` ids. */
-  liveBefore(end: number): number {
-    let count = 0;
-    for (let at = 0; at < end; at++) count += this.liveMarks[at]!;
-    return count;
+  insert(at: number, id: number, isLive: boolean): void {
+    if (at < this.size) {
+      this.ids.copyWithin(at + 1, at, this.size);
+      this.liveMarks.insert(at, isLive);
+    } else this.liveMarks.set(at, isLive);
+    this.ids[at] = id;
+    this.size++;
+    if (isLive) this.live++;
   }
 
-  /** Moves the ids from `start` on by one place, to open or close a gap. */
-  moveTail(start: number, by: 1 | -1): void {
-    if (start < this.size) {
-      this.ids.copyWithin(start + by, start, this.size);
-      this.liveMarks.copyWithin(start + by, start, this.size);
-    }
-    this.size += by;
+  /** Removes the id of a deleted key. */
+  remove(id: number): void {
+    const at = this.ids.indexOf(id);
+    this.ids.copyWithin(at, at + 1, this.size--);
+    this.liveMarks.remove(at);
   }
 }
 
@@ -104,10 +106,18 @@ export interface VisitOptions {
 
 const sought = new KeyView();
 
+/** The nearest marked place from `at` on, or -1. Without marks, every place counts. */
+function seek(marks: BitList | null, at: number, step: 1 | -1): number {
+  if (marks === null) return at;
+  return step === 1 ? marks.next(at) : marks.previous(at);
+}
+
 export class KeyOrder {
   readonly #options: KeyOrderOptions;
   /** The leaves in use, sorted by their keys. A leaf is empty only if there are no keys at all. */
   readonly #leaves = [new Leaf(0)];
+  /** For each of `#leaves`, whether it has a live key. */
+  readonly #liveLeaves = new BitList(1);
   /** All leaves by number, including unused leaves. */
   readonly #allLeaves = [...this.#leaves];
   readonly #unusedLeaves: Leaf[] = [];
@@ -148,11 +158,8 @@ export class KeyOrder {
     }
     guess.leaf = index;
     guess.at = at + 1;
-    const mark = Number(this.#options.isLive(id));
-    leaf.moveTail(at, 1);
-    leaf.ids[at] = id;
-    leaf.liveMarks[at] = mark;
-    leaf.live += mark;
+    leaf.insert(at, id, this.#options.isLive(id));
+    this.#liveLeaves.set(index, leaf.live > 0);
     this.#setLeaf(id, leaf);
   }
 
@@ -163,18 +170,19 @@ export class KeyOrder {
   push(id: number): void {
     let leaf = this.#leaves.at(-1)!;
     if (leaf.size >= PUSHED_IDS_MAX) this.#leaves.push(leaf = this.#newLeaf());
-    leaf.liveMarks[leaf.size] = 1;
-    leaf.ids[leaf.size++] = id;
-    leaf.live++;
+    leaf.insert(leaf.size, id, true);
+    this.#liveLeaves.set(this.#leaves.length - 1, true);
     this.#setLeaf(id, leaf);
   }
 
   /** Removes an id. Its key must have been deleted, since the count of live keys doesn't change. */
   delete(id: number): void {
     const leaf = this.#leaf(id);
-    leaf.moveTail(leaf.ids.indexOf(id) + 1, -1);
+    leaf.remove(id);
     if (leaf.size > 0 || this.#leaves.length === 1) return;
-    this.#leaves.splice(this.#leaves.indexOf(leaf), 1);
+    const index = this.#leaves.indexOf(leaf);
+    this.#leaves.splice(index, 1);
+    this.#liveLeaves.remove(index);
     this.#unusedLeaves.push(leaf);
   }
 
@@ -184,8 +192,11 @@ export class KeyOrder {
    */
   addLive(id: number, change: 1 | -1): void {
     const leaf = this.#leaf(id);
-    leaf.liveMarks[leaf.ids.indexOf(id)]! += change;
+    const isLive = change === 1;
+    leaf.liveMarks.set(leaf.ids.indexOf(id), isLive);
     leaf.live += change;
+    const isFirstOrLast = leaf.live === (isLive ? 1 : 0);
+    if (isFirstOrLast) this.#liveLeaves.set(this.#leaves.indexOf(leaf), isLive);
   }
 
   /**
@@ -226,16 +237,20 @@ export class KeyOrder {
     { liveAt = -1, changedFrom = 0, reverse = false }: VisitOptions = {},
   ): void {
     const { first, end } = this.#cursorsOf(range);
-    for (let step = first.leaf; step <= end.leaf; step++) {
-      const leaf = reverse ? first.leaf + end.leaf - step : step;
+    const step = reverse ? -1 : 1;
+    const leafMarks = liveAt === Infinity ? this.#liveLeaves : null;
+    for (let leaf = reverse ? end.leaf : first.leaf;; leaf += step) {
+      leaf = seek(leafMarks, leaf, step);
+      if (leaf < first.leaf || leaf > end.leaf) return;
       const { ids, liveMarks, size, live, revision } = this.#leaves[leaf]!;
       const onlyLive = revision <= liveAt;
       if (onlyLive && live === 0 || revision < changedFrom) continue;
+      const marks = onlyLive && live < size ? liveMarks : null;
       const start = leaf === first.leaf ? first.at : 0;
       const stop = leaf === end.leaf ? end.at : size;
-      for (let next = start; next < stop; next++) {
-        const at = reverse ? start + stop - 1 - next : next;
-        if (onlyLive && liveMarks[at] === 0) continue;
+      for (let at = reverse ? stop - 1 : start;; at += step) {
+        at = seek(marks, at, step);
+        if (at < start || at >= stop) break;
         if (!visit(ids[at]!)) return;
       }
     }
@@ -245,10 +260,12 @@ export class KeyOrder {
   count(range: KeyRange): number {
     const { first, end } = this.#cursorsOf(range);
     if (first.leaf > end.leaf) return 0;
-    let count = this.#leaves[end.leaf]!.liveBefore(end.at) -
-      this.#leaves[first.leaf]!.liveBefore(first.at);
-    for (let leaf = first.leaf; leaf < end.leaf; leaf++) {
+    let count = this.#leaves[end.leaf]!.liveMarks.countBefore(end.at) -
+      this.#leaves[first.leaf]!.liveMarks.countBefore(first.at);
+    let leaf = this.#liveLeaves.next(first.leaf);
+    while (leaf >= 0 && leaf < end.leaf) {
       count += this.#leaves[leaf]!.live;
+      leaf = this.#liveLeaves.next(leaf + 1);
     }
     return Math.max(0, count);
   }
@@ -349,15 +366,17 @@ export class KeyOrder {
     const leaf = this.#leaves[index]!;
     const next = this.#newLeaf();
     const half = leaf.size >>> 1;
-    next.ids.set(leaf.ids.subarray(half, leaf.size));
-    next.liveMarks.set(leaf.liveMarks.subarray(half, leaf.size));
-    next.size = leaf.size - half;
+    for (let at = half; at < leaf.size; at++) {
+      next.insert(next.size, leaf.ids[at]!, leaf.liveMarks.has(at));
+      leaf.liveMarks.set(at, false);
+      this.#setLeaf(leaf.ids[at]!, next);
+    }
     next.revision = leaf.revision;
     leaf.size = half;
-    for (let at = 0; at < next.size; at++) this.#setLeaf(next.ids[at]!, next);
-    next.live = next.liveBefore(next.size);
     leaf.live -= next.live;
     this.#leaves.splice(index + 1, 0, next);
+    this.#liveLeaves.set(index, leaf.live > 0);
+    this.#liveLeaves.insert(index + 1, next.live > 0);
     return next;
   }
 
@@ -381,16 +400,20 @@ export class KeyOrder {
   assertInvariants(): void {
     const { keys, isLive } = this.#options;
     let previous: string | null = null;
-    for (const leaf of this.#leaves) {
+    for (const [index, leaf] of this.#leaves.entries()) {
+      assert(
+        this.#liveLeaves.has(index) === leaf.live > 0,
+        `Wrong mark of leaf ${index}`,
+      );
       const ids = leaf.ids.subarray(0, leaf.size);
       assert(ids.length > 0 || this.#leaves.length === 1, "An empty leaf");
       assert(
-        leaf.liveBefore(leaf.size) === leaf.live,
+        leaf.liveMarks.countBefore(leaf.size) === leaf.live,
         `A leaf counts ${leaf.live} existing keys`,
       );
       for (const [at, id] of ids.entries()) {
         const key = keys.key(id);
-        assert(leaf.liveMarks[at] === Number(isLive(id)), `Wrong mark: ${key}`);
+        assert(leaf.liveMarks.has(at) === isLive(id), `Wrong mark: ${key}`);
         assert(previous === null || previous < key, `Out of order: ${key}`);
         assert(this.#leaf(id) === leaf, `In another leaf: ${key}`);
         previous = key;
