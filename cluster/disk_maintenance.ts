@@ -163,15 +163,20 @@ export class DiskMaintenance {
       this.#measureRoomBytes(this.#options.replicas()) >= ROOM_BYTES.headroom;
   }
 
+  /** True while the disk is full or may soon be, so that each tick must check its free space. */
+  get mayFill(): boolean {
+    const isAmple = this.#ticks > SPACE_RETRY_TICKS &&
+      this.#roomBytes >= ROOM_BYTES.ample;
+    return this.#isFull || this.#options.replicas()
+      .some(({ disk }) => disk.full || disk.dirty && !isAmple);
+  }
+
   /** Call on every tick. */
   tick(): void {
     const all = this.#options.replicas();
     this.#ticks++;
     const isCheckDue = this.#ticks % SPACE_RETRY_TICKS === 0;
-    const isAmple = this.#ticks > SPACE_RETRY_TICKS &&
-      this.#roomBytes >= ROOM_BYTES.ample;
-    const mayFill = all.some(({ disk }) => disk.full || disk.dirty && !isAmple);
-    if (isCheckDue || this.#isFull || mayFill) {
+    if (isCheckDue || this.mayFill) {
       this.#checkSpace(all);
     }
     if (this.#ticks % RELEASE_TICKS === 0 || isCheckDue && this.isTight) {

@@ -348,12 +348,11 @@ export class NodeHost<N extends Network = Network> {
   /** The earliest deadline of the parts. Some work, such as a split, goes on in every tick. */
   get #ticksUntilDue(): number {
     const needsEachTick = this.#isStopping || !this.health.wasReady ||
-      this.#splits.isUnderWay ||
-      this.memory.isTight || this.maintenance.isTight;
+      this.#splits.isUnderWay || this.maintenance.mayFill;
     if (needsEachTick) return 1;
     return this.replicas.all.reduce(
       (ticks, { group }) => Math.min(ticks, group.ticksUntilDue),
-      this.#heartbeats.ticksUntilDue,
+      Math.min(this.#heartbeats.ticksUntilDue, this.memory.ticksUntilDue),
     );
   }
 

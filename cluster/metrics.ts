@@ -80,7 +80,7 @@ export class NodeMetrics {
 
   /** Records how late the node woke, and counts changes of the leader of `default`. */
   woke({ lateMs, leader }: { lateMs: number; leader: string | null }): void {
-    this.#loopDelays.observe(lateMs / 1000);
+    this.#loopDelays.observe(Math.max(0, lateMs) / 1000);
     if (leader === null || leader === this.#leader) return;
     this.#leader = leader;
     this.#leaderChanges++;
@@ -249,7 +249,7 @@ export class NodeMetrics {
         connections,
       ],
       dkv_event_loop_delay_seconds: [
-        "How late timers run. Requests have to wait just as long.",
+        "How late timers run. Requests have to wait at least as long.",
         this.#loopDelays,
       ],
       dkv_cluster_version_max: [

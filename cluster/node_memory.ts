@@ -123,11 +123,12 @@ export class NodeMemory {
     this.#options = options;
   }
 
-  /** True while the process is so near its limit that each tick may have to collect garbage. */
-  get isTight(): boolean {
+  /** In how many ticks the process may be so large that it must collect garbage. */
+  get ticksUntilDue(): number {
     const { process } = this.#options;
-    return process !== undefined &&
-      this.#rssBytesMax >= PROCESS_PARTS.collect * process.bytesMax;
+    if (process === undefined) return Infinity;
+    const collectBytes = PROCESS_PARTS.collect * process.bytesMax;
+    return Math.ceil((collectBytes - this.#rssBytesMax) / GROWTH_BYTES_MAX);
   }
 
   /** Collects garbage if memory is short. Call in every tick: large values make garbage fast. */

@@ -10,7 +10,7 @@
  * ```
  *
  * Regular checks, such as that of the free disk space, state no deadline. They run at the next
- * wake-up, which is at most `SLEEP_TICKS_MAX` away.
+ * wake-up, which is at most three ticks away.
  *
  * @module
  */
@@ -18,8 +18,12 @@
 import type { Cancel, Clock } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
 
-/** The longest sleep. By default it lasts two heartbeats, so a follower's timer never fires. */
-const SLEEP_TICKS_MAX = 4;
+/**
+ * The most ticks that run at once. A sleep is at least one tick shorter, so that a slightly late
+ * timer loses no time. By default, the leader's next heartbeat still comes before a follower's
+ * timer.
+ */
+const CATCH_UP_TICKS_MAX = 4;
 
 export interface TickerOptions {
   readonly clock: Clock;
@@ -27,7 +31,8 @@ export interface TickerOptions {
   readonly onTick: () => void;
   /**
    * Called once after all ticks of a wake-up, for the work that doesn't count ticks. `lateMs` is
-   * how long after the planned end of its sleep the node woke.
+   * how long after the planned end of its sleep the node woke; negative if a message woke it
+   * earlier.
    */
   readonly afterTicks: (lateMs: number) => void;
   /** In how many ticks a part of the node next has work; Infinity if none has a deadline. */
@@ -36,7 +41,7 @@ export interface TickerOptions {
 
 export class Ticker {
   readonly #options: TickerOptions;
-  /** At most half an election timeout, because a stalled node catches up on as many ticks. */
+  /** Less than half an election timeout, because a stalled node catches up on as many ticks. */
   readonly #sleepTicksMax: number;
   #lastTickMs: number;
   /** For how many ticks the timer was set. */
@@ -47,7 +52,7 @@ export class Ticker {
   constructor(options: TickerOptions) {
     this.#options = options;
     const halfTimeoutTicks = Math.floor(options.settings.electionTicksMin / 2);
-    this.#sleepTicksMax = Math.min(SLEEP_TICKS_MAX, halfTimeoutTicks);
+    this.#sleepTicksMax = Math.min(CATCH_UP_TICKS_MAX, halfTimeoutTicks) - 1;
     this.#lastTickMs = options.clock.nowMs();
   }
 
@@ -99,7 +104,7 @@ export class Ticker {
    * waiting heartbeats, and it would take its leader for dead.
    */
   get #ticksMax(): number {
-    return Math.min(this.#sleepTicks + 1, this.#sleepTicksMax);
+    return this.#sleepTicks + 1;
   }
 
   get #dueTicks(): number {
@@ -142,7 +147,7 @@ export class Ticker {
     if (count === this.#ticksMax) this.#lastTickMs = nowMs;
     else this.#lastTickMs += count * tickMs;
     for (let tick = 0; tick < count && !this.#isStopped; tick++) onTick();
-    if (!this.#isStopped) afterTicks(Math.max(0, lateMs));
+    if (!this.#isStopped) afterTicks(lateMs);
     if (this.#isStopped) return;
     this.#sleep(Math.max(1, Math.min(ticksUntilDue(), this.#sleepTicksMax)));
   }

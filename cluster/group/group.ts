@@ -186,13 +186,14 @@ export class Group {
    * cycle, the deadline isn't known yet: ask again after that cycle.
    */
   get ticksUntilDue(): number {
-    const { clock } = this.#parts;
+    const { clock, proposals, reads } = this.#parts;
     if (this.#core.leader === null || this.rowRemoval.isRunning) return 1;
     if (clock.givenTicks > clock.ticks) return Infinity;
-    return Math.min(
-      this.quiescence.isQuiescent ? Infinity : this.#core.ticksUntilDue,
-      this.#leading?.duties.ticksUntilDue ?? Infinity,
-    );
+    const dutyTicks = this.#leading?.duties.ticksUntilDue ?? Infinity;
+    if (this.quiescence.isQuiescent) return dutyTicks;
+    const timeoutTicks = Math.min(proposals.dueTick, reads.dueTick) -
+      clock.ticks;
+    return Math.min(this.#core.ticksUntilDue, dutyTicks, timeoutTicks);
   }
 
   /** The number of writes and reads without a result. */

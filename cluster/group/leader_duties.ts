@@ -54,7 +54,7 @@ export interface LeaderDutiesOptions {
   >;
   readonly batcher: Pick<Batcher, "appendStamp" | "isVersionOutdated">;
   readonly proposals: Pick<Proposals, "queued">;
-  readonly planner: Pick<SchedulePlanner, "tick" | "isReviewing">;
+  readonly planner: Pick<SchedulePlanner, "tick" | "isBusy" | "isReviewing">;
   /** The long work that goes through the log in steps: for indexes, and after a split. */
   readonly series: readonly Pick<StepSeries, "tick" | "isDue">[];
   /** Proposes a command in the name of this node, and logs a failure. */
@@ -88,8 +88,9 @@ export class LeaderDuties {
 
   /** In how many ticks something expires, or long work takes its next step. */
   get ticksUntilDue(): number {
-    const { clock, series } = this.#options;
-    return series.some((steps) => steps.isDue) ? 1 : clock.ticksUntilExpiry;
+    const { clock, planner, series } = this.#options;
+    const isBusy = planner.isBusy || series.some((steps) => steps.isDue);
+    return isBusy ? 1 : clock.ticksUntilExpiry;
   }
 
   /** Call on each tick. Proposes what is due, except for compactions. */

@@ -51,6 +51,7 @@ export class PendingReads {
   #rounds: Round[] = [];
   #lastId: number;
   #size = 0;
+  #dueTick = Infinity;
 
   constructor(options: { budget: Budget; firstId: number }) {
     this.#budget = options.budget;
@@ -73,6 +74,7 @@ export class PendingReads {
     this.#size++;
     this.#budget.charge(1);
     const read = { done, deadlineTick, onEnd: null };
+    this.#dueTick = Math.min(this.#dueTick, deadlineTick);
     this.#waiting.push(read);
     return read;
   }
@@ -129,13 +131,20 @@ export class PendingReads {
     return taken;
   }
 
+  /** No read times out before this tick. */
+  get dueTick(): number {
+    return this.#dueTick;
+  }
+
   /** Ends the reads whose deadline has passed. */
   expire(tick: number, error?: DkvError): void {
-    if (this.#size === 0) return;
+    if (tick < this.#dueTick) return;
+    this.#dueTick = Infinity;
     const expired = new Map<Read, string>();
     const withoutExpired = (reads: Read[], reason: string) =>
       reads.filter((read) => {
         if (read.deadlineTick <= tick) expired.set(read, reason);
+        else this.#dueTick = Math.min(this.#dueTick, read.deadlineTick);
         return read.deadlineTick > tick;
       });
     this.#waiting = withoutExpired(this.#waiting, NOT_CONFIRMED);

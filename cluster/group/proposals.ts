@@ -251,6 +251,11 @@ export class Proposals {
     if (lost.length > 0) this.#queue = [...lost, ...this.#queue];
   }
 
+  /** No proposal times out before this tick. */
+  get dueTick(): number {
+    return this.#dueTick;
+  }
+
   /** Ends the proposals whose deadline has passed. */
   expire(tick: number): void {
     if (tick < this.#dueTick) return;

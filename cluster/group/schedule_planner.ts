@@ -102,6 +102,7 @@ export class SchedulePlanner {
    * even if the timer has been proposed, because proposals can fail.
    */
   #hasSeenOverdue = false;
+  #hasProposed = false;
 
   constructor(options: SchedulePlannerOptions) {
     this.#options = options;
@@ -117,6 +118,11 @@ export class SchedulePlanner {
         this.#mayHaveOverdue);
   }
 
+  /** True if the last tick had work. A tick plans only a few schedules, so more may be waiting. */
+  get isBusy(): boolean {
+    return this.#hasProposed || this.#review?.rest !== null;
+  }
+
   /** Call on each tick. Proposing the same time again has no effect. */
   tick(): void {
     const store = this.#options.store();
@@ -126,7 +132,8 @@ export class SchedulePlanner {
       .map((timer) => this.#plan(timer));
     occurrences.push(...this.#continueReview(this.#review!));
     occurrences.push(...this.#continueSearch());
-    if (occurrences.length === 0) return;
+    this.#hasProposed = occurrences.length > 0;
+    if (!this.#hasProposed) return;
     this.#options.propose({ type: "planSchedules", occurrences });
   }
 

@@ -46,8 +46,8 @@ Deno.test("ticker: a node without a deadline ticks when messages arrive, or afte
     runUntil(timeMs);
     ticker.onMessages();
   }
-  runUntil(550);
-  assertEquals(node.ticksMs, [50, 120, 220, 220, 400, 400, 400, 400]);
+  runUntil(450);
+  assertEquals(node.ticksMs, [50, 120, 220, 220, 350, 350, 350]);
 });
 
 Deno.test("ticker: a new deadline shortens the sleep, also if it has passed already", () => {
@@ -55,10 +55,10 @@ Deno.test("ticker: a new deadline shortens the sleep, also if it has passed alre
   runUntil(60);
   ticker.wakeFor({ ticksUntilDue: 2 });
   ticker.wakeFor({ ticksUntilDue: 3 });
-  runUntil(310);
+  runUntil(260);
   ticker.wakeFor({ ticksUntilDue: -5 });
-  runUntil(400);
-  assertEquals(node.ticksMs, [50, 150, 150, 311, 311, 311]);
+  runUntil(350);
+  assertEquals(node.ticksMs, [50, 150, 150, 261, 261]);
 });
 
 Deno.test("ticker: the time that it counts never runs faster than the clock, however late its timer is", () => {
