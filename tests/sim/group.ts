@@ -358,8 +358,15 @@ export class SimGroup {
 
   #onPause({ machine, machine: { process }, group }: SimReplica): void {
     this.cluster.count("pauses in entries");
+    if (!process?.crashesInEntry) return;
+    // The next step is scheduled already, and would nearly always finish the entry before the
+    // crash.
+    process.pausedUntilMs = Math.max(
+      process.pausedUntilMs,
+      this.clock.nowMs + 1,
+    );
     this.clock.after(0, () => {
-      if (machine.process !== process || !process?.crashesInEntry) return;
+      if (machine.process !== process || !process.crashesInEntry) return;
       if (!group!.store.isPaused) return;
       this.cluster.count("crashes in entries");
       machine.crash("crash in an entry");
