@@ -62,11 +62,12 @@ export class HandlerPool {
       const session = this.#nextSession();
       if (session === undefined) return;
       const held = session.next!;
-      const { message: { crashes }, source: { tenant } } = held;
+      const { crashes } = held.message;
+      const { isShared } = session.route;
       const nowMs = performance.now();
-      if (tenant !== undefined && this.#mustWait(held, nowMs)) return;
+      if (isShared && this.#mustWait(held, nowMs)) return;
       if (!claimTurn(nowMs, this.dispatch)) return;
-      this.#isolated = tenant === undefined || crashes === undefined
+      this.#isolated = !isShared || crashes === undefined
         ? null
         : { held, endMs: nowMs + reservedMsOf(crashes) };
       this.#handlers++;

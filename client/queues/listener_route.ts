@@ -17,13 +17,15 @@ export interface MessageSource {
   readonly queue: Key;
   /** The transactions of the message's handler have the prefix of these requests. */
   readonly requests: Requests;
-  /** Only for a listener of all tenants. Null if the name of the tenant isn't UTF-8. */
-  readonly tenant?: string | null;
+  /** Only for a listener of all tenants, and only if the tenant's name is UTF-8. */
+  readonly tenant?: string | undefined;
 }
 
 export interface ListenerRoute {
   /** The path of the queue, or of the declaration for every tenant. */
   readonly queue: Key;
+  /** True for a listener of all tenants. */
+  readonly isShared: boolean;
   /** Opens the streams. */
   readonly streams: Pick<Owner, "retry">;
   /** Renews the lease, wherever splits have taken the lease. */
@@ -47,6 +49,7 @@ export function routeOfQueue(requests: Requests, queue: Key): ListenerRoute {
   const source = { queue, requests };
   return {
     queue,
+    isShared: false,
     streams: owner,
     leaseOwner: owner,
     sourceOf: () => source,

@@ -183,9 +183,7 @@ export class ListenerSession {
 
   /** True if a crash would count against the next message while it waits (`isolation.ts`). */
   get isNextBlamable(): boolean {
-    const { next } = this;
-    return next?.message.crashes !== undefined &&
-      next.source.tenant === undefined;
+    return !this.route.isShared && this.next?.message.crashes !== undefined;
   }
 
   /** After {@linkcode dropUnstarted}: the unfinished deliveries whose attempts count. */
@@ -296,12 +294,11 @@ export class ListenerSession {
     });
     // The handler gets a copy of the value: it may change these bytes, and then run again.
     const value = new Uint8Array(delivered.value);
-    const message = new QueueMessage(delivered, value);
-    if (tenant) Object.assign(message, { tenant });
+    const message = new QueueMessage(delivered, { value, tenant });
     const { tracing } = this.#requests.connections;
     let isUnstarted = false;
     const start = async () => {
-      if (crashes !== undefined && tenant !== undefined) {
+      if (crashes !== undefined && this.route.isShared) {
         isUnstarted = !await this.#reportStart(name);
         if (isUnstarted) return;
       }
@@ -325,7 +322,7 @@ export class ListenerSession {
       if (!(error instanceof RetryAfterError)) onHandlerError(error, message);
     }
     held.session.#conclude(held, { run, thrown, isUnstarted, waitedMs });
-    if (isUnstarted && tenant !== undefined) await held.session.#keepTurn();
+    if (isUnstarted && this.route.isShared) await held.session.#keepTurn();
     this.handlers--;
     onHandlerEnd();
   }

@@ -426,7 +426,6 @@ export class QueueListener implements AsyncDisposable {
       route.stop({
         queue: route.queue,
         lease,
-        started: [],
         startedDeliveries: session.startedDeliveries,
         leave,
       });
@@ -502,5 +501,8 @@ function resolvesWithin(promise: Promise<void>, ms: number): Promise<boolean> {
 
 function warn(error: unknown, message?: QueueMessage): void {
   const what = message ? `The message ${message.id}` : "The listener";
-  emitWarning(`${what} of a queue has failed: ${inspect(error)}`);
+  const where = message?.tenant
+    ? ` of the tenant ${JSON.stringify(message.tenant)}`
+    : "";
+  emitWarning(`${what} of a queue${where} has failed: ${inspect(error)}`);
 }

@@ -161,7 +161,14 @@ export class QueueMessage {
   declare readonly tenant?: string;
 
   /** @internal */
-  constructor(message: api.QueueMessage, value: Uint8Array = message.value) {
+  constructor(
+    message: api.QueueMessage,
+    { value = message.value, tenant }: {
+      value?: Uint8Array;
+      tenant?: string | undefined;
+    } = {},
+  ) {
+    if (tenant !== undefined) this.tenant = tenant;
     this.id = message.id;
     this.value = value;
     this.state = message.state;

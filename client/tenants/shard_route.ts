@@ -28,6 +28,7 @@ export function declaredPath(name: string): Key {
 
 export class ShardRoute implements ListenerRoute {
   readonly queue: Key;
+  readonly isShared = true;
   readonly streams: ListenerRoute["streams"];
   readonly leaseOwner: Owner;
   /** These requests have no prefix. */
@@ -64,7 +65,7 @@ export class ShardRoute implements ListenerRoute {
     const text = decodeUtf8(prefix);
     const requests = this.#requests.within(text ?? prefix);
     const queue = requests.prefix.add(queuePath(this.#name));
-    return { queue, requests, tenant: text ? text.slice(0, -1) : null };
+    return { queue, requests, tenant: text?.slice(0, -1) };
   }
 
   covers(queue: Key): boolean {

@@ -106,7 +106,11 @@ export class TenantQueues<
    * Like {@linkcode Queue.listen}, for the messages of all tenants that no listener of their own
    * queue takes. A free handler goes to the tenant with the fewest running jobs, and equal tenants
    * take turns. `concurrency` limits the handlers in all shards together. But the listener holds
-   * that many messages in each shard, and the surplus waits as if it were prefetched.
+   * that many messages in each shard, and the surplus waits as if it were prefetched. The start
+   * needs all shards; afterwards, an unavailable shard holds up only its own tenants.
+   *
+   * A job whose listeners were lost twice has a listener to itself. So run two listeners, and
+   * declare a `timeLimitMs`, or such a job holds up the other tenants for as long as it runs.
    */
   async listen(
     handler: TenantHandler<Output, Results>,
@@ -161,10 +165,12 @@ export class TenantQueues<
     await this.#configure({ ...changesOf({}), undeclare: true }, options);
   }
 
-  /** Returns the declared settings, as the first shard has them. */
+  /** Returns the settings of the first shard. `isPaused` is true only if all shards are paused. */
   async settings(options: CallOptions = {}): Promise<QueueSettings> {
-    const [first] = await this.#describe(options);
-    return settingsOf(first!.settings);
+    const all = (await this.#describe(options)).map(({ settings }) =>
+      settingsOf(settings)
+    );
+    return { ...all[0]!, isPaused: all.every(({ isPaused }) => isPaused) };
   }
 
   /** Returns the first 1000 listeners of each shard. A listener appears once for each shard. */

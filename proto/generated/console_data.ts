@@ -3867,14 +3867,12 @@ export interface StopListeningRequest {
   readonly queue?: string | undefined;
   /** The lease of the listener. The request doesn't revoke it. */
   readonly lease?: bigint | undefined;
-  /**
-   * The ids of the messages that handlers have. The listener can still finish them, unless it
-   * leaves.
-   */
-  readonly started?: readonly (string)[] | undefined;
   /** Remove the listener. The started messages become ready, too, and their attempt counts. */
   readonly leave?: boolean | undefined;
-  /** Like `started`, by the `delivery` of each message. Two tenants can have the same id. */
+  /**
+   * The `delivery` of each message that a handler has. The listener can still finish these
+   * messages, unless it leaves.
+   */
   readonly startedDeliveries?: readonly (number)[] | undefined;
 }
 
@@ -3884,11 +3882,6 @@ export function writeStopListeningRequest(writer: pb.Writer, message: StopListen
   }
   if (message.lease !== undefined) {
     writer.bigint(2, message.lease);
-  }
-  if (message.started !== undefined) {
-    for (const element of message.started) {
-      writer.string(3, element);
-    }
   }
   if (message.leave !== undefined) {
     writer.boolean(4, message.leave);

@@ -3303,7 +3303,6 @@ function readOperation_changeMessages(reader: pb.Reader) {
 function readOperation_stopListening(reader: pb.Reader) {
   let $queue: StopListeningRequest["queue"] = pb.NO_BYTES;
   let $lease: StopListeningRequest["lease"] = 0n;
-  const $started: StopListeningRequest["started"][number][] = [];
   let $leave: StopListeningRequest["leave"] = false;
   const $startedDeliveries: StopListeningRequest["startedDeliveries"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -3314,15 +3313,6 @@ function readOperation_stopListening(reader: pb.Reader) {
       }
       case 16: {
         $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        reader.countElement($started);
-        $started.push(reader.string());
-        break;
-      }
-      case 32: {
-        $leave = reader.bool();
         break;
       }
       case 40: {
@@ -3339,10 +3329,14 @@ function readOperation_stopListening(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 32: {
+        $leave = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 5, 4]);
     }
   }
-  return { type: "stopListening" as const, queue: $queue, lease: $lease, started: $started, leave: $leave, startedDeliveries: $startedDeliveries };
+  return { type: "stopListening" as const, queue: $queue, lease: $lease, leave: $leave, startedDeliveries: $startedDeliveries };
 }
 
 function readOperation_schedule(reader: pb.Reader) {
@@ -9694,21 +9688,18 @@ export interface StopListeningRequest {
   readonly queue: string | Uint8Array;
   /** The lease of the listener. The request doesn't revoke it. */
   readonly lease: bigint;
-  /**
-   * The ids of the messages that handlers have. The listener can still finish them, unless it
-   * leaves.
-   */
-  readonly started: readonly (string)[];
   /** Remove the listener. The started messages become ready, too, and their attempt counts. */
   readonly leave: boolean;
-  /** Like `started`, by the `delivery` of each message. Two tenants can have the same id. */
+  /**
+   * The `delivery` of each message that a handler has. The listener can still finish these
+   * messages, unless it leaves.
+   */
   readonly startedDeliveries: readonly (number)[];
 }
 
 export function readStopListeningRequest(reader: pb.Reader): StopListeningRequest {
   let $queue: StopListeningRequest["queue"] = pb.NO_BYTES;
   let $lease: StopListeningRequest["lease"] = 0n;
-  const $started: StopListeningRequest["started"][number][] = [];
   let $leave: StopListeningRequest["leave"] = false;
   const $startedDeliveries: StopListeningRequest["startedDeliveries"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -9719,15 +9710,6 @@ export function readStopListeningRequest(reader: pb.Reader): StopListeningReques
       }
       case 16: {
         $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        reader.countElement($started);
-        $started.push(reader.string());
-        break;
-      }
-      case 32: {
-        $leave = reader.bool();
         break;
       }
       case 40: {
@@ -9744,10 +9726,14 @@ export function readStopListeningRequest(reader: pb.Reader): StopListeningReques
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 32: {
+        $leave = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 5, 4]);
     }
   }
-  return { queue: $queue, lease: $lease, started: $started, leave: $leave, startedDeliveries: $startedDeliveries };
+  return { queue: $queue, lease: $lease, leave: $leave, startedDeliveries: $startedDeliveries };
 }
 
 export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
@@ -9756,9 +9742,6 @@ export function writeStopListeningRequest(writer: pb.Writer, message: StopListen
   }
   if (message.lease !== 0n) {
     writer.bigint(2, message.lease);
-  }
-  for (const element of message.started) {
-    writer.string(3, element);
   }
   if (message.leave !== false) {
     writer.boolean(4, message.leave);

@@ -62,7 +62,11 @@ export class Declarations {
       ? [this.#writer.delete(key), this.#settings.remove(declaration)]
       : [this.declare(declaration), this.#settings.configure(request)];
     if (!changes.includes(true)) return false;
-    declaration.state.sweepStart = SWEEP_START;
+    // A pause and new defaults make no queue hand out or discard a message.
+    const { undeclare, isPaused, rateLimit, keep } = request;
+    if (undeclare || isPaused === false || rateLimit || keep) {
+      declaration.state.sweepStart = SWEEP_START;
+    }
     return true;
   }
 

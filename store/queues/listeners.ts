@@ -181,20 +181,17 @@ export class Listeners {
    * messages it has taken back.
    */
   stop(request: StopListeningRequest): number {
-    const { lease, started, leave } = request;
+    const { lease, leave } = request;
     const name = listenerOf(lease);
     const stored = readListener(this.#writer.mvcc, baseOf(request.queue), name);
     if (stored === null) return 0;
     const queue = this.#changes.open(request.queue);
-    const ids = new Set(started);
     const deliveries = new Set(request.startedDeliveries);
     const count = this.#release(
       queue,
       name,
-      ({ id, delivery }) =>
-        ids.has(id) || deliveries.has(delivery)
-          ? leave && "stopped"
-          : "unstarted",
+      ({ delivery }) =>
+        deliveries.has(delivery) ? leave && "stopped" : "unstarted",
     );
     if (leave) this.#remove(queue, name);
     else this.#putStopped(queue, lease, stored);

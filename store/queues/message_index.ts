@@ -126,6 +126,7 @@ export class MessageIndex {
     digest.number(state.windowAtMs.at(-1) ?? 0);
     for (const count of state.windowCounts) digest.number(count);
     if (state.lineTurn !== 0) digest.number(state.lineTurn);
+    if (state.lineRunning !== 0) digest.number(state.lineRunning);
     if (state.sweepStart !== "") digest.text(state.sweepStart);
   }
 

@@ -46,7 +46,8 @@ export class QueueIndex {
   /** Created at its first use, because the queues of most tenants have no listeners. */
   #listeners: ListenerLoads | undefined;
   readonly #byId = new SegmentedMap<string, Head>();
-  readonly #successors = new SegmentedMap<string, Head>();
+  /** Created at its first use, like `#occurrences`: each of 100,000 tenants may have a queue. */
+  #successors: SegmentedMap<string, Head> | undefined;
   /** The messages in each state. `ready` lacks the suspects, and `completed` the bare ids. */
   readonly #byState: Record<MessageState, SortedSet<Head>> = {
     ready: newSortedSet<Head>(ORDER.ready),
@@ -63,7 +64,7 @@ export class QueueIndex {
   /** The ready, delayed and running messages that have an order key. */
   readonly #orderKeyOwners = newSortedSet<Head>(ORDER.orderKey);
   /** For each NAME, the number of unfinished messages with an id of the form NAME@…. */
-  readonly #occurrences = new SegmentedMap<string, number>();
+  #occurrences: SegmentedMap<string, number> | undefined;
   #keptBytes = 0;
   #unfinishedBytes = 0;
 
@@ -81,13 +82,14 @@ export class QueueIndex {
 
   /** True if the queue has no message, and keeps no id of a completed message. */
   get isEmpty(): boolean {
-    return this.#byId.size === 0 && this.#successors.size === 0;
+    return this.#byId.size === 0 && !this.#successors?.size;
   }
 
   /** The numbers of messages. `completed` includes the messages of which only the id is kept. */
   get totals(): { unfinished: number; completed: number } {
     const completed = this.#byState.completed.size + this.#bareIds.size;
-    const unfinished = this.#byId.size + this.#successors.size - completed;
+    const unfinished = this.#byId.size + (this.#successors?.size ?? 0) -
+      completed;
     return { unfinished, completed };
   }
 
@@ -108,7 +110,7 @@ export class QueueIndex {
 
   /** The message that was enqueued with `rerun`, and waits for the running message with its id. */
   successorOf(id: string): Head | undefined {
-    return this.#successors.get(id);
+    return this.#successors?.get(id);
   }
 
   /**
@@ -216,7 +218,7 @@ export class QueueIndex {
 
   /** The earliest of the successors that have an order key. */
   firstSuccessorWith(orderKey: string): Head | undefined {
-    if (this.#successors.size === 0) return undefined;
+    if (!this.#successors?.size) return undefined;
     const position = {
       ...EMPTY_HEAD,
       isSuccessor: true,
@@ -229,19 +231,21 @@ export class QueueIndex {
 
   /** How many messages of a schedule haven't completed. Their ids are `SCHEDULE@TIME`. */
   occurrences(schedule: string): number {
-    return this.#occurrences.get(schedule) ?? 0;
+    return this.#occurrences?.get(schedule) ?? 0;
   }
 
   /** Makes a message findable by its id, which must be free. Only for `message_heads.ts`. */
   addId(head: Head): void {
-    const heads = head.isSuccessor ? this.#successors : this.#byId;
+    const heads = head.isSuccessor
+      ? this.#successors ??= new SegmentedMap()
+      : this.#byId;
     const isNew = heads.set(head.id, head);
     assert(isNew, "Two messages of a queue have the same id");
   }
 
   /** Reverses {@linkcode addId}. */
   removeId(head: Head): void {
-    (head.isSuccessor ? this.#successors : this.#byId).delete(head.id);
+    (head.isSuccessor ? this.#successors : this.#byId)?.delete(head.id);
   }
 
   /**
@@ -286,6 +290,7 @@ export class QueueIndex {
     if (!id.includes("@")) return;
     const schedule = id.slice(0, id.lastIndexOf("@"));
     const count = this.occurrences(schedule) + change;
+    this.#occurrences ??= new SegmentedMap();
     if (count > 0) this.#occurrences.set(schedule, count);
     else this.#occurrences.delete(schedule);
   }

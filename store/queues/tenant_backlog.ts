@@ -1,7 +1,7 @@
 /**
  * The ready messages of all tenants of a declaration, for one hand-out. The first tenant in line
  * (`tenant_lines.ts`) gives one message, and lines up again. So the work grows with the messages
- * that are handed out, and not with the tenants.
+ * that are handed out, and with the tenants whose suspects must wait, but not with all tenants.
  *
  * @module
  */
@@ -61,7 +61,11 @@ export class TenantBacklog implements Backlog {
       const backlog = this.visited.get(queue) ?? this.#visit(queue);
       // An isolation lasts as long as a job, so the tenant's other messages go on meanwhile. A
       // drain is brief, and the tenant must keep its turn, or others would fill the listener again.
-      if (this.#suspectWait === "isolation") backlog.skipSuspects();
+      if (this.#suspectWait === "isolation") {
+        backlog.skipSuspects();
+        // A tenant with only suspects would otherwise be in the way of every later hand-out.
+        queue.state.lineTurn = this.#index.nextSequence();
+      }
       const head = backlog.peek();
       if (head && (this.#suspectWait === null || !isSuspect(head))) return head;
       lines.unfile(queue);

@@ -231,10 +231,12 @@ const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
   })),
   stopListening: record({
     type: constant("stopListening"),
-    startedDeliveries: constant([]),
+    startedDeliveries: constantFrom(
+      [],
+      Array.from({ length: 50 }, (_, at) => at),
+    ),
     queue,
     lease,
-    started: constantFrom([], ["a", LONG_NAME]),
     leave: fc.boolean(),
   }),
 };

@@ -221,7 +221,7 @@ Deno.test("declarations: a stop tells equal ids apart, and the declaration outla
   const shard = new Shard();
   shard.apply(listen(2), ...send("ab", "x"));
   const startedDeliveries = [shard.jobs()[1]!.delivery];
-  const stop = { queue: DECLARED, lease: 1n, started: [], startedDeliveries };
+  const stop = { queue: DECLARED, lease: 1n, startedDeliveries };
   shard.apply(transact({ type: "stopListening", ...stop, leave: true }));
   assert([...shard.store.queues.names()].includes(DECLARED));
   shard.apply(listen(2));
@@ -328,7 +328,7 @@ Deno.test("declarations: a replica that restarts agrees with the others, and no 
     for (const tenant of manyTenants(6)) {
       const { ready, isPaused } = steady.status(tenant);
       const isForeign =
-        steady.store.ownership.currentFilter?.(tenant) === false;
+        steady.store.ownership.historyFilter?.(tenant) === false;
       assert(ready === 0 || isPaused || isForeign, `seed ${seed}: ${tenant}`);
     }
   }

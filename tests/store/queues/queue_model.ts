@@ -355,13 +355,13 @@ export class QueueModel {
   }
 
   #stopListening(request: api.StopListeningRequest): number {
-    const { lease, started, leave } = request;
+    const { lease, startedDeliveries: started, leave } = request;
     const { stream } = this.#listeners.get(lease) ?? {};
     if (stream === undefined) return 0;
     const released = this.#messages.heldBy(lease)
-      .filter(({ id }) => leave || !started.includes(id));
+      .filter(({ delivery }) => leave || !started.includes(delivery!.number));
     for (const message of released) {
-      const isStarted = started.includes(message.id);
+      const isStarted = started.includes(message.delivery!.number);
       this.#messages.release(message, isStarted ? "stopped" : "unstarted");
     }
     if (leave) this.#listeners.delete(lease);

@@ -56,9 +56,11 @@ export class QueueWorker {
       return { type: "pauseListener", queue, lease, stream, sentThrough };
     }
     if (kind === 3) {
-      const started = this.#seen.slice(random.below(2)).map(({ id }) => id);
+      const startedDeliveries = this.#seen.slice(random.below(2)).map((
+        { delivery },
+      ) => delivery);
       const leave = random.chance(500);
-      const stop = { queue, lease, started, startedDeliveries: [], leave };
+      const stop = { queue, lease, startedDeliveries, leave };
       return transact({ type: "stopListening", ...stop });
     }
     if (kind === 4) return transact(this.#schedule());
