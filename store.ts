@@ -324,7 +324,7 @@ export class Store {
   get metrics(): StoreMetrics {
     return {
       keys: this.#visible.size,
-      sessions: this.#parts.sessions.size,
+      sessions: this.#state.openSessions,
       leases: this.#leases.size,
     };
   }

@@ -244,7 +244,12 @@ export const LIMITS = {
    * isn't applied twice. At the limit, a new client replaces the session that has been idle for
    * longest. While none is idle, a shard keeps as many again for each split that has halved it.
    */
-  sessionsMax: 10_000,
+  sessionsMax: 500_000,
+  /**
+   * While a database or shard has more sessions, they expire after `sessionIdleMsMin`. It is also
+   * the number of sessions that can be added while the disks or the quota are full.
+   */
+  idleSessionsMax: 10_000,
   /**
    * The closed clients that the store remembers, so that it can refuse late copies of their writes
    * without affecting other clients.
@@ -252,8 +257,10 @@ export const LIMITS = {
   endedSessionsMax: 10_000,
   /** Results kept in one session. */
   sessionResultsMax: 4096,
-  /** Results kept in all sessions of a database or shard. */
-  sessionBytesMax: 64 * MIB,
+  /** Results kept in all sessions of a database or shard. They are on disk, outside of quotas. */
+  sessionBytesMax: 512 * MIB,
+  /** The memory for the sessions of a database or shard that were used in the last two seconds. */
+  sessionCacheBytes: 64 * MIB,
   /** Passwords waiting to be hashed on one node. */
   passwordsMax: 20_000,
   /**

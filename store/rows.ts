@@ -83,11 +83,29 @@ export interface LeaseRow {
 
 /** A session on disk. */
 export interface SessionRow {
-  readonly kind: "session";
+  /** Orders the sessions by their last activity: see `session_cache.ts`. */
+  readonly place: number;
   /** The id of the client: 1 to 32 bytes as latin1. */
-  readonly name: string;
+  readonly client: string;
   /** Message Session of `proto/entry.proto`. */
   readonly data: Uint8Array;
+}
+
+/** The sessions on disk, one row for each client. Reads throw DATA_CORRUPT if a row is damaged. */
+export interface SessionRows {
+  get(client: string): SessionRow | undefined;
+  /** The row at this place, or else the next row. */
+  firstFrom(place: number): SessionRow | undefined;
+  /** Replaces the client's row, and its deferred row. */
+  put(row: SessionRow): void;
+  remove(client: string): void;
+  /**
+   * Puts a row only at the next commit or `flush`, because a busy session changes many times until
+   * then. Reads meanwhile find the old row.
+   */
+  defer(client: string, row: () => SessionRow): void;
+  /** Puts the deferred row of a client. Default: of all clients. */
+  flush(client?: string): void;
 }
 
 /** A database, a group, a draining node or an alarm on disk. */
@@ -187,13 +205,7 @@ export interface Rows {
    */
   leases(after: bigint | null, limit: number): LeaseRow[];
 
-  /**
-   * Stores a client's session. `data` encodes it, and is only called at the next commit, because a
-   * busy session changes many times between two commits.
-   */
-  putSession(client: string, data: () => Uint8Array): void;
-  removeSession(client: string): void;
-  sessions(): SessionRow[];
+  readonly sessions: SessionRows;
 
   putSetting(row: SettingRow): void;
   removeSetting(row: Omit<SettingRow, "data">): void;
@@ -201,8 +213,26 @@ export interface Rows {
   catalogueRows(): CatalogueRow[];
 }
 
+/** What the store knows about all sessions (`sessions.ts`) without reading their rows. */
+export interface SessionsState {
+  /**
+   * The log index of the latest activity among the clients whose sessions were removed. The store
+   * can't tell who has written up to this index.
+   */
+  readonly forgottenIndex: number;
+  /** The numbers of sessions whose clients haven't closed, and have closed. */
+  readonly openSessions: number;
+  readonly endedSessions: number;
+  /** `openSessions` after the last log entry at which neither the disks nor the quota were full. */
+  readonly sessionsBeforeFull: number;
+  /** The size of the results in all sessions, as `sessionBytesMax` counts it. */
+  readonly sessionBytes: number;
+  /** The last value of the counter that gives sessions their places. */
+  readonly sessionPlace: number;
+}
+
 /** State of the store that is committed together with the rows. */
-export interface StoreState extends TimeOfDay {
+export interface StoreState extends TimeOfDay, SessionsState {
   readonly appliedIndex: number;
   readonly appliedTerm: number;
   /** The revision of the last change. As in etcd, 1 in an empty store. */
@@ -256,11 +286,6 @@ export interface StoreState extends TimeOfDay {
    * until the members first change.
    */
   readonly hosts: readonly string[] | null;
-  /**
-   * The log index of the latest activity among the clients whose sessions were removed. The store
-   * can't tell who has written up to this index (`sessions.ts`).
-   */
-  readonly forgottenIndex: number;
   /**
    * The last value of the counter that numbers the messages of queues, their places and their
    * deliveries. Changes of messages take no revisions, so revisions can't order them.
@@ -379,6 +404,11 @@ export const EMPTY_STATE: StoreState = {
   lastGroup: 0,
   hosts: null,
   forgottenIndex: 0,
+  openSessions: 0,
+  endedSessions: 0,
+  sessionsBeforeFull: 0,
+  sessionBytes: 0,
+  sessionPlace: 0,
   // Not 0, which in the `all_through` of a request means that the field is absent.
   sequence: 1,
   stampCount: 0,

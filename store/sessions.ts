@@ -13,8 +13,9 @@
  * again only if it still waits for that write.
  *
  * A client that closes ends its session. Other sessions expire when the client hasn't written for
- * `sessionTtlMs` of log time. If there are too many, a new client replaces the one that has been
- * idle for longest, but only after `sessionIdleMsMin`, so that a retry usually finds its result.
+ * `sessionTtlMs` of log time. If there are many, the longest-idle sessions go sooner, but only
+ * after `sessionIdleMsMin`, so that a retry finds its result. Idle sessions take no memory
+ * (`session_cache.ts`).
  *
  * A copy of a write can arrive after its session is gone, and must not pass for the write of a new
  * client. So each write states a log index from before its first attempt (`since`), and the store
@@ -29,30 +30,32 @@
  * @see docs/decisions.md#retried-writes-are-recognized-by-sessions-in-the-replicated-state
  * @module
  */
-import {
-  readSession,
-  type StoredResult,
-  writeSession,
-} from "../proto/generated/entry.ts";
 import type { WriteId } from "../proto/generated/kvstore.ts";
-import { Digest } from "./digest.ts";
-import { DkvError, type ErrorCode, isErrorCode } from "../base/errors.ts";
+import type { Digest } from "./digest.ts";
+import { DkvError, type ErrorCode } from "../base/errors.ts";
 import { MIB } from "../base/limits.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { splitDepthOf } from "./ownership.ts";
 import { entryWith, type StoredEntry } from "./range.ts";
 import {
   copyResult,
+  errorOfResult,
   type ErrorResult,
   errorResult,
   type Result,
   resultBytes,
 } from "./result.ts";
-import { RecentMap } from "../base/recent_map.ts";
-import { SlidingMap } from "../base/sliding_map.ts";
-import { encode, type Mutable, Reader } from "../base/protobuf.ts";
+import {
+  newSession,
+  phaseOf,
+  type Session,
+  SessionCache,
+  type SessionCacheNeeds,
+  type SessionPhase,
+} from "./session_cache.ts";
+import type { Mutable } from "../base/protobuf.ts";
 import type { LogPosition } from "./command.ts";
-import type { Rows, SessionRow, ShardState, StoreState } from "./rows.ts";
+import type { SessionsState, ShardState, StoreState } from "./rows.ts";
 import type { StoreLimits } from "./limits.ts";
 
 /**
@@ -94,43 +97,20 @@ const RESULT_GONE = errorResult(
   "The write was applied, but the store no longer has the entries of its result",
 );
 /**
- * Takes the place of `sessionBytesMax` while the disks or the quota are full. Results are also
- * stored on the disk, where they must not use up the space that is reserved for deletes.
+ * Takes the place of `sessionBytesMax` while the disks or the quota are full. Results must
+ * not use up the space that is reserved for deletes.
  */
 const FULL_BYTES_MAX = 2 * MIB;
-/** How many sessions can expire with one log entry. This bounds the time to apply it. */
-const EXPIRIES_PER_ENTRY_MAX = 100;
-
-interface Session {
-  readonly client: string;
-  /**
-   * A hash of the client's id. It goes into the digest with each write, which is cheaper than the
-   * id.
-   */
-  readonly clientHash: number;
-  /** The client has confirmed the results of all writes with lower sequence numbers. */
-  doneBelow: number;
-  /** The highest number of given-up writes that the client has stated. */
-  givenUp: number;
-  /**
-   * The session knows all writes of its client that were applied after this log index. Writes up to
-   * the index may have belonged to an earlier session of the same client, which is forgotten.
-   */
-  readonly knownSince: number;
-  /** True once the client has closed. The store then refuses all its writes. */
-  isEnded: boolean;
-  /** Where in the log, and when, the client last wrote or closed. */
-  active: LogPosition;
-  /** The results that the client hasn't confirmed, by their sequence numbers. */
-  readonly results: SlidingMap<Result>;
-}
+/** How many sessions one log entry or write can remove. This bounds the time to apply it. */
+const REMOVALS_MAX = 100;
 
 /** What {@linkcode Sessions} needs from the store. */
-export interface SessionsNeeds {
-  readonly rows: Pick<Rows, "sessions" | "putSession" | "removeSession">;
+export interface SessionsNeeds extends SessionCacheNeeds {
   readonly limits: Pick<
     StoreLimits,
     | "sessionsMax"
+    | "idleSessionsMax"
+    | "sessionCacheBytes"
     | "endedSessionsMax"
     | "sessionResultsMax"
     | "sessionBytesMax"
@@ -139,46 +119,23 @@ export interface SessionsNeeds {
   >;
   readonly digest: Digest;
   readonly state:
-    & Mutable<Pick<StoreState, "forgottenIndex">>
-    & Pick<StoreState, "shard">;
+    & Mutable<SessionsState>
+    & Pick<StoreState, "shard" | "timeMs">;
   readonly mvcc: Pick<Mvcc, "revision" | "compactRevision" | "get">;
 }
 
 export class Sessions {
   readonly #store: SessionsNeeds;
-  /**
-   * The sessions by client id, in the order of their last writes: the longest-idle session comes
-   * first.
-   */
-  readonly #sessions = new RecentMap<string, Session>();
-  /**
-   * The sessions of closed clients, without results, the oldest first. If they were forgotten at
-   * once, short-lived clients would keep `forgottenIndex` at the end of the log, and the store
-   * would refuse the first write of every new client.
-   */
-  readonly #ended = new RecentMap<string, Session>();
-  /** Sessions whose rows must be written. */
-  readonly #dirty = new Set<Session>();
-  /** The estimated memory of all results. */
-  #bytes = 0;
+  readonly #cache: SessionCache;
   /** True if the current log entry says that the disks or the quota are full. */
   isFull = false;
 
   constructor(store: SessionsNeeds) {
     this.#store = store;
-    const sessions = store.rows.sessions().map(decodeSession).sort(byActivity);
-    for (const session of sessions) {
-      const list = session.isEnded ? this.#ended : this.#sessions;
-      list.set(session.client, session);
-      session.results.forEach((result) => this.#bytes += memoryBytes(result));
-    }
+    this.#cache = new SessionCache(store);
   }
 
-  get size(): number {
-    return this.#sessions.size;
-  }
-
-  /** The limit for the estimated memory of all results. */
+  /** The limit for the size of all results. */
   get #bytesMax(): number {
     const { sessionBytesMax } = this.#store.limits;
     return Math.min(sessionBytesMax, this.isFull ? FULL_BYTES_MAX : Infinity);
@@ -194,25 +151,28 @@ export class Sessions {
    */
   isOver(writeId: WriteId): boolean {
     const { client, sequence } = writeId;
-    const session = this.#sessions.get(client);
+    const session = this.#cache.find(client);
+    if (session && phaseOf(session) === "ended") {
+      throw errorOfResult(endedError(writeId));
+    }
     const isOver = session !== undefined && (sequence < session.doneBelow ||
       session.results.get(sequence) !== undefined);
     if (isOver) return true;
     const late = this.#refusalOfLate(writeId, session);
-    if (late !== null) throw new DkvError(late.code, late.message);
+    if (late !== null) throw errorOfResult(late);
     if (session === undefined || !mayBeGivenUp(writeId, session)) return false;
     throw new DkvError("OUT_OF_ORDER", givenUpText(writeId, session));
   }
 
   /** The result of a write that was applied; null if it isn't known. Changes nothing. */
   resultOf({ client, sequence }: WriteId): Result | null {
-    const known = this.#sessions.get(client)?.results.get(sequence);
+    const known = this.#cache.find(client)?.results.get(sequence);
     return known === undefined ? null : this.#withValues(known);
   }
 
   /** True if the result of a write is an error with this code, which all its copies then get. */
   hasRefused({ client, sequence }: WriteId, code: ErrorCode): boolean {
-    const known = this.#sessions.get(client)?.results.get(sequence);
+    const known = this.#cache.find(client)?.results.get(sequence);
     return known?.type === "error" && known.code === code;
   }
 
@@ -239,9 +199,10 @@ export class Sessions {
         `Write id is malformed: since ${writeId.since}, but the log has only reached ${at.index}`,
       );
     }
-    const session = this.#sessions.get(client);
+    const session = this.#cache.find(client);
     if (session !== undefined) {
-      this.#touch(session, at);
+      if (phaseOf(session) === "ended") return endedError(writeId);
+      this.#cache.touch(session, at);
       this.#dropConfirmed(session, doneBelow);
       this.#noteGivenUp(session, writeId);
       const known = session.results.get(sequence);
@@ -269,16 +230,10 @@ export class Sessions {
         `Write ${sequence} of the client arrived before write ${after}, which it must follow`,
       );
     }
-    const sessionBytesMax = this.#bytesMax;
-    // Frees memory, or refuses the write. A client's oldest unconfirmed write is never refused: the
-    // client can only confirm later results after that write, so their memory would never be freed.
-    while (this.#bytes >= sessionBytesMax && sequence > floor) {
-      if (this.#removeIdle(at)) continue;
-      return errorResult(
-        "OVERLOADED",
-        `Too many unconfirmed results of all clients: ${this.#bytes} bytes, at most ${sessionBytesMax}`,
-      );
-    }
+    // A client's oldest unconfirmed write is never refused for the size of the results: the client
+    // can only confirm later results after that write, so their space would never be freed.
+    const tooLarge = sequence > floor ? this.#makeRoomForResult(at) : null;
+    if (tooLarge !== null) return tooLarge;
     if (session !== undefined) {
       const { sessionResultsMax } = this.#store.limits;
       const hasRoom = session.results.size < sessionResultsMax;
@@ -297,14 +252,9 @@ export class Sessions {
    * applied all the same; otherwise null.
    */
   #refusalOfLate(
-    { client, sequence, since }: WriteId,
+    { sequence, since }: WriteId,
     session: Session | undefined,
   ): ErrorResult | null {
-    if (session === undefined && this.#ended.has(client)) {
-      const text =
-        `Sequence ${sequence} is stale: the client has ended its session`;
-      return errorResult("SEQUENCE_STALE", text);
-    }
     const knownSince = session?.knownSince ?? this.#store.state.forgottenIndex;
     if (since === undefined || since >= knownSince) return null;
     return errorResult(
@@ -315,15 +265,37 @@ export class Sessions {
   }
 
   /**
+   * Removes idle sessions while the results are too large. Returns an error if that isn't enough.
+   */
+  #makeRoomForResult(at: LogPosition): Result | null {
+    const { state } = this.#store;
+    const max = this.#bytesMax;
+    for (let count = 0; state.sessionBytes >= max; count++) {
+      if (count < REMOVALS_MAX && this.#removeIdle(at)) continue;
+      return errorResult(
+        "OVERLOADED",
+        `Too many unconfirmed results of all clients: ${state.sessionBytes} bytes, at most ${max}`,
+      );
+    }
+    return null;
+  }
+
+  /**
    * Makes room for a new session: if there are too many, removes the longest-idle session. Returns
    * an error if even that session was used so recently that its client may still retry a write,
    * and the store has no room for further sessions.
    */
   #makeRoom(at: LogPosition): Result | null {
-    const { sessionsMax, sessionIdleMsMin } = this.#store.limits;
-    if (this.#sessions.size < sessionsMax || this.#removeIdle(at)) return null;
-    const max = activeSessionsMax(sessionsMax, this.#store.state.shard);
-    if (this.#sessions.size < max) return null;
+    const { sessionsMax, idleSessionsMax, sessionIdleMsMin } =
+      this.#store.limits;
+    const { openSessions, sessionsBeforeFull, shard } = this.#store.state;
+    // On a full disk, new sessions must not use up the space that is reserved for deletes.
+    const fullMax = this.isFull
+      ? sessionsBeforeFull + idleSessionsMax
+      : Infinity;
+    if (openSessions < Math.min(sessionsMax, fullMax)) return null;
+    const max = Math.min(activeSessionsMax(sessionsMax, shard), fullMax);
+    if (this.#removeIdle(at) || openSessions < max) return null;
     return errorResult(
       "OVERLOADED",
       `Too many clients have written within ${sessionIdleMsMin} ms: at most ${max}`,
@@ -335,11 +307,10 @@ export class Sessions {
    * removed the session.
    */
   #removeIdle(at: LogPosition): boolean {
-    const { timeMs } = at;
-    const { oldest } = this.#sessions;
+    const untilMs = at.timeMs - this.#store.limits.sessionIdleMsMin;
+    const oldest = this.#cache.oldest("open", untilMs);
     // A session that is active at this very command belongs to the write that needs the room.
-    const isIdle = oldest !== undefined && oldest.active !== at &&
-      timeMs - oldest.active.timeMs >= this.#store.limits.sessionIdleMsMin;
+    const isIdle = oldest !== undefined && oldest.active !== at;
     if (isIdle) this.#remove(oldest);
     return isIdle;
   }
@@ -358,49 +329,43 @@ export class Sessions {
     const isReplanned = result.type === "error" &&
       result.code === "MEMBERSHIP_REFUSED";
     if (writeId.isStep || isReplanned) return;
-    let session = this.#sessions.get(client);
+    let session = this.#cache.findTouched(client);
     if (session === undefined) {
-      const clientHash = hashClient(client);
       // Making room for this session may have raised `forgottenIndex` above `since`. But `admit`
       // has verified before that no forgotten write of this client is newer than `since`.
       const { forgottenIndex } = this.#store.state;
       const knownSince = Math.min(forgottenIndex, writeId.since ?? Infinity);
-      session = {
-        client,
-        clientHash,
-        doneBelow: 0,
-        givenUp: 0,
-        knownSince,
-        isEnded: false,
-        active: at,
-        results: new SlidingMap(),
-      };
-      this.#sessions.set(client, session);
-      this.#dirty.add(session);
+      session = newSession(client, { knownSince, active: at });
+      this.#cache.touch(session, at);
+      this.#store.state.openSessions++;
       this.#dropConfirmed(session, doneBelow);
       this.#noteGivenUp(session, writeId);
     }
     this.#store.digest.number(session.clientHash);
     this.#store.digest.number(sequence);
-    const kept = this.#toKeep(result);
+    const kept = this.#toKeep(result, session);
     session.results.set(sequence, kept);
-    this.#bytes += memoryBytes(kept);
+    this.#resize(session, memoryBytes(kept));
   }
 
   /**
    * The form in which a session keeps a result: a copy if it is small, otherwise a copy without
-   * values. If even that is large, it may only use half of the sessions' memory, so that large
-   * results never get the small writes of other clients refused. Beyond that, a retry gets an
-   * error.
+   * values. If even that is large, it may only use half of the space for results, so that large
+   * results never get the small writes of other clients refused, and its session must fit into half
+   * of the cache. Beyond that, a retry gets an error.
    */
-  #toKeep(result: Result): Result {
+  #toKeep(result: Result, session: Session): Result {
     const bytes = resultBytes(result);
     if (bytes === 0) return result;
     if (bytes <= REMEMBERED_BYTES_MAX) {
       return isOfJobs(result) ? result : copyResult(result);
     }
     const kept = copyResult(result, withoutValue);
-    const roomBytes = this.#bytesMax / 2 - this.#bytes;
+    const { state, limits } = this.#store;
+    const roomBytes = Math.min(
+      this.#bytesMax / 2 - state.sessionBytes,
+      limits.sessionCacheBytes / 2 - session.bytes,
+    );
     const fits = resultBytes(kept) <= REMEMBERED_BYTES_MAX ||
       memoryBytes(kept) <= roomBytes;
     if (fits) return kept;
@@ -435,82 +400,85 @@ export class Sessions {
   /**
    * Ends the sessions of clients that have received all their results and don't write again. A
    * proxy or a browser may have made copies of their writes, so the store remembers these clients.
+   * If it forgot them at once, short-lived clients would keep `forgottenIndex` at the end of the
+   * log, and the store would refuse the first write of every new client.
    */
   end(clients: readonly string[], at: LogPosition): void {
-    // A replica that restarts puts these sessions in the order of their ids (`byActivity`). With
-    // any other order here, the replicas would later forget different sessions.
-    for (const client of clients.toSorted()) this.#end(client, at);
-  }
-
-  #end(client: string, at: LogPosition): void {
-    const session = this.#sessions.get(client);
-    if (session === undefined) return;
-    this.#release(session);
-    session.isEnded = true;
-    session.active = at;
-    this.#ended.set(client, session);
-    this.#dirty.add(session);
-    if (this.#ended.size <= this.#store.limits.endedSessionsMax) return;
-    this.#remove(this.#ended.oldest!);
+    const { state, limits } = this.#store;
+    for (const client of clients) {
+      const session = this.#cache.find(client);
+      if (session === undefined || phaseOf(session) === "ended") continue;
+      this.#release(session);
+      this.#cache.end(session, at);
+      if (++state.endedSessions <= limits.endedSessionsMax) continue;
+      this.#remove(this.#cache.oldest("ended")!);
+    }
   }
 
   /** Removes expired sessions. */
   expire(timeMs: number): void {
-    this.#expireFrom(this.#sessions, timeMs);
-    this.#expireFrom(this.#ended, timeMs);
+    const { openSessions, endedSessions } = this.#store.state;
+    if (openSessions > 0) this.#expire("open", timeMs);
+    if (endedSessions > 0) this.#expire("ended", timeMs);
   }
 
-  #expireFrom(sessions: RecentMap<string, Session>, timeMs: number): void {
-    for (let count = 0; count < EXPIRIES_PER_ENTRY_MAX; count++) {
-      const { oldest } = sessions;
+  #expire(phase: SessionPhase, timeMs: number): void {
+    const { sessionIdleMsMin, sessionTtlMs } = this.#store.limits;
+    for (let count = 0; count < REMOVALS_MAX; count++) {
+      const idleMs = phase === "open" && this.#isCrowded
+        ? sessionIdleMsMin
+        : sessionTtlMs;
+      const oldest = this.#cache.oldest(phase, timeMs - idleMs);
       if (oldest === undefined) return;
-      const idleMs = timeMs - oldest.active.timeMs;
-      if (idleMs < this.#store.limits.sessionTtlMs) return;
       this.#remove(oldest);
     }
   }
 
+  /** True if idle sessions are too many, or would soon leave no room for large results. */
+  get #isCrowded(): boolean {
+    const { state, limits } = this.#store;
+    return state.openSessions > limits.idleSessionsMax ||
+      state.sessionBytes > limits.sessionBytesMax / 8;
+  }
+
   /** Forgets a session, and records up to which log index its client may have written. */
   #remove(session: Session): void {
-    const { state, digest, rows } = this.#store;
+    const { state, digest } = this.#store;
     this.#release(session);
-    this.#ended.delete(session.client);
-    this.#dirty.delete(session);
-    rows.removeSession(session.client);
+    this.#cache.remove(session);
     state.forgottenIndex = Math.max(state.forgottenIndex, session.active.index);
     digest.number(state.forgottenIndex);
   }
 
-  /** Frees the results of a session, and its place among the `sessionsMax` sessions. */
+  /** Takes a session and its results out of the counts. */
   #release(session: Session): void {
-    this.#sessions.delete(session.client);
-    this.#dropResults(session, Infinity);
-    this.#store.digest.number(session.clientHash);
-    this.#store.digest.number(session.doneBelow);
+    const { state, digest } = this.#store;
+    if (phaseOf(session) === "open") state.openSessions--;
+    else state.endedSessions--;
+    state.sessionBytes -= session.bytes;
+    digest.number(session.clientHash);
+    digest.number(session.doneBelow);
   }
 
-  /** Writes the rows of changed sessions. Called once per log entry, not per command. */
+  /** Saves the changed sessions. Called once per log entry, not per command. */
   flush(): void {
-    for (const session of this.#dirty) {
-      this.#store.rows.putSession(session.client, () => encodeSession(session));
-    }
-    this.#dirty.clear();
+    const { state } = this.#store;
+    if (!this.isFull) state.sessionsBeforeFull = state.openSessions;
+    this.#cache.flush(state.timeMs);
   }
 
-  #touch(session: Session, at: LogPosition): void {
-    session.active = at;
-    this.#dirty.add(session);
-    this.#sessions.set(session.client, session);
-  }
-
-  #dropResults({ results }: Session, below: number): void {
-    results.deleteBelow(below, (result) => this.#bytes -= memoryBytes(result));
+  #resize(session: Session, bytes: number): void {
+    this.#store.state.sessionBytes += bytes;
+    this.#cache.resize(session, bytes);
   }
 
   /** Drops the results that the client has received. */
   #dropConfirmed(session: Session, doneBelow: number): void {
     if (doneBelow <= session.doneBelow) return;
-    this.#dropResults(session, doneBelow);
+    session.results.deleteBelow(
+      doneBelow,
+      (result) => this.#resize(session, -memoryBytes(result)),
+    );
     session.doneBelow = doneBelow;
     this.#store.digest.number(session.clientHash);
     this.#store.digest.number(doneBelow);
@@ -536,10 +504,10 @@ export function activeSessionsMax(
   return sessionsMax * (1 + (shard ? splitDepthOf(shard.range) : 0));
 }
 
-/** Sorts the longest-idle session first, and sessions that one command has ended by their ids. */
-function byActivity(a: Session, b: Session): number {
-  return a.active.index - b.active.index || a.active.offset - b.active.offset ||
-    (a.client < b.client ? -1 : 1);
+function endedError({ sequence }: WriteId): ErrorResult {
+  const text =
+    `Sequence ${sequence} is stale: the client has ended its session`;
+  return errorResult("SEQUENCE_STALE", text);
 }
 
 /**
@@ -567,61 +535,4 @@ function givenUpText(
 function withoutValue(entry: StoredEntry): StoredEntry {
   if (entry.value.length === 0) return entry;
   return entryWith({ ...entry, version: IN_HISTORY });
-}
-
-function hashClient(client: string): number {
-  const digest = new Digest(0);
-  digest.text(client);
-  return digest.seal();
-}
-
-function encodeSession(session: Session): Uint8Array {
-  const results: StoredResult[] = [];
-  session.results.forEach((result, sequence) => {
-    const foreignPosition = result.type === "error"
-      ? result.foreignPosition
-      : undefined;
-    results.push({ sequence, result, foreignPosition });
-  });
-  const { doneBelow, givenUp, knownSince, isEnded, active } = session;
-  return encode(writeSession, {
-    doneBelow,
-    givenUp,
-    knownSince,
-    isEnded,
-    ...active,
-    results,
-  });
-}
-
-function decodeSession({ name: client, data }: SessionRow): Session {
-  const reader = new Reader(data, "Session row", "DATA_CORRUPT").strict();
-  const {
-    doneBelow,
-    givenUp,
-    knownSince,
-    isEnded,
-    results: stored,
-    ...active
-  } = readSession(
-    reader,
-  );
-  const results = new SlidingMap<Result>();
-  for (const { sequence, result, foreignPosition } of stored) {
-    if (result.type !== "error") results.set(sequence, copyResult(result));
-    else if (isErrorCode(result.code)) {
-      const error = { ...result, code: result.code, foreignPosition };
-      results.set(sequence, copyResult(error));
-    } else throw reader.malformed(`error code ${JSON.stringify(result.code)}`);
-  }
-  return {
-    client,
-    clientHash: hashClient(client),
-    doneBelow,
-    givenUp,
-    knownSince,
-    isEnded,
-    active,
-    results,
-  };
 }

@@ -30,21 +30,19 @@ export type LeaseColumns = [
 
 /**
  * The tables whose rows consist of a kind, a name and data, each with the type of its rows. One
- * table could hold them all, but with separate tables, a damaged page of sessions doesn't cost the
+ * table could hold them all, but with separate tables, a damaged page of queues doesn't cost the
  * users or the catalogue.
  */
 interface Records {
-  session: SessionRow;
   user: UserRow;
   catalogue: CatalogueRow;
   queue: QueueRow & { readonly kind: "queue" };
 }
 export type RecordTable = keyof Records;
 export type RecordRow = Records[RecordTable];
-export const RECORD_TABLES = ["session", "user", "catalogue", "queue"] as const;
+export const RECORD_TABLES = ["user", "catalogue", "queue"] as const;
 
 export const TABLE_OF_KIND: Readonly<Record<RecordRow["kind"], RecordTable>> = {
-  session: "session",
   user: "user",
   role: "user",
   database: "catalogue",
@@ -57,6 +55,14 @@ export const TABLE_OF_KIND: Readonly<Record<RecordRow["kind"], RecordTable>> = {
 export type RecordColumns = [
   kind: RecordRow["kind"],
   name: Uint8Array,
+  crc: number,
+  data: Uint8Array,
+];
+
+/** The columns of table `session`. */
+export type SessionColumns = [
+  place: number,
+  client: Uint8Array,
   crc: number,
   data: Uint8Array,
 ];
@@ -109,6 +115,24 @@ export function leaseOf(row: LeaseColumns, path: string): LeaseRow {
   }
   const lease = { lease: BigInt(id), ttlMs, deadlineMs };
   return position === UNBOUND ? lease : { ...lease, position };
+}
+
+export function sessionColumns(
+  { place, client, data }: SessionRow,
+): SessionColumns {
+  const id = fromLatin1(client);
+  return [place, id, crc32(data, crc32(id, crc32(`${place}`))), data];
+}
+
+/** @throws {DkvError} DATA_CORRUPT, naming `path` */
+export function sessionOf(
+  [place, id, crc, data]: SessionColumns,
+  path: string,
+): SessionRow {
+  const isIntact = isBlob(id) && isBlob(data) &&
+    crc32(data, crc32(id, crc32(`${place}`))) === crc;
+  if (isIntact) return { place, client: toLatin1(id), data };
+  throw corruptError(path, `session row ${place} fails its checksum`);
 }
 
 export function recordColumns({ kind, name, data }: RecordRow): RecordColumns {

@@ -70,6 +70,9 @@ CREATE TABLE lease (
   id TEXT PRIMARY KEY, ttl_ms INTEGER NOT NULL, deadline_ms INTEGER NOT NULL,
   position INTEGER NOT NULL, crc INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
+CREATE TABLE session (
+  place INTEGER PRIMARY KEY, client BLOB NOT NULL UNIQUE, crc INTEGER NOT NULL, data BLOB NOT NULL
+) STRICT;
 ${RECORD_TABLES.map(recordSchema).join("")}
   CREATE TABLE timeline (
   crc INTEGER NOT NULL, data BLOB NOT NULL, last_index INTEGER PRIMARY KEY,
@@ -171,6 +174,9 @@ export function openDatabase(
       "PRAGMA journal_mode=WAL; PRAGMA synchronous=NORMAL; PRAGMA wal_autocheckpoint=0; " +
         "PRAGMA trusted_schema=OFF; PRAGMA cell_size_check=ON",
     );
+    // A statement that changes many pages would otherwise keep their old contents in a temporary
+    // file, and fail on a full disk.
+    db.exec("PRAGMA temp_store=MEMORY");
     keepPages(db, cacheBytes);
     if (format === 0) {
       db.exec(`BEGIN; ${SCHEMA} PRAGMA user_version=${FORMAT_OLDEST}; COMMIT`);
@@ -237,7 +243,7 @@ export function integrityProblem(db: DatabaseSync): string | null {
  */
 export interface Query<Columns> {
   setReturnArrays(on: boolean): void;
-  get(...values: (number | string)[]): Columns | undefined;
+  get(...values: (number | string | Uint8Array)[]): Columns | undefined;
   all(...values: (number | string)[]): Columns[];
 }
 
@@ -278,6 +284,7 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
     walFrames: rows<WalColumns>("PRAGMA wal_checkpoint(NOOP)"),
     ...rowStatements({ write, rows }),
     ...messageStatements({ write, rows }),
+    session: sessionStatements({ write, rows }),
     stateAll: rows<[string, unknown, number]>(
       "SELECT name, data, crc FROM state",
     ),
@@ -354,7 +361,6 @@ function rowStatements({ write, rows }: Preparer) {
     leasePage: rows<row.LeaseColumns>(
       "SELECT id, ttl_ms, deadline_ms, position, crc FROM lease WHERE id > ? ORDER BY id LIMIT ?",
     ),
-    session: records("session"),
     user: records("user"),
     catalogue: records("catalogue"),
     queue: records("queue"),
@@ -367,6 +373,23 @@ function rowStatements({ write, rows }: Preparer) {
     timelineLast: rows<row.TimelineColumns>(
       "SELECT * FROM timeline ORDER BY last_index DESC LIMIT 1",
     ),
+  };
+}
+
+function sessionStatements({ write, rows }: Preparer) {
+  const select = (condition: string) =>
+    rows<row.SessionColumns>(`SELECT * FROM session WHERE ${condition}`);
+  // The id is in the row and in the index. Their numbers and headers take about 24 bytes.
+  const bytes =
+    "SELECT total(length(data) + 2 * length(client) + 24) FROM session";
+  return {
+    put: write("INSERT OR REPLACE INTO session VALUES (?, ?, ?, ?)"),
+    remove: write("DELETE FROM session WHERE client = ?"),
+    atOrAfter: select("client >= ? ORDER BY client LIMIT 1"),
+    before: select("client < ? ORDER BY client DESC LIMIT 1"),
+    firstFrom: select("place >= ? ORDER BY place LIMIT 1"),
+    bytes: rows<[number]>(bytes),
+    bytesOf: rows<[number]>(`${bytes} WHERE client = ?`),
   };
 }
 

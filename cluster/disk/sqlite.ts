@@ -41,7 +41,6 @@ import type {
   PlacedBlock,
   Rows,
   ScannedVersion,
-  SessionRow,
   StoreState,
   VersionRow,
   VersionView,
@@ -66,6 +65,7 @@ import {
   spillPages,
   type Statements,
 } from "./schema.ts";
+import { SessionTable } from "./session_table.ts";
 import type { ValueCache } from "./value_cache.ts";
 import { scannedOf } from "./version_block.ts";
 import { type Checkpointer, type ShrinkOutcome, WriteAheadLog } from "./wal.ts";
@@ -113,6 +113,7 @@ export const SHRINK_BYTES_MAX = 2 * 1024 * 1024;
 /** An open SQLite file. */
 export class SqliteRows implements Rows {
   readonly messages: SqliteMessageRows;
+  readonly sessions: SessionTable;
   /** The size of all values of keys that were read since the file was opened. */
   readBytes = 0;
   readonly #options: SqliteRowsOptions;
@@ -122,11 +123,6 @@ export class SqliteRows implements Rows {
   #wal!: WriteAheadLog;
   #versions!: VersionTable;
   #timeline!: TimelineTable;
-  /**
-   * The changed client sessions, each with a function that encodes it. A session changes with every
-   * write of its client, so its row is only written once, just before the commit.
-   */
-  readonly #sessions = new Map<string, () => Uint8Array>();
   /** Values to write before the next commit. */
   readonly #unsaved = new Map<SavedName, unknown>();
   #dirty = false;
@@ -149,11 +145,13 @@ export class SqliteRows implements Rows {
   constructor(options: SqliteRowsOptions) {
     this.#options = options;
     this.#path = options.path;
-    this.messages = new SqliteMessageRows({
+    const file = {
       path: options.path,
-      run: (run) => this.#run(run),
+      run: <T>(run: () => T) => this.#run(run),
       changed: () => this.#dirty = true,
-    });
+    };
+    this.messages = new SqliteMessageRows(file);
+    this.sessions = new SessionTable(file);
     this.#open(options.image);
   }
 
@@ -235,21 +233,6 @@ export class SqliteRows implements Rows {
   leases(after: bigint | null, limit: number): LeaseRow[] {
     return this.#run(() => this.#sql.leasePage.all(`${after ?? ""}`, limit))
       .map((row) => leaseOf(row, this.#path));
-  }
-
-  putSession(client: string, data: () => Uint8Array): void {
-    this.#sessions.set(client, data);
-    this.#dirty = true;
-  }
-
-  removeSession(client: string): void {
-    this.#sessions.delete(client);
-    this.#removeRecord({ kind: "session", name: client });
-  }
-
-  sessions(): SessionRow[] {
-    this.#run(() => this.#writeSessions());
-    return this.#records("session");
   }
 
   putSetting(row: SettingRow): void {
@@ -471,10 +454,10 @@ export class SqliteRows implements Rows {
     return pragmaOf(this.#db, "page_count") * pragmaOf(this.#db, "page_size");
   }
 
-  /** Size of the data, including what waits in buffers, but not the logs for backups. */
+  /** Size of the data, including what waits in buffers, but not sessions and logs for backups. */
   get usedBytes(): number {
     return this.bytes - this.freeBytes + this.#versions.bufferBytes +
-      this.messages.bufferBytes - this.messages.logBytes -
+      this.messages.bufferBytes - this.messages.logBytes - this.sessions.bytes -
       this.#run(() => this.#timeline.bytes);
   }
 
@@ -572,7 +555,7 @@ export class SqliteRows implements Rows {
     this.#timeline = new TimelineTable(this.#sql, this.#path);
     this.#versions = new VersionTable(this.#sql, this.#options);
     this.messages.reset(this.#sql);
-    this.#sessions.clear();
+    this.sessions.reset(this.#sql);
     this.#unsaved.clear();
     this.#clean();
   }
@@ -597,7 +580,7 @@ export class SqliteRows implements Rows {
     if (isHopeless) return false;
     this.endBlocks();
     this.messages.flush();
-    this.#writeSessions();
+    this.sessions.flush();
     writeSaved(this.#sql, this.#unsaved);
     this.#unsaved.clear();
     while (!this.#tryWriting(() => this.#sql.commit.run())) {
@@ -654,13 +637,6 @@ export class SqliteRows implements Rows {
 
   #flushVersions(): void {
     this.#run(() => this.#versions.flush());
-  }
-
-  #writeSessions(): void {
-    for (const [client, data] of this.#sessions) {
-      this.#putRecord({ kind: "session", name: client, data: data() });
-    }
-    this.#sessions.clear();
   }
 
   /**

@@ -10,13 +10,13 @@ import { corruptError } from "./errors.ts";
 import { MessageLog } from "./message_log.ts";
 import { MessageTable } from "./message_table.ts";
 import { RedoLog } from "./redo_log.ts";
-import { leaseOf, RECORD_TABLES, recordOf } from "./row_codec.ts";
+import { leaseOf, RECORD_TABLES, recordOf, sessionOf } from "./row_codec.ts";
 import { integrityProblem, prepareStatements } from "./schema.ts";
 import { TimelineTable } from "./timeline_table.ts";
 import { VersionTable } from "./version_table.ts";
 
-/** How many leases one step reads. */
-const STEP_LEASES = 4096;
+/** How many leases or sessions one step reads. */
+const STEP_ROWS = 4096;
 
 /**
  * Verifies a file on a second connection, while the node may commit to it.
@@ -52,9 +52,15 @@ export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
     yield;
   }
   for (let after: string | undefined = ""; after !== undefined;) {
-    const page = sql.leasePage.all(after, STEP_LEASES);
+    const page = sql.leasePage.all(after, STEP_ROWS);
     after = page.map((row) => leaseOf(row, path)).at(-1)?.lease.toString();
     yield;
+  }
+  for (let place = 0, count = 1;; count++) {
+    const row = sql.session.firstFrom.get(place);
+    if (row === undefined) break;
+    place = sessionOf(row, path).place + 1;
+    if (count % STEP_ROWS === 0) yield;
   }
   const timeline = new TimelineTable(sql, path);
   for (let block = timeline.after(0); block !== null;) {

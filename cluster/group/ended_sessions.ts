@@ -22,7 +22,7 @@ export class EndedSessions {
    * Adds a client, unless too many are waiting. The store then drops its session when it expires.
    */
   add(client: string, tick: number): void {
-    if (this.#clients.length >= LIMITS.sessionsMax) return;
+    if (this.#clients.length >= LIMITS.endedSessionsMax) return;
     if (this.#clients.length === 0) this.#sinceTick = tick;
     this.#clients.push(client);
   }

@@ -493,9 +493,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 51,
     what: "a new client replaces the session of one that may still retry",
     file: "store/sessions.ts",
-    find:
-      "timeMs - oldest.active.timeMs >= this.#store.limits.sessionIdleMsMin;",
-    replace: "timeMs >= 0;",
+    find: "at.timeMs - this.#store.limits.sessionIdleMsMin;",
+    replace: "at.timeMs;",
   },
   {
     name: "forgotten-client-is-new",
@@ -522,8 +521,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/store_test.ts",
     what: "a late copy is applied again after its client has closed",
     file: "store/sessions.ts",
-    find: "if (session === undefined && this.#ended.has(client)) {",
-    replace: "if (session === undefined && this.#ended.size < 0) {",
+    find: "return endedError(writeId);",
+    replace: "return null;",
   },
   {
     name: "restart-forgets-known-since",
@@ -531,9 +530,9 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 39,
     what:
       "after a restart, a session vouches for the writes of its forgotten predecessor",
-    file: "store/sessions.ts",
-    find: "    knownSince,\n    isEnded,\n    active,",
-    replace: "    knownSince: 0 * knownSince,\n    isEnded,\n    active,",
+    file: "store/session_cache.ts",
+    find: "knownSince: stored.knownSince,",
+    replace: "knownSince: 0,",
   },
   {
     name: "watch-skips-event",

@@ -201,7 +201,7 @@ export class Oracle {
       this.#withIndexes((indexes) => indexes.apply(request)) ??
       model.apply(request, command.caller) as Result;
     if (request.type === "endSessions") {
-      for (const client of request.clients.toSorted()) {
+      for (const client of request.clients) {
         this.#sessions.end(client, this.#now);
       }
     }

@@ -76,7 +76,12 @@ export class SessionModel {
   expire(now: Moment): void {
     for (const sessions of [this.#sessions, this.#ended]) {
       for (let count = 0; count < EXPIRIES_PER_ENTRY_MAX; count++) {
-        if (longestIdleMs(sessions, now) < LIMITS.sessionTtlMs) break;
+        const isCrowded = sessions === this.#sessions &&
+          sessions.size > LIMITS.idleSessionsMax;
+        const idleMs = isCrowded
+          ? LIMITS.sessionIdleMsMin
+          : LIMITS.sessionTtlMs;
+        if (longestIdleMs(sessions, now) < idleMs) break;
         this.#forgetFirst(sessions);
       }
     }

@@ -22,12 +22,12 @@ import type {
   LeaseRow,
   PlacedBlock,
   ScannedVersion,
-  SessionRow,
   SettingRow,
   VersionRow,
   VersionView,
 } from "../../store/rows.ts";
 import { FakeMessageRows } from "./fake_message_rows.ts";
+import { FakeSessionRows } from "./fake_session_rows.ts";
 
 /** The defaults for tests. */
 export const TEST_LIMITS: StoreLimits = {
@@ -59,10 +59,10 @@ export function viewOf(row: ScannedVersion): VersionView {
 
 export class FakeRows implements Rows {
   readonly messages: FakeMessageRows = new FakeMessageRows();
+  readonly sessions: FakeSessionRows = new FakeSessionRows();
   /** The index is the position - 1. Removed rows are undefined. */
   readonly #versions: (VersionRow | undefined)[] = [];
   readonly #leases = new Map<bigint, LeaseRow>();
-  readonly #sessions = new Map<string, SessionRow>();
   readonly #settings = new Map<string, SettingRow>();
   /** Counts the values read: listing only keys must not read any. */
   valuesRead = 0;
@@ -160,18 +160,6 @@ export class FakeRows implements Rows {
     const all = [...this.#leases.values()].reverse();
     const from = all.findIndex(({ lease }) => lease === after) + 1;
     return all.slice(from, from + limit);
-  }
-
-  putSession(client: string, data: () => Uint8Array): void {
-    this.#sessions.set(client, { kind: "session", name: client, data: data() });
-  }
-
-  removeSession(client: string): void {
-    this.#sessions.delete(client);
-  }
-
-  sessions(): SessionRow[] {
-    return [...this.#sessions.values()].reverse();
   }
 
   putSetting(row: SettingRow): void {

@@ -467,7 +467,7 @@ class WeighedStore {
 
   /** The size of the stored sessions. */
   get sessionBytes(): number {
-    return this.#rows.sessions().reduce(
+    return this.#rows.sessions.all().reduce(
       (sum, { data }) => sum + data.length,
       0,
     );

@@ -528,7 +528,7 @@ Deno.test("store: a retry gets a large result from the history, or an error", ()
   );
   const first = test.do([write("c", 1), request]);
   assertEquals(outcome(first), "ok");
-  assert(test.rows.sessions()[0]!.data.length < 1000, "no values are kept");
+  assert(test.rows.sessions.all()[0]!.data.length < 1000, "no values are kept");
   test.do(put("a", "later"));
   test.do(compact(2));
   assertEquals(test.do([write("c", 1), request]), first);
@@ -600,7 +600,8 @@ for (const reloads of [false, true]) {
   });
   Deno.test(`store: a new client replaces the session that has been idle for longest${name}`, () => {
     const test = new TestStore({ sessionsMax: 2, sessionIdleMsMin: 100 });
-    const clients = () => test.rows.sessions().map(({ name }) => name).sort();
+    const clients = () =>
+      test.rows.sessions.all().map(({ client }) => client).sort();
     const first = test.do([write("a", 1), put("k")]);
     test.do([write("b", 1), put("k")]);
     test.timeMs = 50;
@@ -686,7 +687,7 @@ for (const reloads of [false, true]) {
     test.timeMs = 150;
     if (reloads) test.reload();
     test.apply();
-    assertEquals(test.rows.sessions().map(({ name }) => name), ["a"]);
+    assertEquals(test.rows.sessions.all().map(({ client }) => client), ["a"]);
   });
 }
 
@@ -713,7 +714,7 @@ Deno.test("store: a restarted replica forgets clients that have closed together 
       test.do({ type: "endSessions", clients: [...clients] });
       if (reloads) test.reload();
       test.do({ type: "endSessions", clients: ["d"] });
-      const kept = test.rows.sessions().map(({ name }) => name).sort();
+      const kept = test.rows.sessions.all().map(({ client }) => client).sort();
       return { kept, hash: test.store.state.hash };
     });
     assertEquals(restarted, running, clients);
@@ -729,7 +730,7 @@ Deno.test("store: clients can end their sessions", () => {
     test.do({ type: "endSessions", clients: [client, "unknown"] });
     assertNotEquals(test.store.state.hash, hash);
     assertEquals(test.store.metrics.sessions, 0);
-    assertEquals(test.rows.sessions().length, Math.min(at + 1, 3));
+    assertEquals(test.rows.sessions.all().length, Math.min(at + 1, 3));
   }
 });
 

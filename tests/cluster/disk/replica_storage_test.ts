@@ -154,18 +154,20 @@ Deno.test("ReplicaStorage: returns leases, sessions, users and the catalogue unc
   const [first] = disk.rows.leases(null, 1);
   assertEquals([first!, ...disk.rows.leases(first!.lease, 99)], leases);
   let data = new Uint8Array([1]);
-  disk.rows.putSession("\x00\xff", () => data);
-  disk.rows.putSession("gone", () => data);
-  disk.rows.removeSession("gone");
+  const client = "\x00\xff";
+  const { sessions } = disk.rows;
+  sessions.put({ place: 1, client, data });
+  sessions.defer(client, () => ({ place: 3, client, data }));
+  sessions.defer("gone", () => ({ place: 2, client: "gone", data }));
+  sessions.remove("gone");
   data = new Uint8Array([1, 2]);
-  assertEquals(disk.rows.sessions(), [{
-    kind: "session",
-    name: "\x00\xff",
-    data,
-  }]);
-  disk.rows.putSession("\x00\xff", () => new Uint8Array([9]));
+  sessions.flush();
+  assertEquals(sessions.firstFrom(0), { place: 3, client, data });
+  assertEquals(sessions.get(client), { place: 3, client, data });
+  sessions.defer(client, () => ({ place: 4, client, data }));
   disk = disk.restart();
-  assertEquals(disk.rows.sessions(), []);
+  disk.rows.sessions.flush();
+  assertEquals(disk.rows.sessions.firstFrom(0), undefined);
   data = new Uint8Array([3, 4]);
   disk.rows.putSetting({ kind: "user", name: "\x00\xff", data });
   disk.rows.putSetting({ kind: "role", name: "\x00\xff", data: NO_BYTES });
@@ -321,7 +323,7 @@ function filled(path: string): TestStorage {
   disk.saveHardState({ term: 9, vote: "a", commit: 2 });
   disk.rows.appendVersion(versionRow(1));
   disk.rows.putLease({ lease: 5n, ttlMs: 1000, deadlineMs: 2000 });
-  disk.rows.putSession("c", () => data);
+  disk.rows.sessions.put({ place: 1, client: "c", data });
   disk.rows.putSetting({ kind: "user", name: "u", data });
   disk.rows.putSetting({ kind: "group", name: "g1", data });
   const applied = { appliedIndex: 2, appliedTerm: 1, position: 1 };
@@ -411,7 +413,7 @@ Deno.test("ReplicaStorage: a flipped bit in the name or type of a value is repor
   const rows = new SqliteRows({ path: ":memory:" });
   rows.save("hard", { term: 3 });
   rows.appendVersion(versionRow(1));
-  rows.putSession("client", () => Uint8Array.of(1));
+  rows.sessions.put({ place: 1, client: "client", data: Uint8Array.of(1) });
   rows.putSetting({ kind: "user", name: "ada", data: Uint8Array.of(1) });
   rows.putSetting({ kind: "group", name: "g1", data: Uint8Array.of(1) });
   rows.commit();
@@ -423,7 +425,7 @@ Deno.test("ReplicaStorage: a flipped bit in the name or type of a value is repor
       const found = [
         rows.saved("hard"),
         rows.readVersion(1),
-        rows.sessions(),
+        rows.sessions.get("client"),
         rows.users(),
         rows.catalogueRows(),
       ];
