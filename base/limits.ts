@@ -277,6 +277,12 @@ export const LIMITS = {
   watchersMax: 250_000,
   /** Connections of clients and other nodes. */
   connectionsMax: 50_000,
+  /**
+   * Connections of dkv's own API that have no call in progress. The node closes the longest-idle
+   * ones above this limit, and all of them when it runs out of file descriptors. Their clients
+   * connect again for the next call.
+   */
+  idleConnectionsMax: 4000,
   /** Incomplete TLS handshakes on one port. At the limit, a new handshake aborts the oldest. */
   handshakesMax: 2048,
   /** Connections from one IP address. */

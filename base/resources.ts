@@ -88,6 +88,8 @@ export class NodeResources {
   );
   /** Limits the bytes per second that compressed requests may decompress to. */
   readonly inflatedBytes: TokenBucket;
+  /** This node's share of `LIMITS.idleConnectionsMax`. */
+  readonly idleConnectionsMax: number;
   readonly #share: number;
 
   constructor(
@@ -100,6 +102,7 @@ export class NodeResources {
     );
     const budget = (limit: number) => new Budget(Math.floor(share * limit));
     this.#share = share;
+    this.idleConnectionsMax = Math.floor(share * LIMITS.idleConnectionsMax);
     this.requestBytes = budget(LIMITS.requestBytesMax);
     this.longLivedCalls = budget(LIMITS.longLivedCallsMax);
     this.uploadBytes = budget(LIMITS.uploadBytesMax);

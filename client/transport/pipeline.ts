@@ -549,6 +549,13 @@ export class Pipeline {
     const call = endpoint.open(KEY_VALUE_PIPELINE, {
       onMessage: (bytes) => this.#receive(stream, bytes),
       onEnd: (error) => {
+        // A node ends idle streams if it has too many connections. Avoiding that node would make
+        // an unused client connect again, to see whether the node is back.
+        if (
+          error === null && stream.inFlight.size === 0 && this.#isOpen(stream)
+        ) {
+          this.#open.delete(endpoint);
+        }
         const ended = () => cannotReach(endpoint.address, "the stream ended");
         this.#lose(stream, error ?? ended());
       },

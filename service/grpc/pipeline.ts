@@ -222,6 +222,7 @@ class PipelineStream {
     this.#databaseId = call.header(DATABASE_ID_HEADER);
     this.#resources = context.service.readQueue.resources;
     this.#writer = new ResponseWriter(call, () => this.#flush());
+    call.isIdle = () => this.#inFlight === 0;
   }
 
   /** Starts the operations of a request. Their values are views of the encoded `message`. */

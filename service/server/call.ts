@@ -164,6 +164,8 @@ export interface EncodedResponse {
 export interface DuplexStream<Request = unknown, Response = unknown> {
   readonly cancelled: boolean;
   readonly writableNeedDrain: boolean;
+  /** A handler sets this to tell when the node may end the stream without any loss. */
+  isIdle?: () => boolean;
   header(name: string): string | undefined;
   write(response: Response | EncodedResponse): boolean;
   beginMessage(bytes: number): void;

@@ -198,6 +198,7 @@ export class GrpcServer {
     this.proxy.tick();
     dropIdleSpares();
     for (const connection of this.#connections) connection.tick();
+    this.#closeIdle();
     // If the process was stalled, unread messages may wait in its sockets. The node then only seems
     // to have lost the majority, and busy connections seem idle. So check again after reading the
     // sockets.
@@ -210,6 +211,21 @@ export class GrpcServer {
     if (this.#hasDescriptors) return;
     this.#hasDescriptors = this.#countDescriptors();
     for (const listener of this.#listeners) listener.renew();
+  }
+
+  /**
+   * Closes the longest-idle connections if there are too many. Clients that were never closed, or
+   * whose programs were suspended, would otherwise fill the memory and lock new clients out.
+   */
+  #closeIdle(): void {
+    const max = this.#hasDescriptors ? this.resources.idleConnectionsMax : 0;
+    if (this.#connections.size <= max) return;
+    const idle = [...this.#connections]
+      .map((connection) => ({ connection, ticks: connection.idleTicks }))
+      // A client that has just sent something may have its next request on the way.
+      .filter(({ ticks }) => ticks > 1)
+      .sort((a, b) => a.ticks - b.ticks);
+    for (const { connection } of idle.slice(max)) connection.closeIdle();
   }
 
   /** Drains all connections, and closes the connections that are left after `graceMs`. */

@@ -134,6 +134,8 @@ export class ServerCall extends EventEmitter
   request: unknown;
   cancelled = false;
   countedBytes = 0;
+  /** See `DuplexStream.isIdle`. */
+  isIdle?: () => boolean;
   readonly info: CallInfo;
   readonly #stream: CallStream;
   readonly #sender: Sender;

@@ -163,6 +163,8 @@ export class ServerConnection implements Sender {
   /** True while the socket does not take more bytes. */
   #isBlocked = false;
   #isClosed = false;
+  /** True if the last call was of dkv's own API, whose clients can safely repeat any call. */
+  #usesOwnApi = false;
 
   constructor(socket: ClientSocket, options: ServerConnectionOptions) {
     const { resources, behind, onOverload } = options;
@@ -285,6 +287,28 @@ export class ServerConnection implements Sender {
    */
   askToReconnect(): void {
     this.#closer.askToReconnect();
+  }
+
+  /** For how many ticks the client has been silent; 0 unless {@linkcode closeIdle} is harmless. */
+  get idleTicks(): number {
+    const { isNode, isPeer, isConsole } = this.#client;
+    if (!this.#usesOwnApi || isNode || isPeer || isConsole) return 0;
+    const isBusy = this.#isBlocked || this.#calls.partialBytes > 0 ||
+      this.#http?.queuedBytes !== 0;
+    if (isBusy || this.#closer.isHungUp) return 0;
+    for (const call of this.#calls.all) {
+      if (!(call instanceof ServerCall && call.isIdle?.())) return 0;
+    }
+    return this.#timeouts.silentTicks;
+  }
+
+  /** Ends the idle streams without an error, which would make the client avoid this node. */
+  closeIdle(): void {
+    for (const call of [...this.#calls.all]) {
+      if (call instanceof ServerCall) call.end();
+    }
+    this.flush();
+    this.#closer.hangUp();
   }
 
   destroy(): void {
@@ -458,6 +482,7 @@ export class ServerConnection implements Sender {
 
   #startCall(stream: CallStream, info: CallInfo, json?: JsonMethod): void {
     this.#closer.onCall();
+    this.#usesOwnApi = info.method.definition.path.startsWith("/kvstore.v1.");
     this.#client.checkLogin(info.credentials);
     const routed = this.#options.proxy(info);
     const bytesMax = LIMITS.pipelineInFlightBytesMax;

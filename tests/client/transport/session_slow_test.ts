@@ -13,8 +13,15 @@ import {
   HISTORY_METHODS,
   KEY_VALUE_METHODS,
 } from "../../../proto/generated/kvstore_client.ts";
-import { clusterTest, ONE_NODE, PATIENT } from "../../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  PATIENT,
+  TestCluster,
+} from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
+import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
 import { Proxy } from "../../harness/proxy.ts";
 import { rejectsWith } from "../helpers.ts";
 
@@ -217,3 +224,26 @@ async function lateCopies(kv: Client, address: string): Promise<void> {
 function encode(text: string): Uint8Array {
   return new TextEncoder().encode(text);
 }
+
+needs(
+  CLUSTER_NEEDS,
+  "session: unclosed clients lose their idle connections, and can go on",
+  async () => {
+    using _limits = smallerLimits({ idleConnectionsMax: 2 });
+    await using cluster = await TestCluster.start(ONE_NODE);
+    await using stack = new AsyncDisposableStack();
+    const clients: Client[] = [];
+    while (clients.length < 20) {
+      const kv = stack.use(await connect(cluster.addresses));
+      await kv.increment("count");
+      clients.push(kv);
+    }
+    await eventually(
+      "the node has closed most connections",
+      async () => await cluster.metric("node1", "dkv_connections") <= 5,
+    );
+    for (const [at, kv] of clients.entries()) {
+      assertEquals(await kv.increment("count"), 21 + at);
+    }
+  },
+);
