@@ -63,6 +63,8 @@ interface KnownToken {
  * valid until the expiry time in its own text.
  */
 const TOKENS_MAX = 100_000;
+/** How many new tokens this node remembers, so that it needn't verify them for each request. */
+const NEW_TOKENS_MAX = 5000;
 /** A token is extended at most once in this time, so that not every request costs a signature. */
 const RENEW_MS = 60_000;
 
@@ -79,9 +81,14 @@ export class Authentication {
   readonly #options: AuthenticationOptions;
   readonly #logins: LoginQueue;
   readonly #known = new RecentMap<string, KnownToken>(TOKENS_MAX);
+  /**
+   * The tokens that are too new to be extended. In `#known`, the logins of short-lived programs
+   * would take much memory, and push out the extensions of other clients.
+   */
+  readonly #new = new RecentMap<string, KnownToken>(NEW_TOKENS_MAX);
   /** Limits the access tokens that wait until this node knows all users: see `checkToken`. */
   readonly #unknownTokens = new Budget(LIMITS.unknownTokensMax);
-  /** The secret that signed all `#known` tokens. */
+  /** The secret that signed all remembered tokens. */
   #secret = "";
 
   constructor(options: AuthenticationOptions) {
@@ -146,7 +153,9 @@ export class Authentication {
   renew(credentials: Credentials): string | undefined {
     const { token } = credentials;
     if (token === undefined || !this.isEnabled) return;
-    if (this.validCallerOf(credentials)) return this.#known.get(token)?.signed;
+    if (this.validCallerOf(credentials)) {
+      return this.#known.get(token)?.signed ?? token;
+    }
   }
 
   /**
@@ -289,14 +298,19 @@ export class Authentication {
     if (tokenSecret !== this.#secret) {
       this.#secret = tokenSecret;
       this.#known.clear();
+      this.#new.clear();
     }
-    const known = this.#known.get(token);
-    const { caller, expiresMs } = known ?? readToken(token, tokenSecret);
+    let known = this.#known.get(token) ?? this.#new.get(token);
+    if (known === undefined) {
+      known = readToken(token, tokenSecret);
+      this.#new.set(token, known);
+    }
+    const { caller, expiresMs } = known;
     const leftMs = expiresMs - this.#options.wallMs();
     if (leftMs <= 0) {
       throw new DkvError("AUTH_TOKEN_INVALID", "The login has expired");
     }
-    if (known !== undefined && leftMs > LIMITS.tokenMs - RENEW_MS) return known;
+    if (leftMs > LIMITS.tokenMs - RENEW_MS) return known;
     const renewed = this.#issue(caller);
     this.#known.set(token, renewed);
     return renewed;

@@ -74,6 +74,16 @@ Deno.test("authentication: a token expires only while it is idle, also behind a 
   );
 });
 
+Deno.test("authentication: the login of a short-lived program needs no extension", async () => {
+  const { authentication, clock } = await start();
+  const { token } = await authentication.logIn({
+    name: "ann",
+    password: "right",
+  });
+  clock.aheadMs += 1000;
+  assertEquals(authentication.renew({ ...NOBODY, token }), token);
+});
+
 Deno.test("authentication: a name that was claimed while authentication was disabled gives no permission", async () => {
   const { authentication, users } = await start();
   users.apply({ type: "disableAuth" });
