@@ -20,13 +20,15 @@ export function deleteMatches(
   query: QueryOperation & CallOptions,
 ): Promise<QueryDeleteResult> {
   const range = toIndexRange(query, requests.prefix);
+  // `{ range: {} }` is how a program asks for all records.
+  const all = query.range !== undefined;
   const { timeoutMs, signal } = query;
   const options = { timeoutMs, signal, hasTurn: requests.hasTurn };
   return inSteps(async (noteChange) => {
     let deleted = 0;
     while (true) {
       const batch = await requests.ownerOfIndex(range.index)
-        .write(INDEXES_DELETE_MATCHES, { range }, options);
+        .write(INDEXES_DELETE_MATCHES, { range, all }, options);
       deleted += batch.deleted;
       if (!batch.more) return { deleted };
       noteChange(`${deleted} of the matching records were deleted`);

@@ -1014,6 +1014,7 @@ function readCommand_advanceIndexes(reader: pb.Reader) {
 function readCommand_deleteMatches(reader: pb.Reader) {
   let $range: imported.DeleteMatchesRequest["range"] | null = null;
   let $writeId: imported.DeleteMatchesRequest["writeId"];
+  let $all: imported.DeleteMatchesRequest["all"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1028,11 +1029,15 @@ function readCommand_deleteMatches(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $all = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
   $range ??= reader.absent(imported.readIndexRange);
-  return { type: "deleteMatches" as const, range: $range, writeId: $writeId };
+  return { type: "deleteMatches" as const, range: $range, writeId: $writeId, all: $all };
 }
 
 function readCommand_split(reader: pb.Reader) {
@@ -6426,18 +6431,16 @@ export function writeReplica(writer: pb.Writer, message: Replica): void {
 export interface Session {
   /** The client has received the results of all writes with lower sequence numbers. */
   readonly doneBelow: number;
-  /** The log time of the client's last write. */
+  /** The log time at which the client last wrote or closed. */
   readonly timeMs: number;
-  /** The log index of the client's last write. */
+  /** The log index at which the client last wrote or closed. */
   readonly index: number;
-  /** The position of the client's last write among the commands of its log entry. */
-  readonly offset: number;
   /** The results that the client has not confirmed. */
   readonly results: readonly (StoredResult)[];
   /** The session knows all writes of the client that were applied after this log index. */
   readonly knownSince: number;
-  /** True if the client has closed. `time_ms`, `index` and `offset` then tell when. */
-  readonly isEnded: boolean;
+  /** What the results count towards the limit `sessionBytesMax`. */
+  readonly bytes: number;
   /** The highest `given_up` in the write ids of the client. */
   readonly givenUp: number;
 }
@@ -6446,10 +6449,9 @@ export function readSession(reader: pb.Reader): Session {
   let $doneBelow: Session["doneBelow"] = 0;
   let $timeMs: Session["timeMs"] = 0;
   let $index: Session["index"] = 0;
-  let $offset: Session["offset"] = 0;
   const $results: Session["results"][number][] = [];
   let $knownSince: Session["knownSince"] = 0;
-  let $isEnded: Session["isEnded"] = false;
+  let $bytes: Session["bytes"] = 0;
   let $givenUp: Session["givenUp"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -6465,10 +6467,6 @@ export function readSession(reader: pb.Reader): Session {
         $index = reader.int64("index");
         break;
       }
-      case 32: {
-        $offset = reader.int64("offset");
-        break;
-      }
       case 42: {
         const outer = reader.enter();
         reader.countElement($results);
@@ -6480,18 +6478,18 @@ export function readSession(reader: pb.Reader): Session {
         $knownSince = reader.int64("knownSince");
         break;
       }
-      case 56: {
-        $isEnded = reader.bool();
+      case 64: {
+        $bytes = reader.int64("bytes");
         break;
       }
       case 80: {
         $givenUp = reader.int64("givenUp");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 10]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 5, 6, 8, 10]);
     }
   }
-  return { doneBelow: $doneBelow, timeMs: $timeMs, index: $index, offset: $offset, results: $results, knownSince: $knownSince, isEnded: $isEnded, givenUp: $givenUp };
+  return { doneBelow: $doneBelow, timeMs: $timeMs, index: $index, results: $results, knownSince: $knownSince, bytes: $bytes, givenUp: $givenUp };
 }
 
 export function writeSession(writer: pb.Writer, message: Session): void {
@@ -6504,9 +6502,6 @@ export function writeSession(writer: pb.Writer, message: Session): void {
   if (message.index !== 0) {
     writer.int64(3, message.index);
   }
-  if (message.offset !== 0) {
-    writer.int64(4, message.offset);
-  }
   for (const element of message.results) {
     const opened = writer.open(5);
     writeStoredResult(writer, element);
@@ -6515,8 +6510,8 @@ export function writeSession(writer: pb.Writer, message: Session): void {
   if (message.knownSince !== 0) {
     writer.int64(6, message.knownSince);
   }
-  if (message.isEnded !== false) {
-    writer.boolean(7, message.isEnded);
+  if (message.bytes !== 0) {
+    writer.int64(8, message.bytes);
   }
   if (message.givenUp !== 0) {
     writer.int64(10, message.givenUp);

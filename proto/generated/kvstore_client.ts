@@ -8144,15 +8144,18 @@ export function writeDropIndexResponse(writer: pb.Writer, message: DropIndexResp
 }
 
 export interface DeleteMatchesRequest {
-  /** The records to delete. A range with only an index selects all records of that index. */
+  /** The records to delete. Without a filter, it fails with INDEX_INVALID, unless `all` is set. */
   readonly range: IndexRange | null;
   /** Makes retries safe. Each batch needs its own. */
   readonly writeId?: WriteId | undefined;
+  /** Confirms that a range without a filter is meant to delete all records of the index. */
+  readonly all?: boolean | undefined;
 }
 
 export function readDeleteMatchesRequest(reader: pb.Reader): DeleteMatchesRequest {
   let $range: DeleteMatchesRequest["range"] | null = null;
   let $writeId: DeleteMatchesRequest["writeId"];
+  let $all: DeleteMatchesRequest["all"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8167,10 +8170,14 @@ export function readDeleteMatchesRequest(reader: pb.Reader): DeleteMatchesReques
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $all = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { range: $range, writeId: $writeId };
+  return { range: $range, writeId: $writeId, all: $all };
 }
 
 export function writeDeleteMatchesRequest(writer: pb.Writer, message: DeleteMatchesRequest): void {
@@ -8183,6 +8190,9 @@ export function writeDeleteMatchesRequest(writer: pb.Writer, message: DeleteMatc
     const opened = writer.open(2, message.writeId.client.length + 2);
     writeWriteId(writer, message.writeId);
     writer.close(opened);
+  }
+  if (message.all !== undefined) {
+    writer.boolean(3, message.all);
   }
 }
 

@@ -6,7 +6,7 @@
  * @module
  */
 
-import { assert } from "../../base/errors.ts";
+import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { rangesOf } from "../../proto/formats/index_selection.ts";
 import type { DeleteMatchesRequest } from "../../proto/generated/kvstore.ts";
@@ -34,6 +34,14 @@ export const DELETE_MATCHES: CommandDefinition<
   check(request) {
     refuseWriteId(request);
     checkNames(request.range.index);
+    const { equals, anyOf, start, end, startsWith } = request.range;
+    const hasFilter = equals.length > 0 ||
+      (anyOf ?? start ?? end ?? startsWith) !== undefined;
+    if (hasFilter || request.all) return;
+    throw new DkvError(
+      "INDEX_INVALID",
+      "A delete needs equals, any_of, start, end or starts_with. For all records, set `all`",
+    );
   },
 
   /** The number of deleted records tells something about their values, so it is also a read. */

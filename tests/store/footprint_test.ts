@@ -274,6 +274,7 @@ const COMMANDS: Kinds<Request> = {
   }),
   deleteMatches: record({
     type: constant("deleteMatches"),
+    all: constant(true),
     range: record({ index, equals: constantFrom([], ["1"]) }),
   }),
   dropIndex: record({ type: constant("dropIndex"), index }),

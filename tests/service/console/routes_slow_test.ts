@@ -33,7 +33,7 @@ const INDEX = { prefix: bytes("a/"), name: "a", fields: ["a"] };
 /** What only some methods need. */
 const OWN_FIELDS: Record<string, object> = {
   CreateIndexes: { indexes: [INDEX] },
-  DeleteMatches: { range: { index: INDEX } },
+  DeleteMatches: { range: { index: INDEX }, all: true },
   EraseTenant: { tenant: bytes("a") },
   DropIndex: { index: INDEX },
   ChangeUsers: { addRole: "role" },

@@ -1,6 +1,13 @@
 /** How the store checks writes against indexes, and creates, builds and drops indexes. */
 
-import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertLess,
+  assertMatch,
+  assertThrows,
+} from "@std/assert";
+import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
 import type { Index, WriteId } from "../../../proto/generated/kvstore.ts";
@@ -15,6 +22,7 @@ import {
   INDEX_KEYS,
   recordKeyOfEntry,
 } from "../../../store/indexes/layout.ts";
+import { checkRequest } from "../../../store/operations/table.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
 import {
   ALL,
@@ -154,6 +162,18 @@ Deno.test("indexes: the results that sessions keep of them count for the session
   ]).results.map(({ result }) => [outcome(result), violationOf(result)?.key]);
   assertEquals(first, ["INDEX_VALUE_INVALID", invalid.key]);
   assertEquals(retry, ["INDEX_VALUE_INVALID", undefined]);
+});
+
+Deno.test("indexes: a delete without a filter must say that it means all records", () => {
+  const check = (filter: object, all?: boolean) => {
+    const range = { index: PLAIN, equals: [], ...filter };
+    checkRequest({ type: "deleteMatches", range, all }, LIMITS);
+  };
+  assertEquals(assertThrows(() => check({}), DkvError).code, "INDEX_INVALID");
+  check({}, true);
+  check({ equals: ["1"] });
+  check({ anyOf: { alternatives: [] } });
+  for (const name of ["start", "end", "startsWith"]) check({ [name]: '"a"' });
 });
 
 Deno.test("indexes: a build goes on beside writes, after restarts and compactions", () => {

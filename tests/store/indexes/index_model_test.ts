@@ -101,7 +101,7 @@ class Run {
   /** Call it late in a run: with few records left, builds would hardly ever fail. */
   deleteMatches(): void {
     const { range } = this.#worker.nextQuery();
-    this.#write({ type: "deleteMatches", range });
+    this.#write({ type: "deleteMatches", range, all: true });
   }
 
   /** Gives all keys the values of a past revision, in one transaction, as a revert does. */
