@@ -13,7 +13,7 @@ import type { PeerCredentials } from "../base/tls/peer_credentials.ts";
 import { TokenBucket } from "../base/token_bucket.ts";
 import type { Hello, Messages } from "../proto/generated/peer.ts";
 import type { MemberId } from "../replicate/message.ts";
-import { DEFAULT } from "../store/catalogue.ts";
+import { ALARM_TEXT, DEFAULT } from "../store/catalogue.ts";
 import type { KeyLoader } from "../store/key_loader.ts";
 import { Balancing } from "./balancing.ts";
 import type { MemberData } from "./bootstrap.ts";
@@ -217,6 +217,7 @@ export class NodeHost<N extends Network = Network> {
   /** What `Cluster.Status` reports, as of this moment. */
   get statusFacts(): StatusFacts {
     const { replicas, redundancy } = this;
+    const hasAlarm = replicas.defaultGroup.catalogue.alarms().length > 0;
     return {
       main: replicas.main.summary,
       readiness: this.health.readiness,
@@ -224,7 +225,8 @@ export class NodeHost<N extends Network = Network> {
         (sum, { disk }) => sum + disk.rows.bytes,
         0,
       ),
-      writeRefusal: this.maintenance.writeRefusal ?? this.memory.refusal,
+      writeRefusal: this.maintenance.writeRefusal ?? this.memory.refusal ??
+        (hasAlarm ? ALARM_TEXT : null),
       clockWarning: this.#clockWarning.text,
       diskWarning: this.#slowDisk.warning,
       copies: replicas.all.flatMap(({ group, copies }) =>

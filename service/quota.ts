@@ -13,7 +13,7 @@ import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { NodeMemory } from "../cluster/node_memory.ts";
 import { counted } from "../base/text.ts";
-import type { CatalogueReader } from "../store/catalogue.ts";
+import { ALARM_TEXT, type CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../proto/generated/kvstore.ts";
 import {
   type Access,
@@ -33,9 +33,6 @@ import { RequestBuckets } from "./request_buckets.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
-
-const ALARM =
-  "An administrator has raised the alarm NOSPACE. End it with: etcdctl alarm disarm";
 
 export interface QuotaCheckOptions {
   readonly database: string;
@@ -128,7 +125,7 @@ export class QuotaCheck {
   checkWrite(footprint: Footprint): (() => void) | null {
     this.#update();
     if (this.#hasAlarm && someOf(footprint, needsRoom)) {
-      throw new DkvError("QUOTA_EXCEEDED", ALARM);
+      throw new DkvError("QUOTA_EXCEEDED", ALARM_TEXT);
     }
     this.#checkMemory(footprint);
     const { bytes, keys, requestsPerSecond } = this.#limits;

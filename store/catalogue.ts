@@ -103,6 +103,10 @@ export type CatalogueReader = Omit<
 /** The database and the group that every node belongs to. */
 export const DEFAULT = "default";
 
+/** Why writes are refused while the catalogue has an alarm. */
+export const ALARM_TEXT =
+  "An administrator has raised the alarm NOSPACE. End it with: etcdctl alarm disarm";
+
 export const UNLIMITED: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
 
 const DONE: Result = { type: "done" };

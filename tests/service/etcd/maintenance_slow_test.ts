@@ -5,11 +5,13 @@ import {
   assertEquals,
   assertGreater,
   assertLess,
+  assertMatch,
   assertNotEquals,
   assertRejects,
 } from "@std/assert";
 import { createHash } from "node:crypto";
 import { clusterTest, eventually, TestCluster } from "../../harness/cluster.ts";
+import { runOn } from "../../harness/dkv.ts";
 import { kindsTest } from "../../harness/kinds.ts";
 import { bytes } from "../../harness/load.ts";
 import type { Message } from "./client.ts";
@@ -116,6 +118,8 @@ clusterTest(
     await eventually("ready", async () => await statusOf("/readyz") === 200);
     assertEquals(await statusOf("/health"), 503);
     assertEquals(await statusOf("/health?exclude=NOSPACE"), 200);
+    const { out } = await runOn(cluster, "status");
+    assertMatch(out, /cannot accept writes.*NOSPACE/);
     await cluster.stop("node1");
     await cluster.restart("node1");
     assertEquals(await idOf(cluster), id);
