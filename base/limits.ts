@@ -245,11 +245,10 @@ export const LIMITS = {
    * longest. While none is idle, a shard keeps as many again for each split that has halved it.
    */
   sessionsMax: 500_000,
-  /**
-   * While a database or shard has more sessions, they expire after `sessionIdleMsMin`. It is also
-   * the number of sessions that can be added while the disks or the quota are full.
-   */
+  /** While a database or shard has more sessions, they expire after `sessionIdleMsMin`. */
   idleSessionsMax: 10_000,
+  /** By how many the sessions may grow while the disks or the quota are full. */
+  fullSessionsMax: 10_000,
   /**
    * The closed clients that the store remembers, so that it can refuse late copies of their writes
    * without affecting other clients.
@@ -257,6 +256,8 @@ export const LIMITS = {
   endedSessionsMax: 10_000,
   /** Results kept in one session. */
   sessionResultsMax: 4096,
+  /** The size of one session's results, above which it keeps no further large results. */
+  clientResultBytesMax: 32 * MIB,
   /** Results kept in all sessions of a database or shard. They are on disk, outside of quotas. */
   sessionBytesMax: 512 * MIB,
   /** The memory for the sessions of a database or shard that were used in the last two seconds. */
@@ -280,7 +281,8 @@ export const LIMITS = {
   /**
    * Connections of dkv's own API that have no call in progress. The node closes the longest-idle
    * ones above this limit, and all of them when it runs out of file descriptors. Their clients
-   * connect again for the next call.
+   * connect again for the next call. A stream that the node passes on to another node always counts
+   * as in progress.
    */
   idleConnectionsMax: 4000,
   /** Incomplete TLS handshakes on one port. At the limit, a new handshake aborts the oldest. */

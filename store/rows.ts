@@ -227,6 +227,8 @@ export interface SessionsState {
   readonly sessionsBeforeFull: number;
   /** The size of the results in all sessions, as `sessionBytesMax` counts it. */
   readonly sessionBytes: number;
+  /** `sessionBytes` at the moment of `sessionsBeforeFull`. */
+  readonly sessionBytesBeforeFull: number;
   /** The last value of the counter that gives sessions their places. */
   readonly sessionPlace: number;
 }
@@ -408,6 +410,7 @@ export const EMPTY_STATE: StoreState = {
   endedSessions: 0,
   sessionsBeforeFull: 0,
   sessionBytes: 0,
+  sessionBytesBeforeFull: 0,
   sessionPlace: 0,
   // Not 0, which in the `all_through` of a request means that the field is absent.
   sequence: 1,

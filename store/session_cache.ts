@@ -154,6 +154,7 @@ export class SessionCache {
     const { rows, state } = this.#store;
     this.#evict(session);
     session.results.clear();
+    session.bytes = 0;
     session.active = at;
     session.place = ENDED_PLACE + ++state.sessionPlace;
     rows.sessions.put(rowOf(session));

@@ -97,12 +97,15 @@ const RESULT_GONE = errorResult(
   "The write was applied, but the store no longer has the entries of its result",
 );
 /**
- * Takes the place of `sessionBytesMax` while the disks or the quota are full. Results must
- * not use up the space that is reserved for deletes.
+ * By how much the results may grow while the disks or the quota are full. They must not use up the
+ * space that is reserved for deletes.
  */
 const FULL_BYTES_MAX = 2 * MIB;
-/** How many sessions one log entry or write can remove. This bounds the time to apply it. */
-const REMOVALS_MAX = 100;
+/**
+ * A log entry or a write stops removing sessions at this number, or at this size of their results,
+ * which it has to read. That bounds the time to apply it.
+ */
+const REMOVALS_MAX = { count: 100, bytes: 1 * MIB } as const;
 
 /** What {@linkcode Sessions} needs from the store. */
 export interface SessionsNeeds extends SessionCacheNeeds {
@@ -110,7 +113,9 @@ export interface SessionsNeeds extends SessionCacheNeeds {
     StoreLimits,
     | "sessionsMax"
     | "idleSessionsMax"
+    | "fullSessionsMax"
     | "sessionCacheBytes"
+    | "clientResultBytesMax"
     | "endedSessionsMax"
     | "sessionResultsMax"
     | "sessionBytesMax"
@@ -135,10 +140,14 @@ export class Sessions {
     this.#cache = new SessionCache(store);
   }
 
-  /** The limit for the size of all results. */
-  get #bytesMax(): number {
-    const { sessionBytesMax } = this.#store.limits;
-    return Math.min(sessionBytesMax, this.isFull ? FULL_BYTES_MAX : Infinity);
+  /** The size of all results at which this share of their space is used. */
+  #bytesAt(share: number): number {
+    const { limits, state } = this.#store;
+    const fullBytes = state.sessionBytesBeforeFull + share * FULL_BYTES_MAX;
+    return Math.min(
+      share * limits.sessionBytesMax,
+      this.isFull ? fullBytes : Infinity,
+    );
   }
 
   /**
@@ -269,15 +278,16 @@ export class Sessions {
    */
   #makeRoomForResult(at: LogPosition): Result | null {
     const { state } = this.#store;
-    const max = this.#bytesMax;
-    for (let count = 0; state.sessionBytes >= max; count++) {
-      if (count < REMOVALS_MAX && this.#removeIdle(at)) continue;
-      return errorResult(
-        "OVERLOADED",
-        `Too many unconfirmed results of all clients: ${state.sessionBytes} bytes, at most ${max}`,
-      );
-    }
-    return null;
+    const max = this.#bytesAt(1);
+    if (state.sessionBytes < max) return null;
+    this.#removeSome(() =>
+      state.sessionBytes < max ? undefined : this.#replaceable(at)
+    );
+    if (state.sessionBytes < max) return null;
+    return errorResult(
+      "OVERLOADED",
+      `Too many unconfirmed results of all clients: ${state.sessionBytes} bytes, at most ${max}`,
+    );
   }
 
   /**
@@ -286,33 +296,30 @@ export class Sessions {
    * and the store has no room for further sessions.
    */
   #makeRoom(at: LogPosition): Result | null {
-    const { sessionsMax, idleSessionsMax, sessionIdleMsMin } =
+    const { sessionsMax, fullSessionsMax, sessionIdleMsMin } =
       this.#store.limits;
     const { openSessions, sessionsBeforeFull, shard } = this.#store.state;
     // On a full disk, new sessions must not use up the space that is reserved for deletes.
     const fullMax = this.isFull
-      ? sessionsBeforeFull + idleSessionsMax
+      ? sessionsBeforeFull + fullSessionsMax
       : Infinity;
     if (openSessions < Math.min(sessionsMax, fullMax)) return null;
     const max = Math.min(activeSessionsMax(sessionsMax, shard), fullMax);
-    if (this.#removeIdle(at) || openSessions < max) return null;
+    const replaced = this.#replaceable(at);
+    if (replaced !== undefined) this.#remove(replaced);
+    if (replaced !== undefined || openSessions < max) return null;
     return errorResult(
       "OVERLOADED",
       `Too many clients have written within ${sessionIdleMsMin} ms: at most ${max}`,
     );
   }
 
-  /**
-   * Removes the longest-idle session, unless its client may still retry a write. Returns true if it
-   * removed the session.
-   */
-  #removeIdle(at: LogPosition): boolean {
+  /** The longest-idle session, unless its client may still retry a write. */
+  #replaceable(at: LogPosition): Session | undefined {
     const untilMs = at.timeMs - this.#store.limits.sessionIdleMsMin;
     const oldest = this.#cache.oldest("open", untilMs);
     // A session that is active at this very command belongs to the write that needs the room.
-    const isIdle = oldest !== undefined && oldest.active !== at;
-    if (isIdle) this.#remove(oldest);
-    return isIdle;
+    return oldest?.active === at ? undefined : oldest;
   }
 
   /** Stores the result of a write for which `admit` returned null. */
@@ -351,8 +358,8 @@ export class Sessions {
   /**
    * The form in which a session keeps a result: a copy if it is small, otherwise a copy without
    * values. If even that is large, it may only use half of the space for results, so that large
-   * results never get the small writes of other clients refused, and its session must fit into half
-   * of the cache. Beyond that, a retry gets an error.
+   * results never get the small writes of other clients refused, and only up to
+   * `clientResultBytesMax`. Beyond that, a retry gets an error.
    */
   #toKeep(result: Result, session: Session): Result {
     const bytes = resultBytes(result);
@@ -363,8 +370,8 @@ export class Sessions {
     const kept = copyResult(result, withoutValue);
     const { state, limits } = this.#store;
     const roomBytes = Math.min(
-      this.#bytesMax / 2 - state.sessionBytes,
-      limits.sessionCacheBytes / 2 - session.bytes,
+      this.#bytesAt(1 / 2) - state.sessionBytes,
+      limits.clientResultBytesMax - session.bytes,
     );
     const fits = resultBytes(kept) <= REMEMBERED_BYTES_MAX ||
       memoryBytes(kept) <= roomBytes;
@@ -424,13 +431,23 @@ export class Sessions {
 
   #expire(phase: SessionPhase, timeMs: number): void {
     const { sessionIdleMsMin, sessionTtlMs } = this.#store.limits;
-    for (let count = 0; count < REMOVALS_MAX; count++) {
+    this.#removeSome(() => {
       const idleMs = phase === "open" && this.#isCrowded
         ? sessionIdleMsMin
         : sessionTtlMs;
-      const oldest = this.#cache.oldest(phase, timeMs - idleMs);
-      if (oldest === undefined) return;
-      this.#remove(oldest);
+      return this.#cache.oldest(phase, timeMs - idleMs);
+    });
+  }
+
+  /** Removes the sessions that `next` returns, up to `REMOVALS_MAX`. */
+  #removeSome(next: () => Session | undefined): void {
+    let bytes = 0;
+    for (let count = 0; count < REMOVALS_MAX.count; count++) {
+      const session = next();
+      if (session === undefined) return;
+      this.#remove(session);
+      bytes += session.bytes;
+      if (bytes >= REMOVALS_MAX.bytes) return;
     }
   }
 
@@ -463,7 +480,10 @@ export class Sessions {
   /** Saves the changed sessions. Called once per log entry, not per command. */
   flush(): void {
     const { state } = this.#store;
-    if (!this.isFull) state.sessionsBeforeFull = state.openSessions;
+    if (!this.isFull) {
+      state.sessionsBeforeFull = state.openSessions;
+      state.sessionBytesBeforeFull = state.sessionBytes;
+    }
     this.#cache.flush(state.timeMs);
   }
 

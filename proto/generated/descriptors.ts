@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "e113e107e0fac5bbaef9d2c3aa58c817d4c1435c904e9f669b8f1a3d2133f0d4";
+export const SOURCES_HASH: string = "44d2d25202c2b561807a296929a6b83822965d2599699e93c4ac076bc3b7ce8a";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -80,7 +80,8 @@ export const KEY_VALUE_WATCH_KEYS: pb.ServerMethod<CreateWatch, WatchResponse, "
 
 /**
  * Runs many operations at the same time and returns their results in any order. The client library
- * uses it for nearly everything.
+ * uses it for nearly everything. A node with too many idle connections may end a stream that has no
+ * operation in flight, with the status OK.
  */
 export const KEY_VALUE_PIPELINE: pb.ServerMethod<PipelineRequest, PipelineResponse, "duplex"> = {
   path: "/kvstore.v1.KeyValue/Pipeline",

@@ -354,6 +354,7 @@ function drawLateCopies(
       (changes.clients ?? load.clients) + random.pick([-1, 0, 3]),
     ),
     endedSessionsMax: random.pick([1, 3, 100]),
+    ...seed % 2 === 0 && { idleSessionsMax: 2, sessionCacheBytes: 2500 },
     sessionIdleMsMin,
     sessionTtlMs: sessionIdleMsMin + random.pick([200, 2000]),
   };

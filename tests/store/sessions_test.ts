@@ -87,6 +87,9 @@ Deno.test("sessions: 1,000 new clients a second can write, and retry for a minut
   );
   assertEquals(retried.slice(50), sent.slice(50).map(({ result }) => result));
   assertEquals(replica.mvcc.revision, 65_000);
+  replica.sessions.isFull = true;
+  const second = { ...sent.at(-1)!.writeId, sequence: 2 };
+  assertEquals(replica.apply([second]).map(outcome), ["ok"], "On a full disk");
   const { usedBytes, bytes } = replica.rows;
   assertLess(
     Math.abs(usedBytes - emptyBytes),
@@ -96,7 +99,7 @@ Deno.test("sessions: 1,000 new clients a second can write, and retry for a minut
 });
 
 Deno.test("sessions: a full disk admits some new clients, however many there were before", () => {
-  using replica = new Replica({ idleSessionsMax: 2 });
+  using replica = new Replica({ fullSessionsMax: 2 });
   replica.apply(replica.newClients(10));
   replica.sessions.isFull = true;
   const outcomes = () => replica.apply(replica.newClients(2)).map(outcome);
@@ -142,6 +145,9 @@ Deno.test("sessions: replicas agree, whatever they have cached or committed", ()
         assertEquals(others, [expected!, expected!]);
         restarting.restart();
       }
+      running.apply([], { afterMs: limits.sessionTtlMs });
+      const { openSessions, endedSessions, sessionBytes } = running.state;
+      assertEquals([openSessions, endedSessions, sessionBytes], [0, 0, 0]);
     }),
     { numRuns: 30 },
   );
