@@ -23,7 +23,7 @@ import { deploy } from "./system.ts";
 const FEW_TENANTS = 100;
 const IN_FLIGHT = 64;
 /** A job is cheaper than a sign-up, so a round has this many jobs for each sign-up. */
-const JOBS_PER_SIGN_UP = 4;
+const JOBS_PER_SIGN_UP = 2;
 /** A prime. Jobs that follow each other are this many tenants apart. */
 const STRIDE = 7919;
 const DATABASE = "desk";
