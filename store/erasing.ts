@@ -8,6 +8,7 @@
 import { LIMITS } from "../base/limits.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
+import { deleteBatch } from "./delete_batch.ts";
 import { decodeDefinition } from "./indexes/index_reader.ts";
 import { definitionsRange, prefixRange } from "./indexes/layout.ts";
 import type { StoreParts } from "./parts.ts";
@@ -67,15 +68,8 @@ export function* eraseKeys(
       return !more;
     });
   }
-  const revision = mvcc.revision + 1;
-  // Each deleted key or index entry takes one row.
-  const endPosition = mvcc.nextPosition + LIMITS.queryDeleteBatchKeys;
-  for (const [deleted, key] of found.entries()) {
-    if (mvcc.nextPosition >= endPosition) return { deleted, more: true };
-    while (!keys.pace.take()) yield;
-    keys.delete(key, revision);
-  }
-  return { deleted: found.length, more };
+  const deleted = yield* deleteBatch(found, { mvcc, keys });
+  return { deleted, more: more || deleted < found.length };
 }
 
 /** Drops the indexes whose prefix is within the tenant. Declarations for all tenants stay. */

@@ -7,6 +7,7 @@
 
 import { KIB } from "../base/limits.ts";
 import { bookkeepingKey, MIGRATIONS } from "../proto/formats/bookkeeping.ts";
+import { deleteBatch } from "./delete_batch.ts";
 import { eraseIndexes, eraseKeys, eraseQueues } from "./erasing.ts";
 import type { StoreParts } from "./parts.ts";
 import { KEYS_PER_MESSAGE } from "./queues/keys.ts";
@@ -122,12 +123,8 @@ function keyKind(
         }
         return !isOver;
       });
-      const revision = mvcc.revision + 1;
-      for (const key of foreign) {
-        while (!keys.pace.take()) yield;
-        keys.delete(key, revision);
-      }
-      return next;
+      const deleted = yield* deleteBatch(foreign, { mvcc, keys });
+      return foreign[deleted] ?? next;
     },
     erase: {
       phase: "data",

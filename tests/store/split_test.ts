@@ -9,6 +9,7 @@ import {
   INITIAL_WIDTH,
   positionOfLatin1,
 } from "../../proto/formats/shard_layout.ts";
+import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { EMPTY_STATE, type Result, Store } from "../../store.ts";
 import { ANONYMOUS, type Caller, TRUSTED } from "../../store/caller.ts";
@@ -19,6 +20,7 @@ import { KEYS_PER_MESSAGE } from "../../store/queues/keys.ts";
 import { rangeOf } from "../../store/range.ts";
 import { prefixRange } from "../../store/indexes/layout.ts";
 import { Watchers } from "../../store/watch.ts";
+import { smallerLimits } from "../harness/limits.ts";
 import { Random } from "../sim/random.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import {
@@ -538,6 +540,21 @@ Deno.test("trimming: takes several steps for the keys, for the entries of an ind
     assert(before - size() < count, `${before - size()} in one step`);
   }
   assertEquals(size(), count);
+});
+
+Deno.test("trimming: the entries of a declaration count towards the size of a step", () => {
+  using _limits = smallerLimits({ queryDeleteBatchKeys: 4 });
+  const shard = new Shard();
+  const keys = [`${KEPT}1`, `${MOVED}1`, `${MOVED}2`, `${MOVED}3`];
+  shard.apply(
+    STALE,
+    createIndexes(EVERY_TENANT),
+    ...keys.map((key) => put(key, '{"n":[1,2,3]}')),
+  );
+  shard.apply(TRUSTED, SPLIT);
+  const counts = new Set<number>();
+  while (shard.trimStep()) counts.add(shard.store.contents.indexes!.entries);
+  assertEquals([...counts], [12, 9, 6, 3]);
 });
 
 Deno.test("split: a large shard counts its own keys in steps, while the keys change", () => {
