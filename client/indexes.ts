@@ -153,6 +153,7 @@ export class Indexes {
   /**
    * Creates an index unless it exists, and resolves when it can be queried. Programs can go on
    * writing during the build. If the call times out or is aborted, the build goes on, too.
+   * An index that a tenant inherits counts as existing, and still ends with its declaration.
    *
    * @throws {DkvError} UNIQUE_VIOLATION or INDEX_VALUE_INVALID if the build has failed: correct the
    *   named records, and call it again; INDEX_INVALID; INDEX_LIMIT; PERMISSION_DENIED unless the
@@ -238,8 +239,9 @@ export class Indexes {
   /**
    * Drops an index. Its records stay. A view that declares the index creates it again.
    *
-   * @throws {DkvError} INDEX_NOT_FOUND; INDEX_INVALID if `fields` is needed to tell indexes apart;
-   *   PERMISSION_DENIED unless the user may read and write the prefix.
+   * @throws {DkvError} INDEX_NOT_FOUND; INDEX_INVALID if `fields` is needed to tell indexes apart,
+   *   or if the index is inherited; PERMISSION_DENIED unless the user may read and write the
+   *   prefix.
    */
   async drop(index: IndexDefinition, options: CallOptions = {}): Promise<void> {
     checkIndex(index);

@@ -335,7 +335,7 @@ function writeDatabaseContents(
       keys,
     ],
     dkv_database_indexes: [
-      "The secondary indexes that are ready, building or failed, in the databases and shards that this node leads.",
+      "The secondary indexes that are ready, building or failed, in the databases and shards that this node leads. A declaration for all tenants counts once in each shard.",
       indexes,
     ],
   });

@@ -16,6 +16,7 @@ import { Deadline } from "../transport/deadline.ts";
 import {
   type Declaration,
   DeclaredIndexes,
+  findServing,
   type IndexSupply,
   isBuildError,
 } from "../views/json_index.ts";
@@ -56,12 +57,12 @@ export class TenantIndexes implements IndexSupply {
    * Unless an index is missing, this needs only the tenant's shard and the tenant's permissions.
    */
   async provide(ofTenant: Indexes, limits: CallOptions): Promise<IndexInfo[]> {
-    let infos = await this.#findInherited(ofTenant, limits);
+    let infos = await this.#statesIn(ofTenant, limits);
     if (infos === null) {
       await (this.#creating ??= new Indexes(this.#requests.withTurn())
         .start(this.#declarations, limits)
         .finally(() => this.#creating = null));
-      infos = await this.#findInherited(ofTenant, limits);
+      infos = await this.#statesIn(ofTenant, limits);
     }
     if (infos === null) {
       const text =
@@ -74,16 +75,21 @@ export class TenantIndexes implements IndexSupply {
     return infos;
   }
 
-  /** The states of the view's indexes in a tenant; null if an index is missing. */
-  async #findInherited(
+  /** The states of the view's indexes in a tenant; null if a declaration is missing. */
+  async #statesIn(
     ofTenant: Indexes,
     limits: CallOptions,
   ): Promise<IndexInfo[] | null> {
-    const infos = (await ofTenant.list(limits)).filter((info) =>
-      info.isInherited &&
-      this.#declarations.some((index) => isSameDefinition(index, info))
+    // Nobody would restart the failed build of a tenant's own index, so only a ready one counts.
+    const usable = (await ofTenant.list(limits)).filter((
+      { isInherited, state },
+    ) => isInherited || state === "ready");
+    const isComplete = this.#declarations.every((index) =>
+      usable.some((info) => info.isInherited && isSameDefinition(index, info))
     );
-    return infos.length === this.#declarations.length ? infos : null;
+    return isComplete
+      ? this.#declarations.map((index) => findServing(usable, index)!)
+      : null;
   }
 
   /** See `TenantViews.ready`. It reads first, because a full disk would refuse the creation. */

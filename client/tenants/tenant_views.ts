@@ -61,8 +61,7 @@ export class TenantViews<Input, Output = Input, Declared = never> {
    * that tenant throw, and `kv.tenants.indexes.list` reports the error.
    *
    * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys, and for a missing
-   * index,
-   *   write them; INDEX_INVALID; INDEX_LIMIT.
+   *   index, write them; INDEX_INVALID; INDEX_LIMIT.
    */
   async ready(options: CallOptions = {}): Promise<void> {
     checkOptions(options, CALL_OPTIONS);

@@ -332,7 +332,7 @@ function ownSupply(declarations: readonly Declaration[]): IndexSupply {
     const missing: Declaration[] = [];
     const failed: IndexInfo[] = [];
     for (const declared of declarations) {
-      const info = stored.find((index) => isSameDefinition(index, declared));
+      const info = findServing(stored, declared);
       if (info === undefined) missing.push(declared);
       else (info.state === "failed" ? failed : infos).push(info);
     }
@@ -347,6 +347,20 @@ function ownSupply(declarations: readonly Declaration[]): IndexSupply {
     return infos;
   };
   return { seemsReady: false, provide };
+}
+
+/**
+ * The listed index that serves a view. A tenant can have an index of its own and also inherit it;
+ * the store then uses the one that is ready.
+ *
+ * @internal
+ */
+export function findServing(
+  stored: readonly IndexInfo[],
+  declared: Declaration,
+): IndexInfo | undefined {
+  const same = stored.filter((index) => isSameDefinition(index, declared));
+  return same.find(({ state }) => state === "ready") ?? same[0];
 }
 
 /** True if a call has failed because the build of its index has failed. @internal */

@@ -29,6 +29,7 @@ import {
   quoteKey,
   unindexableError,
 } from "./entries.ts";
+import type { FoundIndex } from "./inheritance.ts";
 import { flawPrefixOf, type IndexPlace, prefixRange } from "./layout.ts";
 
 const KIND = { duplicate: "d", unindexable: "u" } as const;
@@ -51,7 +52,7 @@ export function unindexableFlawKey(index: ActiveIndex, key: Key): Key {
 /**
  * The first flaw of an inherited index, or of any tenant of a declaration. Other indexes have none.
  */
-export function firstFlaw(
+function firstFlaw(
   place: IndexPlace,
   keys: KeysAt,
 ): KeyRecord | undefined {
@@ -83,6 +84,13 @@ export function errorOfFlaw(
     .map((entry) => index.prefix + entry.key.slice(head.length));
   const error = duplicateError(index, { key, otherKey });
   return { ...error, message: `${error.message}: ${quoteKey(otherKey)}` };
+}
+
+/** The state that users see. A declaration is stored as ready even if its build has left flaws. */
+export function stateOf(found: FoundIndex, keys: KeysAt): FoundIndex["state"] {
+  return found.state === "ready" && firstFlaw(found, keys)
+    ? "failed"
+    : found.state;
 }
 
 function firstKeys(

@@ -19,7 +19,7 @@ import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key, KeyRange } from "../range.ts";
 import { describeIndex } from "./entries.ts";
-import { errorOfFlaw } from "./flaws.ts";
+import { errorOfFlaw, stateOf } from "./flaws.ts";
 import { declaringIndexOf, type FoundIndex, inherit } from "./inheritance.ts";
 import {
   buildRange,
@@ -129,10 +129,9 @@ export class IndexReader {
 
   /** After its build, an index with a flaw counts as failed. */
   #withFlaws(found: FoundIndex, revision: number): FoundIndex {
-    if (found.state !== "ready") return found;
-    const flaw = errorOfFlaw(found, { mvcc: this.#mvcc, revision });
-    if (flaw === undefined) return found;
-    const { code, message, violation } = flaw;
+    const keys = { mvcc: this.#mvcc, revision };
+    if (stateOf(found, keys) === found.state) return found;
+    const { code, message, violation } = errorOfFlaw(found, keys)!;
     return { ...found, state: "failed", error: { code, message, violation } };
   }
 

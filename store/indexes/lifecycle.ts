@@ -33,7 +33,7 @@ import { type BuildNeeds, buildStep } from "./build.ts";
 import { coveragesOf } from "./coverage.ts";
 import type { Definitions } from "./definitions.ts";
 import { quoteKey } from "./entries.ts";
-import { firstFlaw } from "./flaws.ts";
+import { stateOf } from "./flaws.ts";
 import type { IndexWriter } from "./index_writer.ts";
 import type { FoundIndex } from "./inheritance.ts";
 import {
@@ -96,13 +96,11 @@ export class IndexLifecycle implements IndexWork {
   ): IndexCounts | undefined {
     if (this.#definitions.size === 0) return undefined;
     const { mvcc } = this.#store;
-    // A declaration is stored as ready, but counts as failed while a tenant has a flaw.
-    const flawed =
-      this.#definitions.declared().filter((stored) =>
-        stored.state === "ready" &&
-        firstFlaw(stored, { mvcc, revision: mvcc.revision })
-      ).length;
+    const keys = { mvcc, revision: mvcc.revision };
     if (isOwned === null) {
+      const flawed = this.#definitions.declared().filter((stored) =>
+        stateOf(stored, keys) !== stored.state
+      ).length;
       const { ready, building, failed } = this.#definitions.states;
       return {
         ready: ready - flawed,
@@ -112,14 +110,15 @@ export class IndexLifecycle implements IndexWork {
       };
     }
     const counts = {
-      ready: 0 - flawed,
+      ready: 0,
       building: 0,
-      failed: flawed,
+      failed: 0,
       entries: 0,
     };
-    for (const { index, id, state } of this.#definitions.all()) {
+    for (const stored of this.#definitions.all()) {
+      const { index, id, state } = stored;
       if (!isOwned(index.prefix)) continue;
-      counts[state]++;
+      counts[stateOf(stored, keys)]++;
       if (state !== "failed") counts.entries += mvcc.count(entriesRange(id), 0);
     }
     return counts.ready + counts.building + counts.failed > 0

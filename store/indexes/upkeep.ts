@@ -29,7 +29,7 @@ import {
   unindexableError,
   VALUE_BYTES_PER_KEY,
 } from "./entries.ts";
-import { duplicateFlawKey, firstFlaw, unindexableFlawKey } from "./flaws.ts";
+import { duplicateFlawKey, stateOf, unindexableFlawKey } from "./flaws.ts";
 import type { IndexWriter } from "./index_writer.ts";
 import { prefixRange } from "./layout.ts";
 
@@ -96,7 +96,7 @@ export class IndexUpkeep {
     const inherited = this.#definitions.inherited(index);
     if (inherited === undefined) return own;
     const keys = { mvcc: this.#mvcc, revision: this.#mvcc.revision };
-    return firstFlaw(inherited, keys) ? "failed" : inherited.state;
+    return stateOf(inherited, keys);
   }
 
   /**

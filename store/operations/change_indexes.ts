@@ -75,7 +75,7 @@ export const DROP_INDEX: CommandDefinition<DropIndexRequest, "done"> = {
       const text = `The ${
         describeIndex(index)
       } is declared for all tenants, and can only be dropped for all`;
-      return errorResult("INDEX_NOT_FOUND", text);
+      return errorResult("INDEX_INVALID", text);
     }
     yield* indexLifecycle.drop(stored);
     return { type: "done" };

@@ -180,7 +180,7 @@ clientSteps("tenant views", {
       ]);
       const email = { prefix: "member/", name: "email" };
       await rejectsWith(
-        "INDEX_NOT_FOUND",
+        "INDEX_INVALID",
         ann.tenants.of("acme").indexes.drop(email),
       );
       for (

@@ -200,7 +200,7 @@ Deno.test("inherited indexes: a tenant's own index serves until it is dropped, a
   world.apply(ADVANCE);
   world.apply(drop(indexOf("a/")));
   world.apply(create(indexOf("a/")));
-  assertEquals(world.apply(drop(indexOf("a/"))), "INDEX_NOT_FOUND");
+  assertEquals(world.apply(drop(indexOf("a/"))), "INDEX_INVALID");
   assertEquals([write("a/"), write("b/")], [
     "UNIQUE_VIOLATION",
     "UNIQUE_VIOLATION",
