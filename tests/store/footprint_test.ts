@@ -11,6 +11,7 @@ import { LIMITS, MIB } from "../../base/limits.ts";
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
 import { commitKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
+import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import type { RestoreStep } from "../../proto/generated/entry.ts";
 import type { Operation, WriteId } from "../../proto/generated/kvstore.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
@@ -89,7 +90,7 @@ const RECORDS = [
 const value = constantFrom("", "1", "7".repeat(LARGE_BYTES), "1}", ...RECORDS)
   .map((text) => new Uint8Array(bytes(text)));
 const lease = constantFrom(1n, 2n);
-const queue = constantFrom(...QUEUES);
+const queue = constantFrom(...QUEUES, ...QUEUES, `${EVERY_TENANT}queue:jobs/`);
 const name = constantFrom("", "a", LONG_NAME);
 const backoff = record({
   pausesMs: constantFrom([], [], [0], [15], Array(100).fill(0)),
@@ -576,11 +577,13 @@ class WeighedStore {
 
 /**
  * True for a key that a request may write without announcing its size: a listener, or the settings
- * of a queue that is only paused or resumed.
+ * and the declaration of a queue that is only paused or resumed.
  */
 function isUnannounced(key: string, footprint: Footprint): boolean {
   const kind = kindOf(key);
-  if (kind !== KIND.settings) return kind === KIND.listener;
+  if (kind !== KIND.settings && kind !== KIND.declared) {
+    return kind === KIND.listener;
+  }
   // A put in the same transaction grows the store, but doesn't announce the settings either.
   const addsToQueue = accessesOf(footprint).some((access) =>
     access.type === "useQueue" && access.addedBytes > 0
