@@ -281,6 +281,8 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
       run: (format) => db.exec(`PRAGMA user_version=${format}`),
     }),
     location: rows<[number, string, path: string]>("PRAGMA database_list"),
+    pageCount: rows<[number]>("PRAGMA page_count"),
+    freePageCount: rows<[number]>("PRAGMA freelist_count"),
     walFrames: rows<WalColumns>("PRAGMA wal_checkpoint(NOOP)"),
     ...rowStatements({ write, rows }),
     ...messageStatements({ write, rows }),

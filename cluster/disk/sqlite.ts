@@ -60,7 +60,6 @@ import {
   keepPages,
   openDatabase,
   PAGE_BYTES,
-  pragmaOf,
   prepareStatements,
   spillPages,
   type Statements,
@@ -451,7 +450,7 @@ export class SqliteRows implements Rows {
 
   /** Size of the file, including free pages. */
   get bytes(): number {
-    return pragmaOf(this.#db, "page_count") * pragmaOf(this.#db, "page_size");
+    return this.#sql.pageCount.get()![0] * PAGE_BYTES;
   }
 
   /** Size of the data, including what waits in buffers, but not sessions and logs for backups. */
@@ -463,8 +462,7 @@ export class SqliteRows implements Rows {
 
   /** Size of the free pages. */
   get freeBytes(): number {
-    return pragmaOf(this.#db, "freelist_count") *
-      pragmaOf(this.#db, "page_size");
+    return this.#sql.freePageCount.get()![0] * PAGE_BYTES;
   }
 
   /** The disk space that {@linkcode shrink} and {@linkcode shrinkWal} can return. */
