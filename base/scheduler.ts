@@ -60,6 +60,8 @@ const SLICE_MS_MAX = 20;
 const WEIGHT = 1 / 16;
 /** The time that is charged for a step if the clock stands still, as in the simulator. */
 const UNTIMED_STEP_MS = 0.25;
+/** The most refunded time that a priority can save up. */
+const REFUND_MS_MAX = 200;
 
 /** The pause of a priority that may use all of the time: none, except after a very long slice. */
 const unlimited = (spentMs: number) =>
@@ -148,6 +150,12 @@ export class Scheduler {
     });
   }
 
+  /** Lets a priority work for `ms` that don't count for its share. */
+  refund(priority: Priority, ms: number): void {
+    const queue = this.#queues[priority];
+    queue.refundedMs = Math.min(queue.refundedMs + ms, REFUND_MS_MAX);
+  }
+
   /** Drops all jobs and cancels all timers. No step runs afterwards. */
   stop(): void {
     for (const queue of Object.values(this.#queues)) queue.stop();
@@ -165,6 +173,8 @@ const URGENT = {};
 
 /** The jobs of one priority. */
 class RunQueue {
+  /** This much of the next slices causes no pause. */
+  refundedMs = 0;
   readonly #clock: Clock;
   readonly #policy: Policy;
   /** The waiting jobs, by owner. The first owner of the map has the next turn. No set is empty. */
@@ -261,7 +271,9 @@ class RunQueue {
         this.#slice();
       });
     };
-    const pauseMs = this.#policy.pauseMs(this.#spentMs);
+    const freeMs = Math.min(this.refundedMs, this.#spentMs);
+    this.refundedMs -= freeMs;
+    const pauseMs = this.#policy.pauseMs(this.#spentMs - freeMs);
     if (pauseMs === 0) poll();
     else this.#cancelSlice = clock.after(pauseMs, poll);
   }

@@ -112,6 +112,12 @@ const STREAMS_STEP = 256;
  */
 const WRITE_STEP_BYTES = 256 * 1024;
 
+/**
+ * The time that a user's connection may have taken before its first call with a token. It doesn't
+ * count for the small share of unauthenticated clients, which would limit the rate of new users.
+ */
+const LOGIN_MS = 3;
+
 /** This many bytes distinguish HTTP/2 from HTTP/1.1: no method of HTTP/1.1 begins with "PRI". */
 const PREFACE_START_BYTES = 3;
 
@@ -483,7 +489,12 @@ export class ServerConnection implements Sender {
   #startCall(stream: CallStream, info: CallInfo, json?: JsonMethod): void {
     this.#closer.onCall();
     this.#usesOwnApi = info.method.definition.path.startsWith("/kvstore.v1.");
-    this.#client.checkLogin(info.credentials);
+    if (
+      this.#client.isUnauthenticated &&
+      this.#client.checkLogin(info.credentials) === null
+    ) {
+      this.#options.resources.scheduler.refund("unauthenticated", LOGIN_MS);
+    }
     const routed = this.#options.proxy(info);
     const bytesMax = LIMITS.pipelineInFlightBytesMax;
     const options = { stream, sender: this, bytesMax };

@@ -31,6 +31,19 @@ Deno.test("scheduler: a pause is in proportion to the slice, with its promise ca
   }
 });
 
+Deno.test("scheduler: refunded time causes no pause", async () => {
+  const clock = new ManualClock();
+  const scheduler = new Scheduler(clock);
+  scheduler.refund("unauthenticated", 15);
+  let steps = 0;
+  scheduler.schedule(() => {
+    clock.timeMs += 10;
+    return ++steps < 3;
+  }, { priority: "unauthenticated" });
+  await clock.finish();
+  assertEquals(clock.delaysMs, [45, 90]);
+});
+
 Deno.test("scheduler: owners alternate, their jobs keep their order, and urgent ones go first", async () => {
   const clock = new ManualClock();
   const scheduler = new Scheduler(clock);
