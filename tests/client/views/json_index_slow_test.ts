@@ -403,8 +403,8 @@ clientSteps("indexes of views", {
     const cases: [() => Promise<unknown>, number[]][] = [
       [put("new", 1), [2, 1, 2]],
       [put("new", 5), [1, 2, 2]],
-      [put("4", 4, 99), [2, 2, 2]],
-      [put("6", 7), [1, 2, 2]],
+      [put("4", 4, 99), [2, 2, 1]],
+      [put("6", 7), [1, 2, 1]],
       [() => orders.delete("2"), [2, 1, 2]],
       [() => orders.put("new", { customer: "bob" }), [1, 1, 1]],
     ];
