@@ -52,16 +52,15 @@ const noGrowth: GrowthOf = () => NO_GROWTH;
 
 /**
  * A prediction can't pause, so it examines only this many entries. Otherwise, a large transaction
- * could stall the node. The remaining writes of indexed keys together count as {@linkcode LARGEST}.
+ * could stall the node. The remaining writes of indexed keys count with an upper bound.
  */
 const EXAMINED_MAX = 50_000;
-const LARGEST_COUNT = LIMITS.indexBytesPerWriteMax / ENTRY_OVERHEAD_BYTES;
 /** The most that the store lets one write or transaction add. */
-const LARGEST: Growth = {
-  added: LARGEST_COUNT,
-  addedBytes: LIMITS.indexBytesPerWriteMax,
-  net: LARGEST_COUNT,
+const LARGEST = {
+  keys: LIMITS.indexBytesPerWriteMax / ENTRY_OVERHEAD_BYTES,
+  bytes: LIMITS.indexBytesPerWriteMax,
 };
+const ARRAY_START = "[".charCodeAt(0);
 
 /** What a prediction needs from the store. */
 export interface GrowthNeeds {
@@ -104,8 +103,8 @@ class Prediction {
   readonly #definitions: GrowthNeeds["definitions"];
   /** The number of entries that were computed so far. */
   #examined = 0;
-  /** True once a write has counted as {@linkcode LARGEST}, which covers all later writes, too. */
-  #hasCountedRest = false;
+  /** The parts of {@linkcode LARGEST} that no write has counted yet. Each covers all writes. */
+  readonly #uncounted = { ...LARGEST };
 
   constructor({ keys, definitions }: GrowthNeeds) {
     this.#keys = keys;
@@ -115,13 +114,21 @@ class Prediction {
   growthOf(access: Access): Growth {
     if (access.type === "changeIndex") return this.#ofCreation(access.index);
     if (this.#examined > EXAMINED_MAX) {
-      if (access.type !== "store" || this.#hasCountedRest) return NO_GROWTH;
-      this.#hasCountedRest = true;
-      return LARGEST;
+      return access.type === "store" ? this.#ofUnexamined(access) : NO_GROWTH;
     }
     if (access.type === "store") return this.#ofStore(access);
     if (access.type !== "delete") return NO_GROWTH;
     return { ...NO_GROWTH, net: -this.#countStored(access.range.start) };
+  }
+
+  /** An upper bound without parsing: a value without an array has at most one entry per index. */
+  #ofUnexamined({ key, value, from }: StoreAccess): Growth {
+    const { keys, bytes: addedBytes } = this.#uncounted;
+    const isFlat = from === undefined && value?.includes(ARRAY_START) === false;
+    this.#uncounted.bytes = 0;
+    if (!isFlat) this.#uncounted.keys = 0;
+    const added = isFlat ? this.#definitions.covering(key)!.length : keys;
+    return { added, addedBytes, net: added };
   }
 
   #ofStore(access: StoreAccess): Growth {

@@ -14,7 +14,7 @@ import type { Index, WriteId } from "../../../proto/generated/kvstore.ts";
 import { type Result, Store } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
-import { largestSum } from "../../../store/footprint.ts";
+import { accessesOf, largestSum } from "../../../store/footprint.ts";
 import { commandOf } from "../../../store/operations/table.ts";
 import { Coverage } from "../../../store/indexes/coverage.ts";
 import {
@@ -308,11 +308,13 @@ Deno.test("indexes: a quota counts the writes that it can't examine only once", 
   const elements = Array.from({ length: 1000 }, (_, at) => at);
   const request = transact(
     ...elements.slice(0, 60).map((at) => record(at, elements)),
+    record("flat", 1),
   );
   const footprint = commandOf(request).footprint(request);
   const growthOf = store.indexGrowth(footprint);
   const bytes = largestSum(footprint, (access) => growthOf(access).addedBytes);
   assertEquals(Math.floor(bytes / LIMITS.indexBytesPerWriteMax), 1);
+  assertEquals(growthOf(accessesOf(footprint)[60]!).net, 1);
 });
 
 Deno.test("indexes: their number, and the size of their entries, are limited", () => {
