@@ -6,7 +6,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
 import { encode, type Writer } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
@@ -25,6 +25,11 @@ const OPERATIONS_FIELD = 3;
  * first attempt of a unary call in `endpoints.ts`.
  */
 const ATTEMPT_MS = 1300;
+/**
+ * An attempt gets this much more time for each whole MiB of its operation, or a slow link would
+ * never finish the upload. With more, the default timeout would leave 8 MiB no second attempt.
+ */
+const UPLOAD_MS_PER_MIB = 300;
 /** A stream counts as dead when a response is this much later than the timeout of its attempt. */
 const GRACE_MS = 200;
 /**
@@ -140,6 +145,11 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     return OPERATION_OVERHEAD_BYTES + this.encoded.length;
   }
 
+  /** The extra time that its size adds to an attempt. */
+  get uploadMs(): number {
+    return Math.floor(this.encoded.length / MIB) * UPLOAD_MS_PER_MIB;
+  }
+
   /** The same request as a new operation of another pipeline, with the time that is left. */
   copy(
     fields: Pick<PendingFields, "id" | "sequence" | "resolve" | "reject">,
@@ -182,10 +192,11 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
 
   /**
    * Begins the next attempt: adds the operation to a `PipelineRequest`, with a timeout for the
-   * node.
+   * node. `uploadMs` is the extra time for a large operation on the stream: this or an earlier one.
    */
-  writeAttempt(writer: Writer, nowMs: number): void {
-    const attemptMs = ATTEMPT_MS * 2 ** Math.min(this.attempts++, 10);
+  writeAttempt(writer: Writer, nowMs: number, uploadMs: number): void {
+    const attemptMs = uploadMs +
+      ATTEMPT_MS * 2 ** Math.min(this.attempts++, 10);
     const leftMs = Math.min(attemptMs, this.deadlineMs - nowMs);
     const marginMs = Math.min(MARGIN_MS, leftMs / 4);
     this.responseDueMs = nowMs + attemptMs + GRACE_MS;
@@ -213,6 +224,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
       attempts: this.attempts,
       maybeApplied: this.maybeApplied,
       leftMs: this.deadlineMs - performance.now(),
+      uploadMs: this.uploadMs,
       random: Math.random(),
       usesFetch,
       stream,

@@ -89,6 +89,8 @@ interface Stream {
    * until the node responds, because it still counts against the node's limits.
    */
   readonly inFlight: SlidingMap<PendingOperation>;
+  /** Until this time, by `performance.now()`, a large operation may hold up later operations. */
+  uploadDueMs: number;
 }
 
 /** Sends the operations of one client to one database, or to one shard of a database. */
@@ -419,7 +421,11 @@ export class Pipeline {
       for (const pending of batch) {
         stream.inFlight.set(pending.id, pending);
         pending.message = this.#lastMessage;
-        pending.writeAttempt(writer, nowMs);
+        stream.uploadDueMs = Math.max(
+          stream.uploadDueMs,
+          nowMs + pending.uploadMs,
+        );
+        pending.writeAttempt(writer, nowMs, stream.uploadDueMs - nowMs);
         this.#checkAtMs = Math.min(this.#checkAtMs, pending.responseDueMs);
       }
     }, bytes);
@@ -560,7 +566,12 @@ export class Pipeline {
         this.#lose(stream, error ?? ended());
       },
     });
-    const stream: Stream = { endpoint, call, inFlight: new SlidingMap() };
+    const stream: Stream = {
+      endpoint,
+      call,
+      inFlight: new SlidingMap(),
+      uploadDueMs: 0,
+    };
     this.#streams.add(stream);
     this.#open.set(endpoint, stream);
     return stream;
@@ -654,6 +665,8 @@ export class Pipeline {
       this.#lifecycle.fail(pending, this.#timeoutError(pending));
     }
     for (const stream of this.#streams) {
+      // A large response is still arriving, which another attempt would have to begin again.
+      if (stream.call.silence.isInLargeMessage) continue;
       const inFlight = stream.inFlight.values();
       if (inFlight.every(({ responseDueMs }) => nowMs < responseDueMs)) {
         continue;

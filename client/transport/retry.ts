@@ -63,6 +63,8 @@ export interface FailedCall {
   readonly maybeApplied?: boolean;
   /** The time until the call's deadline; Infinity if it has none. */
   readonly leftMs: number;
+  /** The time that is allowed for the upload of a large request. Default: 0. */
+  readonly uploadMs?: number;
   /** A random number from 0 to 1, such as `Math.random()`. */
   readonly random: number;
   /**
@@ -103,7 +105,13 @@ export function afterFailure(error: DkvError, call: FailedCall): RetryDecision {
   const facts = { isLost, maybeApplied, avoidsNode };
   // A stream usually ends because its node has died, and a pause would prolong every failover.
   if (stream !== undefined) return { ...facts, type: "retry", pauseMs: 0 };
-  const pauseMs = backoffMs(call.attempts, { random: call.random });
+  // A busy node refuses a large request only after receiving it, so quick retries would keep it
+  // busy.
+  const extraMs = hasClass(error, "busy")
+    ? Math.min(call.uploadMs ?? 0, call.leftMs / 2)
+    : 0;
+  const { random } = call;
+  const pauseMs = backoffMs(call.attempts, { random }) + random * extraMs;
   const attemptMs = isWrite && !maybeApplied ? WRITE_ATTEMPT_MS_MIN : 0;
   // After SESSION_EXPIRED, the next attempt states a newer log index, so the store takes it for a
   // new write. That is safe only if no earlier attempt can have been applied.

@@ -184,6 +184,16 @@ test("closing the client ends its session, unless a write got no response", asyn
   assertEquals(ends(), [1, 1, 1, "end"]);
 });
 
+test("a large operation gets more time, and so do the operations behind it", async () => {
+  using _clock = stopClock();
+  using node = await FakeNode.start(done);
+  await using kv = await open(node);
+  await kv.put("before", "");
+  await all([kv.put("large", new Uint8Array(2 << 20)), kv.put("behind", "")]);
+  const [before, ...others] = node.operations.map((one) => one.timeoutMs);
+  assertLess(before! + 500, Math.min(...others));
+});
+
 test("messages are split at 128 KiB, and at most 2048 operations are in flight", async () => {
   using _clock = stopClock();
   using node = await FakeNode.start(noResponse);
