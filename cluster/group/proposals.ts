@@ -34,6 +34,12 @@ import type { Result } from "../../store/result.ts";
 import { SlidingMap } from "../../base/sliding_map.ts";
 import type { CallHandle } from "../../base/call.ts";
 
+/**
+ * A forwarded proposal is overdue one tick later for this many of its bytes. Otherwise, copies of a
+ * large proposal would fill the connection while the leader still replicates the first.
+ */
+const BYTES_PER_TICK = 256 * 1024;
+
 /** The options of a write and the callback for its result. */
 export interface WriteWaiter {
   /** Who sent the write. */
@@ -206,8 +212,9 @@ export class Proposals {
     term: Term,
     { before, bytesMax }: { before: number; bytesMax: number },
   ): Proposal[] {
-    const isOverdue = (proposal: Proposal) =>
-      proposal.term === term && proposal.sentTick < before;
+    const isOverdue = ({ term: sentTerm, sentTick, data }: Proposal) =>
+      sentTerm === term &&
+      sentTick + Math.floor(data.length / BYTES_PER_TICK) < before;
     return oldest(this.#all.values().filter(isOverdue), bytesMax);
   }
 
