@@ -245,7 +245,6 @@ export class Cluster {
       machine.start();
       if (machine.process === null) continue;
       machine.process.writesUntilCrash = null;
-      machine.process.crashesInEntry = false;
       pausedMs = Math.max(
         pausedMs,
         machine.process.pausedUntilMs - this.clock.nowMs,

@@ -65,12 +65,7 @@ export function strike(fault: Fault, target: Target): boolean {
 
 /** Each returns null if the fault doesn't apply now; otherwise any details for the trace. */
 const STRIKES: Record<Fault, (target: Target) => unknown> = {
-  crash({ cluster, machine }) {
-    machine.crash("crash");
-    for (const { process } of cluster.machines) {
-      if (process !== null) process.crashesInEntry = true;
-    }
-  },
+  crash: ({ machine }) => machine.crash("crash"),
   crashSome: (target) => some(target).forEach((one) => one.crash("crash")),
   crashAll: ({ cluster }) =>
     cluster.machines.forEach((one) => one.crash("crash")),

@@ -40,6 +40,8 @@ import { must, Violation } from "./violation.ts";
 const CONTENTS_EVERY = 1000;
 /** Of 1,000 parts of Ready cycles during the build of an index, how many a crash follows. */
 const BUILD_CRASHES_PER_MILLE = 30;
+/** The same between two steps of an entry, where a replica only stays if its time slice ends. */
+const ENTRY_CRASHES_PER_MILLE = 700;
 /** Of 1,000 parts of Ready cycles during a split or its deletes, how many a crash follows. */
 const SPLIT_CRASHES_PER_MILLE = 10;
 /** In a run with queues, the longest time between two changes of the quota. */
@@ -323,7 +325,9 @@ export class SimGroup {
     core.assertInvariants();
     for (const watch of this.watches) watch.afterCycle(replica);
     checkBounds(replica, this.clients.length || this.cluster.plan.clients);
-    if (replica.group!.store.isPaused) this.#onPause(replica);
+    if (replica.group!.store.isPaused) {
+      this.#mayCrash(replica, "entries", ENTRY_CRASHES_PER_MILLE);
+    }
     const { indexWork, ownership } = replica.group!.store;
     if (indexWork.hasBuilds) {
       this.#mayCrash(replica, "builds", BUILD_CRASHES_PER_MILLE);
@@ -339,37 +343,27 @@ export class SimGroup {
   }
 
   /**
-   * Builds and splits are over so soon that crashes at random times would rarely interrupt them.
+   * Entries, builds and splits end so soon that crashes at random times would rarely hit them.
    */
   #mayCrash(
     { machine, machine: { process } }: SimReplica,
-    during: "builds" | "splits",
+    during: "entries" | "builds" | "splits",
     perMille: number,
   ): void {
     const { cluster } = this;
     if (!cluster.plan.faults.has("crash")) return;
-    if (!this.#random.chance(perMille)) return;
-    this.clock.after(0, () => {
-      if (machine.process !== process || cluster.isHealed) return;
-      cluster.count(`crashes in ${during}`);
-      machine.crash(`crash in ${during}`);
-    });
-  }
-
-  #onPause({ machine, machine: { process }, group }: SimReplica): void {
-    this.cluster.count("pauses in entries");
-    if (!process?.crashesInEntry) return;
-    // The next step is scheduled already, and would nearly always finish the entry before the
-    // crash.
+    if (
+      process === null || cluster.isHealed || !this.#random.chance(perMille)
+    ) return;
+    // The next step may be scheduled already, and could finish the work before the crash.
     process.pausedUntilMs = Math.max(
       process.pausedUntilMs,
       this.clock.nowMs + 1,
     );
     this.clock.after(0, () => {
-      if (machine.process !== process || !process.crashesInEntry) return;
-      if (!group!.store.isPaused) return;
-      this.cluster.count("crashes in entries");
-      machine.crash("crash in an entry");
+      if (machine.process !== process || cluster.isHealed) return;
+      cluster.count(`crashes in ${during}`);
+      machine.crash(`crash in ${during}`);
     });
   }
 

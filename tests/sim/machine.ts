@@ -121,8 +121,6 @@ export class Process implements Clock {
   spentMs = 0;
   /** Makes one of the next writes lose power or fail. */
   writesUntilCrash: { count: number; phase: Phase } | null = null;
-  /** Makes the process die the next time that a replica is between two steps of an entry. */
-  crashesInEntry = false;
   readonly #cluster: Cluster;
   readonly #known: KnownMembers;
   readonly #bootstrap: Bootstrap;

@@ -118,7 +118,7 @@ Deno.test("sim: crashes between the steps of an entry", async () => {
     !(await mustPass(seed, changes)).has("crashes in entries");
     seed++
   ) {
-    assert(seed < 20, "No run had such a crash");
+    assert(seed < 60, "No run had such a crash");
   }
 });
 
