@@ -312,6 +312,7 @@ async function writes(options: Options, cleanup: Cleanup): Promise<Series[]> {
   for (let round = 0; round < options.number("rounds", 3); round++) {
     await measure("idle", () => delay(3000));
     for (const work of Object.keys(LARGE_WRITES)) {
+      console.log(work);
       await measure(
         work,
         () => runProgram(program, [work, ...cluster.addresses]),
