@@ -225,8 +225,10 @@ export class MessageTable {
   /** Writes the buffered states of queues to their table. */
   flushQueues(): void {
     const { put, remove } = this.#sql.queue;
-    for (const [name, data] of this.#queues) {
-      if (data === null) remove.run("queue", fromLatin1(name));
+    // In the order of the table, the queues of many tenants load each page only once.
+    for (const name of [...this.#queues.keys()].sort()) {
+      const data = this.#queues.get(name);
+      if (!data) remove.run("queue", fromLatin1(name));
       else put.run(...recordColumns({ kind: "queue", name, data: data() }));
     }
     this.#queues.clear();
