@@ -214,6 +214,7 @@ Deno.test("arguments: every method is tested", () => {
     "members",
     "clusterId",
     "databases",
+    "tenants",
     "request",
     "retry",
     "atomicWrite",

@@ -953,8 +953,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/queues/declarations_test.ts",
     what: "the backlog of one tenant starves the other tenants",
     file: "store/queues/tenant_backlog.ts",
-    find: "queue.state.lineTurn = this.#index.nextSequence();",
-    replace: "",
+    find: ".take();\n    queue.state.lineTurn = this.#index.nextSequence();",
+    replace: ".take();",
   },
   {
     name: "foreign-tenant-served",
