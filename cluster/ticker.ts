@@ -9,7 +9,7 @@
  *   follower         ●●        ●●   ●    ●         ●●   woken by the leader's messages
  * ```
  *
- * Regular checks, such as that of the free disk space, state no deadline. They run at the next
+ * Regular checks, such as for free disk space, state no deadline. They run at the next
  * wake-up, which is at most three ticks away.
  *
  * @module
