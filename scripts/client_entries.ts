@@ -7,10 +7,12 @@
 export const CLIENT_ENTRIES = {
   "client": "client/client.ts",
   "kv": "client/denokv/kv.ts",
+  "better-auth": "client/adapters/better_auth.ts",
   "express-rate-limit": "client/adapters/express_rate_limit.ts",
   "express-session": "client/adapters/express_session.ts",
   "keyv5": "client/adapters/keyv5.ts",
   "keyv6": "client/adapters/keyv6.ts",
+  "langgraph": "client/adapters/langgraph.ts",
   "rate-limiter-flexible": "client/adapters/rate_limiter_flexible.ts",
   "unstorage": "client/adapters/unstorage.ts",
 } as const;

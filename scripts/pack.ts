@@ -47,8 +47,10 @@ const SERVER_PACKAGES: readonly string[] = [
   "uplot",
   "zod",
 ];
-/** The API for tracing, and the libraries whose classes adapters extend. */
+/** The API for tracing, and the libraries that adapters import. */
 const PEERS = {
+  "@better-auth/core": "^1.7.30",
+  "@langchain/langgraph-checkpoint": "^1.2.3",
   "@opentelemetry/api": "^1.4.0",
   "express-session": "^1.18.0",
   "rate-limiter-flexible": "^11.0.0",

@@ -149,7 +149,14 @@ async function bundleClient(dir: string): Promise<void> {
     splitting: true,
     write: false,
   });
-  for (const { path, text } of outputFiles) await writeBothFormats(path, text);
+  for (const { path, text } of outputFiles) {
+    await writeBothFormats(path, withBareImports(text));
+  }
+}
+
+/** Turns Deno's `npm:name@version/path` into `name/path`. The manifest has the version. */
+function withBareImports(text: string): string {
+  return text.replace(/from "npm:(@?[^@"]+)@[^/"]+/g, 'from "$1');
 }
 
 /** Writes an ECMAScript module, and the same module as CommonJS. */
@@ -305,7 +312,7 @@ function writeAdapterTypes(dir: string): void {
       (_, file: string) => `"./${file.replaceAll("_", "-")}.js"`,
     );
     const file = name.replaceAll("_", "-").replace(/\.ts$/, "");
-    writeTypes(`${dir}/${file}`, text, "@dkv/client");
+    writeTypes(`${dir}/${file}`, withBareImports(text), "@dkv/client");
   }
 }
 

@@ -4,9 +4,11 @@
  * @module
  */
 
+import { assertEquals } from "@std/assert";
 import { existsSync } from "node:fs";
 import { ClusterTask, freeNodes } from "./cluster_task.ts";
-import { type TempDir, tempDir } from "./needs.ts";
+import { blocksOf } from "./markdown.ts";
+import { ROOT, type TempDir, tempDir } from "./needs.ts";
 import { freeAddresses } from "./ports.ts";
 import { cannotFetch, outcomeOf, outputOf } from "./outcome.ts";
 
@@ -90,5 +92,48 @@ export class PackedProject {
 
   write(name: string, text: string): void {
     Deno.writeTextFileSync(`${this.path}/${name}`, text);
+  }
+
+  /** Copies the files of a directory, without its subdirectories, into a folder of the project. */
+  copy(source: string, folder = "."): void {
+    Deno.mkdirSync(`${this.path}/${folder}`, { recursive: true });
+    for (const { name, isFile } of Deno.readDirSync(source)) {
+      if (!isFile) continue;
+      Deno.copyFileSync(`${source}/${name}`, `${this.path}/${folder}/${name}`);
+    }
+  }
+
+  /** Installs `@dkv/client`, and the dependencies in `package.json`. */
+  async installClient(...flags: readonly string[]): Promise<void> {
+    const client = Array.from(Deno.readDirSync(this.path))
+      .find(({ name }) => name.startsWith("dkv-client"));
+    await this.run("npm", "install", ...flags, `./${client!.name}`);
+  }
+
+  /** Compiles the project's `types.mts`, also as CommonJS. */
+  async checkTypes(): Promise<void> {
+    Deno.copyFileSync(`${this.path}/types.mts`, `${this.path}/types.cts`);
+    await this.run(
+      "npx",
+      ...["--no-install", "tsc", "--ignoreConfig", "--strict", "--noEmit"],
+      ...["--skipLibCheck", "--module", "nodenext", "types.mts", "types.cts"],
+    );
+  }
+
+  /** Runs the test files whose names contain `name`. LangGraph's suite needs the globals. */
+  async vitest(name: string): Promise<void> {
+    const flags = ["--testTimeout=120000", "--root=.", "--globals"];
+    await this.run("npx", "--no-install", "vitest", "run", name, ...flags);
+  }
+
+  /** Runs the `js` blocks of a page. A comment after `console.log(…);` is the expected output. */
+  async runExamples(page: string, count: number): Promise<void> {
+    const examples = blocksOf(Deno.readTextFileSync(ROOT + page), "js");
+    assertEquals(examples.length, count);
+    for (const example of examples) {
+      this.write("example.js", `${example}await client.close();`);
+      const expected = example.match(/(?<=\); \/\/ ).*\n/g) ?? [];
+      assertEquals(await this.run("node", "example.js"), expected.join(""));
+    }
   }
 }

@@ -9,7 +9,6 @@ import { Subprocess } from "../../../cli/launch/launcher.ts";
 import { connect } from "../../../client/client.ts";
 import { run } from "../../service/denokv/process.ts";
 import { TestCluster } from "../../harness/cluster.ts";
-import { blocksOf } from "../../harness/markdown.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../../harness/needs.ts";
 import { PackedProject } from "../../harness/packed.ts";
 import { freeAddresses } from "../../harness/ports.ts";
@@ -36,18 +35,6 @@ async function checkValues(
   }
 }
 
-/** Runs the examples. A comment after `console.log(…);` is the expected output. */
-async function checkPage(project: PackedProject): Promise<void> {
-  const page = Deno.readTextFileSync(`${ROOT}docs/redis.md`);
-  const examples = blocksOf(page, "js");
-  assertEquals(examples.length, 5);
-  for (const example of examples) {
-    project.write("example.js", `${example}await client.close();`);
-    const expected = example.match(/(?<=\); \/\/ ).*\n/g) ?? [];
-    assertEquals(await project.run("node", "example.js"), expected.join(""));
-  }
-}
-
 needs(
   [...CLUSTER_NEEDS, "node", "npm"],
   "adapters: each works with its library",
@@ -55,21 +42,11 @@ needs(
     await using dir = await tempDir();
     const project = await PackedProject.create(t, dir);
     if (project === null) return;
-    const [client] = Array.from(Deno.readDirSync(project.path))
-      .filter(({ name }) => name.startsWith("dkv-client"));
-    for (const folder of [".", "keyv6_redis"]) {
-      Deno.mkdirSync(`${project.path}/${folder}`, { recursive: true });
-      for (const { name, isFile } of Deno.readDirSync(`${SOURCE}/${folder}`)) {
-        const path = `${folder}/${name}`;
-        if (isFile) {
-          project.write(path, Deno.readTextFileSync(`${SOURCE}/${path}`));
-        }
-      }
-    }
-    project.write("types.cts", Deno.readTextFileSync(`${SOURCE}/types.mts`));
+    project.copy(SOURCE);
+    project.copy(`${SOURCE}/keyv6_redis`, "keyv6_redis");
     // npm can't give each version of keyv its own peers, and the suite's sqlite3 is not needed.
     const flags = ["--legacy-peer-deps", "--ignore-scripts", "--install-links"];
-    await project.run("npm", "install", ...flags, `./${client!.name}`);
+    await project.installClient(...flags);
     await using cluster = await TestCluster.start({
       nodes: 1,
       kvConnect: {},
@@ -78,18 +55,13 @@ needs(
     await kv.databases.create("sharded", { shards: 4 });
     const [valkey = ""] = freeAddresses(1);
     project.env = { DKV_ENDPOINTS: cluster.addresses.join(), VALKEY: valkey };
-    const npx = async (...args: string[]) =>
-      void await project.run("npx", "--no-install", ...args);
-    const vitest = (file: string) =>
-      npx("vitest", "run", `--testTimeout=${TEST_MS}`, "--root=.", file);
-    await t.step("types", () =>
-      npx(
-        ...["tsc", "--ignoreConfig", "--strict", "--noEmit", "--skipLibCheck"],
-        ...["--module", "nodenext", "types.mts", "types.cts"],
-      ));
-    await t.step("the suite of keyv", () => vitest("keyv_suite"));
+    await t.step("types", () => project.checkTypes());
+    await t.step("the suite of keyv", () => project.vitest("keyv_suite"));
     await t.step("Deno KV's values", () => checkValues(cluster, project));
-    await t.step("docs/redis.md", () => checkPage(project));
+    await t.step(
+      "docs/redis.md",
+      () => project.runExamples("docs/redis.md", 5),
+    );
     const reason = missingProgram("valkey-server");
     await t.step({
       name: `against Redis${reason ? ` (ignored: ${reason})` : ""}`,
@@ -102,7 +74,7 @@ needs(
           cwd: dir.path,
         });
         await server.waitForLine("Ready to accept connections");
-        await vitest("against_redis");
+        await project.vitest("against_redis");
       },
     });
   },

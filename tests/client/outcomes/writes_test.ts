@@ -12,6 +12,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Client: "status",
     Databases: "list",
     DkvRateLimitStore: "init get",
+    DkvSaver: "getNextVersion getTuple list",
     DkvSessionStore: "get all length",
     Driver: "hasItem getItem getMeta getKeys watch dispose",
     Election: "leader observe",
@@ -42,6 +43,9 @@ const EXEMPT: Record<string, Record<string, string>> = {
     AtomicOperation: "check mutate sum min max set delete enqueue",
     JsonTx: "put putIfAbsent update delete",
     Tx: "put putIfAbsent increment delete enqueue guard",
+  },
+  "makes one write that has a scenario, and passes on its outcome": {
+    DkvSaver: "put putWrites deleteThread",
   },
   "only waits for the writes of other calls, which report the outcomes": {
     Client: "close",

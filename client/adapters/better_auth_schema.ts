@@ -1,0 +1,142 @@
+/**
+ * Derives tables, with their indexes and foreign keys, from the schema of Better Auth and its
+ * plugins. A program can rename models and fields; tables and columns have the new names.
+ *
+ * @module
+ */
+
+import type { Row, TableIndex } from "./better_auth_filter.ts";
+
+/** The part of Better Auth's `BetterAuthDBSchema` that the adapter needs. */
+export type Schema = Readonly<Record<string, Model>>;
+
+interface Model {
+  readonly modelName: string;
+  readonly fields: Readonly<Record<string, Field>>;
+  readonly indexes?:
+    | readonly { fields: readonly string[]; unique?: boolean | undefined }[]
+    | undefined;
+}
+
+interface Field {
+  readonly type: unknown;
+  readonly fieldName?: string | undefined;
+  readonly unique?: boolean | undefined;
+  readonly index?: boolean | undefined;
+  readonly references?:
+    | { model: string; field: string; onDelete?: string | undefined }
+    | undefined;
+}
+
+/** What the adapter knows about a table. */
+export interface TableSchema {
+  readonly name: string;
+  /** What the keys of its rows begin with. */
+  readonly prefix: string;
+  /** A row in which each column is null. */
+  readonly nulls: Row;
+  readonly dateColumns: readonly string[];
+  /** By name. */
+  readonly indexes: Readonly<Record<string, TableIndex>>;
+  /** The foreign keys of this table. */
+  readonly references: readonly ForeignKey[];
+  /** The foreign keys whose parent is this table. */
+  readonly referrers: readonly ForeignKey[];
+}
+
+/** A `column` of a `table` that refers to the column `target` of the table `parent`. */
+export interface ForeignKey {
+  readonly table: string;
+  readonly column: string;
+  readonly parent: string;
+  readonly target: string;
+  /** As in SQL, in lower case. */
+  readonly onDelete: string;
+}
+
+/**
+ * By model: the lookups of Better Auth 1.7.30 and its plugins for which their schemas declare no
+ * index. Without the first entry, each sign-in with OAuth would read all accounts.
+ */
+const UNDECLARED_LOOKUPS: Readonly<Record<string, readonly string[][]>> = {
+  account: [["accountId", "providerId"]],
+  invitation: [["email", "organizationId"], ["teamId"]],
+  member: [["userId", "organizationId"]],
+  rateLimit: [["lastRequest"]],
+  teamMember: [["userId", "teamId"]],
+  walletAddress: [["address"]],
+};
+
+/**
+ * @throws {TypeError} if an indexed column has a dot in its name, which an index takes as a path.
+ */
+export function tablesOf(schema: Schema): TableSchema[] {
+  const foreignKeys = foreignKeysOf(schema);
+  return Object.entries(schema).map(([key, model]) => {
+    const name = model.modelName, fields = Object.keys(model.fields);
+    const column = (field: string) => columnOf(model, field);
+    return {
+      name,
+      prefix: `${encodeURIComponent(name)}/`,
+      nulls: Object.fromEntries(fields.map((field) => [column(field), null])),
+      dateColumns: fields.filter((field) =>
+        model.fields[field]!.type === "date"
+      )
+        .map(column),
+      indexes: indexesOf(model, UNDECLARED_LOOKUPS[key] ?? []),
+      references: foreignKeys.filter(({ table }) => table === name),
+      referrers: foreignKeys.filter(({ parent }) => parent === name),
+    };
+  });
+}
+
+function indexesOf(
+  model: Model,
+  lookups: readonly string[][],
+): Record<string, TableIndex> {
+  const wanted = [...model.indexes ?? []];
+  for (const fields of lookups) {
+    if (fields.every((field) => field in model.fields)) wanted.push({ fields });
+  }
+  for (const [field, attributes] of Object.entries(model.fields)) {
+    const { unique, index, references } = attributes;
+    const isSearched = index || references || field === "expiresAt";
+    const isCovered = wanted.some(({ fields }) => fields[0] === field);
+    if (unique || isSearched && !isCovered) {
+      wanted.push({ fields: [field], unique });
+    }
+  }
+  const indexes: Record<string, TableIndex> = {};
+  for (const { fields, unique = false } of wanted) {
+    const columns = fields.map((field) => columnOf(model, field));
+    const name = columns.join();
+    if (name.includes(".")) {
+      throw new TypeError(`An indexed column can't have a dot: ${name}`);
+    }
+    if (!indexes[name]?.unique) indexes[name] = { fields: columns, unique };
+  }
+  return indexes;
+}
+
+function foreignKeysOf(schema: Schema): ForeignKey[] {
+  const models = Object.values(schema);
+  return models.flatMap((model) =>
+    Object.entries(model.fields).flatMap(([field, { references }]) => {
+      if (references === undefined) return [];
+      const parent = schema[references.model] ??
+        models.find(({ modelName }) => modelName === references.model);
+      if (parent === undefined) return [];
+      return {
+        table: model.modelName,
+        column: columnOf(model, field),
+        parent: parent.modelName,
+        target: columnOf(parent, references.field),
+        onDelete: references.onDelete ?? "cascade",
+      };
+    })
+  );
+}
+
+function columnOf({ fields }: Model, field: string): string {
+  return fields[field]?.fieldName || field;
+}

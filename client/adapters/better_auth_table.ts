@@ -1,0 +1,214 @@
+/**
+ * A table of Better Auth: a view with one record for each row, under the key `TABLE/ID`.
+ *
+ * @module
+ */
+
+import type { JsonRecord, JsonView, Keyspace, Tx } from "../client.ts";
+import {
+  compare,
+  type Filter,
+  matches,
+  planOf,
+  type Row,
+  valuesOf,
+} from "./better_auth_filter.ts";
+import type { TableSchema } from "./better_auth_schema.ts";
+
+/** Options of {@linkcode Table.find}. */
+export interface FindOptions {
+  /** Default: read outside of a transaction. */
+  readonly tx?: Tx | undefined;
+  readonly limit?: number | undefined;
+  readonly offset?: number | undefined;
+  readonly sortBy?: { field: string; direction: "asc" | "desc" } | undefined;
+}
+
+const PRIMARY_KEY = { fields: ["id"], unique: true };
+/** Better Auth recognizes errors by PostgreSQL's codes. */
+const SQL_CODES = { foreignKey: "23503", unique: "23505" };
+
+function violation(constraint: keyof typeof SQL_CODES, text: string): Error {
+  return Object.assign(new Error(text), { code: SQL_CODES[constraint] });
+}
+
+/** Reads rows, and changes them in transactions. */
+export class Table {
+  readonly #schema: TableSchema;
+  readonly #view: JsonView<Row, Row, TableSchema["indexes"]>;
+  readonly #tables: ReadonlyMap<string, Table>;
+
+  /** `tables` has all tables by name, for the foreign keys. */
+  constructor(
+    schema: TableSchema,
+    { keys, tables }: { keys: Keyspace; tables: ReadonlyMap<string, Table> },
+  ) {
+    const { prefix, indexes } = schema;
+    this.#schema = schema;
+    this.#view = keys.json(prefix, undefined, { indexes });
+    this.#tables = tables;
+  }
+
+  /** Iterates over the first matching rows, in no particular order. A missing column is null. */
+  async *rows(
+    where: Filter,
+    { tx, limit = Infinity }: Pick<FindOptions, "tx" | "limit"> = {},
+  ): AsyncGenerator<Row> {
+    if (limit <= 0) return;
+    const filter = this.#withDates(where);
+    for (const records of await this.#candidates(filter, { tx, limit })) {
+      for await (const { value } of records) {
+        const row = value && { ...this.#schema.nulls, ...value };
+        if (row === null || !matches(row, filter)) continue;
+        yield row;
+        if (--limit <= 0) return;
+      }
+    }
+  }
+
+  /** Returns a page of the matching rows. To sort, it reads all matches. */
+  async find(where: Filter, options: FindOptions): Promise<Row[]> {
+    const { tx, sortBy, offset = 0, limit = Infinity } = options;
+    const end = offset + limit;
+    const sign = sortBy?.direction === "desc" ? -1 : 1;
+    const order = (a: Row, b: Row) =>
+      sortBy ? sign * compare(a[sortBy.field], b[sortBy.field]) : 0;
+    let found: Row[] = [];
+    const rows = this.rows(where, { tx, limit: sortBy ? Infinity : end });
+    for await (const row of rows) {
+      // Drops the rows that can't be on the page, or a large table would fill the memory.
+      if (found.push(row) > 2 * end) found = found.sort(order).slice(0, end);
+    }
+    return found.sort(order).slice(offset, end);
+  }
+
+  /** Counts the matching rows, if possible without reading them. */
+  async count(where: Filter, tx?: Tx): Promise<number> {
+    const view = tx ? this.#view.in(tx) : this.#view;
+    if (where.length === 0) return await view.count();
+    const plan = planOf(this.#withDates(where), this.#schema.indexes);
+    if (plan?.isExact) return await view.by(plan.name).count(plan.queries[0]);
+    let count = 0;
+    for await (const _ of this.rows(where, { tx })) count++;
+    return count;
+  }
+
+  /** Adds a row, and returns it with all columns. @throws {Error} with the code 23503 or 23505. */
+  async insert(values: Row, tx: Tx): Promise<Row> {
+    const row = { ...this.#schema.nulls, ...values };
+    await this.#checkConstraints(row, { tx });
+    await this.#view.in(tx).put(`${row.id}`, values);
+    return row;
+  }
+
+  /** Replaces a row that `tx` has read. @throws {Error} with the code 23503 or 23505. */
+  async replace(old: Row, { row, tx }: { row: Row; tx: Tx }): Promise<Row> {
+    await this.#checkConstraints(row, { old, tx });
+    const view = this.#view.in(tx);
+    if (row.id !== old.id) await view.delete(`${old.id}`);
+    return await view.put(`${row.id}`, row);
+  }
+
+  /** Sets columns in the matching rows, and returns the new rows. */
+  async update(
+    where: Filter,
+    { values, tx }: { values: Row; tx: Tx },
+  ): Promise<Row[]> {
+    const rows = [];
+    for (const old of await this.find(where, { tx })) {
+      rows.push(await this.replace(old, { row: { ...old, ...values }, tx }));
+    }
+    return rows;
+  }
+
+  /**
+   * Deletes the matching rows, and returns them. Better Auth leaves the rows that refer to them to
+   * the database: without the cascade, a deleted user would stay a member of organizations.
+   *
+   * @throws {Error} with the code 23503 if a foreign key forbids the delete.
+   */
+  async delete(
+    where: Filter,
+    options: { tx: Tx; limit?: number },
+  ): Promise<Row[]> {
+    const { tx } = options;
+    const rows = await this.find(where, options);
+    if (rows.length === 0) return rows;
+    await this.#view.in(tx).delete(rows.map(({ id }) => `${id}`));
+    for (const { table, column, target, onDelete } of this.#schema.referrers) {
+      const children = this.#tables.get(table)!;
+      const value = rows.map((row) => row[target]);
+      const referring = [{ field: column, operator: "in", value }];
+      if (onDelete === "cascade") await children.delete(referring, { tx });
+      else if (onDelete === "set null") {
+        await children.update(referring, { values: { [column]: null }, tx });
+      } else if (await children.count(referring, tx) > 0) {
+        const text = `${table}.${column} refers to the ${this.#schema.name}`;
+        throw violation("foreignKey", text);
+      }
+    }
+    return rows;
+  }
+
+  /** Lists that have the first `limit` matches: by their keys, from an index, or from a scan. */
+  async #candidates(
+    filter: Filter,
+    { tx, limit }: { tx: Tx | undefined; limit: number },
+  ): Promise<(AsyncIterable<JsonRecord<Row>> | { value: Row | null }[])[]> {
+    const view = tx ? this.#view.in(tx) : this.#view;
+    const ids = valuesOf(filter, "id")?.filter((id) => id !== "");
+    if (ids !== undefined) {
+      const values = await Promise.all(ids.map((id) => view.get(`${id}`)));
+      return [values.map((value) => ({ value }))];
+    }
+    const plan = planOf(filter, this.#schema.indexes);
+    const first = (plan?.isExact ?? filter.length === 0) ? { limit } : {};
+    if (plan === undefined) return [view.list(first)];
+    const index = view.by(plan.name);
+    // Each session check takes this way, because a get costs less CPU time than a list.
+    if (first.limit === 1) {
+      return [[{ value: await index.get(plan.queries[0]!.equals!) }]];
+    }
+    return plan.queries.map((query) => index.list({ ...query, ...first }));
+  }
+
+  /**
+   * Checks the unique indexes and foreign keys whose columns change. The store would refuse a
+   * duplicate only at the commit, but Better Auth expects the error from the write itself.
+   */
+  async #checkConstraints(
+    row: Row,
+    { old = {}, tx }: { old?: Row; tx: Tx },
+  ): Promise<void> {
+    const { name, indexes, references } = this.#schema;
+    const areNew = (columns: readonly string[]) =>
+      columns.every((column) => row[column] !== null) &&
+      columns.some((column) => compare(row[column], old[column]) !== 0);
+    for (const { fields, unique } of [PRIMARY_KEY, ...Object.values(indexes)]) {
+      if (!unique || !areNew(fields)) continue;
+      const same = fields.map((field) => ({ field, value: row[field] }));
+      if (await this.count(same, tx) === 0) continue;
+      throw violation("unique", `Another ${name} has the same ${fields}`);
+    }
+    for (const { column, parent, target } of references) {
+      if (!areNew([column])) continue;
+      const referred = [{ field: target, value: row[column] }];
+      if (parent === name && matches(row, referred)) continue;
+      if (await this.#tables.get(parent)!.count(referred, tx) > 0) continue;
+      throw violation("foreignKey", `${name}.${column} refers to no ${parent}`);
+    }
+  }
+
+  /** A filter from the query of a URL has its dates as text. */
+  #withDates(filter: Filter): Filter {
+    const toDate = (value: unknown): unknown => {
+      if (Array.isArray(value)) return value.map(toDate);
+      return typeof value === "string" ? new Date(value) : value;
+    };
+    return filter.map((condition) =>
+      this.#schema.dateColumns.includes(condition.field)
+        ? { ...condition, value: toDate(condition.value) }
+        : condition
+    );
+  }
+}

@@ -1,0 +1,303 @@
+/**
+ * A checkpoint saver for LangGraph 1.7. It behaves like `PostgresSaver` 1.2.0, without `prune`.
+ * `docs/frameworks.md` has an example.
+ *
+ * ```text
+ *   THREAD/checkpoint/NAMESPACE/ID           a checkpoint without its values, and its metadata
+ *   THREAD/channel/NAMESPACE/NAME/VERSION    a value, which checkpoints share until it changes
+ *   THREAD/write/NAMESPACE/ID/TASK/INDEX     a pending write
+ * ```
+ *
+ * Each part of a key is encoded as in a URL, so that no id reaches the keys of another thread. A
+ * stored value is a line of JSON, followed by the bytes of LangGraph's serializer.
+ *
+ * @module
+ */
+
+// The library isn't in `imports.json`, from which every task would download it.
+// deno-lint-ignore-file no-import-prefix
+import {
+  BaseCheckpointSaver,
+  type ChannelVersions,
+  type Checkpoint,
+  type CheckpointListOptions,
+  type CheckpointMetadata,
+  type CheckpointPendingWrite,
+  type CheckpointTuple,
+  compareWritesSortKeys,
+  getCheckpointId,
+  maxChannelVersion,
+  type PendingWrite,
+  type SerializerProtocol,
+  TASKS,
+  WRITES_IDX_MAP,
+  type WritesSortKey,
+  writesSortKey,
+} from "npm:@langchain/langgraph-checkpoint@^1.2.3";
+import type { Entry, Keyspace, Tx } from "../client.ts";
+import { type AdapterOptions, checkNames, keysOf } from "./adapter_keys.ts";
+
+/**
+ * Options of {@linkcode DkvSaver}. The default prefix is `langgraph:`, which spreads the threads
+ * over all shards.
+ */
+export interface SaverOptions extends AdapterOptions {
+  /** Default: LangGraph's `JsonPlusSerializer`. */
+  readonly serde?: SerializerProtocol;
+}
+
+/** LangChain's `RunnableConfig`. */
+export type Config = CheckpointTuple["config"];
+
+/** Names a checkpoint, as `configurable` does. */
+interface Place {
+  readonly thread_id: string;
+  readonly checkpoint_ns: string;
+  readonly checkpoint_id: string;
+}
+
+/** What the key of a checkpoint holds. */
+interface Saved {
+  readonly place: Place;
+  /** Empty for the first checkpoint. */
+  readonly parentId: string;
+  readonly checkpoint: Checkpoint;
+  readonly metadata: CheckpointMetadata;
+}
+
+/** What the first line of a pending write has besides the serializer's type. */
+interface WriteHeader {
+  readonly channel: string;
+  readonly sortKey: WritesSortKey;
+}
+
+const NEWLINE = 0x0a;
+
+/** The option `checkpointer` of a graph. Each write is one transaction, and throws its errors. */
+export class DkvSaver extends BaseCheckpointSaver {
+  readonly #keys: () => Promise<Keyspace>;
+
+  /** @throws {TypeError} without a client, or for an empty prefix or an unknown option. */
+  constructor(options: SaverOptions) {
+    super(options.serde);
+    checkNames(options, "client", "serde");
+    this.#keys = keysOf(options.client, options.prefix ?? "langgraph:");
+  }
+
+  /**
+   * Counts up, and adds a random fraction. With whole numbers, two forks of a checkpoint would get
+   * the same versions, and overwrite each other's values.
+   */
+  override getNextVersion(current: number | undefined): number {
+    return Math.floor(super.getNextVersion(current)) + Math.random();
+  }
+
+  /** Reads a checkpoint at one revision; without an id, the newest checkpoint of the namespace. */
+  async getTuple(config: Config): Promise<CheckpointTuple | undefined> {
+    if (config.configurable?.thread_id === undefined) return undefined;
+    const place = placeOf(config);
+    const key = keyOf(place, ["checkpoint", place.checkpoint_id]);
+    return await (await this.#keys()).transaction(async (tx) => {
+      const entry = place.checkpoint_id === ""
+        ? (await tx.list({ prefix: key, reverse: true, limit: 1 }).next()).value
+        : await tx.get(key);
+      if (!entry) return undefined;
+      return await this.#tupleOf((await this.#load<Saved>(entry)).value, tx);
+    });
+  }
+
+  /**
+   * Iterates over checkpoints, newest first. Without a thread, it scans the keys of all threads.
+   */
+  async *list(
+    config: Config,
+    { before, filter = {}, limit = Infinity }: CheckpointListOptions = {},
+  ): AsyncGenerator<CheckpointTuple> {
+    const keys = await this.#keys();
+    const beforeId = before && getCheckpointId(before);
+    for (const { key, id } of await checkpointsOf(keys, config)) {
+      if (limit <= 0) return;
+      if (beforeId && id >= beforeId) continue;
+      const tuple = await keys.transaction(async (tx) => {
+        const entry = await tx.get(key);
+        const saved = entry && (await this.#load<Saved>(entry)).value;
+        if (saved === null || !contains(saved.metadata, filter)) return null;
+        return await this.#tupleOf(saved, tx);
+      });
+      if (tuple === null) continue;
+      limit--;
+      yield tuple;
+    }
+  }
+
+  /**
+   * Stores a checkpoint, and the values that have changed. @throws {TypeError} without a thread.
+   */
+  async put(
+    config: Config,
+    checkpoint: Checkpoint,
+    metadata: CheckpointMetadata,
+    newVersions: ChannelVersions,
+  ): Promise<Config> {
+    const parent = placeOf(config);
+    const place = { ...parent, checkpoint_id: checkpoint.id };
+    const saved: Saved = {
+      place,
+      parentId: parent.checkpoint_id,
+      checkpoint: { ...checkpoint, channel_values: {} },
+      metadata,
+    };
+    const values = new Map<string, unknown>();
+    values.set(keyOf(place, ["checkpoint", checkpoint.id]), saved);
+    for (const [name, value] of Object.entries(checkpoint.channel_values)) {
+      if (!Object.hasOwn(newVersions, name)) continue;
+      values.set(keyOf(place, ["channel", name, newVersions[name]!]), value);
+    }
+    const puts = await Promise.all(Array.from(values, async ([key, value]) => (
+      { type: "put" as const, key, value: await this.#dump(value) }
+    )));
+    await (await this.#keys()).transact({ then: puts });
+    return { configurable: place };
+  }
+
+  /**
+   * Stores the writes of a task. An ordinary write keeps its first value, while an error, an
+   * interrupt and the like replace their earlier values.
+   *
+   * @throws {TypeError} without a thread or a checkpoint.
+   */
+  async putWrites(
+    config: Config,
+    writes: PendingWrite[],
+    taskId: string,
+    taskPath = "",
+  ): Promise<void> {
+    const place = placeOf(config), id = place.checkpoint_id;
+    if (id === "") throw new TypeError("configurable needs a checkpoint_id");
+    const puts = await Promise.all(writes.map(async ([channel, value], at) => {
+      const replaces = Object.hasOwn(WRITES_IDX_MAP, channel);
+      const index = replaces ? WRITES_IDX_MAP[channel]! : at;
+      const sortKey = writesSortKey(taskPath, taskId, index);
+      const key = keyOf(place, ["write", id, taskId, index]);
+      const bytes = await this.#dump(value, { channel, sortKey });
+      return { key, bytes, replaces };
+    }));
+    await (await this.#keys()).transaction((tx) =>
+      Promise.all(
+        puts.map(({ key, bytes, replaces }) =>
+          replaces ? tx.put(key, bytes) : tx.putIfAbsent(key, bytes)
+        ),
+      )
+    );
+  }
+
+  /** Deletes a thread of any size, atomically. */
+  async deleteThread(threadId: string): Promise<void> {
+    await (await this.#keys()).delete({ prefix: pathOf([threadId, ""]) });
+  }
+
+  async #tupleOf(saved: Saved, tx: Tx): Promise<CheckpointTuple> {
+    const { place, parentId, checkpoint, metadata } = saved;
+    const { channel_values: values, channel_versions: versions } = checkpoint;
+    const channels = Object.entries(versions);
+    const [pendingWrites, entries] = await Promise.all([
+      this.#writesOf(place, tx),
+      tx.getMany(channels.map((pair) => keyOf(place, ["channel", ...pair]))),
+    ]);
+    for (const [at, [name]] of channels.entries()) {
+      const entry = entries[at];
+      if (entry) values[name] = (await this.#load(entry)).value;
+    }
+    const config = { configurable: place };
+    const tuple = { config, checkpoint, metadata, pendingWrites };
+    if (parentId === "") return tuple;
+    const parent = { ...place, checkpoint_id: parentId };
+    // Before format 4, the `Send`s of a checkpoint were only among the writes of its parent.
+    if (checkpoint.v < 4) {
+      values[TASKS] = (await this.#writesOf(parent, tx))
+        .filter(([, channel]) => channel === TASKS).map(([, , send]) => send);
+      versions[TASKS] = channels.length > 0
+        ? maxChannelVersion(...Object.values(versions))
+        : this.getNextVersion(undefined);
+    }
+    return { ...tuple, parentConfig: { configurable: parent } };
+  }
+
+  /** The pending writes of a checkpoint, in the order in which the graph has applied them. */
+  async #writesOf(place: Place, tx: Tx): Promise<CheckpointPendingWrite[]> {
+    const prefix = keyOf(place, ["write", place.checkpoint_id, ""]);
+    const writes = [];
+    for await (const entry of tx.list({ prefix })) {
+      writes.push(await this.#load<unknown, WriteHeader>(entry));
+    }
+    return writes.sort((a, b) => compareWritesSortKeys(a.sortKey, b.sortKey))
+      .map(({ sortKey: [, task], channel, value }) => [task, channel, value]);
+  }
+
+  async #dump(value: unknown, header?: WriteHeader): Promise<Uint8Array> {
+    const [type, body] = await this.serde.dumpsTyped(value);
+    const line = `${JSON.stringify({ type, ...header })}\n`;
+    const head = new TextEncoder().encode(line);
+    const bytes = new Uint8Array(head.length + body.length);
+    bytes.set(head);
+    bytes.set(body, head.length);
+    return bytes;
+  }
+
+  async #load<Value, Header = unknown>(
+    { value: bytes }: Entry,
+  ): Promise<Header & { value: Value }> {
+    const end = bytes.indexOf(NEWLINE);
+    const header = JSON.parse(new TextDecoder().decode(bytes.subarray(0, end)));
+    const body = new Uint8Array(bytes.subarray(end + 1));
+    return { ...header, value: await this.serde.loadsTyped(header.type, body) };
+  }
+}
+
+/** The id is empty if the configuration names no checkpoint. */
+function placeOf(config: Config): Place {
+  const { thread_id = null, checkpoint_ns = "" } = config.configurable ?? {};
+  if (thread_id === null) throw new TypeError("configurable needs a thread_id");
+  return { thread_id, checkpoint_ns, checkpoint_id: getCheckpointId(config) };
+}
+
+function keyOf(
+  { thread_id, checkpoint_ns }: Place,
+  [kind, ...names]: readonly [string, ...(string | number)[]],
+): string {
+  return pathOf([thread_id, kind, checkpoint_ns, ...names]);
+}
+
+function pathOf(parts: readonly (string | number)[]): string {
+  return parts.map(encodeURIComponent).join("/");
+}
+
+/** The checkpoints with the thread, namespace and id of `config`, if it has them; newest first. */
+async function checkpointsOf(
+  keys: Keyspace,
+  config: Config,
+): Promise<{ key: string; id: string }[]> {
+  const { thread_id: thread, checkpoint_ns: only } = config.configurable ?? {};
+  const onlyId = getCheckpointId(config);
+  const prefix = thread === undefined ? "" : pathOf([thread, "checkpoint", ""]);
+  const found = [];
+  for await (const { key } of keys.list({ prefix, keysOnly: true })) {
+    const [, kind, namespace, id = ""] = key.split("/").map(decodeURIComponent);
+    if (kind !== "checkpoint" || namespace !== (only ?? namespace)) continue;
+    if (onlyId === "" || id === onlyId) found.push({ key, id });
+  }
+  return found.sort((a, b) => Number(a.id < b.id) - Number(a.id > b.id));
+}
+
+/** Whether `whole` has all fields and elements of `part`, like PostgreSQL's operator `@>`. */
+function contains(whole: unknown, part: unknown): boolean {
+  if (typeof part !== "object" || part === null) return whole === part;
+  if (typeof whole !== "object" || whole === null) return false;
+  if (Array.isArray(part)) {
+    return Array.isArray(whole) &&
+      part.every((wanted) => whole.some((item) => contains(item, wanted)));
+  }
+  return Object.entries(part).every(([name, value]) =>
+    value === undefined || contains(Reflect.get(whole, name), value)
+  );
+}

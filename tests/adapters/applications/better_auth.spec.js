@@ -1,0 +1,403 @@
+/** What the suites of Better Auth leave out: sizes, races, indexes and shards. */
+
+import { isUniqueViolation } from "@better-auth/core/db/internal";
+import { connect } from "@dkv/client";
+import { dkvSecondaryStorage } from "@dkv/client/better-auth";
+import { organization } from "better-auth/plugins/organization";
+import { afterAll, expect, test } from "vitest";
+import { PASSWORD, startAuth, times } from "./application.js";
+
+const client = await connect(undefined, {
+  database: "sharded",
+  timeoutMs: 60_000,
+});
+afterAll(() => client.close());
+
+const is = (field, value, operator) => ({ field, value, operator });
+const expiredTokens = (count) =>
+  times(
+    count,
+    (n) => ({
+      id: `${n}`,
+      identifier: `${n}`,
+      value: "old",
+      expiresAt: new Date(n),
+    }),
+  );
+const organizations = { plugins: [organization({ teams: { enabled: true } })] };
+
+/** An application with the table `item`. */
+const withItems = (fields, indexes) =>
+  startAuth(client, {
+    plugins: [{ id: "items", schema: { item: { fields, indexes } } }],
+  });
+
+async function withOrganization(members) {
+  const app = await startAuth(client, organizations);
+  const { headers } = await app.signUp("ann");
+  const { id: organizationId } = await app.api.createOrganization({
+    headers,
+    body: { name: "Acme", slug: "acme" },
+  });
+  await app.fill(
+    "member",
+    times(members - 1, (n) => ({ id: `${n}`, userId: `${n}`, organizationId })),
+  );
+  const remove = () =>
+    app.api.deleteOrganization({ headers, body: { organizationId } });
+  return { ...app, headers, organizationId, remove };
+}
+
+test("a link resets a password, once, beside 150 expired tokens", async () => {
+  let link;
+  const { api, handler, adapter, signUp, fill } = await startAuth(client, {
+    emailAndPassword: { sendResetPassword: (sent) => void (link = sent) },
+  });
+  const { user: { email } } = await signUp("ann");
+  await fill("verification", expiredTokens(150));
+  await api.requestPasswordReset({ body: { email, redirectTo: "/reset" } });
+  const response = await handler(new Request(link.url));
+  expect(response.headers.get("location")).toContain(link.token);
+  expect(await adapter.count({ model: "verification" })).toBe(1);
+  const body = { token: link.token, newPassword: "battery staple" };
+  const resets = await Promise.all(
+    times(3, () => api.resetPassword({ body, asResponse: true })),
+  );
+  expect(resets.map(({ status }) => status).sort()).toEqual([200, 400, 400]);
+  await api.signInEmail({ body: { email, password: body.newPassword } });
+});
+
+test("an organization of 200 members is deleted, with its teams", async () => {
+  const { adapter, remove } = await withOrganization(200);
+  const models = ["organization", "member", "team", "teamMember", "user"];
+  const counts = () =>
+    Promise.all(models.map((model) => adapter.count({ model })));
+  expect(await counts()).toEqual([1, 200, 1, 1, 1]);
+  await remove();
+  expect(await counts()).toEqual([0, 0, 0, 0, 1]);
+});
+
+test("a user with 200 sessions is deleted, and leaves the organization", async () => {
+  const { api, adapter, headers, organizationId, ...app } =
+    await withOrganization(1);
+  const userId = (await app.signUp("bob")).user.id;
+  await api.addMember({ body: { userId, organizationId, role: "member" } });
+  await app.fill(
+    "session",
+    times(200, (n) => ({ id: `${n}`, token: `${n}`, userId })),
+  );
+  await (await app.$context).internalAdapter.deleteUser(userId);
+  expect(await adapter.count({ model: "session" })).toBe(1);
+  const { members } = await api.listMembers({
+    headers,
+    query: { organizationId },
+  });
+  expect(members.map(({ user }) => user.name)).toEqual(["ann"]);
+});
+
+test("invitations to one team are accepted at the same time", async () => {
+  const { api, adapter, headers, organizationId, signUp } =
+    await withOrganization(1);
+  const [{ id: teamId }] = await adapter.findMany({ model: "team" });
+  await Promise.all(times(10, async (n) => {
+    const guest = await signUp(`guest${n}`);
+    const body = {
+      email: guest.user.email,
+      role: "member",
+      organizationId,
+      teamId,
+    };
+    const { id: invitationId } = await api.createInvitation({ headers, body });
+    await api.acceptInvitation({
+      headers: guest.headers,
+      body: { invitationId },
+    });
+  }));
+  expect(await adapter.count({ model: "teamMember" })).toBe(11);
+  await api.removeMember({
+    headers,
+    body: { organizationId, memberIdOrEmail: "guest0@example.com" },
+  });
+  expect(await adapter.count({ model: "member" })).toBe(10);
+});
+
+test("the writes of a transaction take turns, and fail together", async () => {
+  const { adapter, fill } = await withItems({ sold: { type: "number" } });
+  const model = "item", data = { id: "1", sold: 0 };
+  await fill(model, [data]);
+  const sell = (tx) =>
+    tx.incrementOne({ model, where: [is("id", "1")], increment: { sold: 1 } });
+  await adapter.transaction((tx) => Promise.all([sell(tx), sell(tx)]));
+  await expect(adapter.transaction(async (tx) => {
+    await sell(tx);
+    await tx.create({ model, data, forceAllowId: true }).catch(() => {});
+  })).rejects.toSatisfy(isUniqueViolation);
+  expect(await adapter.findMany({ model })).toEqual([{ id: "1", sold: 2 }]);
+});
+
+test("a foreign key needs its row, and can become null or forbid a delete", async () => {
+  const user = (onDelete) => ({
+    type: "string",
+    references: { model: "user", field: "id", onDelete },
+  });
+  const { adapter, fill } = await withItems({
+    owner: user("restrict"),
+    reader: user("set null"),
+  });
+  await fill("user", [{ id: "ann" }, { id: "bob" }]);
+  await fill("item", [{ id: "1", owner: "ann", reader: "bob" }]);
+  const remove = (id) =>
+    adapter.delete({ model: "user", where: [is("id", id)] });
+  await remove("bob");
+  await expect(adapter.create({ model: "item", data: { owner: "bob" } }))
+    .rejects.toMatchObject({ code: "23503" });
+  await expect(remove("ann")).rejects.toMatchObject({ code: "23503" });
+  expect(await adapter.findMany({ model: "user" })).toMatchObject([{
+    id: "ann",
+  }]);
+  expect(await adapter.findMany({ model: "item" })).toEqual([{
+    id: "1",
+    owner: "ann",
+    reader: null,
+  }]);
+});
+
+test("10,500 matches are changed, but not in one transaction", async () => {
+  const { adapter, fill } = await startAuth(client);
+  const model = "verification";
+  await fill(model, expiredTokens(10_501));
+  const call = { model, where: [is("expiresAt", new Date(10_500), "lt")] };
+  await expect(adapter.transaction((tx) => tx.deleteMany(call)))
+    .rejects.toMatchObject({ code: "TOO_MANY_OPERATIONS" });
+  expect(await adapter.updateMany({ ...call, update: { value: "new" } })).toBe(
+    10_500,
+  );
+  const some = is("identifier", times(1500, String), "in");
+  expect(await adapter.count({ model, where: [some, is("value", "new")] }))
+    .toBe(1500);
+  expect(await adapter.deleteMany(call)).toBe(10_500);
+  expect(await adapter.findMany({ model })).toMatchObject([{ value: "old" }]);
+});
+
+test("updateMany writes more than one request holds", async () => {
+  const { adapter, fill } = await startAuth(client);
+  await fill("user", times(9, (n) => ({ id: `${n}` })));
+  const update = { image: "x".repeat(1_000_000) };
+  expect(await adapter.updateMany({ model: "user", where: [], update })).toBe(
+    9,
+  );
+});
+
+test("of concurrent sign-ups with one email, one gets a user and a session", async () => {
+  let release, arrived = 0;
+  const together = new Promise((resolve) => release = resolve);
+  const before = async () => {
+    if (++arrived === 8) release();
+    await together;
+  };
+  const { api, adapter, signUp } = await startAuth(client, {
+    databaseHooks: { session: { create: { before } } },
+  });
+  const results = await Promise.all(times(8, () => signUp("ann")));
+  const [first, ...others] = results.sort((a, b) => a.status - b.status);
+  expect((await api.getSession({ headers: first.headers })).user.id).toBe(
+    first.user.id,
+  );
+  expect(others.map(({ status, headers }) => [status, headers.get("cookie")]))
+    .toEqual(times(7, () => [422, ""]));
+  for (const model of ["user", "account", "session"]) {
+    expect(await adapter.count({ model })).toBe(1);
+  }
+});
+
+test.each([
+  [0, ["before", "after", "email"]],
+  [1, ["before", "before", "after", "email"]],
+])(
+  "a sign-up with %d conflicts runs the hooks %j",
+  async (conflicts, expected) => {
+    const calls = [];
+    const note = (name) => () => void calls.push(name);
+    // Takes the id of the new user, which the transaction has found to be free.
+    const interfere = async ({ userId }) => {
+      if (conflicts-- > 0) await fill("user", [{ id: userId }]);
+    };
+    const { api, signUp, fill } = await startAuth(client, {
+      emailVerification: {
+        sendOnSignUp: true,
+        sendVerificationEmail: note("email"),
+      },
+      databaseHooks: {
+        user: { create: { before: note("before"), after: note("after") } },
+        session: { create: { before: interfere } },
+      },
+    });
+    const { headers, user } = await signUp("ann");
+    expect(calls).toEqual(expected);
+    expect((await api.getSession({ headers })).user.id).toBe(user.id);
+  },
+);
+
+test("a repeated reset of a password keeps its token, with the documented storage", async () => {
+  let token, runs = 0;
+  const interfere = async () => {
+    if (runs++ === 0) {
+      await fill("account", await adapter.findMany({ model: "account" }));
+    }
+  };
+  const { api, adapter, signUp, fill } = await startAuth(client, {
+    secondaryStorage: dkvSecondaryStorage({ client }),
+    session: { storeSessionInDatabase: true },
+    verification: { storeInDatabase: true },
+    emailAndPassword: {
+      sendResetPassword: (sent) => void (token = sent.token),
+    },
+    databaseHooks: { account: { update: { before: interfere } } },
+  });
+  const { user: { email } } = await signUp("ann");
+  await api.requestPasswordReset({ body: { email } });
+  await api.resetPassword({ body: { token, newPassword: "battery staple" } });
+  expect(runs).toBe(2);
+  await api.signInEmail({ body: { email, password: "battery staple" } });
+});
+
+test("guarded writes have the right number of winners", async () => {
+  const { adapter, fill } = await withItems({ left: { type: "number" } });
+  await fill("item", [{ id: "1", left: 5 }]);
+  const winners = async (method, call) => {
+    const calls = times(20, () => adapter[method]({ model: "item", ...call }));
+    return (await Promise.all(calls)).filter(Boolean).length;
+  };
+  expect(
+    await winners("incrementOne", {
+      where: [is("left", 0, "gt")],
+      increment: { left: -1 },
+    }),
+  ).toBe(5);
+  expect(
+    await winners("updateMany", {
+      where: [is("left", 0)],
+      update: { left: 9 },
+    }),
+  ).toBe(1);
+  expect(await winners("consumeOne", { where: [is("left", 9)] })).toBe(1);
+});
+
+test("ids may have slashes, and Better Auth recognizes duplicates", async () => {
+  const { adapter } = await startAuth(client);
+  const model = "user";
+  const create = (id, email) =>
+    adapter.create({ model, data: { id, email }, forceAllowId: true });
+  for (const id of ["a", "a/b", "{a}/"]) await create(id, id);
+  await expect(create("a/b", "new")).rejects.toSatisfy(isUniqueViolation);
+  await expect(create("new", "a/b")).rejects.toSatisfy(isUniqueViolation);
+  const a = { model, where: [is("id", "a")] };
+  await expect(adapter.update({ ...a, update: { email: "a/b" } })).rejects
+    .toSatisfy(isUniqueViolation);
+  await adapter.delete(a);
+  expect(await adapter.findMany({ model })).toMatchObject([{ id: "a/b" }, {
+    id: "{a}/",
+  }]);
+  for (const value of ["", null, undefined, {}, ["a/b"], "x".repeat(20_000)]) {
+    for (const field of ["id", "email"]) {
+      expect(await adapter.findOne({ model, where: [is(field, value)] }))
+        .toBeNull();
+    }
+  }
+});
+
+test("lookups by equality and range use indexes", async () => {
+  const { api, adapter, keys, signUp } = await startAuth(client, {
+    ...organizations,
+    rateLimit: { storage: "database" },
+    verification: { fields: { expiresAt: "expires_at" } },
+  });
+  const now = new Date();
+  const lookups = [
+    ["user", is("email", "a")],
+    ["user", is("id", ["a", "b"], "in")],
+    ["session", is("token", ["a", "b"], "in")],
+    ["session", is("userId", "a")],
+    ["session", is("expiresAt", now.toISOString(), "gte")],
+    ["account", is("providerId", "github"), is("accountId", "7")],
+    ["verification", is("identifier", "a")],
+    ["verification", is("expiresAt", now, "lt")],
+    ["member", is("userId", "a")],
+    ["member", is("organizationId", "a")],
+    ["invitation", is("teamId", "a")],
+    ["rateLimit", is("lastRequest", 7, "lt")],
+  ];
+  for (const [model, ...where] of lookups) {
+    // No index has this record, and each scan of the table fails at it.
+    await keys.put(`${model}/!`, "no JSON");
+    await expect(adapter.findMany({ model })).rejects.toMatchObject({
+      code: "VALUE_INVALID",
+    });
+    const call = { model, where };
+    expect(await adapter.findOne(call)).toBeNull();
+    expect(await adapter.count(call)).toBe(0);
+    expect(await adapter.deleteMany(call)).toBe(0);
+    expect(await adapter.transaction((tx) => tx.findMany(call))).toEqual([]);
+  }
+  const { headers, user: { email } } = await signUp("ann");
+  await api.signInEmail({ body: { email, password: PASSWORD } });
+  expect((await api.getSession({ headers })).user.email).toBe(email);
+});
+
+test.each([
+  ["string", ["", "a", "\uffff", "😀"]],
+  ["number", [-1, 0, 0.5, 2 ** 60]],
+  ["date", [-1, 0, 1, 8.64e15].map((ms) => new Date(ms))],
+  ["boolean", [false, true]],
+])("an index of the type %s finds what a scan finds", async (type, values) => {
+  const { adapter, fill } = await withItems({
+    indexed: { type, index: true },
+    plain: { type },
+  });
+  const all = [...values, null];
+  await fill(
+    "item",
+    all.map((value, n) => ({ id: `${n}`, indexed: value, plain: value })),
+  );
+  const filters = all.flatMap((a) => [
+    ...["eq", "lt", "lte", "gt", "gte"].map((operator) => [[a, operator]]),
+    ...all.flatMap((b) => [[[a, "gte"], [b, "lte"]], [[[a, b], "in"]]]),
+  ]);
+  await Promise.all(filters.map(async (filter) => {
+    const find = (field) =>
+      adapter.findMany({
+        model: "item",
+        where: filter.map((part) => is(field, ...part)),
+      });
+    expect(await find("indexed"), JSON.stringify(filter)).toEqual(
+      await find("plain"),
+    );
+  }));
+});
+
+test("the secondary storage keeps sessions, tokens and counters", async () => {
+  const storage = dkvSecondaryStorage({ client });
+  const { api, signUp } = await startAuth(client, {
+    secondaryStorage: storage,
+  });
+  const { headers } = await signUp("ann");
+  const { session } = await api.getSession({ headers });
+  const days = await client.ttl(`auth:${session.token}`) / 86_400_000;
+  expect(days).toBeCloseTo(7);
+  await api.revokeSession({ headers, body: { token: "" } });
+  await api.signOut({ headers });
+  expect(await api.getSession({ headers })).toBeNull();
+
+  await storage.set("a/token", "once");
+  expect(await client.ttl("auth:a/token")).toBe(Infinity);
+  const taken = await Promise.all(
+    times(3, () => storage.getAndDelete("a/token")),
+  );
+  expect(taken).toEqual(["once", null, null]);
+
+  const counter = crypto.randomUUID();
+  expect(await storage.increment(counter, 3600)).toBe(1);
+  expect(await Promise.all(times(3, () => storage.increment(counter, 7200))))
+    .toEqual([2, 3, 4]);
+  expect(await client.ttl(`auth:${counter}`) / 3_600_000).toBeCloseTo(1, 1);
+});

@@ -1,0 +1,71 @@
+/**
+ * Better Auth and LangGraph on the npm package, and on nodes with default settings.
+ * `adapters/applications/` has their project.
+ */
+
+import { assertEquals } from "@std/assert";
+import { Subprocess } from "../../../cli/launch/launcher.ts";
+import { connect } from "../../../client/client.ts";
+import { TestCluster } from "../../harness/cluster.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../../harness/needs.ts";
+import { outputOf } from "../../harness/outcome.ts";
+import { PackedProject } from "../../harness/packed.ts";
+
+const SOURCE = `${ROOT}tests/adapters/applications`;
+const TEST_MS = 120_000;
+
+/** Checks the types of the entry points that `deno.json` excludes, with the project's libraries. */
+async function checkSources(project: PackedProject): Promise<void> {
+  const { compilerOptions } = JSON.parse(
+    Deno.readTextFileSync(`${ROOT}deno.json`),
+  );
+  const config = { compilerOptions, nodeModulesDir: "manual", lock: false };
+  const imports = { "@opentelemetry/api": "npm:@opentelemetry/api" };
+  project.write("deno.json", JSON.stringify({ ...config, imports }));
+  await outputOf([
+    ...["check", "-q", `--config=${project.path}/deno.json`],
+    ...["client/adapters/better_auth.ts", "client/adapters/langgraph.ts"],
+  ]);
+}
+
+async function killLeader({ path }: PackedProject): Promise<void> {
+  await using cluster = await TestCluster.start();
+  await using program = new Subprocess("node", {
+    args: ["failover.js"],
+    cwd: path,
+    env: { DKV_ENDPOINTS: cluster.addresses.join() },
+  });
+  await program.waitForLine("running", TEST_MS);
+  await cluster.kill(await cluster.leader());
+  await using kv = await connect(cluster.addresses, { timeoutMs: TEST_MS });
+  await kv.put("stop", "");
+  assertEquals((await program.exited).code, 0, program.output);
+}
+
+needs(
+  [...CLUSTER_NEEDS, "node", "npm"],
+  "applications: Better Auth and LangGraph work with default settings",
+  async (t) => {
+    await using dir = await tempDir();
+    const project = await PackedProject.create(t, dir);
+    if (project === null) return;
+    project.copy(SOURCE);
+    await project.installClient("--legacy-peer-deps", "--ignore-scripts");
+    await t.step("the types of the sources", () => checkSources(project));
+    await t.step("the types of the package", () => project.checkTypes());
+    await t.step("a killed leader", () => killLeader(project));
+    await using cluster = await TestCluster.start({ nodes: 1 });
+    await using kv = await connect(cluster.addresses, { timeoutMs: TEST_MS });
+    await kv.databases.create("sharded", { shards: 4 });
+    project.env = { DKV_ENDPOINTS: cluster.addresses.join() };
+    await t.step(
+      "docs/frameworks.md",
+      () => project.runExamples("docs/frameworks.md", 2),
+    );
+    for (const library of ["better_auth", "langgraph"]) {
+      for (const file of [`${library}_suite.spec.js`, `${library}.spec.js`]) {
+        await t.step(file, () => project.vitest(file));
+      }
+    }
+  },
+);
