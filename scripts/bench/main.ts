@@ -8,6 +8,7 @@ import { DkvError } from "../../base/errors.ts";
 import { subcommandOf } from "../task_arguments.ts";
 import { age } from "./age.ts";
 import { api } from "./api.ts";
+import { auth } from "./auth.ts";
 import { backup } from "./backup.ts";
 import { withCleanup } from "./cleanup.ts";
 import { compare, tls } from "./compare.ts";
@@ -42,6 +43,7 @@ const BENCHMARKS = new Map(
     queue,
     indexes,
     tenants,
+    auth,
   }),
 );
 const USAGE = [

@@ -34,6 +34,8 @@ const RANGES = {
   puts: [1, 2048],
   tenants: [100, 1_000_000],
   signups: [1, 100_000],
+  // PostgreSQL accepts 100 connections by default.
+  connections: [1, 90],
   mbits: [1, 10_000],
   reset: [1, 600],
   transfer: [1, 600],

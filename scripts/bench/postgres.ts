@@ -1,5 +1,5 @@
 /**
- * Runs PostgreSQL for the benchmark of indexes: a primary and a synchronous standby. A commit
+ * Runs PostgreSQL for the benchmarks to compare: a primary and a synchronous standby. A commit
  * returns when both have it on disk, like a write that two of dkv's three nodes have synced.
  *
  * The driver, node-postgres, isn't a dependency of dkv. It is imported dynamically, only if
@@ -27,6 +27,8 @@ const USER = "bench";
 export interface Postgres extends AsyncDisposable {
   /** Such as `PostgreSQL 15.8`. */
   readonly version: string;
+  /** The driver's `Pool`, for a library that runs its own statements. */
+  readonly pool: unknown;
   /** Runs a statement on the primary and returns its rows. A statement with a name is prepared. */
   query(statement: Statement): Promise<unknown[]>;
 }
@@ -81,7 +83,7 @@ export async function deployPostgres(
       const text = "SELECT FROM pg_stat_replication WHERE sync_state = 'sync'";
       return (await query({ text })).length === 1;
     });
-    return { version, query };
+    return { version, pool, query };
   });
 }
 

@@ -27,8 +27,14 @@ needs(
     const more = Object.keys(bench.specifiers).filter((name) =>
       own.specifiers[name] !== bench.specifiers[name]
     );
-    const names = more.map((name) => name.split(/[:@]/)[1]);
-    assertEquals(names, ["bullmq", "ioredis", "pg"]);
+    const names = more.map((name) => name.match(/:(.+)@/)?.[1]);
+    assertEquals(names, [
+      "@better-auth/core",
+      "better-auth",
+      "bullmq",
+      "ioredis",
+      "pg",
+    ]);
     for (const name of Object.keys(own.npm)) {
       assertEquals(bench.npm[name]?.integrity, own.npm[name]?.integrity, name);
     }
@@ -66,6 +72,8 @@ for (
   const [line, expected] of Object.entries({
     "age --seconds=0.1 --keys=1024 --workloads=jobs": /jobs( +[\d.,]+){6}/,
     "tenants --tenants=200 --signups=10 --rounds=1": /job, both( +[\d.,]+){3}/,
+    "auth --seconds=0.1 --keys=1024 --rounds=1 --out=.tmp/bench":
+      /default( +[\d.,]+){3}|PostgreSQL isn't installed/,
     "stall --parts=reads --megabytes=1 --rounds=1":
       /(once +dkv( +[\d.,]+){6}[^]*){3}/,
     "shards --parts=rate --seconds=0.2 --rounds=1":
