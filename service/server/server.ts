@@ -40,7 +40,7 @@ const KEY_CALL_REGEXP =
 const SPARES_MAX = 64;
 /** File descriptors that must stay free for the disk, for other nodes and for spare connections. */
 const FREE_DESCRIPTORS = 128;
-/** How many connections are accepted until the free descriptors are counted again. */
+/** By how many the connections may grow until the free descriptors are counted again. */
 const DESCRIPTOR_CHECK_INTERVAL = 16;
 
 type SharedOption = "resources" | "clusterId" | "refusalOfLogin" | "tls";
@@ -85,7 +85,11 @@ export class GrpcServer {
   readonly #connections = new Set<ServerConnection>();
   readonly #connectionsByAddress = new Map<string, number>();
   readonly #spares = new Set<ServerConnection>();
-  #accepted = 0;
+  /**
+   * How many more sockets are accepted without counting the descriptors. A closed connection makes
+   * room for another, because counting would take a fifth of the time for short-lived clients.
+   */
+  #uncheckedLeft = 0;
   #hasDescriptors = true;
   /** Connections with responses that are not written yet. */
   #unsent: ServerConnection[] = [];
@@ -199,6 +203,7 @@ export class GrpcServer {
     dropIdleSpares();
     for (const connection of this.#connections) connection.tick();
     this.#closeIdle();
+    this.#uncheckedLeft = 0; // New replicas may have taken the descriptors of closed connections.
     // If the process was stalled, unread messages may wait in its sockets. The node then only seems
     // to have lost the majority, and busy connections seem idle. So check again after reading the
     // sockets.
@@ -301,6 +306,7 @@ export class GrpcServer {
       },
       onClose: () => {
         this.#connections.delete(connection);
+        this.#uncheckedLeft++;
         this.#spares.delete(connection);
         const left = (this.#connectionsByAddress.get(address) ?? 1) - 1;
         if (left > 0) this.#connectionsByAddress.set(address, left);
@@ -323,8 +329,8 @@ export class GrpcServer {
    * before its TLS handshake, because such a socket takes a descriptor as well.
    */
   #checkDescriptors(): boolean {
-    const isDue = this.#accepted++ % DESCRIPTOR_CHECK_INTERVAL === 0;
-    if (isDue || !this.#hasDescriptors) {
+    if (--this.#uncheckedLeft <= 0 || !this.#hasDescriptors) {
+      this.#uncheckedLeft = DESCRIPTOR_CHECK_INTERVAL;
       this.#hasDescriptors = this.#countDescriptors();
     }
     return this.#hasDescriptors;
