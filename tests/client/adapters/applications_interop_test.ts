@@ -52,6 +52,11 @@ needs(
     project.copy(SOURCE);
     await project.installClient("--legacy-peer-deps", "--ignore-scripts");
     await t.step("the types of the sources", () => checkSources(project));
+    await t.step("Deno loads the sources beside the client", async () => {
+      const imports = ["client", "adapters/better_auth", "adapters/langgraph"]
+        .map((name) => `import "./client/${name}.ts";`);
+      await outputOf(["eval", "-q", imports.join("")]);
+    });
     await t.step("the types of the package", () => project.checkTypes());
     await t.step("a killed leader", () => killLeader(project));
     await using cluster = await TestCluster.start({ nodes: 1 });
