@@ -13,7 +13,6 @@ import { decodeDefinition } from "./indexes/index_reader.ts";
 import { definitionsRange, prefixRange } from "./indexes/layout.ts";
 import type { StoreParts } from "./parts.ts";
 import { firstKeys } from "./queues/keys.ts";
-import { NO_SETTINGS } from "./queues/settings.ts";
 import { type Key, keyAfter } from "./range.ts";
 import type { Erased } from "./state_kind.ts";
 
@@ -35,12 +34,7 @@ export function* eraseQueues(
   for (const name of messageIndex.heads.names(keyAfter(prefix))) {
     if (!name.startsWith(prefix)) break;
     for (let count = 1; count > 0; deleted += count) {
-      if (deleted >= MESSAGES_MAX) {
-        // Each step frees the places of the listeners. Without a pause, they would get more of the
-        // tenant's jobs after every step, and run these jobs even after the erase.
-        queues.configure({ ...NO_SETTINGS, queue: name, isPaused: true });
-        return { deleted, more: true };
-      }
+      if (deleted >= MESSAGES_MAX) return { deleted, more: true };
       while (!pace.take()) yield;
       count = queues.empty(name);
       pace.spend(count);

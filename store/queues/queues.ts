@@ -141,8 +141,12 @@ export class Queues {
       );
     }
     const all = { queue: name, id: "", allThrough: Number.MAX_SAFE_INTEGER };
-    const { count } = this.change({ ...all, action: "clear" });
-    if (count > 0) return count;
+    // Waiting messages go before running messages. Otherwise, each step would free the places of
+    // the listeners, which would get further jobs, and run them even after the queue is gone.
+    for (const action of ["cancel", "clear"] as const) {
+      const { count } = this.change({ ...all, action });
+      if (count > 0) return count;
+    }
     clearWindow(queue.state);
     return Number(this.#settings.remove(queue));
   }

@@ -161,7 +161,7 @@ Deno.test("erase: needs no room, and refuses what isn't one tenant", () => {
   }
 });
 
-Deno.test("erase: starts no further jobs, and leaves no queue behind under a declared rate limit", () => {
+Deno.test("erase: starts no jobs, pauses no queue, and leaves none behind under a declared rate limit", () => {
   const store = newStore();
   const queue = `${EVERY_TENANT}queue:mail/`;
   const request = {
@@ -178,9 +178,16 @@ Deno.test("erase: starts no further jobs, and leaves no queue behind under a dec
     { type: "listen", request, stream: 1 },
     ...Array<Request>(3000).fill(enqueue(MAIL)),
   );
-  const running = () => store.queues.status(MAIL, 0).running;
-  assertEquals(running(), 4);
-  while (step(store).more) assertEquals(running(), 0);
+  const held = () =>
+    store.queues.deliveries(queue, 1n, { after: 0, bytesMax: Infinity })
+      .messages;
+  const before = held();
+  assertEquals(before.length, 4);
+  while (step(store).more) {
+    assertEquals(held(), before);
+    // The client may never send the next step.
+    assertEquals(store.queues.settings(MAIL).isPaused, false);
+  }
   assertEquals([...store.queues.names()], [queue]);
 });
 
