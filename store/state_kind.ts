@@ -46,6 +46,6 @@ export interface StateKind {
   } | null;
   /** Forgets everything, because a restore begins. The store continues at `revision`. */
   clear(revision: number): void;
-  /** Called when a restore has ended. */
-  restored(): void;
+  /** Called when a restore has ended. A kind that may have much to do then returns steps. */
+  restored(): Steps<void> | void;
 }

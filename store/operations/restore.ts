@@ -18,13 +18,13 @@ export const RESTORE: CommandDefinition<Restore, "done"> = {
     needsHeadroom: "needsHeadroom" in step && step.needsHeadroom === true,
   }),
 
-  apply({ step }, { store, at }) {
+  *apply({ step }, { store, at }) {
     const { restore, kinds, trimming } = store;
     const wasLoading = restore.isLoading;
     const result = restore.apply(step, at.timeMs);
     if (wasLoading && !restore.isLoading) {
-      for (const kind of kinds) kind.restored();
       trimming.restored();
+      for (const kind of kinds) yield* kind.restored() ?? [];
     }
     return result;
   },

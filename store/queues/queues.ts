@@ -252,8 +252,8 @@ export class Queues {
         : this.#index.heads.declarationOf(queue);
       if (declaration !== undefined) {
         (declarations ??= new Set()).add(declaration);
-        while (!this.#keys.pace.take()) yield;
       }
+      while (!this.#keys.pace.take()) yield;
       if (this.#kept.trimAtMs(queue) <= nowMs) yield* this.#kept.trim(queue);
       if (queue !== declaration) this.#serve(queue, entry);
     }
@@ -337,12 +337,15 @@ export class Queues {
    * the restored listeners were connected to the old cluster, and would never finish their
    * messages.
    */
-  restored(): void {
+  *restored(): Steps<void> {
+    const { pace } = this.#keys;
     for (const base of basesIn(() => this.writer.mvcc)) {
+      while (!pace.take()) yield;
       this.#index.open(queueOf(base));
     }
     this.writer.begin();
     for (const name of this.#index.heads.names("")) {
+      while (!pace.take()) yield;
       const queue = this.#changes.open(name);
       this.messages.endRestoredDeliveries(queue);
       this.listeners.removeAll(queue);

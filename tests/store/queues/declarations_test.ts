@@ -280,6 +280,37 @@ Deno.test("declarations: a restore keeps the settings, and ends the deliveries",
   assertEquals(shard.drain(), ["a", "b"]);
 });
 
+Deno.test("declarations: the end of a restore pauses between the queues of tenants", () => {
+  const [old, shard] = [new Shard(), new Shard()];
+  old.apply(listen(50), ...send(manyTenants(50)));
+  const requests = restoreSteps(old, { id: "r", revision: 100 })
+    .map((step): Request => ({ type: "restore", step }));
+  const request = requests.pop()!;
+  shard.apply(...requests);
+  const { store, nowMs: timeMs } = shard;
+  const commands = [{
+    origin: 1,
+    id: 0,
+    caller: TRUSTED,
+    writeId: null,
+    request,
+  }];
+  const steps = store.applyInSteps({
+    index: 2,
+    term: 1,
+    batch: { timeMs, commands },
+  });
+  const ready = () =>
+    manyTenants(50).filter((tenant) => shard.status(tenant).ready > 0).length;
+  for (let isDone = false; !isDone;) {
+    const before = ready();
+    store.pace.beginStep(10);
+    isDone = steps.next().done === true;
+    assert(ready() - before <= 10);
+  }
+  assertEquals(ready(), 50);
+});
+
 function randomRequest(random: Random, shard: Shard): Request {
   const own = queueOf(random.pick(manyTenants(6)));
   const queue = random.chance(750) ? DECLARED : own;
