@@ -37,8 +37,6 @@ import {
 
 /** A short timeout, for calls that a command can do without if they fail. */
 export const BRIEFLY = { timeoutMs: 3000 };
-/** The schedules of this many queues are read at once. */
-const QUEUE_CALLS_MAX = 32;
 /** A description counts all indexes, but names only this many. */
 const NAMED_INDEXES_MAX = 5;
 
@@ -48,9 +46,15 @@ type Shard = Pick<Client, "request">;
 /**
  * The numbers of queues, of their schedules, and of their messages in each state. `completed`
  * counts the completed messages that the queues keep, and `configured` the queues that are paused
- * or have another setting.
+ * or have another setting of their own.
  */
-export type QueueCounts = Record<typeof QUEUE_COUNTS[number], number>;
+type QueueSums = Record<typeof QUEUE_COUNTS[number], number>;
+
+/** The queues of one shard. */
+export interface QueueCounts extends QueueSums {
+  /** The paths of the declarations for all tenants. Every shard has them, so they don't add up. */
+  readonly declarations: readonly string[];
+}
 
 const QUEUE_COUNTS = [
   "queues",
@@ -71,20 +75,17 @@ export async function countQueues(
   range: Range,
   limits: CallOptions = {},
 ): Promise<QueueCounts | null> {
-  const countOne = async (status: QueueStatus): Promise<QueueCounts> => {
-    const { schedules, settings } = await shard
-      .request(QUEUES_METHODS.GetQueue, { queue: status.queue }, limits);
-    const configured = Number(Object.values(settings ?? {}).some(Boolean));
-    // The status of a declaration repeats the messages of its tenants' queues.
-    const messages = status.tenants === undefined ? status : sumOf([]);
-    return { ...messages, queues: 1, schedules: schedules.length, configured };
-  };
   try {
     let total = sumOf([]);
-    for await (const page of queuesIn(shard, range, limits)) {
-      total = sumOf([total, ...await Promise.all(page.map(countOne))]);
+    const declarations: string[] = [];
+    for await (const status of queuesIn(shard, range, limits)) {
+      const { queue, schedules = 0, hasOwnSettings } = status;
+      const path = toLatin1(queue);
+      const own = { queues: 1, schedules, configured: hasOwnSettings ? 1 : 0 };
+      if (isDeclaration(path)) declarations.push(path);
+      else total = sumOf([total, { ...status, ...own }]);
     }
-    return total;
+    return { ...total, declarations };
   } catch (error) {
     return noCountAfter(error);
   }
@@ -97,7 +98,15 @@ export function describeQueues(
   if (!shards.every((counts) => counts !== null)) {
     return "any queues, with their messages and schedules";
   }
-  const counts = sumOf(shards);
+  const { size } = new Set(shards.flatMap(({ declarations }) => declarations));
+  const phrases = [
+    describeSums(sumOf(shards)),
+    size > 0 && `the declaration of ${counted(size, "queue")} for all tenants`,
+  ];
+  return phrases.filter(Boolean).join("; ") || null;
+}
+
+function describeSums(counts: QueueSums): string | null {
   const { queues, schedules, completed, configured } = counts;
   if (queues === 0) return null;
   const states = MESSAGE_STATES.filter((state) => counts[state] > 0)
@@ -115,11 +124,11 @@ export function describeQueues(
   return `${counted(queues, "queue")} with ${contents}`;
 }
 
-function sumOf(parts: readonly QueueCounts[]): QueueCounts {
+function sumOf(parts: readonly QueueSums[]): QueueSums {
   const sums = QUEUE_COUNTS.map((name) =>
     [name, parts.reduce((sum, part) => sum + part[name], 0)] as const
   );
-  return Object.fromEntries(sums) as QueueCounts;
+  return Object.fromEntries(sums) as QueueSums;
 }
 
 /**
@@ -131,12 +140,12 @@ function noCountAfter(error: unknown): null {
   throw error;
 }
 
-/** Yields the queues whose paths are in a range, at most `QUEUE_CALLS_MAX` at a time. */
+/** Yields the queues whose paths are in a range. */
 async function* queuesIn(
   shard: Shard,
   range: Range,
   limits: CallOptions,
-): AsyncGenerator<QueueStatus[]> {
+): AsyncGenerator<QueueStatus> {
   const prefix = prefixOf(range);
   let { start } = range;
   do {
@@ -147,8 +156,7 @@ async function* queuesIn(
         if (!hasCode(error, "PERMISSION_DENIED")) throw error;
         return { queues: [], next: NO_BYTES };
       });
-    const queues = page.queues.filter(({ queue }) => isWithin(range, queue));
-    while (queues.length > 0) yield queues.splice(0, QUEUE_CALLS_MAX);
+    yield* page.queues.filter(({ queue }) => isWithin(range, queue));
     start = page.next;
   } while (start.length > 0 && isWithin(range, start));
 }

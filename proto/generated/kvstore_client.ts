@@ -10503,6 +10503,12 @@ export interface QueueStatus {
    * True for a tenant's queue that a declaration covers. `listeners` counts only its own listeners.
    */
   readonly isDeclared?: boolean | undefined;
+  /** Only in a ListQueuesResponse: the number of the queue's schedules. */
+  readonly schedules?: number | undefined;
+  /**
+   * Only in a ListQueuesResponse: true if the queue has a pause or a setting that isn't inherited.
+   */
+  readonly hasOwnSettings?: boolean | undefined;
 }
 
 export function readQueueStatus(reader: pb.Reader): QueueStatus {
@@ -10521,6 +10527,8 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
   let $failedTotal: QueueStatus["failedTotal"] = 0;
   let $tenants: QueueStatus["tenants"];
   let $isDeclared: QueueStatus["isDeclared"];
+  let $schedules: QueueStatus["schedules"];
+  let $hasOwnSettings: QueueStatus["hasOwnSettings"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10583,10 +10591,18 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
         $isDeclared = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
+      case 128: {
+        $schedules = reader.int64("schedules");
+        break;
+      }
+      case 136: {
+        $hasOwnSettings = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17]);
     }
   }
-  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs, completed: $completed, isPaused: $isPaused, listeners: $listeners, enqueuedTotal: $enqueuedTotal, completedTotal: $completedTotal, failedTotal: $failedTotal, tenants: $tenants, isDeclared: $isDeclared };
+  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs, completed: $completed, isPaused: $isPaused, listeners: $listeners, enqueuedTotal: $enqueuedTotal, completedTotal: $completedTotal, failedTotal: $failedTotal, tenants: $tenants, isDeclared: $isDeclared, schedules: $schedules, hasOwnSettings: $hasOwnSettings };
 }
 
 export function writeQueueStatus(writer: pb.Writer, message: QueueStatus): void {
@@ -10634,6 +10650,12 @@ export function writeQueueStatus(writer: pb.Writer, message: QueueStatus): void 
   }
   if (message.isDeclared !== undefined) {
     writer.boolean(15, message.isDeclared);
+  }
+  if (message.schedules !== undefined) {
+    writer.int64(16, message.schedules);
+  }
+  if (message.hasOwnSettings !== undefined) {
+    writer.boolean(17, message.hasOwnSettings);
   }
 }
 

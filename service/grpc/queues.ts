@@ -59,7 +59,9 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
             const isFull = queues.length === QUEUES_PER_PAGE_MAX ||
               bytes > LIMITS.queuePageBytesMax;
             if (isFull) return { queues, next: queue };
-            queues.push(views.queues.status(queue, views.timeline.wallMs));
+            queues.push(
+              views.queues.listedStatus(queue, views.timeline.wallMs),
+            );
           }
           // The next possible name: no name has a zero byte after a slash.
           start = `${queue}\x01`;

@@ -155,6 +155,16 @@ export class QueueReader {
     };
   }
 
+  /** Like {@linkcode status}, with the fields that only a list of queues has. */
+  listedStatus(queue: Key, nowMs: number): api.QueueStatus {
+    const base = baseOf(queue);
+    return {
+      ...this.status(queue, nowMs),
+      schedules: this.#keys.count(rangeWith(base + KIND.schedule), 0),
+      hasOwnSettings: this.#keys.find(base + KIND.settings) !== undefined,
+    };
+  }
+
   settings(queue: Key): api.QueueSettings {
     return readSettings(this.#keys, queue);
   }

@@ -85,7 +85,13 @@ async function groupQueues(dkv: CommandLine, kv: Client): Promise<void> {
   await dkv.exits("queue resume mail --prefix t7/", 1, /--all-tenants/);
   await dkv.prints("queue resume mail --all-tenants");
   await dkv.exits("queue retry mail --all --all-tenants", 2, /--prefix/);
-  assertMatch((await dkv.run("export")).err, /\b252\s+messages/);
+  await mails.configure({ defaults: { priority: 1 } });
+  await mails.of("t2").pause();
+  await mails.of("t3").schedule("daily", "", { everyMs: 86_400_000 });
+  assertMatch(
+    (await dkv.run("export")).err.replace(/\s+/g, " "),
+    / 251 queues with 252 messages .* 1 schedule, the settings of 1 queue .* declaration of 1 queue/,
+  );
 }
 
 async function groupMetrics(cluster: TestCluster): Promise<void> {
