@@ -135,7 +135,7 @@ export async function showStatus(
     totals:
       `${enqueuedTotal} enqueued, ${completedTotal} completed, ${failedTotal} failed`,
     tenants: status.tenants ?? null,
-    listeners: status.listeners,
+    listeners: `${status.listeners}${status.isDeclared ? " own" : ""}`,
     ...factsOf(settings),
   };
   await cli.print({ ...status, ...settings }, factLines(facts));

@@ -52,6 +52,7 @@ import { type Actions, formsOf, type Invocation } from "../invocation.ts";
 import { STATE_FLAGS } from "../selection.ts";
 import { oneLine, ProgressBar, red, table } from "../terminal.ts";
 import { printEntries } from "./keys.ts";
+import { noteStarTenant } from "./tenants.ts";
 
 /** How often `create` asks for the progress of the build. */
 const POLL_MS = 200;
@@ -137,6 +138,7 @@ export const index = command({
   flags: FLAGS,
   run(cli) {
     const [action, [name]] = cli.action(ACTIONS);
+    noteStarTenant(cli.flags.prefix);
     return action(cli, name);
   },
 });

@@ -32,6 +32,7 @@ import {
   showStatus,
 } from "../queue_settings.ts";
 import { note, oneLine, table } from "../terminal.ts";
+import { noteStarTenant } from "./tenants.ts";
 
 /** How much of a value or an error a line shows. */
 const SHOWN_CHARACTERS = 60;
@@ -91,8 +92,12 @@ const DECLARED_ACTIONS: Readonly<
   pause,
   resume,
   configure,
-  async undeclare(cli, queues) {
+  async undeclare(cli, queues, client) {
     const { name } = queues;
+    const declared = await client.tenants.queues();
+    if (!declared.some((other) => other.name === name)) {
+      return notFound(`No queue ${name} is declared for all tenants`);
+    }
     await queues.undeclare();
     await cli.print({ name }, `Removed the declaration of the queue ${name}`);
   },
@@ -149,6 +154,7 @@ export const queue = command({
     if (name.includes("/")) {
       throw new UsageError("The NAME of a queue has no /. Use --prefix");
     }
+    noteStarTenant(prefix);
     await using client = await connect(cli);
     if (name === "") {
       return await listQueues(cli, { client, prefix, onlyDeclared });
@@ -293,9 +299,11 @@ function titleOf({ flags }: Cli, { name }: Queue | TenantQueues): string {
 async function listListeners(cli: Cli, queue: Queue | TenantQueues) {
   const listeners = await queue.listeners();
   if (listeners.length === 0) {
-    return notFound(
-      `The queue ${queue.name} has no listeners`,
-    );
+    const { isDeclared } = await queue.status();
+    const hint = isDeclared
+      ? " of its own. Try --all-tenants instead of --prefix"
+      : "";
+    return notFound(`The queue ${queue.name} has no listeners${hint}`);
   }
   if (cli.isJson) {
     for (const listener of listeners) await cli.print(listener, "");

@@ -10,6 +10,7 @@ import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { UsageError } from "../exit.ts";
 import { toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
+import { note } from "../terminal.ts";
 
 const FLAGS = { yes: toggle("really delete the tenant"), ...DATABASE_FLAGS };
 
@@ -42,4 +43,15 @@ async function erase(cli: Invocation<typeof FLAGS>, name: string) {
   await using client = await connect(cli);
   const { deleted } = await client.tenants.erase(name);
   await cli.print({ deleted }, `${counted(deleted, "item")} deleted`);
+}
+
+/**
+ * Lists show a declaration with a star as its tenant. A user who copies that prefix into a command
+ * would believe that the command is about all tenants.
+ */
+export function noteStarTenant(prefix: string | undefined): void {
+  if (!prefix?.startsWith("*/")) return;
+  note(
+    "dkv: this prefix means one tenant with the name *. For all, use --all-tenants",
+  );
 }

@@ -1,6 +1,6 @@
 /** What an operator sees of tenants in a sharded database: lists, metrics, and the erase. */
 
-import { assertEquals, assertMatch } from "@std/assert";
+import { assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { type Client, GiveUpError } from "../../../client/client.ts";
 import { Users } from "../../../client/users.ts";
 import {
@@ -25,6 +25,8 @@ clusterTest("cli: tenants", ONE_NODE, async (cluster) => {
   await clearDeclarations(dkv, kv);
   await groupQueues(dkv, kv);
   await groupMetrics(cluster);
+  await configureWhileFull(kv);
+  await revertErase(dkv, kv);
   await limitedUser(dkv, kv);
 });
 
@@ -55,6 +57,7 @@ async function clearDeclarations(dkv: CommandLine, kv: Client): Promise<void> {
   await dkv.prints("queue status a --prefix t1/", /5\/1s/);
   await dkv.prints("queue configure b --all-tenants --keep 1h");
   await dkv.prints("queue undeclare a --all-tenants");
+  await dkv.exits("queue undeclare a --all-tenants", 1, /No queue a/);
   await dkv.prints("queue --all-tenants", /^NAME .*\nb .*\n$/);
   await kv.clear();
   await dkv.exits("queue list", 1, /No queue is in use/);
@@ -83,6 +86,10 @@ async function groupQueues(dkv: CommandLine, kv: Client): Promise<void> {
   await dkv.prints("queue list --prefix t7/", /^NAME .*\nmail +1 .* t7\/\n$/);
   await dkv.prints("queue list mail --all-tenants", /^NAME .*\nmail .* t7\/\n/);
   await dkv.exits("queue resume mail --prefix t7/", 1, /--all-tenants/);
+  await dkv.exits("queue listeners mail --prefix t7/", 1, /--all-tenants/);
+  for (const line of ["queue status mail", "index list"]) {
+    assertMatch((await dkv.run(`${line} --prefix */`)).err, /--all-tenants/);
+  }
   await dkv.prints("queue resume mail --all-tenants");
   await dkv.exits("queue retry mail --all --all-tenants", 2, /--prefix/);
   await mails.configure({ defaults: { priority: 1 } });
@@ -105,6 +112,40 @@ async function groupMetrics(cluster: TestCluster): Promise<void> {
     series.map(([, labels, count]) => [labels, Number(count)]),
   );
   assertEquals(byLabels.values().reduce((a, b) => a + b), TENANTS.length);
+}
+
+/** A worker repeats its settings at each start, and must start to drain a full shard. */
+async function configureWhileFull(kv: Client): Promise<void> {
+  const mails = kv.tenants.queue("mail");
+  const settings = {
+    rateLimit: { count: 5, perMs: 1000 },
+    defaults: { backoffMs: [5] },
+    keep: null,
+  };
+  await mails.configure(settings);
+  await kv.databases.setQuota("desk", { keys: 1 });
+  await mails.configure(settings);
+  await assertRejects(
+    () => mails.configure({ ...settings, defaults: null }),
+    Error,
+    "quota",
+  );
+  await assertRejects(
+    () => kv.tenants.queue("new").configure(settings),
+    Error,
+    "quota",
+  );
+  await kv.databases.setQuota("desk", {});
+}
+
+async function revertErase(dkv: CommandLine, kv: Client): Promise<void> {
+  const notes = kv.tenants.json("note/", undefined, { indexes: { tags: {} } });
+  await notes.ready();
+  const { revision } = await notes.of("t9").put("1", { tags: ["a", "b"] });
+  await kv.tenants.erase("t9");
+  await dkv.prints(`revert --prefix t9/ --revision ${revision}`);
+  assertEquals(await notes.of("t9").by("tags").count({ equals: "b" }), 1);
+  assertEquals((await kv.tenants.queue("mail").of("t9").status()).ready, 0);
 }
 
 async function limitedUser(dkv: CommandLine, kv: Client): Promise<void> {
