@@ -360,6 +360,11 @@ export const LIMITS = {
    */
   initialWindowBytes: 32 * KIB,
   /**
+   * The HTTP/2 window of a stream of requests, unless its connection has `wideWindowBytes`. A
+   * larger message must wait for room in `uploadBytesMax`.
+   */
+  streamWindowBytes: 256 * KIB,
+  /**
    * The HTTP/2 window with which a call begins if its connection has recently had large requests,
    * and none of them had to wait. It saves a round trip.
    */
@@ -369,7 +374,7 @@ export const LIMITS = {
    * `receiveWindowBytes` for which `uploadBytesMax` has no room.
    */
   wideConnectionsMax: 16,
-  /** Large requests that a node receives and handles at a time. */
+  /** Large requests that a node receives and handles at a time. It may pass on half as much. */
   uploadBytesMax: 32 * MIB,
   /** Large requests that a node receives and handles at a time on one connection. */
   connectionUploadBytesMax: 8 * MIB,
@@ -407,6 +412,8 @@ export const LIMITS = {
 
   /** No command is added to a log entry that has reached this size. */
   batchBytesMax: BATCH_BYTES,
+  /** A leader that has appended this much lets other work run before it appends more. */
+  cycleAppendBytesMax: 4 * MIB,
   /** Uncommitted entries in the leader's log. Doesn't apply to empty and configuration entries. */
   uncommittedBytesMax: 64 * MIB,
   /** Entries in one append message. A larger entry gets its own message. */

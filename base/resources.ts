@@ -50,6 +50,8 @@ export class NodeResources {
   readonly longLivedCalls: Budget;
   /** The memory that is reserved for large requests while clients send them. */
   readonly uploadBytes: Budget;
+  /** Like `uploadBytes`, for the requests that the node passes on to other nodes. */
+  readonly proxiedUploadBytes: Budget;
   /**
    * Slots for connections whose calls begin with a large HTTP/2 window. See
    * `LIMITS.wideWindowBytes`.
@@ -106,6 +108,7 @@ export class NodeResources {
     this.requestBytes = budget(LIMITS.requestBytesMax);
     this.longLivedCalls = budget(LIMITS.longLivedCallsMax);
     this.uploadBytes = budget(LIMITS.uploadBytesMax);
+    this.proxiedUploadBytes = budget(LIMITS.uploadBytesMax / 2);
     this.wideConnections = budget(LIMITS.wideConnectionsMax);
     this.unsentBytes = budget(LIMITS.unsentBytesMax);
     this.unsentRangeBytes = this.unsentBytes.child(this.unsentBytes.limit / 2);

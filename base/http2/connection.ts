@@ -260,15 +260,19 @@ export class Http2Connection<Owner> {
   setInitialWindow(bytes: number): void {
     const change = bytes - this.initialWindowBytes;
     this.initialWindowBytes = bytes;
-    this.#streams.forEach((stream) => stream.receiveWindow += change);
     this.#output.settings([[frame.INITIAL_WINDOW_SIZE, bytes]]);
+    this.#streams.forEach((stream) => {
+      stream.receiveWindow += change;
+      // A stream without a window gets no more data, so nothing else would renew the window.
+      if (stream.receiveWindow <= 0 && !stream.isPaused) this.resume(stream);
+    });
   }
 
   /**
    * Ends the pause of a stream, and renews its window if the peer has used more than half of it.
    */
   resume(stream: Http2Stream<Owner>): void {
-    const { windowBytes } = this;
+    const windowBytes = stream.windowBytes ?? this.windowBytes;
     stream.isPaused = false;
     if (stream.isRemoteClosed || stream.receiveWindow >= windowBytes / 2) {
       return;

@@ -53,6 +53,8 @@ const NO_BYTES: Uint8Array = new Uint8Array(0);
 export class MessageReader {
   /** Provides the buffers of messages that arrive in pieces. No two messages share a buffer. */
   allocator: Allocator = allocate;
+  /** True while the sender is being stopped. The reader then reserves little for further bytes. */
+  isThrottled = false;
   readonly #bytesMax: number;
   readonly #decompress: Decompress;
   /**
@@ -134,9 +136,11 @@ export class MessageReader {
       // Reserve the rest of a large message at once, because doubling the buffer would copy it
       // several times. But do so only when a part of it has arrived: otherwise, five bytes that
       // announce a large message would be enough to take that much memory.
-      const isEarned = wantedBytes - filled <= RESERVED_PER_BYTE * filled;
+      const isEarned = !this.isThrottled &&
+        wantedBytes - filled <= RESERVED_PER_BYTE * filled;
+      const grownBytes = Math.ceil((this.isThrottled ? 1.25 : 2) * old.length);
       this.#partial = this.allocator(
-        isEarned ? wantedBytes : Math.max(filled, 2 * old.length),
+        isEarned ? wantedBytes : Math.max(filled, grownBytes),
       );
       this.#partial.set(old.subarray(0, this.#filledBytes));
       giveBack(old);

@@ -60,6 +60,8 @@ export class Http2Stream<Owner> {
   turn = 0;
   sendWindow: number;
   receiveWindow: number;
+  /** The application may set the size to which `receiveWindow` is renewed. Null: the default. */
+  windowBytes: number | null = null;
   /**
    * The application sets this to stop the peer: the stream's window is then not renewed.
    * `Http2Connection.resume` clears it.

@@ -6,6 +6,7 @@
  * @module
  */
 
+import { LIMITS } from "../../base/limits.ts";
 import type { GroupBudgets } from "../../base/resources.ts";
 import { offsetText } from "../../base/text.ts";
 import type { RefusalCode } from "../../proto/generated/peer.ts";
@@ -44,7 +45,7 @@ export interface BatcherOptions {
     Leadership,
     "lacksSpace" | "lacksReserve" | "headroomRefusal" | "isHandingOver"
   >;
-  readonly outputs: Pick<GroupOutputs, "send" | "log">;
+  readonly outputs: Pick<GroupOutputs, "send" | "log" | "wake">;
   /** The cluster version for the next entry. */
   readonly clusterVersion: () => number;
   /** True if the database's quota has no room for another message in a queue. */
@@ -100,7 +101,7 @@ export class Batcher {
    * Appends the waiting proposals to the log. Any that can't be appended wait for a later cycle.
    */
   appendProposals(): void {
-    const { core, clock, proposals, syncs } = this.#options;
+    const { core, clock, outputs, proposals, syncs } = this.#options;
     // While an fsync runs, let proposals gather: fewer, larger entries cost less. But wait only
     // until the next tick. If this disk hangs, the followers can commit entries without it.
     if (!core.canPropose || syncs.isBrieflyBusy) return;
@@ -111,11 +112,15 @@ export class Batcher {
     // give a key a wrong deadline.
     const wallMs = clock.majorityWallMs;
     if (wallMs === null) return;
+    let bytes = 0;
     while (this.hasProposals) {
+      // Copying and writing many large entries at once would hold up the heartbeats.
+      if (bytes >= LIMITS.cycleAppendBytesMax) return outputs.wake();
       const { own, forwarded } = this.#forwarded.nextWith(proposals);
       const commands = [...own, ...forwarded].map(({ data }) => data);
       const batch = this.#append(commands, wallMs);
       if (batch === null) return;
+      bytes += batch.length;
       shareWithEntry(own, batch);
       proposals.submitted(own, { term: core.term, tick: clock.ticks });
       this.#forwarded.remove(forwarded);

@@ -82,6 +82,8 @@ interface Sender {
   readonly startedMs: number;
   /** True if an operation waits with views of the encoded request, whose buffer must then stay. */
   isMessageInUse: boolean;
+  /** The last write of the request that has started. */
+  lastWrite: PendingWrite | null;
 }
 
 /** Approximate memory of an operation, besides its keys and values. */
@@ -157,6 +159,9 @@ class PendingWrite implements RunningOperation, WriteWaiter {
   readonly timeoutMs: number | null;
   readonly writeId: WriteId | null;
   readonly caller: Caller;
+  isSettled = false;
+  /** Set for the last write of a large request: lets the node receive the next large request. */
+  endReservation: (() => void) | null = null;
   readonly #stream: PipelineStream;
 
   /** @throws {DkvError} MALFORMED */
@@ -186,6 +191,8 @@ class PendingWrite implements RunningOperation, WriteWaiter {
   }
 
   settle(outcome: Result | Error): void {
+    this.isSettled = true;
+    this.endReservation?.();
     this.#stream.settle(this, outcome);
   }
 }
@@ -241,6 +248,7 @@ class PipelineStream {
         since: request.since,
         startedMs: performance.now(),
         isMessageInUse: false,
+        lastWrite: null,
       };
     } catch (error) {
       return this.fail(this.#context.toError(error));
@@ -266,6 +274,9 @@ class PipelineStream {
       } catch (error) {
         this.#fail({ id, bytes }, error);
       }
+    }
+    if (sender.lastWrite?.isSettled === false) {
+      sender.lastWrite.endReservation = this.#call.keepReservation?.() ?? null;
     }
     if (message !== undefined && !sender.isMessageInUse) giveBack(message);
     if (reads.length > 0) this.#waitAtGate(reads, parallelGet);
@@ -390,6 +401,7 @@ class PipelineStream {
       : checkRanges(operation);
     const write = new PendingWrite(received, { type, bytes, sender });
     if (!service.startWrite(request, write)) sender.isMessageInUse = true;
+    sender.lastWrite = write;
     return null;
   }
 

@@ -38,6 +38,8 @@ export interface StreamOwner {
   countedBytes: number;
   /** True if the call may go on for as long as the client wants. */
   readonly isStream: boolean;
+  /** True if the request is passed on to another node. */
+  readonly isProxied?: boolean;
   /** Takes data from the client. */
   receive(data: Uint8Array, isEnd: boolean): void;
   /** The client has cancelled the call, or is gone. */
@@ -171,6 +173,7 @@ export interface DuplexStream<Request = unknown, Response = unknown> {
   beginMessage(bytes: number): void;
   writeEncoded(data: Uint8Array): boolean;
   end(): void;
+  keepReservation?(): (() => void) | null;
   pause(): void;
   resume(): void;
   on(

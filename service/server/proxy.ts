@@ -353,6 +353,8 @@ export class CallProxy {
      * The request so far, kept for another attempt until a node has connected. Null marks its end.
      */
     let unsent: (Uint8Array | null)[] = [];
+    /** The functions that end the reservations of the messages that are still on this node. */
+    const reservations: (() => void)[] = [];
     const send = (piece: Uint8Array | null) => {
       if (upstream?.hasConnected) unsent = [];
       else unsent.push(piece);
@@ -376,6 +378,7 @@ export class CallProxy {
           onData: (data) => call.writeEncoded(data),
           onEnd: (trailers) => endWith(call, trailers),
           onError,
+          onSent: () => reservations.splice(0).forEach((end) => end()),
         });
       } catch (error) {
         if (!(error instanceof DkvError)) throw error;
@@ -390,6 +393,8 @@ export class CallProxy {
       target.renewToken?.();
       const { isExceeded, used } = this.#queuedBytes;
       if (isExceeded) return refuse(`${used} bytes wait for it`);
+      const endReservation = call.keepReservation();
+      if (endReservation !== null) reservations.push(endReservation);
       send(joinBytes([prefixOf(message.length), message]));
     });
     call.on("end", () => send(null)).on("drain", () => other?.resume());

@@ -373,6 +373,9 @@ export class GrpcServer {
  * take the most. If unauthenticated clients use more than a quarter of the budget, only their
  * connections are candidates. Otherwise, they could fill the budget with many small connections,
  * and so get the larger connections of users and nodes closed.
+ *
+ * Closing a connection of Raft may cause an election, so it is a candidate only if such connections
+ * themselves use most of the budget. Without TLS, any client can pose as a node.
  */
 export function connectionToClose<
   T extends Pick<ServerConnection, "requestBytes" | "client">,
@@ -381,14 +384,18 @@ export function connectionToClose<
   bytesMax: number = LIMITS.requestBytesMax,
 ): T | undefined {
   let unauthenticatedBytes = 0;
+  let peerBytes = 0;
   for (const connection of connections) {
+    if (connection.client.isPeer) peerBytes += connection.requestBytes;
     if (connection.client.isUnauthenticated) {
       unauthenticatedBytes += connection.requestBytes;
     }
   }
   const sparesOthers = unauthenticatedBytes > bytesMax / 4;
+  const sparesPeers = peerBytes <= bytesMax * 3 / 4;
   let largest: T | undefined;
   for (const connection of connections) {
+    if (sparesPeers && connection.client.isPeer) continue;
     if (sparesOthers && !connection.client.isUnauthenticated) continue;
     if (connection.requestBytes > (largest?.requestBytes ?? 0)) {
       largest = connection;

@@ -29,6 +29,7 @@ import { HEARTBEAT_TICKS } from "../../proto/formats/heartbeat.ts";
 import type { Credentials } from "../authentication.ts";
 import type { CallStatistics } from "./call_statistics.ts";
 import { decompress, memoryOf, RequestQueue } from "./request_input.ts";
+import type { StreamUploads } from "./stream_uploads.ts";
 import {
   CALL_BYTES,
   type CallPlace,
@@ -136,6 +137,8 @@ export class ServerCall extends EventEmitter
   countedBytes = 0;
   /** See `DuplexStream.isIdle`. */
   isIdle?: () => boolean;
+  /** Set by the connection if the large messages of a stream of requests need reservations. */
+  uploads: StreamUploads | null = null;
   readonly info: CallInfo;
   readonly #stream: CallStream;
   readonly #sender: Sender;
@@ -166,6 +169,8 @@ export class ServerCall extends EventEmitter
   #needsDrain = false;
   /** Ends the wait of {@linkcode drained}. */
   #onRoom: (() => void) | null = null;
+  /** Ends the reservation of the message that is being emitted. */
+  #endReservation: (() => void) | null = null;
   #isPausedByHandler = false;
   #hasPausedStream = false;
 
@@ -201,6 +206,10 @@ export class ServerCall extends EventEmitter
     return this.#sender.output;
   }
 
+  get isProxied(): boolean {
+    return this.info.original !== undefined;
+  }
+
   /** True if the call may go on for as long as the client wants. */
   get isStream(): boolean {
     const { definition } = this.info.original ?? this.info.method;
@@ -226,6 +235,8 @@ export class ServerCall extends EventEmitter
     if (this.#isDone) return;
     this.#receivedBytes += data.length;
     this.#hasEnd ||= isEnd;
+    this.uploads?.receive(data);
+    this.#reader.isThrottled = this.uploads?.isWaiting ?? false;
     const { requestStream, path } = this.info.method.definition;
     const isCheap = !requestStream &&
       this.#receivedBytes <= SMALL_REQUEST_BYTES &&
@@ -344,6 +355,7 @@ export class ServerCall extends EventEmitter
     this.message = null;
     this.#cancelJob?.();
     this.#queue = this.#cancelJob = null;
+    this.uploads?.close();
     this.release();
     this.#onRoom?.();
     this.emit("close");
@@ -375,7 +387,9 @@ export class ServerCall extends EventEmitter
    */
   tickHeartbeats(): void {
     if (this.#silentTicks === null || !this.#isRunning || this.#isDone) return;
-    if (++this.#silentTicks < HEARTBEAT_TICKS) return;
+    // A client whose message waits for memory must hear of the node before its attempt times out.
+    const dueTicks = this.uploads?.isWaiting ? 1 : HEARTBEAT_TICKS;
+    if (++this.#silentTicks < dueTicks) return;
     if (!this.#responder.hasRoom(this.#stream, 0)) return;
     this.#silentTicks = 0;
     this.#sendHeaders();
@@ -424,7 +438,9 @@ export class ServerCall extends EventEmitter
     this.info.method.statistics.received++;
     if (this.info.method.definition.requestStream) {
       if (this.#needsDrain) this.#unreadRequests++;
-      return void this.emit("data", this.#decode(bytes), bytes);
+      this.#endReservation = this.uploads?.takeNext() ?? null;
+      this.emit("data", this.#decode(bytes), bytes);
+      return this.#endReservation?.();
     }
     this.message = bytes;
     this.#messageBytes = memoryOf(bytes);
@@ -547,6 +563,16 @@ export class ServerCall extends EventEmitter
   /** The value of a header of the request. The name must be in lowercase. */
   header(name: string): string | undefined {
     return headerOf(this.info.headers, name);
+  }
+
+  /**
+   * Call while handling a message of a stream: its memory stays reserved until the returned
+   * function is called, so that further large messages wait. Null if it has no reservation.
+   */
+  keepReservation(): (() => void) | null {
+    const end = this.#endReservation;
+    this.#endReservation = null;
+    return end;
   }
 
   /** Call while handling a request: no further ones are emitted until {@linkcode resume}. */

@@ -300,7 +300,7 @@ export class ServerConnection implements Sender {
     const { isNode, isPeer, isConsole } = this.#client;
     if (!this.#usesOwnApi || isNode || isPeer || isConsole) return 0;
     const isBusy = this.#isBlocked || this.#calls.partialBytes > 0 ||
-      this.#http?.queuedBytes !== 0;
+      this.#http?.queuedBytes !== 0 || !this.#uploadGate.uploads.isEmpty;
     if (isBusy || this.#closer.isHungUp) return 0;
     for (const call of this.#calls.all) {
       if (!(call instanceof ServerCall && call.isIdle?.())) return 0;
@@ -510,8 +510,8 @@ export class ServerConnection implements Sender {
     if (this.#client.isPeer && this.#http2) {
       this.#http2.windowBytes = LIMITS.peerWindowBytes;
     }
-    if (requestStream) this.#uploadGate.admitStream(stream);
-    else if (json !== undefined) this.#uploadGate.admitBody(stream);
+    if (json !== undefined) this.#uploadGate.admitBody(stream);
+    else if (requestStream) call.uploads = this.#uploadGate.admitStream(stream);
     call.start();
     this.#calls.recount(stream.owner);
     this.#admit(stream, 0);

@@ -15,6 +15,7 @@ import { PREFIX_BYTES } from "../../base/http2/message_reader.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { NodeResources } from "../../base/resources.ts";
 import type { CallStream, StreamOwner } from "./call.ts";
+import { StreamUploads } from "./stream_uploads.ts";
 import { Uploads } from "./uploads.ts";
 
 /** The part of `Http2Connection` that controls how much the client may send. */
@@ -25,9 +26,15 @@ interface FlowControl {
 }
 
 export interface UploadGateOptions {
-  readonly resources: Pick<NodeResources, "uploadBytes" | "wideConnections">;
+  readonly resources: Pick<
+    NodeResources,
+    "uploadBytes" | "proxiedUploadBytes" | "wideConnections"
+  >;
   readonly socket: { pause(): void; resume(): void };
-  readonly client: { readonly isUnauthenticated: boolean };
+  readonly client: {
+    readonly isUnauthenticated: boolean;
+    readonly isPeer: boolean;
+  };
   /** The calls of the connection that are not over yet. */
   readonly openCalls: ReadonlySet<StreamOwner>;
   /** Makes the connection write its output soon. */
@@ -38,7 +45,7 @@ export interface UploadGateOptions {
 
 export class UploadGate {
   /** The requests that wait for memory, or have reserved memory. */
-  readonly uploads: Uploads<StreamOwner>;
+  readonly uploads: Uploads<object>;
   readonly #options: UploadGateOptions;
   /** Null if the connection uses HTTP/1.1. */
   #http2: FlowControl | null = null;
@@ -46,10 +53,12 @@ export class UploadGate {
   #heldCall: StreamOwner | null = null;
 
   constructor(options: UploadGateOptions) {
-    const { uploadBytes, wideConnections } = options.resources;
+    const { uploadBytes, proxiedUploadBytes, wideConnections } =
+      options.resources;
     this.#options = options;
-    const budget = uploadBytes.child(LIMITS.connectionUploadBytesMax);
-    this.uploads = new Uploads(budget, {
+    const own = uploadBytes.child(LIMITS.connectionUploadBytesMax);
+    const proxied = proxiedUploadBytes.child(LIMITS.connectionUploadBytesMax);
+    this.uploads = new Uploads({ own, proxied }, {
       slots: wideConnections,
       resize: (bytes) => this.#http2?.setInitialWindow(bytes),
     });
@@ -65,9 +74,23 @@ export class UploadGate {
     this.#http2 = http2;
   }
 
-  /** Admits a stream of requests, whose total size is unknown. */
-  admitStream(stream: CallStream): void {
+  /**
+   * Admits a stream of gRPC messages, and returns what admits each large message. Null for Raft's
+   * messages, which the reserved writes wait for, and for an unauthenticated client.
+   */
+  admitStream(stream: CallStream): StreamUploads | null {
+    const { isPeer, isUnauthenticated } = this.#options.client;
+    const messages = isPeer || isUnauthenticated ? null : new StreamUploads({
+      uploads: this.uploads,
+      isProxied: stream.owner?.isProxied ?? false,
+      setWindow: (bytes) => {
+        const hasGrown = bytes > (stream.windowBytes ?? 0);
+        stream.windowBytes = bytes;
+        if (hasGrown && !stream.isPaused) this.resume(stream);
+      },
+    });
     this.#admit(stream, null);
+    return messages;
   }
 
   /** Admits a single gRPC message. `data` is its beginning, whose prefix has the size. */
@@ -116,8 +139,8 @@ export class UploadGate {
     if (bytes === null || client.isUnauthenticated || isOver) {
       return this.resume(stream);
     }
-    const reservedBytes = Math.min(bytes, LIMITS.commandBytesMax);
-    this.uploads.add(owner, reservedBytes, () => {
+    const { isProxied = false } = owner;
+    this.uploads.add(owner, { bytes, isProxied }, () => {
       this.#endHold(owner);
       this.resume(stream);
     });

@@ -33,11 +33,26 @@ interface WindowOptions {
   readonly resize: (initialWindowBytes: number) => void;
 }
 
+/**
+ * The memory for the requests that this node handles, and for the requests that it passes on. With
+ * one budget, two nodes that pass requests to each other would each hold what the other waits for.
+ */
+interface UploadBudgets {
+  readonly own: Budget;
+  readonly proxied: Budget;
+}
+
+interface Reservation {
+  readonly budget: Budget;
+  readonly bytes: number;
+  ticks: number;
+}
+
 /** `Call` identifies a request. This class never looks into it. */
 export class Uploads<Call> {
-  readonly #budget: Budget;
+  readonly #budgets: UploadBudgets;
   readonly #waiting = new Map<Call, Cancel>();
-  readonly #reserved = new Map<Call, { bytes: number; ticks: number }>();
+  readonly #reserved = new Map<Call, Reservation>();
 
   readonly #window: WindowOptions;
   /**
@@ -48,18 +63,33 @@ export class Uploads<Call> {
   /** True if a request has waited since the last tick. */
   #hasWaited = false;
 
-  constructor(budget: Budget, window: WindowOptions) {
-    this.#budget = budget;
+  constructor(budgets: UploadBudgets, window: WindowOptions) {
+    this.#budgets = budgets;
     this.#window = window;
   }
 
+  get isWide(): boolean {
+    return this.#wideTicks > 0;
+  }
+
+  /** True if no request waits or has a reservation. */
+  get isEmpty(): boolean {
+    return this.#waiting.size + this.#reserved.size === 0;
+  }
+
   /**
-   * Reserves `bytes` for the request of a call, and calls `resume` as soon as that has succeeded.
+   * Reserves memory for the request of a call, and calls `resume` as soon as that has succeeded.
    */
-  add(call: Call, bytes: number, resume: () => void): void {
-    const cancel = this.#budget.acquire(bytes, () => {
+  add(
+    call: Call,
+    request: { bytes: number; isProxied: boolean },
+    resume: () => void,
+  ): void {
+    const budget = this.#budgets[request.isProxied ? "proxied" : "own"];
+    const bytes = Math.min(request.bytes, LIMITS.commandBytesMax);
+    const cancel = budget.acquire(bytes, () => {
       this.#waiting.delete(call);
-      this.#reserved.set(call, { bytes, ticks: 0 });
+      this.#reserved.set(call, { budget, bytes, ticks: 0 });
       resume();
     });
     if (!this.#reserved.has(call)) this.#waiting.set(call, cancel);
@@ -98,7 +128,7 @@ export class Uploads<Call> {
     const reserved = this.#reserved.get(call);
     if (reserved === undefined) return;
     this.#reserved.delete(call);
-    this.#budget.release(reserved.bytes);
+    reserved.budget.release(reserved.bytes);
   }
 
   tick(): void {

@@ -17,7 +17,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { Http2Connection } from "../../base/http2/connection.ts";
 import { CANCEL } from "../../base/http2/frame.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
-import type { Http2Event } from "../../base/http2/stream.ts";
+import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
 import type { PeerTlsOptions } from "../../base/tls/peer_credentials.ts";
 
 /** The HTTP/2 window: how much the other node may still send after a response has been paused. */
@@ -33,6 +33,8 @@ export interface ResponseHandler {
   /** Gets the headers that have ended the response, if any. */
   onEnd(trailers: Headers): void;
   onError(reason: string): void;
+  /** Called when all of the request so far has been written to the socket. */
+  onSent?(): void;
 }
 
 export interface UpstreamCall {
@@ -68,6 +70,8 @@ export class Upstream {
   readonly #preface = this.#http.takeOutput().slice();
   /** The handlers of the calls whose response is incomplete. */
   readonly #handlers = new Set<ResponseHandler>();
+  /** The streams whose handlers are due a call of `onSent`. */
+  readonly #sending = new Set<Http2Stream<ResponseHandler>>();
   #socket: Socket | null = null;
   #isScheduled = false;
   #isRetired = false;
@@ -97,6 +101,7 @@ export class Upstream {
         if (!this.#handlers.has(handler)) return;
         this.options.queuedBytes.charge(PIECE_BYTES + data.length);
         http.sendData(stream, data);
+        this.#sending.add(stream);
         this.#schedule();
       },
       end: () => {
@@ -192,6 +197,11 @@ export class Upstream {
     // much data can pile up in the socket's buffer.
     while (this.hasConnected && http.hasOutput) {
       this.#socket.write(http.takeOutput());
+    }
+    for (const stream of this.#sending) {
+      if (stream.queuedBytes > 0) continue;
+      this.#sending.delete(stream);
+      stream.owner?.onSent?.();
     }
     let bytes = http.queuedBytes;
     if (bytes > 0) {

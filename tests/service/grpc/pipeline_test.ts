@@ -35,6 +35,7 @@ class Fixture {
   readonly responses: PipelineResponse[] = [];
   readonly group = singleGroup();
   readonly service: KeyValueService;
+  reservations = 0;
   readonly #call: EventEmitter;
   #sequence = 0;
   #lastId = 0;
@@ -52,6 +53,10 @@ class Fixture {
       beginMessage: () => {},
       writeEncoded: () => true,
       end: () => {},
+      keepReservation: () => {
+        this.reservations++;
+        return () => this.reservations--;
+      },
       pause: () => {},
       resume: () => {},
     });
@@ -399,5 +404,27 @@ needs(
     const { result } = (await fixture.results(1))[0]!;
     assert(result?.type === "get");
     assertEquals(new Set(result.entry?.value), new Set([1]));
+  },
+);
+
+needs(
+  ["env"],
+  "grpc/pipeline: a large write keeps its reservation until its result, and has a cycle of its own",
+  async () => {
+    const fixture = new Fixture();
+    fixture.send([put("first")]);
+    await fixture.results(1);
+    for (const key of ["a", "b"]) {
+      fixture.send([
+        put(key, LIMITS.cycleAppendBytesMax),
+      ]);
+    }
+    fixture.send([put("")]);
+    assertEquals(fixture.reservations, 2);
+    const { lastIndex } = fixture.group.core;
+    runCycle(fixture.group);
+    assertEquals(fixture.group.core.lastIndex, lastIndex + 1);
+    await fixture.results(3);
+    assertEquals(fixture.reservations, 0);
   },
 );

@@ -395,6 +395,23 @@ test("unauthenticated clients who fill the memory are closed first", async () =>
   }
 });
 
+test("a connection of Raft isn't closed for the memory of clients", async () => {
+  const { connectionToClose } = await import(
+    "../../../service/server/server.ts"
+  );
+  const user = {
+    client: { isUnauthenticated: false, isPeer: false },
+    requestBytes: MIB,
+  };
+  const client = { isUnauthenticated: false, isPeer: true };
+  const closesPeer = (requestBytes: number) =>
+    connectionToClose(new Set([user, { client, requestBytes }])) !== user;
+  assertEquals([12 * MIB, LIMITS.requestBytesMax].map(closesPeer), [
+    false,
+    true,
+  ]);
+});
+
 test("a valid token of an HTTP request is a login", async () => {
   const client = connect({ needsLogin: true });
   for (const [at, path] of ["/wrong", "/valid"].entries()) {

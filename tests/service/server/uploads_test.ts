@@ -10,9 +10,10 @@ Deno.test("uploads: a connection has a wide window while it has a slot, and no r
   const connect = () => {
     const windows: number[] = [];
     const resize = (bytes: number) => windows.push(bytes);
-    const uploads = new Uploads<object>(new Budget(100), { slots, resize });
+    const budgets = { own: new Budget(100), proxied: new Budget(100) };
+    const uploads = new Uploads<object>(budgets, { slots, resize });
     const upload = () => {
-      uploads.add({}, 40, () => {});
+      uploads.add({}, { bytes: 40, isProxied: false }, () => {});
       uploads.widen();
     };
     return { windows, uploads, upload };
