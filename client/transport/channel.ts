@@ -42,6 +42,7 @@ export interface Method {
 /** Receives the responses of a call. Nothing is called after {@linkcode ClientCall.cancel}. */
 export interface CallHandlers {
   onMessage(bytes: Uint8Array): void;
+  onHeartbeat?(): void;
   /** The call has ended; `error` is null if the node ended it with the status OK. */
   onEnd(error: DkvError | null): void;
 }
@@ -282,11 +283,13 @@ export abstract class ClientCall {
   /** Frees what carries the call. Called once, when the call ends for any reason. */
   protected abstract abort(): void;
 
-  /** Passes a message of the response on, unless it is a heartbeat. */
+  /** Passes a message of the response, or a heartbeat, to its handler. */
   protected deliver(message: Uint8Array): void {
     const isHeartbeat = this.hasHeartbeats && message.length === 0;
     // The handler of an earlier message may have cancelled the call.
-    if (!isHeartbeat && !this.isClosed) this.handlers.onMessage(message);
+    if (this.isClosed) return;
+    if (isHeartbeat) this.handlers.onHeartbeat?.();
+    else this.handlers.onMessage(message);
   }
 
   /** Ends the call without calling `onEnd`. */

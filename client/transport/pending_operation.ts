@@ -30,6 +30,10 @@ const ATTEMPT_MS = 1300;
  * never finish the upload. With more, the default timeout would leave 8 MiB no second attempt.
  */
 const UPLOAD_MS_PER_MIB = 300;
+/** A larger operation may have to wait for other large operations on a healthy node. */
+const LARGE_BYTES = MIB / 8;
+/** The most time that an attempt gets for that wait. */
+const WAIT_MS_MAX = 30_000;
 /** A stream counts as dead when a response is this much later than the timeout of its attempt. */
 const GRACE_MS = 200;
 /**
@@ -125,6 +129,8 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   settled = false;
   /** The length of the part at the start of `encoded` that names the operations to follow. */
   #followedBytes = 0;
+  /** How long the current attempt may take. */
+  #attemptMs = 0;
 
   constructor(fields: PendingFields) {
     this.encoded = fields.encoded;
@@ -145,8 +151,21 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     return OPERATION_OVERHEAD_BYTES + this.encoded.length;
   }
 
-  /** The extra time that its size adds to an attempt. */
-  get uploadMs(): number {
+  get isLarge(): boolean {
+    return this.encoded.length > LARGE_BYTES;
+  }
+
+  /**
+   * The extra time that its size adds to an attempt. A large operation is repeated only after half
+   * of its timeout, because its copies would add to the load that has made it slow.
+   */
+  get extraMs(): number {
+    if (!this.isLarge) return 0;
+    const waitMs = Math.min(this.timeoutMs / 2 - ATTEMPT_MS, WAIT_MS_MAX);
+    return Math.max(this.#uploadMs, waitMs);
+  }
+
+  get #uploadMs(): number {
     return Math.floor(this.encoded.length / MIB) * UPLOAD_MS_PER_MIB;
   }
 
@@ -190,16 +209,22 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     return head.length - oldBytes;
   }
 
+  /** Gives the current attempt its whole time, from now on. */
+  awaitResponse(nowMs: number): void {
+    this.responseDueMs = nowMs + this.#attemptMs + GRACE_MS;
+  }
+
   /**
    * Begins the next attempt: adds the operation to a `PipelineRequest`, with a timeout for the
-   * node. `uploadMs` is the extra time for a large operation on the stream: this or an earlier one.
+   * node. `extraMs` is the extra time for a large operation on the stream: this or an earlier one.
    */
-  writeAttempt(writer: Writer, nowMs: number, uploadMs: number): void {
-    const attemptMs = uploadMs +
+  writeAttempt(writer: Writer, nowMs: number, extraMs: number): void {
+    const attemptMs = extraMs +
       ATTEMPT_MS * 2 ** Math.min(this.attempts++, 10);
     const leftMs = Math.min(attemptMs, this.deadlineMs - nowMs);
     const marginMs = Math.min(MARGIN_MS, leftMs / 4);
-    this.responseDueMs = nowMs + attemptMs + GRACE_MS;
+    this.#attemptMs = Math.ceil(attemptMs);
+    this.awaitResponse(nowMs);
     // Only the timeout differs between attempts. It goes in front of the encoded operation, because
     // protobuf merges two encodings that follow each other.
     const opened = writer.open(OPERATIONS_FIELD, this.encoded.length + 3);
@@ -224,7 +249,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
       attempts: this.attempts,
       maybeApplied: this.maybeApplied,
       leftMs: this.deadlineMs - performance.now(),
-      uploadMs: this.uploadMs,
+      uploadMs: this.#uploadMs,
       random: Math.random(),
       usesFetch,
       stream,

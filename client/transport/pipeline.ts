@@ -423,7 +423,7 @@ export class Pipeline {
         pending.message = this.#lastMessage;
         stream.uploadDueMs = Math.max(
           stream.uploadDueMs,
-          nowMs + pending.uploadMs,
+          nowMs + pending.extraMs,
         );
         pending.writeAttempt(writer, nowMs, stream.uploadDueMs - nowMs);
         this.#checkAtMs = Math.min(this.#checkAtMs, pending.responseDueMs);
@@ -490,6 +490,12 @@ export class Pipeline {
     const pending = stream.inFlight.get(id);
     if (pending === undefined) return;
     stream.inFlight.delete(id);
+    if (
+      pending.isLarge &&
+      !stream.inFlight.values().some(({ isLarge }) => isLarge)
+    ) {
+      stream.uploadDueMs = 0;
+    }
     this.#endAttempt(pending);
     if (result.type === "error") {
       return this.#onError(pending, { error: errorOf(result), stream });
@@ -554,6 +560,7 @@ export class Pipeline {
     if (open !== undefined) return open;
     const call = endpoint.open(KEY_VALUE_PIPELINE, {
       onMessage: (bytes) => this.#receive(stream, bytes),
+      onHeartbeat: () => prolongUploads(stream),
       onEnd: (error) => {
         // A node ends idle streams if it has too many connections. Avoiding that node would make
         // an unused client connect again, to see whether the node is back.
@@ -705,6 +712,20 @@ export class Pipeline {
     }
     for (const pending of this.#queue.all) if (!pending.settled) yield pending;
   }
+}
+
+/**
+ * Call when a node has shown that it is alive. A large operation may be waiting there for memory,
+ * with other operations behind it, and another attempt would only lose its place in the line.
+ */
+function prolongUploads({ inFlight }: Stream): void {
+  const operations = inFlight.values();
+  const mayWait = operations.some(({ settled, isLarge }) =>
+    !settled && isLarge
+  );
+  if (!mayWait) return;
+  const nowMs = performance.now();
+  for (const pending of operations) pending.awaitResponse(nowMs);
 }
 
 function isSuccess({ result }: api.PipelineResult): boolean {

@@ -194,6 +194,18 @@ test("a large operation gets more time, and so do the operations behind it", asy
   assertLess(before! + 500, Math.min(...others));
 });
 
+test("a large operation has half of its timeout for an attempt, but later operations don't", async () => {
+  using _clock = stopClock();
+  using node = await FakeNode.start(done);
+  await using kv = await open(node);
+  await kv.put("large", new Uint8Array(200_000), { timeoutMs: 20_000 });
+  await kv.put("later", "", { timeoutMs: 20_000 });
+  const seconds = node.operations.map(({ timeoutMs }) =>
+    Math.round(timeoutMs / 1000)
+  );
+  assertEquals(seconds, [10, 1]);
+});
+
 test("messages are split at 128 KiB, and at most 2048 operations are in flight", async () => {
   using _clock = stopClock();
   using node = await FakeNode.start(noResponse);
