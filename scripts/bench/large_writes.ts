@@ -11,18 +11,18 @@ import { closedLoop } from "../../cli/load.ts";
 import { type Client, connect } from "../../client/client.ts";
 
 export const LARGE_WRITES: Record<string, (kv: Client) => Promise<unknown>> = {
-  "10 puts of 8 MiB, 1 at once": (kv) => putLargest(kv, 1),
-  "10 puts of 8 MiB, 5 at once": (kv) => putLargest(kv, 5),
-  "10 transactions of 10,000 writes": async (kv) => {
-    for (let pairs = 0; pairs < 5; pairs++) await putAndDelete(kv, 0);
+  "5 puts of 8 MiB, 1 at once": (kv) => putLargest(kv, 1),
+  "5 puts of 8 MiB, 5 at once": (kv) => putLargest(kv, 5),
+  "4 transactions of 10,000 writes": async (kv) => {
+    for (let pairs = 0; pairs < 2; pairs++) await putAndDelete(kv, 0);
   },
-  "2 such transactions, 20 unique indexes": (kv) => putAndDelete(kv, 20),
+  "2 such transactions, 5 unique indexes": (kv) => putAndDelete(kv, 5),
 };
 
 function putLargest(kv: Client, inFlight: number): Promise<unknown> {
   const value = new Uint8Array(LIMITS.valueBytesMax).fill(1);
   return closedLoop((n) => kv.put(`value/${n}`, value), {
-    count: 10,
+    count: 5,
     inFlight,
   });
 }
