@@ -24,6 +24,11 @@ import type { Settings } from "../base/config.ts";
  * timer.
  */
 const CATCH_UP_TICKS_MAX = 4;
+/**
+ * A longer stall counts as only this many ticks. All replicas stall on the same large entry, and
+ * would otherwise use up their election timeouts while the leader can't send either.
+ */
+const STALL_TICKS = 2;
 
 export interface TickerOptions {
   readonly clock: Clock;
@@ -58,7 +63,7 @@ export class Ticker {
 
   /**
    * Whole milliseconds since the last tick. After a pause of the process, the result is limited to
-   * the time of the ticks that the node will catch up on.
+   * the time of the most ticks that the node catches up on.
    */
   get sinceTickMs(): number {
     const { clock, settings: { tickMs } } = this.#options;
@@ -140,11 +145,11 @@ export class Ticker {
     if (due === 0) return this.#sleep(1);
     const nowMs = clock.nowMs();
     const lateMs = nowMs - this.#lastTickMs - this.#sleepTicks * tickMs;
-    const count = Math.min(due, this.#ticksMax);
+    const count = due > this.#ticksMax ? STALL_TICKS : due;
     // After a pause, the time beyond the most ticks is dropped for good. `sinceTickMs` hasn't
     // counted that time, so if later ticks counted it, a lease that was granted meanwhile would end
     // early.
-    if (count === this.#ticksMax) this.#lastTickMs = nowMs;
+    if (due >= this.#ticksMax) this.#lastTickMs = nowMs;
     else this.#lastTickMs += count * tickMs;
     for (let tick = 0; tick < count && !this.#isStopped; tick++) onTick();
     if (!this.#isStopped) afterTicks(lateMs);

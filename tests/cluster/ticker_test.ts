@@ -75,7 +75,7 @@ Deno.test("ticker: the time that it counts never runs faster than the clock, how
   }
 });
 
-Deno.test("ticker: after a stall, no node catches up on half an election timeout", () => {
+Deno.test("ticker: a stall counts as two ticks, however long the node meant to sleep", () => {
   for (const dueTicks of [1, 2, Infinity]) {
     const { node, ticker, runUntil } = start(dueTicks);
     ticker.onMessages();
@@ -84,7 +84,7 @@ Deno.test("ticker: after a stall, no node catches up on half an election timeout
     node.ticksMs.length = 0;
     ticker.onMessages();
     runUntil(100);
-    assertLessOrEqual(node.ticksMs.length, 4);
+    assertEquals(node.ticksMs.length, 2);
     ticker.stop();
     node.ticksMs.length = 0;
     runUntil(1000);
