@@ -16,7 +16,7 @@ export const LARGE_WRITES: Record<string, (kv: Client) => Promise<unknown>> = {
   "4 transactions of 10,000 writes": async (kv) => {
     for (let pairs = 0; pairs < 2; pairs++) await putAndDelete(kv, 0);
   },
-  "2 such transactions, 5 unique indexes": (kv) => putAndDelete(kv, 5),
+  "2 such transactions, 20 unique indexes": (kv) => putAndDelete(kv, 20),
 };
 
 function putLargest(kv: Client, inFlight: number): Promise<unknown> {
