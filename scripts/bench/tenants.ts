@@ -150,7 +150,7 @@ async function startWorker(
   const mails = kv.tenants.queue("mail");
   const waiting = new Map<string, () => void>();
   const listener = await mails.listen(async (job, { atomic }) => {
-    await atomic().increment("mailed").complete().commit();
+    await atomic().put(`mailed/${job.text()}`, "").complete().commit();
     waiting.get(job.text())?.();
   }, { concurrency: IN_FLIGHT });
   stack.use(listener);
