@@ -24,12 +24,11 @@
 import { assert } from "../../base/errors.ts";
 import type { Mutable } from "../../base/protobuf.ts";
 import { BOOKKEEPING_HEAD_BYTES } from "../../proto/formats/bookkeeping.ts";
-import { endOf, type KeyRange } from "../range.ts";
+import { endOf, type Key, type KeyRange } from "../range.ts";
 import { BitList } from "./bit_list.ts";
 import { type KeyArena, KeyView } from "./key_arena.ts";
+import { Leaf, LEAF_IDS_MAX } from "./leaf.ts";
 
-/** A full leaf is divided into two halves. */
-const LEAF_IDS_MAX = 512;
 /**
  * `push` fills a leaf only this far. Otherwise, the next key in any leaf would divide that leaf.
  */
@@ -41,41 +40,6 @@ const BOOKKEEPING_GUESSES = 16;
 /** The table that gives the leaf of each id grows in chunks, so that it never has to be copied. */
 const CHUNK_BITS = 13;
 const CHUNK_IDS = 1 << CHUNK_BITS;
-
-class Leaf {
-  readonly ids = new Int32Array(LEAF_IDS_MAX);
-  /** For each of `ids`, whether its key exists now. */
-  readonly liveMarks = new BitList(LEAF_IDS_MAX);
-  size = 0;
-  live = 0;
-  /** No key of this leaf has changed after this revision. */
-  revision = 0;
-  /**
-   * The index of this leaf in `#allLeaves`. Unlike its index in the sorted list, it never changes.
-   */
-  readonly number: number;
-
-  constructor(number: number) {
-    this.number = number;
-  }
-
-  insert(at: number, id: number, isLive: boolean): void {
-    if (at < this.size) {
-      this.ids.copyWithin(at + 1, at, this.size);
-      this.liveMarks.insert(at, isLive);
-    } else this.liveMarks.set(at, isLive);
-    this.ids[at] = id;
-    this.size++;
-    if (isLive) this.live++;
-  }
-
-  /** Removes the id of a deleted key. */
-  remove(id: number): void {
-    const at = this.ids.indexOf(id);
-    this.ids.copyWithin(at, at + 1, this.size--);
-    this.liveMarks.remove(at);
-  }
-}
 
 /** A point between two ids in the key order: just before `leaves[leaf].ids[at]`. */
 interface Cursor {
@@ -115,11 +79,16 @@ function seek(marks: BitList | null, at: number, step: 1 | -1): number {
 export class KeyOrder {
   readonly #options: KeyOrderOptions;
   /** The leaves in use, sorted by their keys. A leaf is empty only if there are no keys at all. */
-  readonly #leaves = [new Leaf(0)];
+  readonly #leaves: Leaf[] = [];
+  /**
+   * For each of `#leaves` but the first, a copy of its first key. Reaching that key through the
+   * leaf would take five cache misses instead of one.
+   */
+  readonly #firstKeys: Key[] = [""];
   /** For each of `#leaves`, whether it has a live key. */
   readonly #liveLeaves = new BitList(1);
   /** All leaves by number, including unused leaves. */
-  readonly #allLeaves = [...this.#leaves];
+  readonly #allLeaves: Leaf[] = [];
   readonly #unusedLeaves: Leaf[] = [];
   /** The number of the leaf of each id. */
   readonly #leafOf: Int32Array[] = [];
@@ -133,6 +102,7 @@ export class KeyOrder {
 
   constructor(options: KeyOrderOptions) {
     this.#options = options;
+    this.#leaves.push(this.#newLeaf());
   }
 
   /** The number of ids, including the ids of deleted keys. For tests: it visits every leaf. */
@@ -169,7 +139,10 @@ export class KeyOrder {
    */
   push(id: number): void {
     let leaf = this.#leaves.at(-1)!;
-    if (leaf.size >= PUSHED_IDS_MAX) this.#leaves.push(leaf = this.#newLeaf());
+    if (leaf.size >= PUSHED_IDS_MAX) {
+      this.#leaves.push(leaf = this.#newLeaf());
+      this.#firstKeys.push(this.#options.keys.key(id));
+    }
     leaf.insert(leaf.size, id, true);
     this.#liveLeaves.set(this.#leaves.length - 1, true);
     this.#setLeaf(id, leaf);
@@ -178,10 +151,16 @@ export class KeyOrder {
   /** Removes an id. Its key must have been deleted, since the count of live keys doesn't change. */
   delete(id: number): void {
     const leaf = this.#leaf(id);
-    leaf.remove(id);
-    if (leaf.size > 0 || this.#leaves.length === 1) return;
-    const index = this.#leaves.indexOf(leaf);
+    const at = leaf.ids.indexOf(id);
+    leaf.remove(at);
+    if (at > 0 || this.#leaves.length === 1) return;
+    const index = this.#indexOfLeafWith(id);
+    if (leaf.size > 0) {
+      this.#firstKeys[index] = this.#options.keys.key(leaf.ids[0]!);
+      return;
+    }
     this.#leaves.splice(index, 1);
+    this.#firstKeys.splice(index, 1);
     this.#liveLeaves.remove(index);
     this.#unusedLeaves.push(leaf);
   }
@@ -196,7 +175,7 @@ export class KeyOrder {
     leaf.liveMarks.set(leaf.ids.indexOf(id), isLive);
     leaf.live += change;
     const isFirstOrLast = leaf.live === (isLive ? 1 : 0);
-    if (isFirstOrLast) this.#liveLeaves.set(this.#leaves.indexOf(leaf), isLive);
+    if (isFirstOrLast) this.#liveLeaves.set(this.#indexOfLeafWith(id), isLive);
   }
 
   /**
@@ -323,57 +302,34 @@ export class KeyOrder {
 
   /** Finds the point just before the first key that is equal to `key` or sorts after it. */
   #find(key: KeyView): Cursor {
-    const { keys } = this.#options;
-    const leaves = this.#leaves;
-    // How many bytes `key` has in common with the nearest keys that were found before and after it.
-    // All keys between these two begin with the fewer of these bytes, so comparisons skip them.
-    // That matters for long common prefixes, which the entries of a secondary index have.
-    let alikeBefore = 0;
-    let alikeAfter = 0;
-    // Finds the last leaf whose first key is before `key`, or else the first leaf.
+    const leaf = this.#leafBefore(key.toString());
+    return { leaf, at: this.#leaves[leaf]!.find(key) };
+  }
+
+  /** The index of the last leaf whose first key is before `key`, or else of the first leaf. */
+  #leafBefore(key: Key): number {
+    const firstKeys = this.#firstKeys;
     let leaf = 0;
-    for (let high = leaves.length; high - leaf > 1;) {
+    for (let high = firstKeys.length; high - leaf > 1;) {
       const middle = leaf + high >>> 1;
-      const known = Math.min(alikeBefore, alikeAfter);
-      const order = keys.compare(leaves[middle]!.ids[0]!, key, known);
-      if (order < 0) {
-        leaf = middle;
-        alikeBefore = -order - 1;
-      } else {
-        high = middle;
-        alikeAfter = order === 0 ? key.headBytes : order - 1;
-      }
+      if (firstKeys[middle]! < key) leaf = middle;
+      else high = middle;
     }
-    const { ids, size } = leaves[leaf]!;
-    let at = 0;
-    for (let high = size; at < high;) {
-      const middle = at + high >>> 1;
-      const known = Math.min(alikeBefore, alikeAfter);
-      const order = keys.compare(ids[middle]!, key, known);
-      if (order < 0) {
-        at = middle + 1;
-        alikeBefore = -order - 1;
-      } else {
-        high = middle;
-        alikeAfter = order === 0 ? key.headBytes : order - 1;
-      }
-    }
-    return { leaf, at };
+    return leaf;
+  }
+
+  #indexOfLeafWith(id: number): number {
+    const before = this.#leafBefore(this.#options.keys.key(id));
+    return this.#leaves.indexOf(this.#leaf(id), before);
   }
 
   /** Moves the second half of a leaf to a new leaf, which it returns. */
   #divide(index: number): Leaf {
     const leaf = this.#leaves[index]!;
     const next = this.#newLeaf();
-    const half = leaf.size >>> 1;
-    for (let at = half; at < leaf.size; at++) {
-      next.insert(next.size, leaf.ids[at]!, leaf.liveMarks.has(at));
-      leaf.liveMarks.set(at, false);
-      this.#setLeaf(leaf.ids[at]!, next);
-    }
-    next.revision = leaf.revision;
-    leaf.size = half;
-    leaf.live -= next.live;
+    leaf.moveHalfTo(next);
+    for (let at = 0; at < next.size; at++) this.#setLeaf(next.ids[at]!, next);
+    this.#firstKeys.splice(index + 1, 0, this.#options.keys.key(next.ids[0]!));
     this.#leaves.splice(index + 1, 0, next);
     this.#liveLeaves.set(index, leaf.live > 0);
     this.#liveLeaves.insert(index + 1, next.live > 0);
@@ -382,7 +338,8 @@ export class KeyOrder {
 
   #newLeaf(): Leaf {
     const all = this.#allLeaves;
-    const leaf = this.#unusedLeaves.pop() ?? new Leaf(all.length);
+    const leaf = this.#unusedLeaves.pop() ??
+      new Leaf(all.length, this.#options.keys);
     leaf.revision = 0;
     return all[leaf.number] = leaf;
   }
@@ -416,6 +373,11 @@ export class KeyOrder {
         assert(leaf.liveMarks.has(at) === isLive(id), `Wrong mark: ${key}`);
         assert(previous === null || previous < key, `Out of order: ${key}`);
         assert(this.#leaf(id) === leaf, `In another leaf: ${key}`);
+        assert(leaf.find(sought.ofString(key)) === at, `Not found: ${key}`);
+        assert(
+          at > 0 || index === 0 || this.#firstKeys[index] === key,
+          `Not first: ${key}`,
+        );
         previous = key;
       }
     }

@@ -3,6 +3,7 @@ import {
   KeyOrder,
   type VisitOptions,
 } from "../../../store/key_index/key_order.ts";
+import { Random } from "../../sim/random.ts";
 import { arenaOf } from "./collisions.ts";
 
 const keyOf = (id: number) => String(id).padStart(8, "0");
@@ -64,4 +65,29 @@ Deno.test("key order: a read doesn't visit the keys that were deleted long ago",
   const past = visited({ liveAt: 5 });
   assertEquals(past.filter((id) => live.includes(id)), live);
   assert(past.length <= live.length + 512, `${past.length} keys visited`);
+});
+
+Deno.test("key order: sorts keys that differ only late, by zeros or by their length", () => {
+  const random = new Random(1);
+  const parts = ["\0", "\0\0\0\0\0", "a", "\xff", "shared/", "x".repeat(130)];
+  const randomKey = () =>
+    Array.from({ length: random.between(1, 7) }, () => random.pick(parts)).join(
+      "",
+    );
+  const keys = [...new Set(Array.from({ length: 6000 }, randomKey))];
+  const order = new KeyOrder({ keys: arenaOf(keys), isLive: () => false });
+  const ids = keys.map((_, at) => at + 1);
+  // Removing these keys empties whole leaves, and changes the first keys of others.
+  const removed = ids.filter((id) => id % 2 === 0 || keys[id - 1]! < "b");
+  for (const id of ids) order.add(id);
+  for (const id of removed) order.delete(id);
+  order.assertInvariants();
+  for (const id of removed) order.add(id);
+  order.assertInvariants();
+  const visited: string[] = [];
+  order.visit(
+    { start: "", end: null },
+    (id) => visited.push(keys[id - 1]!) > 0,
+  );
+  assertEquals(visited, keys.toSorted());
 });
