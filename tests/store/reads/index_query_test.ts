@@ -237,7 +237,8 @@ Deno.test("index queries: large ranges are read, counted and compared in steps",
   ]);
   const { revision } = page;
   const queried = { ...all, last: "", count, revision };
-  assertGreater(countSteps(inView(store, comparing(queried))), 3);
+  const stepsToCompare = () => countSteps(inView(store, comparing(queried)));
+  assertEquals(stepsToCompare(), 1, "nothing has been written since");
   assert(holds(store, queried));
 
   const counting = { ...all, countOnly: true };
@@ -256,6 +257,7 @@ Deno.test("index queries: large ranges are read, counted and compared in steps",
   );
   applyOne(store, put("other"));
   assertGreater(stepsToCount(revision), 3);
+  assertGreater(stepsToCompare(), 3);
 
   const { keysPerStep } = STEP_LIMITS;
   assertGreater(
