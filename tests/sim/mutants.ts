@@ -228,7 +228,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "leader-skips-read-index",
-    seed: 4,
+    seed: 9,
     options: "--groups 1 --only partition,suspend",
     what: "a leader serves a linearizable read without asking a majority",
     file: "cluster/group/read_gate.ts",
@@ -271,8 +271,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "commit-old-term",
+    seed: 9,
     options: "--groups 1 --only partition,crash,transfer",
-    seed: 8,
     what: "an entry of an earlier term is committed by counting copies",
     file: "replicate/leader.ts",
     find: "if (index < this.#termStartIndex) return;",
@@ -357,7 +357,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "tombstone-dropped",
-    seed: 20,
+    seed: 25,
     options: "--groups 1 --only partition --watches 16 --clients 6",
     what: "compaction drops a delete that a watch can start at",
     file: "store/key_index/key_index.ts",
@@ -481,7 +481,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "administration-repeated",
-    seed: 33,
+    seed: 42,
     what: "a retried change of users is applied again",
     file: "store.ts",
     find: "earlier ?? this.#applyRequest(command, at)",

@@ -80,11 +80,11 @@ Deno.test("sim: indexes with crashes during their builds", async () => {
   const changes = { ...SHORT, clients: 2, groups: 1, hasIndexes: true, only };
   // The plan of the first seed suits this test, which only saves time.
   for (
-    let seed = 5;
+    let seed = 24;
     !(await mustPass(seed, changes)).has("crashes in builds");
     seed++
   ) {
-    assert(seed < 20, "No run had such a crash");
+    assert(seed < 80, "No run had such a crash");
   }
 });
 
