@@ -14,6 +14,6 @@ import { TASKS } from "npm:@langchain/langgraph-checkpoint@1.2.3";
 export const later = () => import("npm:@opentelemetry/api@1.9.1");
 console.log(TASKS);
 TS
-deno run -qA main.ts 2>&1 | grep -o ERR_MODULE_NOT_FOUND
+npx -y deno@2.9.3 run -qA main.ts 2>&1 | grep -o ERR_MODULE_NOT_FOUND
 echo 'import {} from "npm:@opentelemetry/api@1.9.1";' >>main.ts
-deno run -qA main.ts
+npx -y deno@2.9.3 run -qA main.ts
