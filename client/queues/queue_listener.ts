@@ -429,7 +429,8 @@ export class QueueListener implements AsyncDisposable {
         startedDeliveries: session.startedDeliveries,
         leave,
       });
-    if (!session.isEmpty) stop(false).catch(() => {});
+    // Without this call, the dropped messages would wait for the handlers of all sessions.
+    if (!session.isEmpty || !this.#pool.isIdle) stop(false).catch(() => {});
     await this.#state.until(() => session.isEmpty || session.isLost);
     // A listener that stops gives up a lease in doubt, which may yet protect its handlers' keys.
     if (this.#stopping.signal.aborted) await this.#handlersEnded();

@@ -116,6 +116,31 @@ clientSteps("tenant_queues", {
     assert(served.indexOf(IN_SECOND) < backlog, served.join());
   },
 
+  async "a listener that stops gives back the job of one shard while a job of another runs"(
+    _,
+    cluster,
+  ) {
+    await using kv = await create(cluster, "stopping", { shards: 2 });
+    const jobs = kv.tenants.queue("jobs");
+    const started = Promise.withResolvers<void>();
+    const ended = Promise.withResolvers<void>();
+    await using listener = await jobs.listen(() => {
+      started.resolve();
+      return ended.promise;
+    });
+    await jobs.of(IN_FIRST).enqueue("");
+    await started.promise;
+    const waiting = jobs.of(IN_SECOND);
+    await waiting.enqueue("");
+    assertEquals((await waiting.status()).running, 1);
+    const stopped = listener.stop();
+    await eventually(
+      "the job's return",
+      async () => (await waiting.status()).ready === 1,
+    ).finally(ended.resolve);
+    await stopped;
+  },
+
   async "a suspect keeps the jobs of other shards from starting"(_, cluster) {
     await using kv = await create(cluster, "suspects", { shards: 2 });
     await using shard = await connect(cluster.addresses, {
