@@ -146,9 +146,8 @@ export class Ticker {
     const nowMs = clock.nowMs();
     const lateMs = nowMs - this.#lastTickMs - this.#sleepTicks * tickMs;
     const count = due > this.#ticksMax ? STALL_TICKS : due;
-    // After a pause, the time beyond the most ticks is dropped for good. `sinceTickMs` hasn't
-    // counted that time, so if later ticks counted it, a lease that was granted meanwhile would end
-    // early.
+    // After a stall, the rest of its time is dropped for good. If later ticks counted that time, a
+    // lease that was granted meanwhile would end early.
     if (due >= this.#ticksMax) this.#lastTickMs = nowMs;
     else this.#lastTickMs += count * tickMs;
     for (let tick = 0; tick < count && !this.#isStopped; tick++) onTick();
