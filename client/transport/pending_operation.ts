@@ -34,6 +34,11 @@ const UPLOAD_MS_PER_MIB = 300;
 const LARGE_BYTES = MIB / 8;
 /** The most time that an attempt gets for that wait. */
 const WAIT_MS_MAX = 30_000;
+/**
+ * On a stream with heartbeats, a silent node gets at most this much of the extra time. Otherwise,
+ * one large write with a long timeout would tie the small calls behind it to a frozen node.
+ */
+const SILENT_EXTRA_MS_MAX = 2400;
 /** A stream counts as dead when a response is this much later than the timeout of its attempt. */
 const GRACE_MS = 200;
 /**
@@ -129,7 +134,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   settled = false;
   /** The length of the part at the start of `encoded` that names the operations to follow. */
   #followedBytes = 0;
-  /** How long the current attempt may take. */
+  /** How long the current attempt may take without a sign of life from the node. */
   #attemptMs = 0;
 
   constructor(fields: PendingFields) {
@@ -218,12 +223,20 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
    * Begins the next attempt: adds the operation to a `PipelineRequest`, with a timeout for the
    * node. `extraMs` is the extra time for a large operation on the stream: this or an earlier one.
    */
-  writeAttempt(writer: Writer, nowMs: number, extraMs: number): void {
-    const attemptMs = extraMs +
-      ATTEMPT_MS * 2 ** Math.min(this.attempts++, 10);
+  writeAttempt(
+    writer: Writer,
+    nowMs: number,
+    { extraMs, usesFetch }: { extraMs: number; usesFetch: boolean },
+  ): void {
+    const plainMs = ATTEMPT_MS * 2 ** Math.min(this.attempts++, 10);
+    const attemptMs = plainMs + extraMs;
     const leftMs = Math.min(attemptMs, this.deadlineMs - nowMs);
     const marginMs = Math.min(MARGIN_MS, leftMs / 4);
-    this.#attemptMs = Math.ceil(attemptMs);
+    // A fetch has no heartbeats that would prolong the attempt.
+    const silentMs = usesFetch
+      ? extraMs
+      : Math.min(extraMs, SILENT_EXTRA_MS_MAX);
+    this.#attemptMs = Math.ceil(plainMs + silentMs);
     this.awaitResponse(nowMs);
     // Only the timeout differs between attempts. It goes in front of the encoded operation, because
     // protobuf merges two encodings that follow each other.

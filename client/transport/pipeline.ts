@@ -407,6 +407,7 @@ export class Pipeline {
       since = Math.min(since ?? pending.since, pending.since);
     }
     this.#inFlight += batch.length;
+    const { usesFetch } = stream.endpoint.connection;
     this.#lastMessage++;
     stream.call.queue((writer) => {
       writePipelineRequest(writer, {
@@ -425,7 +426,8 @@ export class Pipeline {
           stream.uploadDueMs,
           nowMs + pending.extraMs,
         );
-        pending.writeAttempt(writer, nowMs, stream.uploadDueMs - nowMs);
+        const extraMs = stream.uploadDueMs - nowMs;
+        pending.writeAttempt(writer, nowMs, { extraMs, usesFetch });
         this.#checkAtMs = Math.min(this.#checkAtMs, pending.responseDueMs);
       }
     }, bytes);
