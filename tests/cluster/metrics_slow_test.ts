@@ -37,6 +37,8 @@ function readPage(name: string): Promise<string> {
 async function usedLeader(cluster: TestCluster): Promise<string> {
   const { code } = await runOn(cluster, "queue", "add", "a", "1");
   assertEquals(code, 0);
+  const declared = await runOn(cluster, "queue", "pause", "b", "--all-tenants");
+  assertEquals(declared.code, 0);
   const leader = await cluster.leader();
   await cluster.call(leader, "KeyValue.Get", { key: [97] });
   const body = '{"supportedVersions":[3]}';

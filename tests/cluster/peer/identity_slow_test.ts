@@ -22,6 +22,7 @@ import { NodeProcess, type NodeSpec } from "../../../cli/launch/launcher.ts";
 import { parseConfig } from "../../../base/config.ts";
 import { clusterTest, eventually, TestCluster } from "../../harness/cluster.ts";
 import { CLUSTER_NEEDS, directoryTest, needs } from "../../harness/needs.ts";
+import { CLUSTER_VERSION_MIN } from "../../../base/version.ts";
 
 function options(
   directory: string,
@@ -67,7 +68,11 @@ directoryTest("identity: a directory keeps its identity", (root) => {
   );
   assertEquals([founders, incarnation], [nodes, first.incarnation]);
   const member = bootstrap(directory);
-  assertEquals(member, { ...first, memberId: "node1", format: 5 });
+  assertEquals(member, {
+    ...first,
+    memberId: "node1",
+    format: CLUSTER_VERSION_MIN,
+  });
   assertEquals(openIdentity(options(directory)), member);
   const other = openIdentity(options(`${root}/c`));
   assertNotEquals(other.incarnation, first.incarnation);

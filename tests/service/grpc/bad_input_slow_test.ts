@@ -237,7 +237,7 @@ async function pipelineResults(
 
 kindsTest(
   "grpc: invalid keys, values, revisions, leases, transactions and write ids",
-  { nodes: 1, inProcess: true },
+  { nodes: 1, inProcess: true, settings: SMALL_REQUESTS },
   async (cluster, database) => {
     using rpc = await Rpc.open(cluster.address("node1"));
     const metadata = { "dkv-database": database.partOf("bad") };

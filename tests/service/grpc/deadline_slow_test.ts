@@ -164,8 +164,9 @@ clusterSteps("grpc: deadlines", { settings }, {
       }[];
     }>("KeyValue.Pipeline");
     for (const id of others) cluster.freeze(id);
-    const count = 24;
-    const big = new Uint8Array(1_500_000);
+    const count = 100;
+    // Larger messages would wait for their turn, and so never reach the limit.
+    const big = new Uint8Array(200_000);
     for (let id = 0; id < count; id++) {
       const put = { key: bytes(`deadline/big/${id % 2}`), value: big };
       stream.send({ operations: [{ id, timeoutMs: 30_000, put }] });
@@ -193,7 +194,7 @@ clusterSteps("grpc: deadlines", { settings }, {
         else throw new Error(`${error?.code}: ${error?.message}`);
       }
     }
-    assertGreater(done, 8);
+    assertGreater(done, held / 2);
     assert(done <= held);
     stream.cancel();
     await cluster.agreed();
