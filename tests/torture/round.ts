@@ -222,7 +222,6 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
       if (database === DEFAULT) availability.acknowledged(atMs);
     },
   });
-  await stack.use(clientProcesses).start();
   const queues: Jobs[] = [];
   const sharded = names.filter((name) => prefixOf(name) !== "");
   const routes = [
@@ -232,6 +231,8 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
   for (const route of routes) {
     queues.push(stack.use(await Jobs.start(cluster.addresses, route)));
   }
+  // The load comes last, because a listener has only the short time of its lease to start.
+  await stack.use(clientProcesses).start();
   return {
     cluster,
     clientProcesses,
