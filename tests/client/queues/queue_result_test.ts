@@ -19,7 +19,11 @@ async function follow(queue: Queue, run: () => string | Promise<string>) {
     await connected.promise;
     await complete(await run());
   }, quiet);
-  return await queue.result("id", { onProgress: () => connected.resolve() });
+  const onProgress = () => connected.resolve();
+  // After a failed wait, the handler must end, too, or the listener would never stop.
+  return await queue.result("id", { onProgress, timeoutMs: 30_000 }).finally(
+    onProgress,
+  );
 }
 
 clientSteps("queue results", {
