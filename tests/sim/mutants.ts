@@ -1183,8 +1183,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "foreign-queue-used",
-    seed: 19,
-    options: "--splits --only crash --clients 3 --watches 2",
+    test: "tests/store/split_test.ts",
     what: "a shard changes a queue that it has given away",
     file: "store/ownership.ts",
     find: "return checkKey(access.queue, range);",
@@ -1200,8 +1199,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "foreign-past-shown",
-    seed: 14,
-    options: "--splits --only crash --clients 3 --watches 2",
+    test: "tests/store/reads/split_test.ts",
     what: "a read of an old revision shows the keys of the other shard",
     file: "store/ownership.ts",
     find: "revision > 0 && revision < shard.trimmedRevision",
