@@ -508,8 +508,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "new-session-knows-all",
+    seed: 48,
     options: "--groups 1 --only crash,pause",
-    seed: 39,
     what:
       "a client's new session vouches for the writes of its forgotten session",
     file: "store/sessions.ts",
@@ -543,6 +543,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "watch-skips-snapshot",
+    seed: 3,
     options: "--groups 1 --only pause,oneWay --watches 8 --clients 6",
     what: "a watch misses the events covered by a snapshot",
     file: "store/watch.ts",
@@ -551,7 +552,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "log-time-ignored",
-    seed: 51,
+    seed: 82,
     options: "--groups 1 --only partition,crash,transfer",
     what: "a follower ignores the log time in the entries",
     file: "cluster/group/log_clock.ts",
@@ -577,8 +578,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "clock-steps-ignored",
+    seed: 14,
     options: "--only clockJump",
-    seed: 6,
     what: "a time is searched among the stamps of clocks that have jumped",
     file: "store.ts",
     find: "this.#state.shiftMs += stepMs;",
@@ -586,7 +587,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "unchecked-frames",
-    seed: 63,
+    seed: 73,
     options: "--groups 1 --only damage",
     what: "checksums of the journal are not verified",
     file: "cluster/disk/journal_frame.ts",
@@ -791,8 +792,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "records-of-earlier-replica",
+    seed: 13,
     options: "--groups 4 --only move,crashInWrite",
-    seed: 9,
     what: "a new replica continues with the log of a deleted one",
     file: "cluster/disk/replica_storage.ts",
     find: "this.#start = { ...EMPTY_START, frame, voidFrame: frame };",
@@ -800,8 +801,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "move-to-dead-node",
+    seed: 172,
     options: "--groups 4 --only move",
-    seed: 158,
     what: "the balancer waits forever for a new replica on a dead node",
     file: "cluster/balancing.ts",
     find: "report?.voters.includes(id) ?? id !== incoming",
@@ -817,7 +818,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "ready-before-vote",
-    seed: 4,
+    seed: 5,
     options: "--groups 1 --only rollout",
     what: "a replacement is ready before it votes in default",
     file: "cluster/health.ts",
@@ -924,8 +925,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "finish-without-delivery",
+    seed: 55,
     options: "--groups 1 --queues",
-    seed: 46,
     what: "an earlier delivery of a message can complete a later one",
     file: "store/queues/listeners.ts",
     find: " || head.delivery !== delivery)",
@@ -982,8 +983,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "rate-forgotten",
+    seed: 10,
     options: "--groups 1 --queues --only crash",
-    seed: 9,
     what: "a replica that restarts forgets the recent deliveries of a queue",
     file: "store/queues/queue_index.ts",
     find: "this.state = decodeRow(readQueueState, state);",
@@ -992,6 +993,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "message-removal-lost",
+    seed: 2,
     options: "--groups 1 --queues --only crash",
     what: "a finished job stays on disk, and returns after a restart",
     file: "cluster/disk/message_table.ts",
@@ -1164,6 +1166,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "restored-message-overtaken",
+    seed: 2,
     options: "--groups 1 --queues --only crash",
     what:
       "messages that are enqueued after a restore overtake the restored messages",
@@ -1234,7 +1237,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "stale-name-writes",
-    seed: 65,
+    seed: 70,
     options: "--splits --only transfer --clients 3 --watches 0",
     what: "a shard applies the writes of a client that has missed its split",
     file: "store/ownership.ts",
@@ -1355,6 +1358,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "uniqueness-not-checked",
+    seed: 7,
     options: "--groups 1 --indexes",
     what: "a write may take the unique value of another record",
     file: "store/indexes/write_check.ts",
@@ -1363,7 +1367,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "transaction-writes-duplicates",
-    seed: 19,
+    seed: 34,
     options: "--groups 1 --indexes",
     what: "one transaction may give two records the same unique value",
     file: "store/indexes/write_check.ts",
@@ -1389,7 +1393,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "build-accepts-duplicates",
-    seed: 13,
+    seed: 50,
     options: "--groups 1 --indexes",
     what: "a unique index gets ready over duplicates",
     file: "store/indexes/build.ts",
@@ -1424,7 +1428,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "build-forgotten-at-load",
-    seed: 25,
+    seed: 28,
     options: "--groups 1 --indexes --only crash,crashAll",
     what: "after a restart, writes don't update an index that is being built",
     file: "store/indexes/definitions.ts",
@@ -1434,7 +1438,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "indexes-forgotten-at-load",
-    seed: 2,
+    seed: 4,
     options: "--groups 1 --indexes --only crash",
     what: "after a restart, writes update no index",
     file: "store/indexes/definitions.ts",
@@ -1452,7 +1456,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "comparison-ignores-record",
-    seed: 6,
+    seed: 8,
     options: "--groups 1 --indexes",
     what: "a change of a field without an index is no conflict for a query",
     file: "store/reads/index_query.ts",
