@@ -27,7 +27,7 @@ const HEADINGS = [
   "PREFIX",
 ];
 
-/** Which queues to list. By default, a declaration stands for the queues of all its tenants. */
+/** Which queues to list. By default, the list has a declaration instead of its tenants' queues. */
 interface Selection {
   /** Each queue below this prefix. */
   readonly prefix: string | undefined;

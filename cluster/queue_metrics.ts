@@ -90,7 +90,7 @@ export function writeQueueMetrics(
   });
 }
 
-/** Yields the queues with a prefix. A declaration stands for the queues of all its tenants. */
+/** Yields the queues with a prefix. It lists a declaration instead of its tenants' queues. */
 function* queuesIn(
   groups: readonly LedKeys[],
   prefix: string,

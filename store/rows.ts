@@ -217,7 +217,7 @@ export interface Rows {
 export interface SessionsState {
   /**
    * The log index of the latest activity among the clients whose sessions were removed. The store
-   * can't tell who has written up to this index.
+   * no longer knows which clients wrote at or before this index.
    */
   readonly forgottenIndex: number;
   /** The numbers of sessions whose clients haven't closed, and have closed. */

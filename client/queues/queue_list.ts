@@ -19,7 +19,7 @@ import { Queue } from "./queue.ts";
 /** Options of {@linkcode Keyspace.queues}. */
 export interface ListQueuesOptions extends CallOptions {
   /**
-   * Leave out the tenants' queues that {@linkcode Tenants.queues} stands for. It has no effect
+   * Leave out the tenants' queues whose name is in {@linkcode Tenants.queues}. It has no effect
    * unless the user may read all keys. Default: false.
    */
   readonly skipDeclared?: boolean | undefined;

@@ -1,7 +1,7 @@
 /**
- * What a program declares once for all its tenants, and what it does with a tenant as a whole.
+ * Declares indexes and queues for all tenants, and erases single tenants.
  *
- * @see docs/decisions.md#a-placeholder-stands-for-every-tenant
+ * @see docs/decisions.md#one-declaration-covers-every-tenant
  * @module
  */
 

@@ -97,7 +97,7 @@ export function rulesOf(
   };
 }
 
-/** Stands for a record beyond `LIMITS.indexedJsonPartsMax`, which every index refuses. */
+/** Marks a record that exceeds `LIMITS.indexedJsonPartsMax`. Every index refuses that record. */
 const TOO_MANY_PARTS: ParsedRecord = {};
 
 /** Parses a stored value. Returns null if it isn't a JSON object; such a value has no entries. */

@@ -1,11 +1,11 @@
 /**
- * Tenants, and the placeholder that stands for each of them. A tenant is the part of a key before
+ * Tenants, and the placeholder that matches every tenant. A tenant is the part of a key before
  * its first `/`, so all its state is in one shard (`shard_key.ts`).
  *
  * A "declaration" is the prefix of an index, or the path of a queue, with the placeholder instead
  * of a tenant. It belongs to every shard. All keys and paths here are latin1.
  *
- * @see docs/decisions.md#a-placeholder-stands-for-every-tenant
+ * @see docs/decisions.md#one-declaration-covers-every-tenant
  * @module
  */
 
@@ -23,7 +23,7 @@ export function isDeclaration(path: Key): boolean {
   return path.startsWith(EVERY_TENANT);
 }
 
-/** The tenant of a key or path, with its `/`. Empty for a declaration, or if there is no tenant. */
+/** Returns the tenant of a path with its `/`; empty for a declaration or a path without tenant. */
 export function tenantPrefixOf(path: Key): Key {
   const slash = path.indexOf("/");
   return slash <= 0 || isDeclaration(path) ? "" : path.slice(0, slash + 1);

@@ -387,7 +387,7 @@ export class ServerCall extends EventEmitter
    */
   tickHeartbeats(): void {
     if (this.#silentTicks === null || !this.#isRunning || this.#isDone) return;
-    // A client whose message waits for memory must hear of the node before its attempt times out.
+    // While a message waits for memory, send heartbeats sooner, or the client would time out.
     const dueTicks = this.uploads?.isWaiting ? 1 : HEARTBEAT_TICKS;
     if (++this.#silentTicks < dueTicks) return;
     if (!this.#responder.hasRoom(this.#stream, 0)) return;

@@ -3,7 +3,7 @@
  * begins with the first kind of state again. So the last step also finds what programs have written
  * meanwhile, and leaves the tenant empty.
  *
- * @see docs/decisions.md#a-placeholder-stands-for-every-tenant
+ * @see docs/decisions.md#one-declaration-covers-every-tenant
  * @module
  */
 

@@ -7,7 +7,7 @@
  * "sweep" visits all queues of the store, a part in each log entry, and treats the declaration's
  * queues as changed.
  *
- * @see docs/decisions.md#a-placeholder-stands-for-every-tenant
+ * @see docs/decisions.md#one-declaration-covers-every-tenant
  * @module
  */
 

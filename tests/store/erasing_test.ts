@@ -1,4 +1,4 @@
-/** What `eraseTenant` deletes, in which order, and what it leaves alone. */
+/** Tests which state `eraseTenant` deletes, and in which order. */
 
 import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";

@@ -37,7 +37,7 @@ const ONE_A_SECOND = { rateLimit: { count: 1, perMs: 1000 } };
 const queueOf = (tenant: string) => `${tenant}/queue:jobs/`;
 const manyTenants = (length: number) =>
   Array.from({ length }, (_, at) => `t${at}`);
-/** One message for each tenant. A text stands for tenants with one letter. */
+/** One message for each tenant. In a string, each letter is the name of a tenant. */
 const send = (tenants: Iterable<string>, id = "") =>
   Array.from(tenants, (tenant) => enqueue(queueOf(tenant), { id }));
 
