@@ -6,6 +6,7 @@
  */
 
 import { LIMITS } from "../../../base/limits.ts";
+import { DEFAULT } from "../../../store/catalogue.ts";
 import { activeSessionsMax } from "../../../store/sessions.ts";
 import type { SimReplica } from "../replica.ts";
 import { must } from "../violation.ts";
@@ -15,15 +16,19 @@ const CALLS_PER_CLIENT = 60;
 
 /** Checks a replica after a cycle. */
 export function checkBounds(replica: SimReplica, clients: number): void {
-  const { cluster: { clock, plan }, process } = replica.machine;
-  const { pending, quiescence, store, watchers } = replica.group!;
+  const { cluster: { clock, config, plan }, process } = replica.machine;
+  const { id, pending, quiescence, store, watchers } = replica.group!;
   const { sessions, leases } = store.metrics;
   const sessionsMax = activeSessionsMax(LIMITS.sessionsMax, store.state.shard);
   const calls = pending.proposals + pending.reads;
   const bytes = pending.proposalBytes;
-  // After a pause, a process gets all requests at once and needs some time to finish them.
-  const wasPaused =
-    clock.nowMs < process!.pausedUntilMs + 2 * plan.client.timeoutMs;
+  // After a pause, a process gets all requests at once and needs some time to finish them. The
+  // operator's changes of the catalogue have the node's own timeout.
+  const timeoutMs = Math.max(
+    plan.client.timeoutMs,
+    id === DEFAULT ? config.settings.requestTimeoutMs : 0,
+  );
+  const wasPaused = clock.nowMs < process!.pausedUntilMs + 2 * timeoutMs;
   const bounds: readonly [name: string, count: number, max: number][] = [
     ["proposals", pending.proposals, LIMITS.pendingProposalsMax],
     ["bytes of proposals", bytes, LIMITS.pendingProposalBytesMax],
