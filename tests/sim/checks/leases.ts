@@ -10,8 +10,8 @@ import { must } from "../violation.ts";
 
 /** One tick can be late, so that two follow each other closely. */
 const SLACK_TICKS = 1;
-/** As in `cluster/ticker.ts`. */
-const CATCH_UP_TICKS_MAX = 2;
+/** A long jump counts as this many ticks, like a stall in `cluster/ticker.ts`. */
+const STALL_TICKS = 2;
 
 /**
  * The skew of clocks, what `cluster/group/wall_clock.ts` tolerates, and a jump that leaves readings
@@ -91,7 +91,7 @@ export class LeaseTimes {
     const { fastestPerMille, tickMs } = this.#options;
     const lastedMs = this.#clock.nowMs - held.renewedMs;
     const jumps = this.#jumps.filter((atMs) => atMs >= held.renewedMs).length;
-    const slackTicks = SLACK_TICKS + jumps * CATCH_UP_TICKS_MAX;
+    const slackTicks = SLACK_TICKS + jumps * STALL_TICKS;
     const leastMs = Math.floor(held.ttlMs * 1000 / fastestPerMille) -
       slackTicks * tickMs;
     must(
