@@ -2,7 +2,7 @@
  * A map that knows which entry was set longest ago, and forgets that entry when it is full.
  *
  * A linked list keeps the order. The order of a `Map` would need a delete before each insertion,
- * and V8 passes all deleted copies of a key to insert it. Beside 10,000 other keys, a busy key
+ * and V8 scans all deleted copies of a key to insert it. Beside 10,000 other keys, a busy key
  * would take up to 20 µs.
  *
  * @module

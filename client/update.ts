@@ -119,7 +119,8 @@ class Update {
     const limits = deadline.left();
     const { handedOver } = place;
     if (handedOver !== undefined) return handedOver;
-    // A stall counts as part of the read, so that an outage fails the update after one timeout.
+    // The time for which the queue has stood still counts toward the timeout of the read.
+    // Otherwise, an outage would take more than one timeout to fail the update.
     const stalledMs = Math.min(
       place.stalledMs(performance.now()),
       stalledMsMax,

@@ -26,8 +26,9 @@ import { watchDeadlines } from "./transport/deadline_watcher.ts";
  * One in this many updates gives way: it lets the client's calls that have lost a conflict on the
  * key go first, and then reads the key, which leaves a gap for other clients. A queue that never
  * runs empty could otherwise keep all transactions and asynchronous functions from committing.
- * Another client's transaction has to hit such a gap with one of the few dozen attempts that fit
- * into its timeout, so the gaps must not be much rarer.
+ * Another client's transaction has to hit such a gap with one of the attempts that fit into its
+ * timeout, so the gaps must not be much rarer. A gap lasts one round trip, which is too short for
+ * a transaction that does more between its read of the key and its commit.
  */
 const GIVE_WAY_EVERY = 10;
 
@@ -46,7 +47,7 @@ interface UpdateQueue {
   requestedMs: number;
   /** How long the latest successful request took. */
   roundTripMs: number;
-  /** When an update last left the front with a known `state`, by `performance.now()`. */
+  /** When the running update last left after a successful request, by `performance.now()`. */
   advancedMs: number;
 }
 
@@ -91,7 +92,7 @@ export class QueuePlace {
     return this.#ticket <= coveredTicket && !this.givesWay ? state : undefined;
   }
 
-  /** See {@linkcode GIVE_WAY_EVERY}. */
+  /** True if this update must let other calls go first: see {@linkcode GIVE_WAY_EVERY}. */
   get givesWay(): boolean {
     return this.#ticket % GIVE_WAY_EVERY === 0 && this.isFirst;
   }

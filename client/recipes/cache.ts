@@ -418,7 +418,7 @@ export class Cache implements Disposable {
 
   /**
    * Forgets the entry and the read of a key that has changed. The key stays in the map until an
-   * eviction: V8 passes all deleted copies of a key to insert it, so in a large cache, a busy key
+   * eviction: V8 scans all deleted copies of a key to insert it, so in a large cache, a busy key
    * would get slower with each change.
    */
   #empty(name: string): void {
