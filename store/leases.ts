@@ -24,7 +24,7 @@ import type { GrantRequest } from "../proto/generated/kvstore.ts";
 import type { LogPosition } from "./command.ts";
 import type { LeaseRow, Rows } from "./rows.ts";
 import type { Digest } from "./digest.ts";
-import { SegmentedMap } from "./segmented_map.ts";
+import { SegmentedMap } from "../base/segmented_map.ts";
 import type { StoreLimits } from "./limits.ts";
 
 /**

@@ -8,6 +8,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { SegmentedMap } from "../../base/segmented_map.ts";
 import { after } from "../../base/timer.ts";
 import { type CallOptions, checkBytes } from "../arguments.ts";
 import { closedError } from "../transport/connections.ts";
@@ -48,10 +49,13 @@ export class Mirror implements Disposable {
   readonly #bytesMax: number;
   #bytes = 0;
   readonly #feeds: Feeds;
-  /** Each entry with the feed of its shard, by the name of the key. */
-  readonly #items = new Map<string, { entry: Entry; feed: Feed }>();
+  /**
+   * Each entry with the feed of its shard, by the name of the key. In a large `Map`, a key that
+   * comes and goes would get slower with each change.
+   */
+  readonly #items = new SegmentedMap<string, { entry: Entry; feed: Feed }>();
   /** The names of the keys with a TTL. */
-  readonly #expiring = new Set<string>();
+  readonly #expiring = new SegmentedMap<string, true>();
   /**
    * The names of the keys whose TTL couldn't be read again. It may have been renewed, so the mirror
    * counts as stale while there are any.
@@ -73,7 +77,8 @@ export class Mirror implements Disposable {
       prepare: () => this.#renew(),
       handOver: (feed, heirOf) => {
         this.#refusals.delete(feed);
-        for (const item of this.#items.values()) {
+        for (const name of this.#items.keys()) {
+          const item = this.#items.get(name)!;
           if (item.feed !== feed) continue;
           item.feed = heirOf(requests.prefix.add(item.entry.keyBytes));
         }
@@ -140,7 +145,7 @@ export class Mirror implements Disposable {
   /** Returns all entries, in key order. Throws like {@linkcode Mirror.get}. */
   list(): Entry[] {
     this.#checkAccess();
-    return [...this.#items.keys()].sort()
+    return this.#items.keys().sort()
       .map((name) => this.#items.get(name)!.entry)
       .filter((entry) => this.#isAlive(entry));
   }
@@ -203,8 +208,8 @@ export class Mirror implements Disposable {
   }
 
   #forget(feed: Feed): void {
-    for (const [name, item] of this.#items) {
-      if (item.feed === feed) this.#set(name, null);
+    for (const name of this.#items.keys()) {
+      if (this.#items.get(name)!.feed === feed) this.#set(name, null);
     }
   }
 
@@ -213,11 +218,11 @@ export class Mirror implements Disposable {
     if (old !== undefined) this.#bytes -= bytesOf(name, old.entry);
     this.#expiring.delete(name);
     this.#unverified.delete(name);
-    if (item === null) return void this.#items.delete(name);
+    if (item === null) return this.#items.delete(name);
     this.#bytes += bytesOf(name, item.entry);
     this.#items.set(name, item);
     if (item.entry.expiresAtMs === null) return;
-    this.#expiring.add(name);
+    this.#expiring.set(name, true);
     this.#renewBy(this.#renewalOf(name));
   }
 
@@ -240,11 +245,11 @@ export class Mirror implements Disposable {
     this.#renewAtMs = -Infinity; // No timer begins another round meanwhile.
     const nowMs = performance.now();
     await this.#reread(
-      [...this.#expiring].filter((name) => this.#renewalOf(name) <= nowMs),
+      this.#expiring.keys().filter((name) => this.#renewalOf(name) <= nowMs),
     );
     this.#renewAtMs = Infinity;
     this.#renewBy(
-      [...this.#expiring].map((name) => this.#renewalOf(name))
+      this.#expiring.keys().map((name) => this.#renewalOf(name))
         .reduce((min, atMs) => Math.min(min, atMs), Infinity),
     );
   }

@@ -20,7 +20,7 @@ import {
 import { QueueGroups } from "./queue_groups.ts";
 import { QueueIndex } from "./queue_index.ts";
 import { TenantLines } from "./tenant_lines.ts";
-import { SegmentedMap } from "../segmented_map.ts";
+import { SegmentedMap } from "../../base/segmented_map.ts";
 
 /** About how much memory the index of a queue takes, besides its messages and its name. */
 const QUEUE_OVERHEAD_BYTES = 2700;
@@ -67,7 +67,8 @@ export class MessageHeads {
   readonly #wakes = newSortedSet<Wake>((a, b) =>
     a.atMs - b.atMs || compareTexts(a.queue.queue, b.queue.queue)
   );
-  readonly #wakeOf = new Map<QueueIndex, Wake>();
+  /** The items of `#wakes`, by the name of their queue. */
+  readonly #wakeOf = new SegmentedMap<Key, Wake>();
 
   /** The index of a queue; undefined unless the queue is open. */
   queue(name: Key): QueueIndex | undefined {
@@ -121,18 +122,18 @@ export class MessageHeads {
     this.lines.file(queue);
     this.groups.markChanged(queue);
     const atMs = queue.state.wakeAtMs;
-    if (atMs === (this.#wakeOf.get(queue)?.atMs ?? 0)) return;
+    if (atMs === (this.#wakeOf.get(queue.queue)?.atMs ?? 0)) return;
     this.#unfileWake(queue);
     if (atMs === 0) return;
     const wake = { atMs, queue };
     this.#wakes.set(wake, undefined);
-    this.#wakeOf.set(queue, wake);
+    this.#wakeOf.set(queue.queue, wake);
   }
 
   #unfileWake(queue: QueueIndex): void {
-    const wake = this.#wakeOf.get(queue);
+    const wake = this.#wakeOf.get(queue.queue);
     if (wake !== undefined) this.#wakes.delete(wake);
-    this.#wakeOf.delete(queue);
+    this.#wakeOf.delete(queue.queue);
   }
 
   /** The queues that wait for a time, in the order of these times. */

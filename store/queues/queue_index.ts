@@ -28,7 +28,7 @@ import {
   type SortedSet,
 } from "./head.ts";
 import { ListenerLoads } from "./listener_loads.ts";
-import { SegmentedMap } from "../segmented_map.ts";
+import { SegmentedMap } from "../../base/segmented_map.ts";
 
 /**
  * A queue's age is the longest wait among the first ready messages of its priorities. Only this

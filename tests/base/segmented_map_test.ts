@@ -1,7 +1,7 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
-import { SegmentedMap } from "../../store/segmented_map.ts";
+import { SegmentedMap } from "../../base/segmented_map.ts";
 
 Deno.test("segmented_map: agrees with a Map", () => {
   const key = fc.oneof(
@@ -29,6 +29,8 @@ Deno.test("segmented_map: agrees with a Map", () => {
       source: typeof map | typeof model,
     ) => [source.size, ...changes.map(([id]) => source.get(id))];
     assertEquals(contentOf(map), contentOf(model));
+    assertEquals(new Set(map.keys()), new Set(model.keys()));
+    assertEquals(map.keys().length, model.size);
     map.clear();
     assertEquals(contentOf(map), contentOf(new Map()));
   }));

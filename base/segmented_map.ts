@@ -1,9 +1,9 @@
 /**
  * A map for millions of keys, which avoids two slow cases of V8's `Map`.
  *
- * A `Map` copies all its entries in one step whenever it doubles, which stalls the node for a tenth
- * of a second at half a million entries. It also holds at most 2^24. So beyond a certain size, new
- * keys are spread over many small maps, the _segments_.
+ * A `Map` copies all its entries in one step whenever it doubles, which stalls a program for a
+ * tenth of a second at half a million entries. It also holds at most 2^24. So beyond a certain
+ * size, new keys are spread over many small maps, the _segments_.
  *
  * A `Map` also leaves each deleted entry in the chain of its hash until it rebuilds its table,
  * which a large map rarely does. Beside a million other keys, a key that was deleted and inserted
@@ -71,6 +71,17 @@ export class SegmentedMap<
       if (entries.get(emptied) === undefined) entries.delete(emptied);
     }
     if (this.#size === 0) this.#segments = null;
+  }
+
+  /** A copy of all keys, in no particular order. */
+  keys(): Key[] {
+    const keys: Key[] = [];
+    const collect = (value: Value | undefined, key: Key) => {
+      if (value !== undefined) keys.push(key);
+    };
+    this.#first.forEach(collect);
+    this.#segments?.forEach((segment) => segment.forEach(collect));
+    return keys;
   }
 
   clear(): void {
