@@ -27,7 +27,7 @@ import type { Deadline } from "./transport/deadline.ts";
  * @internal
  */
 export interface Contested {
-  /** The names of the keys. */
+  /** The names of the keys, and of the keys that the attempt has read and its client updates. */
   readonly keys: readonly string[];
   /** The ranges that the attempt has listed or counted, and in which it has changed a key. */
   readonly ranges?: readonly Span[];

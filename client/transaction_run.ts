@@ -179,14 +179,20 @@ export class TransactionRun {
     this.atomic = new Atomic((request) => commit(request, deadline.left()));
   }
 
-  /** The keys and ranges that this run has both read and written. */
+  /**
+   * The keys and ranges that this run has both read and written. A key that the run has only read
+   * counts while its client updates that key, because the updates would otherwise never give way.
+   */
   get contested(): Contested {
-    const written = [...this.#writes.keys(), ...this.#increments.keys()];
+    const { updateQueues } = this.requests.shards;
     const isChanged = (span: Span) =>
       this.#byName.count(span) > 0 ||
       this.#cleared.some((deleted) => overlap(span, deleted));
     return {
-      keys: written.filter((name) => this.#reads.has(name)),
+      keys: [...this.#reads.keys()].filter((name) =>
+        this.#writes.has(name) || this.#increments.has(name) ||
+        updateQueues.has(name)
+      ),
       ranges: this.#listed.filter(isChanged),
     };
   }

@@ -179,6 +179,12 @@ clientSteps("hot key", {
           tx.put("n", plusOne((await tx.get("n"))!.value))
         );
       }
+      await kv.transaction(async (tx) => {
+        const { value } = (await tx.get("n"))!;
+        // These round trips take longer than any gap between the updates.
+        for (let trips = 0; trips < 10; trips++) await other.put("x", value);
+        tx.put("copy", value);
+      });
     } finally {
       isDone = true;
     }
