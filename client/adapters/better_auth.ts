@@ -7,8 +7,9 @@
 
 // The library isn't in `imports.json`, from which every task would download it.
 // deno-lint-ignore-file no-import-prefix
-// Deno 2.9.3 fails to find the library if its optional peer is imported only dynamically, as the
-// client does. The empty import makes Deno resolve both together; the npm package leaves it out.
+// `@opentelemetry/api` is an optional peer of the library. Deno 2.9.3 fails to find the library if
+// a program imports that peer only dynamically, as dkv's client does. This empty import avoids the
+// failure; the npm package leaves it out.
 import {} from "@opentelemetry/api";
 import { tryGetCurrentAuthEndpointContext } from "npm:@better-auth/core@^1.7.30/context";
 import {
@@ -22,6 +23,7 @@ import {
   type DBAdapterInstance,
   type DBTransactionAdapter,
 } from "npm:@better-auth/core@^1.7.30/db/adapter";
+import { generateId } from "npm:@better-auth/core@^1.7.30/utils/id";
 import type { Tx } from "../client.ts";
 import {
   type AdapterOptions,
@@ -64,7 +66,12 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
     };
     const adapterIn = (tx?: Tx) =>
       createAdapterFactory({
-        config: { adapterId: "dkv", transaction: tx ? false : transaction },
+        config: {
+          adapterId: "dkv",
+          transaction: tx ? false : transaction,
+          customTransformInput: ({ data, fieldAttributes }) =>
+            fieldAttributes.type === "date" ? toDates(data) : data,
+        },
         adapter: (helpers) => new Statements(open, { helpers, tx }),
       })(authOptions);
     async function transaction<Result>(
@@ -131,12 +138,22 @@ function saveResponse(): () => void {
   };
 }
 
+/** Parses the dates of a filter, which are text if the filter comes from the query of a URL. */
+function toDates(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(toDates);
+  return typeof value === "string" ? new Date(value) : value;
+}
+
 type Helpers = Parameters<AdapterFactoryCustomizeAdapterCreator>[0];
 type Call<Name extends Exclude<keyof CustomAdapter, "options">> = Parameters<
   NonNullable<CustomAdapter[Name]>
 >[0];
 
-/** The calls of Better Auth, in one of its transactions or outside. It does the joins itself. */
+/**
+ * Runs the queries and writes of Better Auth, in one of its transactions or outside. Better Auth
+ * does the joins itself. It has fallbacks for `incrementOne` and `consumeOne`, too, but these give
+ * up if other requests change the row meanwhile.
+ */
 class Statements implements CustomAdapter {
   readonly #open: () => Promise<Database>;
   readonly #helpers: Helpers;
@@ -179,9 +196,10 @@ class Statements implements CustomAdapter {
   }
 
   async create<T>({ model, data }: Call<"create">): Promise<T> {
-    const { generateId } = this.#helpers.options.advanced?.database ?? {};
+    const { advanced } = this.#helpers.options;
+    const isSerial = advanced?.database?.generateId === "serial";
     const id = data.id ??
-      await (await this.#open()).newId(model, generateId === "serial");
+      (isSerial ? await (await this.#open()).nextSerial(model) : generateId());
     const row = { ...data, id };
     return await this.#write(model, (table, tx) => table.insert(row, tx)) as T;
   }

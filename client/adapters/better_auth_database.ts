@@ -14,14 +14,11 @@ export type Change = (where: Filter, tx: Tx) => Promise<readonly Row[]>;
 
 /** The most matches that `changeInBatches` changes in one transaction. */
 const BATCH_ROWS = 500;
-/** A long build must not hold up the transactions that don't need its index. */
-const BUILD_WAIT_MS = 5000;
 
 /** The tables below one prefix. */
 export class Database {
   readonly #keys: Keyspace;
   readonly #timeoutMs: number;
-  readonly #schemas: readonly TableSchema[];
   readonly #tables = new Map<string, Table>();
   /** The last write that has joined each transaction. */
   readonly #lastWrites = new WeakMap<Tx, Promise<unknown>>();
@@ -34,43 +31,31 @@ export class Database {
   ) {
     this.#keys = keys;
     this.#timeoutMs = options.timeoutMs;
-    this.#schemas = options.schemas;
     const tables = this.#tables;
     for (const schema of options.schemas) {
       tables.set(schema.name, new Table(schema, { keys, tables }));
     }
   }
 
-  /** Better Auth has checked that the table exists. */
+  /** The table with this name. Better Auth has already refused unknown names. */
   table(name: string): Table {
     return this.#tables.get(name)!;
   }
 
   /**
    * Tries once to create all indexes. A transaction that finds an index missing runs again, so the
-   * first sign-up would repeat its hooks. An error is left to the calls that need the index.
+   * first sign-up would otherwise repeat its hooks.
    */
   async untilIndexed(): Promise<void> {
-    this.#indexed ??= Promise.allSettled(
-      this.#schemas.flatMap(({ prefix, indexes }) =>
-        Object.entries(indexes).map(([name, index]) =>
-          this.#keys.indexes.create({ prefix, name, ...index }, {
-            timeoutMs: BUILD_WAIT_MS,
-          })
-        )
-      ),
+    this.#indexed ??= Promise.all(
+      Array.from(this.#tables.values(), (table) => table.prepareIndexes()),
     );
     await this.#indexed;
   }
 
-  /** An id for a row to which Better Auth has given none. Serial ids may have gaps, as in SQL. */
-  async newId(table: string, isSerial: boolean): Promise<number | string> {
-    if (isSerial) {
-      return await this.#keys.increment(`${encodeURIComponent(table)}:serial`);
-    }
-    const bytes = crypto.getRandomValues(new Uint8Array(16));
-    return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0"))
-      .join("");
+  /** The next id of a table with serial ids. They may have gaps, as in SQL. */
+  nextSerial(table: string): Promise<number> {
+    return this.#keys.increment(`${encodeURIComponent(table)}:serial`);
   }
 
   /**

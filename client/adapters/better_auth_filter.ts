@@ -44,7 +44,7 @@ type Scalar = string | number | boolean | Date;
 /** The most values that a query takes in `anyOf`. */
 const ALTERNATIVES_MAX = 1000;
 
-/** @throws {TypeError} for an unknown operator. */
+/** True if a row meets a filter. @throws {TypeError} for an unknown operator. */
 export function matches(row: Row, filter: Filter): boolean {
   const alternatives = filter.filter(({ connector }) => connector === "OR");
   return filter.every((part) => part.connector === "OR" || meets(row, part)) &&
@@ -155,7 +155,10 @@ function alternativesOf(values: (Scalar | null)[]): IndexRange<unknown[]>[] {
   return queries;
 }
 
-/** The range to which a filter limits a column, or no range if no value fits; else undefined. */
+/**
+ * A list with the query for the range to which a filter limits a column. The list is empty if the
+ * bounds contradict each other. Undefined if the filter has no bound for the column.
+ */
 function rangesOf(
   filter: Filter,
   column: string,

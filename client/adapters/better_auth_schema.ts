@@ -19,7 +19,6 @@ interface Model {
 }
 
 interface Field {
-  readonly type: unknown;
   readonly fieldName?: string | undefined;
   readonly unique?: boolean | undefined;
   readonly index?: boolean | undefined;
@@ -35,8 +34,7 @@ export interface TableSchema {
   readonly prefix: string;
   /** A row in which each column is null. */
   readonly nulls: Row;
-  readonly dateColumns: readonly string[];
-  /** By name. */
+  /** The indexes of the table, by their names. */
   readonly indexes: Readonly<Record<string, TableIndex>>;
   /** The foreign keys of this table. */
   readonly references: readonly ForeignKey[];
@@ -50,7 +48,7 @@ export interface ForeignKey {
   readonly column: string;
   readonly parent: string;
   readonly target: string;
-  /** As in SQL, in lower case. */
+  /** What the delete of a parent's row does: `cascade`, `set null`, or another action of SQL. */
   readonly onDelete: string;
 }
 
@@ -68,6 +66,8 @@ const UNDECLARED_LOOKUPS: Readonly<Record<string, readonly string[][]>> = {
 };
 
 /**
+ * Returns a table for each model.
+ *
  * @throws {TypeError} if an indexed column has a dot in its name, which an index takes as a path.
  */
 export function tablesOf(schema: Schema): TableSchema[] {
@@ -79,10 +79,6 @@ export function tablesOf(schema: Schema): TableSchema[] {
       name,
       prefix: `${encodeURIComponent(name)}/`,
       nulls: Object.fromEntries(fields.map((field) => [column(field), null])),
-      dateColumns: fields.filter((field) =>
-        model.fields[field]!.type === "date"
-      )
-        .map(column),
       indexes: indexesOf(model, UNDECLARED_LOOKUPS[key] ?? []),
       references: foreignKeys.filter(({ table }) => table === name),
       referrers: foreignKeys.filter(({ parent }) => parent === name),

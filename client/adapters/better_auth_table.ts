@@ -24,6 +24,8 @@ export interface FindOptions {
   readonly sortBy?: { field: string; direction: "asc" | "desc" } | undefined;
 }
 
+/** How long `prepareIndexes` waits. A long build must not hold up calls that need no new index. */
+const BUILD_WAIT_MS = 5000;
 const PRIMARY_KEY = { fields: ["id"], unique: true };
 /** Better Auth recognizes errors by PostgreSQL's codes. */
 const SQL_CODES = { foreignKey: "23503", unique: "23505" };
@@ -49,17 +51,27 @@ export class Table {
     this.#tables = tables;
   }
 
+  /**
+   * Queries each index, which makes the view create it if necessary, and wait for its build. Errors
+   * are left to the calls that need the index.
+   */
+  async prepareIndexes(): Promise<void> {
+    const queries = Object.keys(this.#schema.indexes).map((name) =>
+      this.#view.by(name).get([null], { timeoutMs: BUILD_WAIT_MS })
+    );
+    await Promise.allSettled(queries);
+  }
+
   /** Iterates over the first matching rows, in no particular order. A missing column is null. */
   async *rows(
     where: Filter,
     { tx, limit = Infinity }: Pick<FindOptions, "tx" | "limit"> = {},
   ): AsyncGenerator<Row> {
     if (limit <= 0) return;
-    const filter = this.#withDates(where);
-    for (const records of await this.#candidates(filter, { tx, limit })) {
+    for (const records of await this.#candidates(where, { tx, limit })) {
       for await (const { value } of records) {
         const row = value && { ...this.#schema.nulls, ...value };
-        if (row === null || !matches(row, filter)) continue;
+        if (row === null || !matches(row, where)) continue;
         yield row;
         if (--limit <= 0) return;
       }
@@ -86,7 +98,7 @@ export class Table {
   async count(where: Filter, tx?: Tx): Promise<number> {
     const view = tx ? this.#view.in(tx) : this.#view;
     if (where.length === 0) return await view.count();
-    const plan = planOf(this.#withDates(where), this.#schema.indexes);
+    const plan = planOf(where, this.#schema.indexes);
     if (plan?.isExact) return await view.by(plan.name).count(plan.queries[0]);
     let count = 0;
     for await (const _ of this.rows(where, { tx })) count++;
@@ -150,7 +162,10 @@ export class Table {
     return rows;
   }
 
-  /** Lists that have the first `limit` matches: by their keys, from an index, or from a scan. */
+  /**
+   * Returns lists of rows that include the first `limit` matches of a filter, and perhaps other
+   * rows. It reads them by their ids if it can, else from an index, and else scans the table.
+   */
   async #candidates(
     filter: Filter,
     { tx, limit }: { tx: Tx | undefined; limit: number },
@@ -165,7 +180,7 @@ export class Table {
     const first = (plan?.isExact ?? filter.length === 0) ? { limit } : {};
     if (plan === undefined) return [view.list(first)];
     const index = view.by(plan.name);
-    // Each session check takes this way, because a get costs less CPU time than a list.
+    // A get costs less CPU time than a list, and each check of a session looks up one row.
     if (first.limit === 1) {
       return [[{ value: await index.get(plan.queries[0]!.equals!) }]];
     }
@@ -197,18 +212,5 @@ export class Table {
       if (await this.#tables.get(parent)!.count(referred, tx) > 0) continue;
       throw violation("foreignKey", `${name}.${column} refers to no ${parent}`);
     }
-  }
-
-  /** A filter from the query of a URL has its dates as text. */
-  #withDates(filter: Filter): Filter {
-    const toDate = (value: unknown): unknown => {
-      if (Array.isArray(value)) return value.map(toDate);
-      return typeof value === "string" ? new Date(value) : value;
-    };
-    return filter.map((condition) =>
-      this.#schema.dateColumns.includes(condition.field)
-        ? { ...condition, value: toDate(condition.value) }
-        : condition
-    );
   }
 }

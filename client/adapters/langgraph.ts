@@ -16,8 +16,9 @@
 
 // The library isn't in `imports.json`, from which every task would download it.
 // deno-lint-ignore-file no-import-prefix
-// Deno 2.9.3 fails to find the library if its optional peer is imported only dynamically, as the
-// client does. The empty import makes Deno resolve both together; the npm package leaves it out.
+// `@opentelemetry/api` is an optional peer of the library. Deno 2.9.3 fails to find the library if
+// a program imports that peer only dynamically, as dkv's client does. This empty import avoids the
+// failure; the npm package leaves it out.
 import {} from "@opentelemetry/api";
 import {
   BaseCheckpointSaver,
