@@ -116,6 +116,19 @@ export class Table {
   /** Replaces a row that `tx` has read. @throws {Error} with the code 23503 or 23505. */
   async replace(old: Row, { row, tx }: { row: Row; tx: Tx }): Promise<Row> {
     await this.#checkConstraints(row, { old, tx });
+    for (const { table, column, target } of this.#schema.referrers) {
+      if (compare(row[target], old[target]) === 0) continue;
+      const referring = [{
+        field: column,
+        operator: "in",
+        value: [old[target]],
+      }];
+      if (await this.#tables.get(table)!.count(referring, tx) === 0) continue;
+      throw violation(
+        "foreignKey",
+        `${table}.${column} refers to the old ${target}`,
+      );
+    }
     const view = this.#view.in(tx);
     if (row.id !== old.id) await view.delete(`${old.id}`);
     return await view.put(`${row.id}`, row);

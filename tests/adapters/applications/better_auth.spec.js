@@ -2,9 +2,9 @@
 
 import { isUniqueViolation } from "@better-auth/core/db/internal";
 import { connect } from "@dkv/client";
-import { dkvSecondaryStorage } from "@dkv/client/better-auth";
+import { dkvAdapter, dkvSecondaryStorage } from "@dkv/client/better-auth";
 import { organization } from "better-auth/plugins/organization";
-import { afterAll, expect, test } from "vitest";
+import { afterAll, expect, onTestFinished, test } from "vitest";
 import { PASSWORD, startAuth, times } from "./application.js";
 
 const client = await connect(undefined, {
@@ -160,6 +160,20 @@ test("a foreign key needs its row, and can become null or forbid a delete", asyn
     owner: "ann",
     reader: null,
   }]);
+});
+
+test("a value can't change while a foreign key refers to it", async () => {
+  const { adapter, fill } = await withItems({
+    owner: { type: "string", references: { model: "user", field: "email" } },
+  });
+  await fill("user", [{ id: "ann", email: "a" }, { id: "bob", email: "b" }]);
+  await fill("item", [{ id: "1", owner: "a" }]);
+  const change = (id, update) =>
+    adapter.update({ model: "user", where: [is("id", id)], update });
+  await change("ann", { name: "Ann", email: "a" });
+  await change("bob", { email: "c" });
+  await expect(change("ann", { email: "d" })).rejects
+    .toMatchObject({ code: "23503" });
 });
 
 test("10,500 matches are changed, but not in one transaction", async () => {
@@ -373,6 +387,45 @@ test.each([
       await find("plain"),
     );
   }));
+});
+
+test("rows and indexes outlast a change of the schema", async () => {
+  const prefix = `${crypto.randomUUID()}/`, model = "user";
+  const release = async (additionalFields) => {
+    const database = dkvAdapter({ client, prefix });
+    return (await startAuth(client, { database, user: { additionalFields } }))
+      .adapter;
+  };
+  const user = (email) => ({ model, data: { email, phone: "1" } });
+  const first = await release({ phone: { type: "string", unique: true } });
+  await first.create(user("a"));
+  const second = await release({
+    phone: { type: "string" },
+    plan: { type: "string", defaultValue: "free" },
+  });
+  expect(await second.findMany({ model })).toMatchObject([{ plan: null }]);
+  await expect(second.create(user("b"))).rejects
+    .toMatchObject({ code: "UNIQUE_VIOLATION" });
+  await client.indexes.drop({ prefix: `${prefix}user/`, name: "phone" });
+  await second.create(user("b"));
+});
+
+test("the documented prefix keeps the indexes of tenants off the tables", async () => {
+  const indexes = { name: { unique: true } };
+  await client.databases.create("tenants");
+  const kv = await connect(undefined, { database: "tenants" });
+  onTestFinished(() => kv.close());
+  await kv.tenants.json("user/", undefined, { indexes }).ready();
+  const addNamesakes = async (options) => {
+    const database = dkvAdapter({ client: kv, ...options });
+    const { adapter } = await startAuth(kv, { database });
+    for (const email of ["a", "b"]) {
+      await adapter.create({ model: "user", data: { name: "Ann", email } });
+    }
+  };
+  await addNamesakes({ prefix: "_login/auth/" });
+  await expect(addNamesakes({})).rejects
+    .toMatchObject({ code: "UNIQUE_VIOLATION" });
 });
 
 test("the secondary storage keeps sessions, tokens and counters", async () => {
