@@ -30,12 +30,17 @@ const app = express().use(session({
   saveUninitialized: false,
 }));
 
-app.post("/login/:shop/:user", ({ session, params }, response) => {
-  if (!/^\w+$/.test(params.shop)) return response.status(400).send("Invalid shop\n");
-  // Without "shop-", a shop could choose the prefix of the sessions or of the cache as its name.
-  session.shop = `shop-${params.shop}`;
-  session.user = params.user; // A real shop would check a password here.
-  response.send(`Hello, ${session.user}\n`);
+app.post("/login/:shop/:user", (request, response, next) => {
+  const { shop, user } = request.params; // A real shop would check a password here.
+  if (!/^\w+$/.test(shop)) return response.status(400).send("Invalid shop\n");
+  // Each login gets a new cookie. Otherwise, whoever knows the old cookie would be logged in, too.
+  request.session.regenerate((error) => {
+    if (error) return next(error);
+    // Without "shop-", a shop could choose the prefix of the sessions or of the cache as its name.
+    request.session.shop = `shop-${shop}`;
+    request.session.user = user;
+    response.send(`Hello, ${user}\n`);
+  });
 });
 
 app.get("/prices/:item", async ({ params: { item } }, response) => {

@@ -102,8 +102,13 @@ function onBun(file: string): string[] {
 }
 
 /** Logs Ann in to a shop, and returns her cookie. */
-async function logIn(example: Example, shop: string): Promise<string> {
-  const login = await example.fetch(`/login/${shop}/ann`, { method: "POST" });
+async function logIn(
+  example: Example,
+  shop: string,
+  { cookie = "" } = {},
+): Promise<string> {
+  const init = { method: "POST", headers: { cookie } };
+  const login = await example.fetch(`/login/${shop}/ann`, init);
   await login.text();
   return login.headers.get("set-cookie")!.split(";")[0]!;
 }
@@ -139,13 +144,15 @@ async function testShop(example: Example, cluster: TestCluster): Promise<void> {
     : example.start("worker");
   const price = async () => await (await example.fetch("/prices/pear")).text();
   const firstPrice = await price();
-  const cookie = await logIn(example, "acme");
+  const oldLogin = { cookie: await logIn(example, "initech") };
+  const cookie = await logIn(example, "acme", oldLogin);
   const order = async (headers: HeadersInit) => {
     const init = { method: "POST", headers };
     const response = await example.fetch("/orders/pear", init);
     return { status: response.status, text: await response.text() };
   };
   assertEquals((await order({})).status, 401);
+  assertEquals((await order(oldLogin)).status, 401);
   const leader = await cluster.leader();
   const orders: string[] = [];
   await Promise.all(Array.from({ length: 8 }, async () => {
