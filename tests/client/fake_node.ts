@@ -45,8 +45,11 @@ export async function serveFake<Request>(
 }
 
 /** Stops the client's clock, so that the client sends nothing again while a response is late. */
-export function stopClock(): Disposable {
-  const nowMs = performance.now();
+export function stopClock(): { advance(ms: number): void } & Disposable {
+  let nowMs = performance.now();
   performance.now = () => nowMs;
-  return { [Symbol.dispose]: () => Reflect.deleteProperty(performance, "now") };
+  return {
+    advance: (ms) => nowMs += ms,
+    [Symbol.dispose]: () => Reflect.deleteProperty(performance, "now"),
+  };
 }

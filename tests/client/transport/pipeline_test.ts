@@ -19,6 +19,7 @@ import {
 } from "../../../client/client.ts";
 import { DkvError, hasCode } from "../../../base/errors.ts";
 import type { CallOptions } from "../../../client/arguments.ts";
+import { watchDeadlines } from "../../../client/transport/deadline_watcher.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
 import { type FakeCall, serveFake, stopClock } from "../fake_node.ts";
@@ -204,6 +205,28 @@ test("a large operation has half of its timeout for an attempt, but later operat
     Math.round(timeoutMs / 1000)
   );
   assertEquals(seconds, [10, 1]);
+});
+
+test("a large write leaves a silent node after 3 to 4 seconds, however long its timeout", async () => {
+  using clock = stopClock();
+  using silent = await FakeNode.start(noResponse);
+  using other = await FakeNode.start(done, "follower");
+  await using kv = await open(silent, other);
+  const putAndWait = async (ms: number) => {
+    silent.messages.length = 0;
+    const put = kv.put("a", new Uint8Array(200_000), { timeoutMs: 60_000 });
+    await eventually("the put has arrived", () => silent.messages.length > 0);
+    clock.advance(ms);
+    const checked = Promise.withResolvers<number>();
+    await checked.promise.finally(watchDeadlines(checked.resolve));
+    // The response comes too late if the client's check of its deadlines has given the node up.
+    silent.send(done(silent.messages[0]!));
+    await put;
+  };
+  await putAndWait(3000);
+  assertEquals(other.operations.length, 0);
+  await putAndWait(4000);
+  assertEquals(other.operations.length, 1);
 });
 
 test("messages are split at 128 KiB, and at most 2048 operations are in flight", async () => {
