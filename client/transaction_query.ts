@@ -5,9 +5,8 @@
  * @module
  */
 
-import { toLatin1 } from "../base/latin1.ts";
-import { type QueryOperation, selectionOf } from "./index_query.ts";
-import { Prefix } from "./prefix.ts";
+import type { IndexSelection } from "../proto/formats/index_selection.ts";
+import type { QueryOperation } from "./index_query.ts";
 import type { Entry } from "./result.ts";
 
 /**
@@ -21,33 +20,41 @@ export interface Match {
 }
 
 /**
- * The matches that a query will have among these records once they are stored, in the order of the
- * query. The records must be below the prefix of the index, and the query must name its fields.
+ * An entry that an index will have for a record that the transaction has written.
  *
  * @internal
  */
-export function matchesAmong(
-  records: readonly Entry[],
-  query: QueryOperation,
-): Match[] {
-  if (records.length === 0) return [];
+export interface OwnIndexEntry {
+  readonly position: string;
+  /** The name of the record's key. */
+  readonly name: string;
+  /** Returns a new copy of the record, which the program may change. */
+  readonly read: () => Entry;
+}
+
+/**
+ * The matches of a query among the transaction's own records, in the order of the query. `ranges`
+ * has the entries in each range of the selection, all in ascending order, and may be changed.
+ *
+ * @internal
+ */
+export function* matchesAmong(
+  ranges: OwnIndexEntry[][],
+  { query, selection }: { query: QueryOperation; selection: IndexSelection },
+): Generator<Match, undefined> {
   const { after, reverse = false } = query;
-  const selection = selectionOf(query, new Prefix(""));
-  const matches: Match[] = [];
-  for (const entry of records) {
-    const found = selection.positionOfRecord(
-      toLatin1(entry.keyBytes),
-      entry.value,
-    );
-    if (found === undefined) continue;
-    const position = selection.cursorOf(found);
-    if (!after || precedes(after, position, reverse)) {
-      matches.push({ entry, position });
+  // A record with an array can have several entries, and belongs at the first of them.
+  const seen = new Set<string>();
+  for (const range of reverse ? ranges.reverse() : ranges) {
+    for (const own of reverse ? range.reverse() : range) {
+      if (seen.has(own.name)) continue;
+      seen.add(own.name);
+      const position = selection.cursorOf(own.position);
+      if (!after || precedes(after, position, reverse)) {
+        yield { entry: own.read(), position };
+      }
     }
   }
-  return matches.sort((a, b) =>
-    precedes(a.position, b.position, reverse) ? -1 : 1
-  );
 }
 
 /**
@@ -59,22 +66,21 @@ export function matchesAmong(
 export async function* mergeMatches(
   stored: AsyncIterable<Match>,
   { own, isReplaced, reverse = false }: {
-    readonly own: readonly Match[];
+    readonly own: Iterable<Match>;
     readonly isReplaced: (entry: Entry) => boolean;
     readonly reverse?: boolean | undefined;
   },
 ): AsyncGenerator<Match> {
-  let next = 0;
+  const rest: Iterator<Match, undefined> = own[Symbol.iterator]();
+  let next = rest.next().value;
   for await (const match of stored) {
-    while (
-      next < own.length &&
-      !precedes(match.position, own[next]!.position, reverse)
-    ) {
-      yield own[next++]!;
+    while (next && !precedes(match.position, next.position, reverse)) {
+      yield next;
+      next = rest.next().value;
     }
     if (!isReplaced(match.entry)) yield match;
   }
-  yield* own.slice(next);
+  for (; next; next = rest.next().value) yield next;
 }
 
 function precedes(a: string, b: string, reverse: boolean): boolean {

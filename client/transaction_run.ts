@@ -56,7 +56,12 @@ import type { Requests } from "./requests.ts";
 import { type ViewIndexes, writeWhenReady } from "./required_indexes.ts";
 import { Entry } from "./result.ts";
 import { includes, overlap, type Span, spanOf } from "./span.ts";
-import { type Match, matchesAmong, mergeMatches } from "./transaction_query.ts";
+import {
+  type Match,
+  matchesAmong,
+  mergeMatches,
+  type OwnIndexEntry,
+} from "./transaction_query.ts";
 import { WrittenKeys } from "./written_keys.ts";
 
 /** @internal */
@@ -73,6 +78,14 @@ interface Put {
 }
 
 type Write = Put | null;
+
+/** What the commit will do to a key: either a write or an increment. */
+interface Change {
+  /** The name of the key. */
+  readonly position: string;
+  readonly write: Write | undefined;
+  readonly increment: PendingIncrement | undefined;
+}
 
 type Scan = Pick<ScanOptions, "expected" | "reverse" | "keysOnly">;
 
@@ -127,13 +140,18 @@ export class TransactionRun {
   readonly #writes = new Map<string, Write>();
   /** What the commit adds to stored values, by the name of their key, which isn't in `#writes`. */
   readonly #increments = new Map<string, PendingIncrement>();
-  /** The name of the key of each write and increment so far, in their order. */
+  /** The name of the key for each change of `#writes` or `#increments` so far, in their order. */
   readonly #log: string[] = [];
   /** Where `#log` has the first write of each key. A query ignores the writes after its start. */
   readonly #replacedAt = new Map<string, number>();
-  readonly #byName = new WrittenKeys(this.#log, (name) => [name]);
+  readonly #byName = new WrittenKeys(this.#log, (name): Change[] => {
+    const write = this.#writes.get(name);
+    const increment = this.#increments.get(name);
+    const isChanged = write !== undefined || increment !== undefined;
+    return isChanged ? [{ position: name, write, increment }] : [];
+  });
   /** The written records in the order of each queried index, by the JSON of its definition. */
-  readonly #byIndex = new Map<string, WrittenKeys>();
+  readonly #byIndex = new Map<string, WrittenKeys<OwnIndexEntry>>();
   /**
    * The ranges that the function has deleted. A write in `#writes` is newer, and takes precedence.
    */
@@ -273,8 +291,7 @@ export class TransactionRun {
 
   /** The names in a span that have a write or an increment waiting for the commit, sorted. */
   #pendingIn(span: Span): string[] {
-    return this.#byName.within(span)
-      .filter((name) => this.#writes.has(name) || this.#increments.has(name));
+    return this.#byName.within(span).map(({ position }) => position);
   }
 
   clear(range: Range): void {
@@ -283,6 +300,7 @@ export class TransactionRun {
     for (const name of this.#pendingIn(span)) {
       this.#writes.delete(name);
       this.#increments.delete(name);
+      this.#log.push(name);
     }
     this.#cleared.push(span);
   }
@@ -338,35 +356,28 @@ export class TransactionRun {
     const { expected = Infinity, reverse = false } = options;
     const span = spanOf(range);
     this.#listed.push(span);
-    const names = this.#pendingIn(span);
-    const increments = new Map(
-      names.map((name) => [name, this.#increments.get(name)]),
-    );
-    const own = new Map(names.map((name) => [name, this.#own(name)]));
-    // An incremented key counts from 0, unless the scan finds a stored entry for it.
-    const increment = (name: string, stored: Write) => {
-      const sum = increments.get(name)?.applyTo(stored);
-      if (sum !== undefined) own.set(name, entryOf(name, sum));
-    };
-    for (const name of names) increment(name, null);
+    const changes = this.#byName.within(span);
     const cleared = [...this.#cleared];
-    // Sorts the names against the order of the list, so that `pop` returns the next name.
-    if (!reverse) names.reverse();
-    function* ownWhile(isDue: (name: string) => boolean) {
-      while (names.length > 0 && isDue(names.at(-1)!)) {
-        const written = own.get(names.pop()!);
-        if (written) yield written;
+    // Sorts the changes against the order of the list, so that `pop` returns the next change.
+    if (!reverse) changes.reverse();
+    function* ownWhile(isDue: (name: string) => boolean, stored: Write = null) {
+      while (changes.length > 0 && isDue(changes.at(-1)!.position)) {
+        const { position, write, increment } = changes.pop()!;
+        const put = increment?.applyTo(stored) ?? write;
+        if (put) yield entryOf(position, put);
       }
     }
-    const scan = { ...options, expected: expected + names.length };
+    const scan = { ...options, expected: expected + changes.length };
     for await (const entry of this.#scan(range, scan)) {
       const name = toLatin1(entry.keyBytes);
-      // A list with `keysOnly` has no stored value to add to.
-      if (!options.keysOnly) increment(name, contentOf(entry));
-      yield* ownWhile((written) => reverse ? written >= name : written <= name);
-      const isHidden = own.has(name) ||
-        cleared.some((deleted) => includes(deleted, name));
-      if (!isHidden) yield entry;
+      yield* ownWhile((written) => reverse ? written > name : written < name);
+      if (changes.at(-1)?.position === name) {
+        // A list with `keysOnly` has no stored value for an increment to add to.
+        const stored = options.keysOnly ? null : contentOf(entry);
+        yield* ownWhile((written) => written === name, stored);
+      } else if (!cleared.some((deleted) => includes(deleted, name))) {
+        yield entry;
+      }
     }
     yield* ownWhile(() => true);
   }
@@ -395,25 +406,23 @@ export class TransactionRun {
   }
 
   /** The matches of a query among the run's own writes. `span` has the keys of its index. */
-  #ownMatches(query: QueryOperation, span: Span): Match[] {
+  #ownMatches(query: QueryOperation, span: Span): Iterable<Match> {
     const { prefix } = this.requests;
     const selection = selectionOf(query, prefix);
-    const positionsOf = (name: string) => {
+    const entriesOf = (name: string) => {
       // Increments don't matter: they work only on numbers, which are in no index.
       const put = includes(span, name) && this.#writes.get(name);
-      return put ? selection.positionsInIndex(name, toBytes(put.value)) : [];
+      if (!put) return [];
+      const read = () => entryOf(name, put);
+      return selection.positionsInIndex(name, toBytes(put.value))
+        .map((position) => ({ position, name, read }));
     };
     const id = JSON.stringify(toIndex(query.index, prefix));
     const written = this.#byIndex.get(id) ??
-      new WrittenKeys(this.#log, positionsOf);
+      new WrittenKeys(this.#log, entriesOf);
     this.#byIndex.set(id, written);
-    const names = new Set(
-      selection.ranges.flatMap((range) => written.within(range)),
-    );
-    return matchesAmong(
-      [...names].flatMap((name) => this.#own(name) ?? []),
-      query,
-    );
+    const ranges = selection.ranges.map((range) => written.within(range));
+    return matchesAmong(ranges, { query, selection });
   }
 
   /** Counts what `matches` would yield. The store counts, unless the run has changed records. */

@@ -1,40 +1,42 @@
 /**
  * Finds the keys that a transaction's run has written, by a range of keys or of an index. A
  * function may list or query before each of 10,000 writes. If each of these reads looked at all
- * earlier writes, the run would take minutes. A read still looks at all writes within its own
- * range.
+ * earlier writes, the run would take minutes.
  *
  * @module
  */
 
 import type { Span } from "./span.ts";
 
-/** The written keys of a run, sorted by their positions in one order. @internal */
-export class WrittenKeys {
+/**
+ * The written keys of a run, as items that are sorted by their positions in one order.
+ *
+ * @internal
+ */
+export class WrittenKeys<Item extends { readonly position: string }> {
   readonly #log: readonly string[];
-  readonly #positionsOf: (name: string) => readonly string[];
-  readonly #sorted: { readonly position: string; readonly name: string }[] = [];
+  readonly #itemsOf: (name: string) => readonly Item[];
+  readonly #sorted: Item[] = [];
+  /** The items in `#sorted`, by the name of their key. */
+  readonly #items = new Map<string, readonly Item[]>();
   /** How many names of the log are in `#sorted`. Only a search adds the others. */
   #added = 0;
 
   /**
-   * @param log The run appends the name of a key to this list whenever it writes the key.
-   * @param positionsOf Where a key belongs with its present value. No two keys share a position.
+   * @param log The run appends the name of a key to this list whenever it changes the key.
+   * @param itemsOf The items of a key with its present value. No two keys share a position.
    */
   constructor(
     log: readonly string[],
-    positionsOf: (name: string) => readonly string[],
+    itemsOf: (name: string) => readonly Item[],
   ) {
     this.#log = log;
-    this.#positionsOf = positionsOf;
+    this.#itemsOf = itemsOf;
   }
 
-  /**
-   * The names at the positions of a span, in their order. A key also keeps its earlier positions,
-   * so the caller must check what the run has written last.
-   */
-  within(span: Span): string[] {
-    return this.#sorted.slice(...this.#boundsOf(span)).map(({ name }) => name);
+  /** The items within a span, in their order. Later writes don't change the returned array. */
+  within(span: Span): Item[] {
+    return this.#sorted.slice(...this.#boundsOf(span));
   }
 
   /** The length of what {@linkcode within} would return. */
@@ -53,10 +55,13 @@ export class WrittenKeys {
   }
 
   #add(name: string): void {
-    for (const position of this.#positionsOf(name)) {
-      const at = this.#countBefore(position);
-      if (this.#sorted[at]?.position === position) continue;
-      this.#sorted.splice(at, 0, { position, name });
+    for (const { position } of this.#items.get(name) ?? []) {
+      this.#sorted.splice(this.#countBefore(position), 1);
+    }
+    const items = this.#itemsOf(name);
+    this.#items.set(name, items);
+    for (const item of items) {
+      this.#sorted.splice(this.#countBefore(item.position), 0, item);
     }
   }
 

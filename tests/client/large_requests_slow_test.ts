@@ -137,6 +137,36 @@ clientSteps("large requests", {
     assertEquals(await members.count(), 0);
   },
 
+  async "a read in a transaction copies only the own writes that it reaches"(
+    kv,
+  ) {
+    const lines = kv.json("line/", undefined, { indexes: { text: {} } });
+    const record = { text: "ü".repeat(100) };
+    const value = JSON.stringify(record);
+    await lines.put("0", record);
+    let copies = 0;
+    const { encode } = TextEncoder.prototype;
+    using stack = new DisposableStack();
+    stack.defer(() => TextEncoder.prototype.encode = encode);
+    TextEncoder.prototype.encode = function (text) {
+      if (text === value) copies++;
+      return encode.call(this, text);
+    };
+    const keys = KEYS.slice(100, 200);
+    const newest = { reverse: true, limit: 1 };
+    await kv.transaction(async (tx) => {
+      for (const key of keys) {
+        tx.put(`line/${key}`, value);
+        const found = [
+          ...await Array.fromAsync(lines.in(tx).list(newest)),
+          ...await Array.fromAsync(lines.in(tx).by("text").list(newest)),
+        ];
+        assertEquals(found.map(({ key }) => key), [key, key]);
+      }
+    }, PATIENTLY);
+    assert(copies > 0 && copies < 10 * keys.length, `${copies} copies`);
+  },
+
   async "a delete of an array is divided only if it doesn't fit into a request"(
     kv,
   ) {
