@@ -296,7 +296,7 @@ export const LIMITS = {
   connectionRequestBytesMax: 64 * MIB,
   /**
    * The memory of the requests of all open calls on a node. Above it, the node closes the
-   * connection whose requests take the most.
+   * connection whose requests take the most, apart from the requests within `uploadBytesMax`.
    */
   requestBytesMax: 128 * MIB,
   /**
@@ -360,7 +360,7 @@ export const LIMITS = {
    */
   initialWindowBytes: 32 * KIB,
   /**
-   * The HTTP/2 window of a stream of requests, unless its connection has `wideWindowBytes`. A
+   * The HTTP/2 window of a busy stream of requests, unless its connection has `wideWindowBytes`. A
    * larger message must wait for room in `uploadBytesMax`.
    */
   streamWindowBytes: 256 * KIB,

@@ -272,7 +272,7 @@ export class Http2Connection<Owner> {
    * Ends the pause of a stream, and renews its window if the peer has used more than half of it.
    */
   resume(stream: Http2Stream<Owner>): void {
-    const windowBytes = stream.windowBytes ?? this.windowBytes;
+    const { windowBytes } = stream.manualWindow ?? this;
     stream.isPaused = false;
     if (stream.isRemoteClosed || stream.receiveWindow >= windowBytes / 2) {
       return;
@@ -354,7 +354,7 @@ export class Http2Connection<Owner> {
       }
     }
     if (isEnd) this.#closeRemote(stream);
-    else if (!stream.isPaused) this.resume(stream);
+    else if (!stream.isPaused && !stream.manualWindow) this.resume(stream);
     this.#events.push({ type: "data", stream, data, isEnd });
   }
 

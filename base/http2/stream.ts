@@ -60,8 +60,11 @@ export class Http2Stream<Owner> {
   turn = 0;
   sendWindow: number;
   receiveWindow: number;
-  /** The application may set the size to which `receiveWindow` is renewed. Null: the default. */
-  windowBytes: number | null = null;
+  /**
+   * If the application sets this, received data no longer renews `receiveWindow`. The application
+   * calls `Http2Connection.resume` instead, which renews the window to this size.
+   */
+  manualWindow: { readonly windowBytes: number } | null = null;
   /**
    * The application sets this to stop the peer: the stream's window is then not renewed.
    * `Http2Connection.resume` clears it.

@@ -370,7 +370,10 @@ export class GrpcServer {
 
 /**
  * Chooses the connection to close when requests take too much memory: the connection whose requests
- * take the most. If unauthenticated clients use more than a quarter of the budget, only their
+ * take the most. Reserved memory doesn't count, or the node would always close the uploads whose
+ * turn has come, and no upload would finish.
+ *
+ * If unauthenticated clients use more than a quarter of the budget, only their
  * connections are candidates. Otherwise, they could fill the budget with many small connections,
  * and so get the larger connections of users and nodes closed.
  *
@@ -378,7 +381,7 @@ export class GrpcServer {
  * themselves use most of the budget. Without TLS, any client can pose as a node.
  */
 export function connectionToClose<
-  T extends Pick<ServerConnection, "requestBytes" | "client">,
+  T extends Pick<ServerConnection, "unreservedBytes" | "client">,
 >(
   connections: ReadonlySet<T>,
   bytesMax: number = LIMITS.requestBytesMax,
@@ -386,9 +389,9 @@ export function connectionToClose<
   let unauthenticatedBytes = 0;
   let peerBytes = 0;
   for (const connection of connections) {
-    if (connection.client.isPeer) peerBytes += connection.requestBytes;
+    if (connection.client.isPeer) peerBytes += connection.unreservedBytes;
     if (connection.client.isUnauthenticated) {
-      unauthenticatedBytes += connection.requestBytes;
+      unauthenticatedBytes += connection.unreservedBytes;
     }
   }
   const sparesOthers = unauthenticatedBytes > bytesMax / 4;
@@ -397,7 +400,7 @@ export function connectionToClose<
   for (const connection of connections) {
     if (sparesPeers && connection.client.isPeer) continue;
     if (sparesOthers && !connection.client.isUnauthenticated) continue;
-    if (connection.requestBytes > (largest?.requestBytes ?? 0)) {
+    if (connection.unreservedBytes > (largest?.unreservedBytes ?? 0)) {
       largest = connection;
     }
   }

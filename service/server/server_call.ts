@@ -368,6 +368,7 @@ export class ServerCall extends EventEmitter
 
   /** Call about once per second. */
   tick(): void {
+    this.uploads?.tick();
     this.onSent();
     if (Date.now() >= this.#deadline) {
       // Most clients cancel the call themselves at their deadline. The status has no `dkv-code`,

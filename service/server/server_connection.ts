@@ -218,9 +218,13 @@ export class ServerConnection implements Sender {
     socket.on("close", () => this.#onClose());
   }
 
-  /** The memory that the requests of this connection take. */
-  get requestBytes(): number {
-    return this.#calls.requestBytes.used;
+  /**
+   * The memory that the requests of this connection take without a reservation. A reservation
+   * covers twice the size of its request, because a buffer that grows by doubling can take as much.
+   */
+  get unreservedBytes(): number {
+    const { reservedBytes } = this.#uploadGate.uploads;
+    return Math.max(0, this.#calls.requestBytes.used - 2 * reservedBytes);
   }
 
   get output(): OutputBudgets {
@@ -232,6 +236,7 @@ export class ServerConnection implements Sender {
     this.#isScheduled = false;
     const http = this.#http;
     this.#announceStreams();
+    this.#uploadGate.renewWindows();
     while (http !== null && !this.#isBlocked && !this.#isClosed) {
       const output = http.takeOutput();
       if (output.length === 0) break;

@@ -2,8 +2,10 @@
  * Backpressure for a gRPC call with a stream of requests. Each large message waits for a
  * reservation of memory, like a single large request (`uploads.ts`).
  *
- * A window that has been granted can't be taken back. So the stream's window is small, and reaches
- * further only for the rest of a message that has its reservation.
+ * The node can't take back an HTTP/2 window, so it must hold as much of a waiting message as the
+ * window has allowed. For hundreds of messages to wait, windows must be small. A stream's window
+ * therefore grows only with its recent small messages, and for the rest of a message that has its
+ * reservation.
  *
  * @module
  */
@@ -18,8 +20,10 @@ export interface StreamUploadsOptions {
   readonly uploads: Uploads<object>;
   /** True if the messages are passed on to another node. */
   readonly isProxied: boolean;
-  /** Sets how far the client may send ahead. */
-  readonly setWindow: (bytes: number) => void;
+  /**
+   * Called when the client may be due a larger window: see {@linkcode StreamUploads.windowBytes}.
+   */
+  readonly renewWindow: () => void;
 }
 
 export class StreamUploads {
@@ -31,12 +35,23 @@ export class StreamUploads {
   #prefixBytes = 0;
   /** How much of the newest message has yet to arrive. */
   #missingBytes = 0;
+  /** The size of the small messages so far, halved at each tick. */
+  #recentBytes = 0;
   #begunMessages = 0;
   #handledMessages = 0;
 
   constructor(options: StreamUploadsOptions) {
     this.#options = options;
-    this.#updateWindow();
+  }
+
+  /** How much the client may send beyond the bytes that have arrived. */
+  get windowBytes(): number {
+    if (this.isWaiting) return 0;
+    const { initialWindowBytes, streamWindowBytes, wideWindowBytes } = LIMITS;
+    const aheadBytes = this.#options.uploads.isWide
+      ? wideWindowBytes
+      : Math.min(initialWindowBytes + this.#recentBytes, streamWindowBytes);
+    return Math.min(this.#missingBytes + aheadBytes, LIMITS.receiveWindowBytes);
   }
 
   /** True while the client may send no more, because a message waits for memory. */
@@ -60,7 +75,7 @@ export class StreamUploads {
       this.#begin(bytes);
     }
     this.#missingBytes = at - data.length;
-    this.#updateWindow();
+    this.#options.renewWindow();
   }
 
   /**
@@ -74,8 +89,13 @@ export class StreamUploads {
     return () => {
       if (!this.#large.delete(number)) return;
       this.#options.uploads.remove(message);
-      this.#updateWindow();
+      this.#options.renewWindow();
     };
+  }
+
+  /** Call about once per second. */
+  tick(): void {
+    this.#recentBytes = Math.floor(this.#recentBytes / 2);
   }
 
   /** Ends all waits and reservations. */
@@ -92,25 +112,12 @@ export class StreamUploads {
     if (bytes > LIMITS.streamWindowBytes) {
       const message = { isWaiting: true };
       this.#large.set(this.#begunMessages, message);
-      // A wait narrows the connection's windows, which must not renew the window of this stream.
-      this.#updateWindow();
       uploads.add(message, { bytes, isProxied }, () => {
         message.isWaiting = false;
-        this.#updateWindow();
+        this.#options.renewWindow();
       });
-    }
+    } else this.#recentBytes += bytes;
     // Batches of small operations need the wide window, too, if their client is far away.
     if (bytes > LIMITS.initialWindowBytes) uploads.widen();
-  }
-
-  #updateWindow(): void {
-    const { uploads, setWindow } = this.#options;
-    if (this.isWaiting) return setWindow(0);
-    const aheadBytes = uploads.isWide
-      ? LIMITS.wideWindowBytes
-      : LIMITS.streamWindowBytes;
-    setWindow(
-      Math.min(this.#missingBytes + aheadBytes, LIMITS.receiveWindowBytes),
-    );
   }
 }

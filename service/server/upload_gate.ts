@@ -47,6 +47,8 @@ export class UploadGate {
   /** The requests that wait for memory, or have reserved memory. */
   readonly uploads: Uploads<object>;
   readonly #options: UploadGateOptions;
+  /** The streams that wait for {@linkcode renewWindows}. */
+  readonly #dueStreams = new Set<CallStream>();
   /** Null if the connection uses HTTP/1.1. */
   #http2: FlowControl | null = null;
   /** The HTTP/1.1 request that waits for memory for its body. */
@@ -75,22 +77,35 @@ export class UploadGate {
   }
 
   /**
-   * Admits a stream of gRPC messages, and returns what admits each large message. Null for Raft's
-   * messages, which the reserved writes wait for, and for an unauthenticated client.
+   * Admits a stream of gRPC messages, and returns the object that makes its large messages wait.
+   * Returns null for Raft's messages, which must never wait: the writes that hold the memory need
+   * these messages to commit. Also null for an unauthenticated client, which may reserve nothing.
    */
   admitStream(stream: CallStream): StreamUploads | null {
     const { isPeer, isUnauthenticated } = this.#options.client;
     const messages = isPeer || isUnauthenticated ? null : new StreamUploads({
       uploads: this.uploads,
       isProxied: stream.owner?.isProxied ?? false,
-      setWindow: (bytes) => {
-        const hasGrown = bytes > (stream.windowBytes ?? 0);
-        stream.windowBytes = bytes;
-        if (hasGrown && !stream.isPaused) this.resume(stream);
+      renewWindow: () => {
+        this.#dueStreams.add(stream);
+        this.#options.scheduleFlush();
       },
     });
+    stream.manualWindow = messages;
     this.#admit(stream, null);
     return messages;
+  }
+
+  /**
+   * Call before the connection writes its output. Renews the windows of streams of messages. Doing
+   * that for each frame would grant too much, because a later frame of the same input may begin a
+   * message that has to wait.
+   */
+  renewWindows(): void {
+    for (const stream of this.#dueStreams) {
+      this.#dueStreams.delete(stream);
+      if (!stream.isPaused) this.#http2?.resume(stream);
+    }
   }
 
   /** Admits a single gRPC message. `data` is its beginning, whose prefix has the size. */

@@ -68,8 +68,16 @@ export class Uploads<Call> {
     this.#window = window;
   }
 
+  /** True if new calls begin with the wide window. */
   get isWide(): boolean {
     return this.#wideTicks > 0;
+  }
+
+  /** The size of the requests that have a reservation. */
+  get reservedBytes(): number {
+    let sum = 0;
+    for (const { bytes } of this.#reserved.values()) sum += bytes;
+    return sum;
   }
 
   /** True if no request waits or has a reservation. */

@@ -334,7 +334,7 @@ test("incomplete frames and header blocks count as requests", () => {
   client.frames.append(new Uint8Array(200));
   client.flush();
   assertEquals(client.resources.requestBytes.used, 209);
-  assertEquals(client.connection.requestBytes, 209);
+  assertEquals(client.connection.unreservedBytes, 209);
   client.destroy();
   assertEquals(client.resources.requestBytes.used, 0);
 
@@ -380,14 +380,14 @@ test("unauthenticated clients who fill the memory are closed first", async () =>
   );
   const user = {
     client: { isUnauthenticated: false, isPeer: false },
-    requestBytes: 60 * MIB,
+    unreservedBytes: 60 * MIB,
   };
   for (const length of [1, 70]) {
     const others = Array.from(
       { length },
       () => ({
         client: { isUnauthenticated: true, isPeer: false },
-        requestBytes: MIB,
+        unreservedBytes: MIB,
       }),
     );
     const closed = connectionToClose(new Set([user, ...others]));
@@ -401,15 +401,36 @@ test("a connection of Raft isn't closed for the memory of clients", async () => 
   );
   const user = {
     client: { isUnauthenticated: false, isPeer: false },
-    requestBytes: MIB,
+    unreservedBytes: MIB,
   };
   const client = { isUnauthenticated: false, isPeer: true };
-  const closesPeer = (requestBytes: number) =>
-    connectionToClose(new Set([user, { client, requestBytes }])) !== user;
+  const closesPeer = (unreservedBytes: number) =>
+    connectionToClose(new Set([user, { client, unreservedBytes }])) !== user;
   assertEquals([12 * MIB, LIMITS.requestBytesMax].map(closesPeer), [
     false,
     true,
   ]);
+});
+
+test("an upload whose turn has come isn't closed for the uploads that wait", async () => {
+  const { connectionToClose } = await import(
+    "../../../service/server/server.ts"
+  );
+  const node = newNode();
+  const start = prefixed(new Uint8Array(8 * MIB)).subarray(0, 16_000);
+  const upload = (frames: number) => {
+    const client = connect({ node });
+    client.call();
+    for (let sent = 0; sent < frames; sent++) {
+      client.data(1, start, { isEnd: false });
+    }
+    client.flush();
+    return client.connection;
+  };
+  const length = LIMITS.uploadBytesMax / (8 * MIB);
+  const admitted = Array.from({ length }, () => upload(100));
+  const waiting = upload(2);
+  assert(connectionToClose(new Set([...admitted, waiting])) === waiting);
 });
 
 test("a valid token of an HTTP request is a login", async () => {
@@ -533,7 +554,7 @@ test("a request that is refused for its memory has not run", () => {
     client.flush();
   };
   const free = () =>
-    LIMITS.connectionRequestBytesMax - client.connection.requestBytes;
+    LIMITS.connectionRequestBytesMax - client.resources.requestBytes.used;
   let id = -1;
   while (free() > 2 * MIB) send(id += 2, MIB, false);
   while (free() > 2 * frameBytes) send(id += 2, frameBytes, false);

@@ -44,6 +44,7 @@ function connect(resources: NodeResources, { isPeer = false } = {}) {
   gate.useHttp2(server);
   const calls = new Map<number, StreamUploads | null>();
   const exchange = () => {
+    gate.renewWindows();
     do {
       client.receive(server.takeOutput());
       for (const event of server.receive(client.takeOutput())) {
@@ -53,6 +54,7 @@ function connect(resources: NodeResources, { isPeer = false } = {}) {
           calls.get(event.stream.id)?.receive(event.data);
         }
       }
+      gate.renewWindows();
     } while (client.hasOutput || server.hasOutput);
   };
   const open = () => {
@@ -101,6 +103,38 @@ Deno.test("stream uploads: a stream goes on when its connection loses the wide w
   assertEquals(stream.send(message), 0);
 });
 
+Deno.test("stream uploads: the node holds little of a waiting message, unless its stream is busy", () => {
+  const small = Array(100).fill(LARGE.subarray(0, 10_000));
+  type Stream = ReturnType<ReturnType<typeof connect>["open"]>;
+  const heldBytesAfter = (use: (stream: Stream, gate: UploadGate) => void) => {
+    const node = newNode();
+    const { open, gate } = connect(node);
+    const stream = open();
+    use(stream, gate);
+    connect(node).open().send(LARGE);
+    return LARGE.length - stream.send(LARGE);
+  };
+  const held = {
+    unused: heldBytesAfter(ignore),
+    calm: heldBytesAfter(({ send, uploads }) => {
+      for (const message of small) {
+        send(message);
+        uploads.tick();
+      }
+    }),
+    onceWide: heldBytesAfter(({ send, uploads }, gate) => {
+      send(LARGE);
+      uploads.takeNext()!();
+      gate.uploads.narrow();
+    }),
+  };
+  for (const [name, bytes] of Object.entries(held)) {
+    assertLessOrEqual(bytes, 2 * LIMITS.initialWindowBytes, name);
+  }
+  const busyBytes = heldBytesAfter(({ send }) => send(...small));
+  assertLessOrEqual(LIMITS.streamWindowBytes / 2, busyBytes);
+});
+
 Deno.test("stream uploads: a proxied message has its own budget, even if it comes byte by byte", () => {
   const budgets = { own: new Budget(MIB), proxied: new Budget(MIB) };
   const uploads = new Uploads<object>(budgets, {
@@ -110,7 +144,7 @@ Deno.test("stream uploads: a proxied message has its own budget, even if it come
   const stream = new StreamUploads({
     uploads,
     isProxied: true,
-    setWindow: ignore,
+    renewWindow: ignore,
   });
   for (const byte of [...prefixOf(0), ...prefixOf(1), 7, ...prefixOf(MIB)]) {
     stream.receive(Uint8Array.of(byte));
