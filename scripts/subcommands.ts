@@ -74,7 +74,7 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
   },
   console: {
     test: [
-      "does in Chromium what people do in the console",
+      "does in Chromium what people do in the console; with a word, only the scenarios that have it",
       "run tests/browser/main.ts test",
     ],
     client: [

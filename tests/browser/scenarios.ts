@@ -6,6 +6,7 @@
 
 import { serialize } from "node:v8";
 import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
+import { LIMITS } from "../../base/limits.ts";
 import { encodeKey } from "../../proto/formats/denokv_key.ts";
 import { encodeStoredValue } from "../../proto/formats/denokv_value.ts";
 import { type Client, connect } from "../../client/client.ts";
@@ -452,6 +453,47 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.assertAccessible();
   },
 
+  async "follow, view, download, revert and rename the largest value"(
+    { cluster, kv, tab },
+  ) {
+    const largest = (word: string) =>
+      word.padEnd(LIMITS.valueBytesMax, " and so on");
+    await tab.go("live?prefix=film/");
+    await tab.see("Waiting for changes.");
+    await kv.put("film/a", largest("first"));
+    await tab.see(/^first and so on/);
+    await tab.go("keys?folder=film/");
+    await tab.see("Value of 8.0 MiB");
+    await tab.go("keys?key=film/a");
+    await tab.see("These are the first 64.0 KiB of 8.0 MiB.");
+    await tab.see("To change a value of this size, use dkv put --file.");
+    await kv.put("film/a", largest("second"));
+    await tab.see(/^second and so on/);
+    const download = tab.page.waitForEvent("download");
+    await tab.press("Download");
+    await (await download).saveAs(cluster.path("film"));
+    const saved = await Deno.readTextFile(cluster.path("film"));
+    assert(saved === largest("second"), "The download differs");
+
+    await tab.go("history?key=film/a");
+    await tab.see(/^- first and so on/);
+    await tab.see(/^\+ second and so on/);
+    await tab.follow("As it was");
+    await tab.see(/^first and so on/, tab.page.locator("pre"));
+    await tab.follow("Changes");
+    await tab.act(/^Revert/, "Revert");
+    await tab.see("1 key reverted.");
+    await tab.press("Close");
+
+    await tab.go("keys?key=film/a");
+    await tab.act("Rename this key", "Rename", { "New name": "film/b" });
+    await tab.see("film/b", tab.page.locator("h2"));
+    const renamed = await kv.get("film/b");
+    assert(renamed?.text() === largest("first"), "The value differs");
+    await tab.act("Delete this key", "Delete");
+    assertEquals(await kv.count({ prefix: "film/" }), 0);
+  },
+
   async "pause a queue, run its schedule, and follow its jobs"(
     { kv, tab, dkv },
   ) {
@@ -759,8 +801,14 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
   },
 };
 
-/** Prints `ok NAME` after each scenario, and throws at the first failure. */
-export async function runScenarios(browser: Browser): Promise<void> {
+/**
+ * Runs the scenario that signs in, and all scenarios whose names contain `filter`. Prints `ok NAME`
+ * after each scenario, and throws at the first failure.
+ */
+export async function runScenarios(
+  browser: Browser,
+  filter = "",
+): Promise<void> {
   await using cluster = await TestCluster.start({
     secure: true,
     kvConnect: {},
@@ -789,6 +837,7 @@ export async function runScenarios(browser: Browser): Promise<void> {
   const open = (nodeId: string) => Tab.open(browser, cluster.httpUrl(nodeId));
   await using tab = await open("node1");
   for (const [name, scenario] of Object.entries(SCENARIOS)) {
+    if (!name.includes(filter) && !name.startsWith("sign in")) continue;
     // The node of this tab may be the one that is killed.
     if (name.includes("killed")) await tab.page.goto("about:blank");
     try {
