@@ -236,7 +236,9 @@ export class ServerCall extends EventEmitter
     this.#receivedBytes += data.length;
     this.#hasEnd ||= isEnd;
     this.uploads?.receive(data);
-    this.#reader.isThrottled = this.uploads?.isWaiting ?? false;
+    // If the client has used up its window, the rest of its message is at least a round trip away.
+    this.#reader.isThrottled = this.uploads !== null &&
+      (this.uploads.isWaiting || this.#stream.receiveWindow <= 0);
     const { requestStream, path } = this.info.method.definition;
     const isCheap = !requestStream &&
       this.#receivedBytes <= SMALL_REQUEST_BYTES &&
