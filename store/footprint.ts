@@ -45,7 +45,7 @@ export type Access =
     readonly type: "useQueue";
     readonly queue: Key;
     /**
-     * The most that a new message, schedule, listener, result, progress or setting writes; 0 if the
+     * The most that a new message, schedule, listener, result or progress writes; 0 if the
      * request adds none. Besides that, a change writes only small records: for its queue, for its
      * listener, and for each message that it moves. A new message may also get the default backoff
      * of its queue.

@@ -304,6 +304,8 @@ export class Queue<
    * Changes settings of the queue, for all programs. A setting stays until it is set to null.
    *
    * @throws {DkvError} MALFORMED if a number is out of its range. No setting is changed then.
+   * @throws {DkvError} QUOTA_EXCEEDED for new settings while the quota or the disks are full. A
+   *   worker that only repeats its settings can still start, and drain the backlog.
    */
   async configure(
     configuration: QueueConfiguration,

@@ -5,9 +5,6 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
-import { encode } from "../../base/protobuf.ts";
-import { writeConfigureQueueRequest } from "../../proto/generated/kvstore_client.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   checkArgument,
@@ -138,22 +135,4 @@ function defaultsOf(defaults: api.MessageDefaults): MessageDefaults {
     ...timeoutMs !== undefined && { timeLimitMs: timeoutMs },
     ...keepIdMs !== undefined && { keepIdMs },
   };
-}
-
-/** True if a queue already has the settings that a request asks for. @internal */
-export function isInEffect(
-  request: api.ConfigureQueueRequest,
-  settings: api.QueueSettings | null,
-): boolean {
-  const unset = changesOf({ rateLimit: null, defaults: null, keep: null });
-  const current = {
-    queue: request.queue,
-    isPaused: request.isPaused === undefined ? undefined : settings?.isPaused,
-    rateLimit: request.rateLimit && (settings?.rateLimit ?? unset.rateLimit),
-    defaults: request.defaults && (settings?.defaults ?? unset.defaults),
-    keep: request.keep && (settings?.keep ?? unset.keep),
-  };
-  const wanted = encode(writeConfigureQueueRequest, request);
-  return compareBytes(wanted, encode(writeConfigureQueueRequest, current)) ===
-    0;
 }

@@ -4,7 +4,6 @@
  * @module
  */
 
-import { hasClass } from "../../base/errors.ts";
 import { textOfKey, toLatin1 } from "../../base/latin1.ts";
 import { queuePath } from "../../proto/formats/queue_path.ts";
 import { byUrgency, sumOfStatuses } from "../../proto/formats/queue_totals.ts";
@@ -38,7 +37,6 @@ import type { QueueMessage } from "../queues/queue_message.ts";
 import { bindHandler, type QueueSchemas } from "../queues/queue_schemas.ts";
 import {
   changesOf,
-  isInEffect,
   type QueueConfiguration,
   type QueueSettings,
   settingsOf,
@@ -141,9 +139,6 @@ export class TenantQueues<
   /**
    * Like {@linkcode Queue.configure}. Each tenant's queue gets the settings that it doesn't have
    * itself. So each tenant has its own rate limit, and its own room for completed messages.
-   *
-   * A full shard refuses only settings that it doesn't have yet. So a worker that configures the
-   * queue at its start can still start, and drain the backlog.
    */
   async configure(
     configuration: QueueConfiguration,
@@ -224,20 +219,8 @@ export class TenantQueues<
         writeInEveryShard(
           shards,
           { ...deadline.left(), hasTurn: true },
-          async ({ endpoints }, left) => {
-            try {
-              await endpoints.write(KEY_VALUE_TRANSACT, request, left);
-            } catch (error) {
-              if (!hasClass(error, "full")) throw error;
-              const { status, settings } = await endpoints
-                .call(QUEUES_GET_QUEUE, { queue }, {
-                  ...left,
-                  ...deadline.left(),
-                });
-              const isDeclared = status.tenants !== undefined;
-              if (!isDeclared || !isInEffect(change, settings)) throw error;
-            }
-          },
+          ({ endpoints }, left) =>
+            endpoints.write(KEY_VALUE_TRANSACT, request, left),
         ),
     );
   }

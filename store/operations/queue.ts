@@ -14,7 +14,11 @@ import {
   denoKvDatabaseOf,
   queuePartsOf,
 } from "../../proto/formats/queue_path.ts";
-import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
+import {
+  EVERY_TENANT,
+  isDeclaration,
+  shownPath,
+} from "../../proto/formats/tenant.ts";
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { type Access, all, type Footprint } from "../footprint.ts";
@@ -23,7 +27,7 @@ import {
   MESSAGE_OVERHEAD_BYTES,
   rangeWith,
 } from "../queues/keys.ts";
-import { setsDefaults, setsKeep, setsRateLimit } from "../queues/settings.ts";
+import { setsAny, setsKeep, setsRateLimit } from "../queues/settings.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
@@ -359,26 +363,25 @@ export const CONFIGURE_QUEUE: OperationDefinition<api.ConfigureQueueRequest> = {
     ]);
   },
 
-  // An operator must be able to pause a queue, and to stop keeping its messages, on a full disk.
-  footprint({ queue, isPaused, rateLimit, defaults, keep }) {
-    if (setsRateLimit(rateLimit) || setsDefaults(defaults) || setsKeep(keep)) {
-      const addedKeys = keysAddedTo(queue);
-      const addedBytes = addedKeys * queue.length + SETTINGS_BYTES_MAX;
-      return { type: "useQueue", queue, addedBytes, addedKeys };
+  // Without room, an operator must be able to pause a queue and to stop keeping its messages, and a
+  // worker must be able to repeat its settings when it starts. Only the store knows whether
+  // settings are new, so `apply` checks for room.
+  footprint(request) {
+    const { queue, isPaused } = request;
+    if (setsAny(request)) {
+      const keyBytes = keysAddedTo(queue) * queue.length;
+      return useAgain(queue, keyBytes + SETTINGS_BYTES_MAX);
     }
     // Pausing and resuming in turns adds history for ever. It is enough to limit the pauses.
     return isPaused ? useAgain(queue) : use(queue);
   },
 
   apply(request, execution) {
-    const { queue, isPaused, undeclare } = request;
     const { queues } = execution;
-    // No quota limits a pause, so pausing ever new names would add keys without a limit.
-    const addsKey = isPaused || isDeclaration(queue) && !undeclare;
-    if (addsKey && queues.writer.isFull && !queues.exists(queue)) {
+    if (queues.writer.isFull && queues.needsRoomFor(request)) {
       const text = `The disk or the quota is full, so the queue ${
-        printable(queue)
-      } can't be ${isPaused ? "paused" : "configured"} before it exists`;
+        printable(shownPath(request.queue))
+      } can't get new settings`;
       return errorResult("QUOTA_EXCEEDED", text);
     }
     return execution.changeQueues(

@@ -44,7 +44,7 @@ import { type MessageIndex, QueueIndex } from "./message_index.ts";
 import { Messages } from "./messages.ts";
 import { clearWindow, emptiesAtMs } from "./rate_window.ts";
 import { Schedules } from "./schedules.ts";
-import { Settings } from "./settings.ts";
+import { setsAny, Settings } from "./settings.ts";
 import { TOPIC, Topics } from "./topics.ts";
 
 /**
@@ -100,10 +100,15 @@ export class Queues {
     this.schedules = new Schedules({ ...parts, changes, messages });
   }
 
-  /** True if a queue has a message, a listener, a schedule or a setting. */
-  exists(name: Key): boolean {
-    const queue = this.#index.heads.queue(name);
-    return queue !== undefined && !this.#isUnused(queue);
+  /** True if a full disk or quota must refuse a request for {@linkcode configure}. */
+  needsRoomFor(request: ConfigureQueueRequest): boolean {
+    const queue = this.#index.heads.queue(request.queue);
+    if (queue !== undefined && !this.#isUnused(queue)) {
+      return setsAny(request) && this.#settings.wouldChange(queue, request);
+    }
+    // Pausing or declaring ever new names would add keys without a limit.
+    return request.isPaused || setsAny(request) ||
+      isDeclaration(request.queue) && !request.undeclare;
   }
 
   /** Cancels, drops, retries or clears messages, or lets a schedule occur now. */

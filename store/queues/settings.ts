@@ -123,14 +123,9 @@ export class Settings {
    */
   configure(request: ConfigureQueueRequest): boolean {
     const queue = this.#index.open(request.queue);
+    if (!this.wouldChange(queue, request)) return false;
     const old = this.ownOf(queue);
-    const data = encode(writeQueueSettings, {
-      isPaused: request.isPaused ?? old.isPaused,
-      rateLimit: replace(old.rateLimit, request.rateLimit, setsRateLimit),
-      defaults: replace(old.defaults, request.defaults, setsDefaults),
-      keep: replace(old.keep, request.keep, setsKeep),
-    });
-    if (compareBytes(data, encode(writeQueueSettings, old)) === 0) return false;
+    const data = encodeAfter(old, request);
     const key = baseOf(request.queue) + KIND.settings;
     if (data.length > 0) this.#writer.put(key, data);
     else this.#writer.delete(key);
@@ -143,11 +138,31 @@ export class Settings {
     return true;
   }
 
+  /** False if a queue's own settings are already as a request asks. */
+  wouldChange(queue: QueueIndex, request: ConfigureQueueRequest): boolean {
+    const old = this.ownOf(queue);
+    const stored = encode(writeQueueSettings, old);
+    return compareBytes(encodeAfter(old, request), stored) !== 0;
+  }
+
   /** Removes all settings of a queue. Returns false if it has none. */
   remove(queue: QueueIndex): boolean {
     this.#cache.delete(queue);
     return this.#writer.delete(baseOf(queue.queue) + KIND.settings);
   }
+}
+
+/** Encodes the settings that a queue has after a request. */
+function encodeAfter(
+  old: QueueSettings,
+  request: ConfigureQueueRequest,
+): Uint8Array {
+  return encode(writeQueueSettings, {
+    isPaused: request.isPaused ?? old.isPaused,
+    rateLimit: replace(old.rateLimit, request.rateLimit, setsRateLimit),
+    defaults: replace(old.defaults, request.defaults, setsDefaults),
+    keep: replace(old.keep, request.keep, setsKeep),
+  });
 }
 
 /** A setting after a request: kept if the request lacks it, and removed if it is empty there. */
@@ -158,6 +173,13 @@ function replace<Setting>(
 ): Setting | null {
   if (requested === null) return old;
   return isSet(requested) ? requested : null;
+}
+
+/** False if a request only pauses, resumes, or removes settings. */
+export function setsAny(
+  { rateLimit, defaults, keep }: ConfigureQueueRequest,
+): boolean {
+  return setsRateLimit(rateLimit) || setsDefaults(defaults) || setsKeep(keep);
 }
 
 /** False if a request with this field keeps or removes the rate limit. */
@@ -171,7 +193,7 @@ export function setsKeep(keep: Retention | null): keep is Retention {
 }
 
 /** False if a request with this field keeps or removes the defaults. */
-export function setsDefaults(
+function setsDefaults(
   defaults: MessageDefaults | null,
 ): defaults is MessageDefaults {
   if (defaults === null) return false;

@@ -539,7 +539,7 @@ class WeighedStore {
       // The reserve of the disk has room for a delete of each key.
       if (row.version === 0) return false;
       if (row.key === commitKey("d") && !isFull) return false;
-      if (!isUnannounced(row.key, footprint)) return true;
+      if (!isUnannounced(row.key, { footprint, isFull })) return true;
       assertLessOrEqual(bytesOf([row]), RECORD_BYTES_MAX, "A record is large");
       return false;
     });
@@ -579,16 +579,20 @@ class WeighedStore {
  * True for a key that a request may write without announcing its size: a listener, or the settings
  * and the declaration of a queue that is only paused or resumed.
  */
-function isUnannounced(key: string, footprint: Footprint): boolean {
+function isUnannounced(
+  key: string,
+  { footprint, isFull }: { footprint: Footprint; isFull: boolean },
+): boolean {
   const kind = kindOf(key);
   if (kind !== KIND.settings && kind !== KIND.declared) {
     return kind === KIND.listener;
   }
   // A put in the same transaction grows the store, but doesn't announce the settings either.
-  const addsToQueue = accessesOf(footprint).some((access) =>
-    access.type === "useQueue" && access.addedBytes > 0
-  );
-  return !addsToQueue || !growsStore(footprint);
+  return isFull ||
+    !accessesOf(footprint).some((access) =>
+      access.type === "useQueue" &&
+      access.addedBytes + (access.optionalBytes ?? 0) > 0
+    );
 }
 
 const ENTRIES = prefixRange(bookkeepingKey("indexEntry", ""));

@@ -1,7 +1,11 @@
 /** What an operator sees of tenants in a sharded database: lists, metrics, and the erase. */
 
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
-import { type Client, GiveUpError } from "../../../client/client.ts";
+import {
+  type Client,
+  GiveUpError,
+  type Queue,
+} from "../../../client/client.ts";
 import { Users } from "../../../client/users.ts";
 import {
   clusterTest,
@@ -25,7 +29,8 @@ clusterTest("cli: tenants", ONE_NODE, async (cluster) => {
   await clearDeclarations(dkv, kv);
   await groupQueues(dkv, kv);
   await groupMetrics(cluster);
-  await configureWhileFull(kv);
+  await configureWhileFull(kv, kv.tenants);
+  await configureWhileFull(kv, kv.tenants.of("t1"));
   await revertErase(dkv, kv);
   await limitedUser(dkv, kv);
 });
@@ -115,8 +120,11 @@ async function groupMetrics(cluster: TestCluster): Promise<void> {
 }
 
 /** A worker repeats its settings at each start, and must start to drain a full shard. */
-async function configureWhileFull(kv: Client): Promise<void> {
-  const mails = kv.tenants.queue("mail");
+async function configureWhileFull(
+  kv: Client,
+  owner: { queue(name: string): Pick<Queue, "configure"> },
+): Promise<void> {
+  const mails = owner.queue("mail");
   const settings = {
     rateLimit: { count: 5, perMs: 1000 },
     defaults: { backoffMs: [5] },
@@ -131,7 +139,7 @@ async function configureWhileFull(kv: Client): Promise<void> {
     "quota",
   );
   await assertRejects(
-    () => kv.tenants.queue("new").configure(settings),
+    () => owner.queue("new").configure(settings),
     Error,
     "quota",
   );

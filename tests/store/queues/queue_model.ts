@@ -239,8 +239,7 @@ export class QueueModel {
     const needsRoom = operations.some((operation) =>
       operation.type === "changeMessages" &&
         operation.action === "runSchedule" ||
-      operation.type === "configureQueue" && operation.isPaused &&
-        this.#isUnused
+      operation.type === "configureQueue" && this.#needsRoom(operation)
     );
     if (needsRoom && this.#situation.isFull) {
       return assertEquals(outcome(result), "QUOTA_EXCEEDED");
@@ -303,7 +302,17 @@ export class QueueModel {
   }
 
   /** Returns false if the settings stay as they are. */
-  #configure(request: api.ConfigureQueueRequest): boolean {
+  /** A pause of a queue in use, a removal of settings and a repetition need no room. */
+  #needsRoom(request: api.ConfigureQueueRequest): boolean {
+    if (request.isPaused && this.#isUnused) return true;
+    const { rateLimit, defaults, keep } = request;
+    const setsAny = [rateLimit, defaults, keep]
+      .some((setting) => Object.values(setting ?? {}).some(Boolean));
+    return setsAny &&
+      !isSame(this.#situation.settings, this.#settingsAfter(request));
+  }
+
+  #settingsAfter(request: api.ConfigureQueueRequest): api.QueueSettings {
     const old = this.#situation.settings;
     /** An absent setting stays, and an empty setting is removed. */
     const merge = <Setting extends object>(
@@ -315,12 +324,17 @@ export class QueueModel {
         : Object.values(given).some(Boolean)
         ? given
         : null;
-    const settings = this.#situation.settings = {
+    return {
       isPaused: request.isPaused ?? old.isPaused,
       rateLimit: merge(request.rateLimit, old.rateLimit),
       defaults: merge(request.defaults, old.defaults),
       keep: merge(request.keep, old.keep),
     };
+  }
+
+  #configure(request: api.ConfigureQueueRequest): boolean {
+    const old = this.#situation.settings;
+    const settings = this.#situation.settings = this.#settingsAfter(request);
     if (!isSame(old.rateLimit, settings.rateLimit)) this.#handOut.rate.reset();
     return !isSame(old, settings);
   }

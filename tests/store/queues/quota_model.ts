@@ -124,7 +124,7 @@ export class QuotaModel {
   /** The most keys that an operation adds. */
   #keysOf(operation: api.Operation): number {
     if (addsMessage(operation)) return KEYS_PER_MESSAGE;
-    if (operation.type !== "modify") return Number(addsSetting(operation));
+    if (operation.type !== "modify") return 0;
     return Number(!this.#options.store().has(operation.key));
   }
 }
@@ -148,16 +148,8 @@ function addsMessage(operation: api.Operation): boolean {
     operation.type === "changeMessages" && operation.action === "runSchedule";
 }
 
-/** A pause needs no room, and an empty setting is a removal. */
-function addsSetting(operation: api.Operation): boolean {
-  if (operation.type !== "configureQueue") return false;
-  const { rateLimit, defaults, keep } = operation;
-  return [rateLimit, defaults, keep]
-    .some((setting) => Object.values(setting ?? {}).some(Boolean));
-}
-
 function addsBytes(operation: api.Operation): boolean {
-  return addsMessage(operation) || addsSetting(operation) ||
+  return addsMessage(operation) ||
     operation.type === "modify" ||
     operation.type === "finish" && operation.result !== undefined ||
     operation.type === "report" && operation.progress !== undefined;
