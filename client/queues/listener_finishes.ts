@@ -26,6 +26,15 @@ export interface FinishesOptions {
   readonly onDone: (finish: Finish) => void;
 }
 
+/**
+ * Makes a failure use up no retry. If the listener has lost the permission to report the failure,
+ * the job has probably failed for lack of that permission, too.
+ */
+function keepingRetry(finish: Finish): Finish {
+  const usesRetry = finish.errors.length > 0 && !finish.giveUp;
+  return usesRetry ? { retryAfterMs: 0, ...finish } : finish;
+}
+
 export class Finishes {
   readonly #requests: Requests;
   readonly #options: FinishesOptions;
@@ -79,6 +88,7 @@ export class Finishes {
         if (hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) break;
         onError(error);
         const failure = lastFailureOf(error);
+        if (hasClass(failure, "denied")) finishes = finishes.map(keepingRetry);
         const random = Math.random();
         if (hasCode(failure, "DISK_FULL") || hasClass(failure, "denied")) {
           // These refusals last until an operator acts. A listener that is being stopped doesn't

@@ -44,6 +44,32 @@ async function loseMessage(kv: Client, queue: Queue): Promise<void> {
   call.cancel();
 }
 
+/** A job without retries fails while its worker lacks a role, which returns within the lease. */
+async function revokeBriefly(root: Client, worker: Client): Promise<void> {
+  const users = new Users(root);
+  await users.grantRole("worker", "all");
+  const jobs = root.tenants.queue("brief");
+  await jobs.configure({ keep, defaults: { backoffMs: [] } });
+  let isFailureRefused = false;
+  await using _ = await worker.tenants.queue("brief").listen(
+    async ({ attempt }, { complete }) => {
+      if (attempt === 1) await users.revokeRole("worker", "all");
+      await complete();
+    },
+    {
+      leaseTtlMs: 600_000,
+      onError(error, message) {
+        isFailureRefused ||= !message &&
+          `${error}`.includes("bob/queue:brief/");
+      },
+    },
+  );
+  const id = await jobs.of("bob").enqueue("");
+  await eventually("the refused report", () => isFailureRefused);
+  await users.grantRole("worker", "all");
+  assertEquals((await jobs.of("bob").result(id)).state, "completed");
+}
+
 clientSteps("tenant_queues", {
   async "all shards share one concurrency, and each job has its tenant's keys and result"(
     _,
@@ -260,5 +286,6 @@ clientSteps("tenant_queues", {
     await rejectsWith("PERMISSION_DENIED", own.status());
     await rejectsWith("PERMISSION_DENIED", own.pause());
     await rejectsWith("PERMISSION_DENIED", own.listen(() => {}));
+    await revokeBriefly(root, worker);
   },
 });
