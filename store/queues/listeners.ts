@@ -114,11 +114,6 @@ export class Listeners {
   readonly #changes: ListenersNeeds["changes"];
   readonly #declarations: ListenersNeeds["declarations"];
   readonly #messages: ListenersNeeds["messages"];
-  /**
-   * The results of {@linkcode limits}, which would otherwise read every listener from the disk
-   * in each log entry. A replica that has restarted reads them again from the keys.
-   */
-  readonly #cache = new WeakMap<QueueIndex, readonly ListenerLimits[]>();
 
   constructor(parts: ListenersNeeds) {
     this.#index = parts.index;
@@ -130,14 +125,11 @@ export class Listeners {
 
   /** The listeners of a queue, sorted by name. It is the same array until a listener changes. */
   limits(queue: QueueIndex): readonly ListenerLimits[] {
-    let listeners = this.#cache.get(queue);
-    if (listeners !== undefined) return listeners;
+    if (queue.cachedListeners !== undefined) return queue.cachedListeners;
     const { mvcc } = this.#writer;
     const base = baseOf(queue.queue);
-    listeners = listenersOf(mvcc, base)
+    return queue.cachedListeners = listenersOf(mvcc, base)
       .map((name) => limitsOf(name, readListener(mvcc, base, name)!));
-    this.#cache.set(queue, listeners);
-    return listeners;
   }
 
   /** Adds or replaces a listener. Its lease must exist. */
@@ -283,19 +275,18 @@ export class Listeners {
     const name = listenerOf(lease);
     const value = encode(writeStoredListener, stored);
     this.#writer.put(baseOf(queue.queue) + KIND.listener + name, value, lease);
-    const cached = this.#cache.get(queue);
+    const cached = queue.cachedListeners;
     if (cached === undefined) return;
     const listeners = cached.filter((listener) => listener.name !== name);
     listeners.push(limitsOf(name, stored));
     listeners.sort((a, b) => compareTexts(a.name, b.name));
-    this.#cache.set(queue, listeners);
+    queue.cachedListeners = listeners;
   }
 
   #remove(queue: QueueIndex, name: string): void {
     this.#writer.delete(baseOf(queue.queue) + KIND.listener + name);
-    const cached = this.#cache.get(queue);
-    if (cached === undefined) return;
-    this.#cache.set(queue, cached.filter((listener) => listener.name !== name));
+    queue.cachedListeners = queue.cachedListeners
+      ?.filter((listener) => listener.name !== name);
   }
 }
 

@@ -8,11 +8,13 @@
 
 import { assert } from "../../base/errors.ts";
 import { type Mutable, NO_BYTES } from "../../base/protobuf.ts";
+import { SegmentedMap } from "../../base/segmented_map.ts";
 import { declarationOf } from "../../proto/formats/tenant.ts";
 import {
   type QueueState,
   readQueueState,
 } from "../../proto/generated/entry.ts";
+import type { QueueSettings } from "../../proto/generated/kvstore.ts";
 import { decodeRow } from "../decode_row.ts";
 import type { Key } from "../range.ts";
 import {
@@ -25,16 +27,36 @@ import {
   type MessageState,
   newSortedSet,
   ORDER,
-  type SortedSet,
 } from "./head.ts";
-import { ListenerLoads } from "./listener_loads.ts";
-import { SegmentedMap } from "../../base/segmented_map.ts";
+import { type ListenerLimits, ListenerLoads } from "./listener_loads.ts";
 
 /**
  * A queue's age is the longest wait among the first ready messages of its priorities. Only this
  * many of the highest priorities are searched, so that the status of any queue is cheap.
  */
 const AGED_PRIORITIES_MAX = 16;
+
+/**
+ * The sorted sets of a queue: one for each state, and three more. All queues share these empty
+ * sets, and copy a set before they add to it, because a tenant's queue rarely needs more than two.
+ */
+const EMPTY_SETS = {
+  /** Without the suspects. */
+  ready: newSortedSet<Head>(ORDER.ready),
+  delayed: newSortedSet<Head>(ORDER.delayed),
+  blocked: newSortedSet<Head>(ORDER.blocked),
+  running: newSortedSet<Head>(ORDER.running),
+  dead: newSortedSet<Head>(ORDER.turn),
+  /** Without the bare ids. */
+  completed: newSortedSet<Head>(ORDER.turn),
+  /** The ready suspects. They are apart, so that a hand-out can skip any number of them at once. */
+  suspects: newSortedSet<Head>(ORDER.ready),
+  /** The "bare ids": completed messages of which only the id is kept. */
+  bareIds: newSortedSet<Head>(ORDER.turn),
+  /** The ready, delayed and running messages that have an order key. */
+  orderKeyOwners: newSortedSet<Head>(ORDER.orderKey),
+};
+type SetName = keyof typeof EMPTY_SETS;
 
 export class QueueIndex {
   /** The name of the queue. */
@@ -43,26 +65,16 @@ export class QueueIndex {
   readonly declaration: Key | null;
   /** Counters and timers of the queue. Call `MessageIndex.saveState` after a change. */
   readonly state: Mutable<QueueState>;
+  /** The queue's own settings. `settings.ts` would otherwise read their key for each message. */
+  cachedSettings: QueueSettings | undefined;
+  /** `listeners.ts` would otherwise read the key of every listener in each log entry. */
+  cachedListeners: readonly ListenerLimits[] | undefined;
   /** Created at its first use, because the queues of most tenants have no listeners. */
   #listeners: ListenerLoads | undefined;
   readonly #byId = new SegmentedMap<string, Head>();
   /** Created at its first use, like `#occurrences`: each of 100,000 tenants may have a queue. */
   #successors: SegmentedMap<string, Head> | undefined;
-  /** The messages in each state. `ready` lacks the suspects, and `completed` the bare ids. */
-  readonly #byState: Record<MessageState, SortedSet<Head>> = {
-    ready: newSortedSet<Head>(ORDER.ready),
-    delayed: newSortedSet<Head>(ORDER.delayed),
-    blocked: newSortedSet<Head>(ORDER.blocked),
-    running: newSortedSet<Head>(ORDER.running),
-    dead: newSortedSet<Head>(ORDER.turn),
-    completed: newSortedSet<Head>(ORDER.turn),
-  };
-  /** The ready suspects. They are apart, so that a hand-out can skip any number of them at once. */
-  readonly #suspects = newSortedSet<Head>(ORDER.ready);
-  /** The "bare ids": completed messages of which only the id is kept. */
-  readonly #bareIds = newSortedSet<Head>(ORDER.turn);
-  /** The ready, delayed and running messages that have an order key. */
-  readonly #orderKeyOwners = newSortedSet<Head>(ORDER.orderKey);
+  readonly #sets = { ...EMPTY_SETS };
   /** For each NAME, the number of unfinished messages with an id of the form NAME@…. */
   #occurrences: SegmentedMap<string, number> | undefined;
   #keptBytes = 0;
@@ -87,7 +99,7 @@ export class QueueIndex {
 
   /** The numbers of messages. `completed` includes the messages of which only the id is kept. */
   get totals(): { unfinished: number; completed: number } {
-    const completed = this.#byState.completed.size + this.#bareIds.size;
+    const completed = this.#sets.completed.size + this.#sets.bareIds.size;
     const unfinished = this.#byId.size + (this.#successors?.size ?? 0) -
       completed;
     return { unfinished, completed };
@@ -117,15 +129,15 @@ export class QueueIndex {
    * The number of messages in a state. A completed message doesn't count if only its id is kept.
    */
   count(state: MessageState): number {
-    const suspects = state === "ready" ? this.#suspects.size : 0;
-    return this.#byState[state].size + suspects;
+    const suspects = state === "ready" ? this.#sets.suspects.size : 0;
+    return this.#sets[state].size + suspects;
   }
 
   /** The first message that {@linkcode inOrder} would yield. */
   first(state: MessageState): Head | undefined {
-    const first = this.#byState[state].minKey();
+    const first = this.#sets[state].minKey();
     return state === "ready"
-      ? firstReady(first, this.#suspects.minKey())
+      ? firstReady(first, this.#sets.suspects.minKey())
       : first;
   }
 
@@ -153,7 +165,7 @@ export class QueueIndex {
    */
   *newestFirst(state: "dead" | "completed", cursor = ""): Generator<Head> {
     const start = headAtCursor(cursor) ?? undefined;
-    for (const [head] of this.#byState[state].entriesReversed(start)) {
+    for (const [head] of this.#sets[state].entriesReversed(start)) {
       yield head;
     }
   }
@@ -163,7 +175,7 @@ export class QueueIndex {
    * as in {@linkcode inOrder}. The queue must not change meanwhile.
    */
   bareIds(cursor: string): IterableIterator<Head> {
-    return this.#bareIds.keys(headAtCursor(cursor) ?? undefined);
+    return this.#sets.bareIds.keys(headAtCursor(cursor) ?? undefined);
   }
 
   /** The Unix time since which the oldest ready message is due; Infinity if none is ready. */
@@ -183,9 +195,9 @@ export class QueueIndex {
   }
 
   #after(state: MessageState, position: Head): Head | undefined {
-    const next = this.#byState[state].nextHigherKey(position);
+    const next = this.#sets[state].nextHigherKey(position);
     if (state !== "ready") return next;
-    return firstReady(next, this.#suspects.nextHigherKey(position));
+    return firstReady(next, this.#sets.suspects.nextHigherKey(position));
   }
 
   /** The position of a message within its state, for {@linkcode inOrder}. */
@@ -195,24 +207,25 @@ export class QueueIndex {
 
   /** The ready messages that are suspects, in order. The queue must not change meanwhile. */
   suspects(): IterableIterator<Head> {
-    return this.#suspects.keys();
+    return this.#sets.suspects.keys();
   }
 
   /** The ready messages that aren't suspects, in order. The queue must not change meanwhile. */
   unsuspected(): IterableIterator<Head> {
-    return this.#byState.ready.keys();
+    return this.#sets.ready.keys();
   }
 
   /** True if a message with this order key is ready, delayed or running. */
   isOrderKeyTaken(orderKey: string): boolean {
     const position = { ...EMPTY_HEAD, orderKey, number: -1 };
-    return this.#orderKeyOwners.nextHigherKey(position)?.orderKey === orderKey;
+    return this.#sets.orderKeyOwners.nextHigherKey(position)?.orderKey ===
+      orderKey;
   }
 
   /** The message that has waited longest for an order key. Never a successor. */
   firstBlocked(orderKey: string): Head | undefined {
     const position = { ...EMPTY_HEAD, orderKey, arrival: -1 };
-    const head = this.#byState.blocked.nextHigherKey(position);
+    const head = this.#sets.blocked.nextHigherKey(position);
     return head?.orderKey === orderKey && !head.isSuccessor ? head : undefined;
   }
 
@@ -225,7 +238,7 @@ export class QueueIndex {
       orderKey,
       arrival: -1,
     };
-    const head = this.#byState.blocked.nextHigherKey(position);
+    const head = this.#sets.blocked.nextHigherKey(position);
     return head?.orderKey === orderKey ? head : undefined;
   }
 
@@ -255,30 +268,29 @@ export class QueueIndex {
   file(head: Head): void {
     const { state } = head;
     if (state === "completed") {
-      if (head.keptUntilMs === 0) {
-        return void this.#bareIds.set(head, undefined);
-      }
+      if (head.keptUntilMs === 0) return this.#addTo("bareIds", head);
       this.#keptBytes += keptBytesOf(head);
     } else this.#countUnfinished(head, 1);
-    this.#setOf(head).set(head, undefined);
-    if (ownsOrderKey(head)) this.#orderKeyOwners.set(head, undefined);
+    this.#addTo(setNameOf(head), head);
+    if (ownsOrderKey(head)) this.#addTo("orderKeyOwners", head);
   }
 
   /** Reverses {@linkcode file}. */
   unfile(head: Head): void {
     const { state } = head;
     if (state === "completed") {
-      if (head.keptUntilMs === 0) return void this.#bareIds.delete(head);
+      if (head.keptUntilMs === 0) return void this.#sets.bareIds.delete(head);
       this.#keptBytes -= keptBytesOf(head);
     } else this.#countUnfinished(head, -1);
-    const wasFiled = this.#setOf(head).delete(head);
+    const wasFiled = this.#sets[setNameOf(head)].delete(head);
     assert(wasFiled, "A message has changed without its index");
-    if (ownsOrderKey(head)) this.#orderKeyOwners.delete(head);
+    if (ownsOrderKey(head)) this.#sets.orderKeyOwners.delete(head);
   }
 
-  #setOf(head: Head): SortedSet<Head> {
-    const isApart = head.state === "ready" && isSuspect(head);
-    return isApart ? this.#suspects : this.#byState[head.state];
+  #addTo(name: SetName, head: Head): void {
+    let set = this.#sets[name];
+    if (set === EMPTY_SETS[name]) set = this.#sets[name] = set.clone();
+    set.set(head, undefined);
   }
 
   #countUnfinished(head: Head, change: 1 | -1): void {
@@ -303,6 +315,10 @@ export function firstReady(
 ): Head | undefined {
   if (a === undefined || b === undefined) return a ?? b;
   return ORDER.ready(a, b) < 0 ? a : b;
+}
+
+function setNameOf(head: Head): SetName {
+  return head.state === "ready" && isSuspect(head) ? "suspects" : head.state;
 }
 
 /** True if later messages with the order key of this message must wait for it. */

@@ -280,12 +280,23 @@ export class Queues {
   }
 
   *#serveTenants(declaration: QueueIndex, entry: Entry): Steps<void> {
-    yield* this.#serveEach(this.#declarations.sweep(declaration), entry);
+    const swept = this.#declarations.sweep(declaration)
+      .filter((queue) => !this.#onlyWaitsInLine(queue));
+    yield* this.#serveEach(swept, entry);
     const { assignments, visited } = this.#declarations
       .planHandOut(declaration, this.#inputOf(declaration, entry));
     this.#deliver(declaration, assignments);
     yield* this.#serveEach(visited, entry);
     this.#saveOrClose(declaration);
+  }
+
+  /**
+   * True if new settings of the declaration can't affect a tenant's queue before its turn comes.
+   * Serving such queues would write the row of every waiting tenant again at each `resume`.
+   */
+  #onlyWaitsInLine(queue: QueueIndex): boolean {
+    return queue.state.lineTurn !== 0 && queue.keptBytes === 0 &&
+      this.listeners.limits(queue).length === 0;
   }
 
   *#serveEach(queues: Iterable<QueueIndex>, entry: Entry): Steps<void> {

@@ -90,11 +90,6 @@ export function readOwnSettings(
 export class Settings {
   readonly #index: SettingsNeeds["index"];
   readonly #writer: SettingsNeeds["writer"];
-  /**
-   * The decoded keys, because every change of a message needs them. An entry ends with its queue's
-   * index, so a restore, which replaces all these indexes, leaves no outdated settings behind.
-   */
-  readonly #cache = new WeakMap<QueueIndex, QueueSettings>();
 
   constructor({ index, writer }: SettingsNeeds) {
     this.#index = index;
@@ -109,12 +104,10 @@ export class Settings {
   }
 
   ownOf(queue: QueueIndex): QueueSettings {
-    let settings = this.#cache.get(queue);
-    if (settings === undefined) {
-      settings = readOwnSettings(this.#writer.mvcc, queue.queue);
-      this.#cache.set(queue, settings);
-    }
-    return settings;
+    return queue.cachedSettings ??= readOwnSettings(
+      this.#writer.mvcc,
+      queue.queue,
+    );
   }
 
   /**
@@ -129,8 +122,7 @@ export class Settings {
     const key = baseOf(request.queue) + KIND.settings;
     if (data.length > 0) this.#writer.put(key, data);
     else this.#writer.delete(key);
-    const settings = decodeRow(readQueueSettings, data);
-    this.#cache.set(queue, settings);
+    queue.cachedSettings = decodeRow(readQueueSettings, data);
     if (old.rateLimit !== null && this.of(queue).rateLimit === null) {
       clearWindow(queue.state);
       this.#index.saveState(queue);
@@ -147,7 +139,7 @@ export class Settings {
 
   /** Removes all settings of a queue. Returns false if it has none. */
   remove(queue: QueueIndex): boolean {
-    this.#cache.delete(queue);
+    queue.cachedSettings = undefined;
     return this.#writer.delete(baseOf(queue.queue) + KIND.settings);
   }
 }

@@ -217,6 +217,28 @@ Deno.test("declarations: a change reaches many tenants in several entries, and a
   assertEquals([...shard.store.queues.names()], []);
 });
 
+Deno.test("declarations: a change writes only the waiting queues that it affects", () => {
+  const shard = new Shard();
+  shard.apply(
+    configure({ keep: { ageMs: 60_000, bytes: 1000 } }),
+    listen(1),
+    ...send("a"),
+  );
+  shard.drain();
+  shard.apply(configure({ isPaused: true }), ...send("ab"));
+  const { messages } = shard.rows;
+  const putQueue = messages.putQueue.bind(messages);
+  const written = new Set<string>();
+  messages.putQueue = (queue, data) => {
+    written.add(queue);
+    putQueue(queue, data);
+  };
+  shard.apply(configure({ keep: { ageMs: 0, bytes: 0 } }));
+  shard.wait(0);
+  assertEquals(written, new Set([DECLARED, queueOf("a")]));
+  assertEquals(shard.status("a").completed, 0);
+});
+
 Deno.test("declarations: a stop tells equal ids apart, and the declaration outlasts its listener", () => {
   const shard = new Shard();
   shard.apply(listen(2), ...send("ab", "x"));
