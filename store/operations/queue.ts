@@ -160,7 +160,7 @@ function useAgain(queue: Key, optionalBytes = 0): QueueAccess {
   };
 }
 
-/** A listener or a setting adds one key, and another key if it makes a declaration last. */
+/** A listener or a setting adds one key, and the first use of a declaration adds another. */
 function keysAddedTo(queue: Key): number {
   return isDeclaration(queue) ? 2 : 1;
 }

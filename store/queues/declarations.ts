@@ -46,7 +46,10 @@ export class Declarations {
     this.#ownership = parts.ownership;
   }
 
-  /** Makes a declaration last even without listeners and settings. False if it does already. */
+  /**
+   * Writes the key that keeps a declaration in the store while it has no listeners and no settings.
+   * Returns false if that key exists.
+   */
   declare(declaration: QueueIndex): boolean {
     const key = baseOf(declaration.queue) + KIND.declared;
     if (this.#writer.mvcc.find(key) !== undefined) return false;
@@ -62,7 +65,7 @@ export class Declarations {
       ? [this.#writer.delete(key), this.#settings.remove(declaration)]
       : [this.declare(declaration), this.#settings.configure(request)];
     if (!changes.includes(true)) return false;
-    // A pause and new defaults make no queue hand out or discard a message.
+    // A pause or new defaults need no sweep: they make no queue hand out or discard a message.
     const { undeclare, isPaused, rateLimit, keep } = request;
     if (undeclare || isPaused === false || rateLimit || keep) {
       declaration.state.sweepStart = SWEEP_START;

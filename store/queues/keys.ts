@@ -9,7 +9,7 @@
  *   c NAME    ScheduleRequest
  *   t NAME    ScheduleTimer, whose deadline is the next occurrence
  *   o         QueueSettings
- *   d         empty; makes a declaration last (`declarations.ts`)
+ *   d         empty; keeps a declaration without listeners and settings (`declarations.ts`)
  * ```
  *
  * When the store deletes the key of a listener or a timer, because its lease or its deadline has

@@ -59,8 +59,9 @@ export class TenantBacklog implements Backlog {
       const queue = lines.first(this.#declaration);
       if (queue === undefined) break;
       const backlog = this.visited.get(queue) ?? this.#visit(queue);
-      // An isolation lasts as long as a job, so the tenant's other messages go on meanwhile. A
-      // drain is brief, and the tenant must keep its turn, or others would fill the listener again.
+      // Waiting for another suspect takes as long as a job, so the tenant's other messages go on.
+      // Waiting for a listener to become empty is brief. The tenant then keeps its turn, or other
+      // tenants would fill that listener again.
       if (this.#suspectWait === "isolation") {
         backlog.skipSuspects();
         // A tenant with only suspects would otherwise be in the way of every later hand-out.
