@@ -90,6 +90,9 @@ const POLICIES = {
 
 export type Priority = keyof typeof POLICIES;
 
+/** Orders the jobs within one priority. Jobs of the same urgency run in their order of arrival. */
+export type Urgency = "high" | "highest";
+
 export interface JobOptions {
   readonly priority: Priority;
   /**
@@ -97,8 +100,8 @@ export interface JobOptions {
    * step. Default: the job is its own owner.
    */
   readonly owner?: object;
-  /** Runs before the jobs of its priority that aren't urgent. */
-  readonly isUrgent?: boolean;
+  /** Runs before the jobs of its priority that have a lower urgency, or none. */
+  readonly urgency?: Urgency | undefined;
   /**
    * Gets the error if a step throws, which ends the job. Default: the error is uncaught. This
    * doesn't apply to the steps that `run` executes at once: their errors go to the caller of `run`.
@@ -168,8 +171,8 @@ interface Job {
   readonly onError: JobOptions["onError"];
 }
 
-/** The owner of all urgent jobs. */
-const URGENT = {};
+/** The owner of all jobs of each urgency. */
+const URGENT = { high: {}, highest: {} };
 
 /** The jobs of one priority. */
 class RunQueue {
@@ -195,8 +198,8 @@ class RunQueue {
     this.#sliceMs = policy.sliceMs;
   }
 
-  add(step: Step, { owner = step, isUrgent, onError }: JobOptions): Cancel {
-    const job = { step, owner: isUrgent ? URGENT : owner, onError };
+  add(step: Step, { owner = step, urgency, onError }: JobOptions): Cancel {
+    const job = { step, owner: urgency ? URGENT[urgency] : owner, onError };
     const jobs = this.#jobs.get(job.owner) ?? new Set();
     this.#jobs.set(job.owner, jobs.add(job));
     this.#scheduleSlice();
@@ -294,7 +297,8 @@ class RunQueue {
   }
 
   #stepNext(): void {
-    const jobs = this.#jobs.get(URGENT) ?? this.#jobs.values().next().value!;
+    const jobs = this.#jobs.get(URGENT.highest) ??
+      this.#jobs.get(URGENT.high) ?? this.#jobs.values().next().value!;
     const job = jobs.values().next().value!;
     this.#jobs.delete(job.owner);
     this.#jobs.set(job.owner, jobs);

@@ -10,7 +10,7 @@
 
 import type { Cancel } from "../../base/clock.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Scheduler } from "../../base/scheduler.ts";
+import type { Scheduler, Urgency } from "../../base/scheduler.ts";
 import { ByteQueue } from "./request_input.ts";
 
 /**
@@ -18,6 +18,11 @@ import { ByteQueue } from "./request_input.ts";
  * because a few bytes can start a call.
  */
 const PIECE_BYTES = 1024;
+/**
+ * A connection goes ahead of newer connections for this many pieces, which is enough for a login.
+ * Without the limit, clients that send single bytes could keep new connections waiting for long.
+ */
+const LOGIN_PIECES_MAX = 6;
 
 export interface InputBacklogOptions {
   readonly scheduler: Scheduler;
@@ -38,6 +43,7 @@ export class InputBacklog {
   #queue = new ByteQueue();
   /** All bytes that have left the backlog so far. */
   #handledBytes = 0;
+  #handledPieces = 0;
   /** Not null while a job is scheduled. */
   #cancelJob: Cancel | null = null;
 
@@ -72,10 +78,21 @@ export class InputBacklog {
     this.#cancelJob ??= scheduler.schedule(() => this.#handleNext(), {
       priority: client.isUnauthenticated ? "unauthenticated" : "request",
       owner,
-      // The first piece of a connection goes ahead of other jobs. It is enough to log in and make a
-      // call, so a user gets in even while unauthenticated clients flood the node.
-      isUrgent: this.#handledBytes < PIECE_BYTES,
+      urgency: this.#urgency,
     });
+  }
+
+  /**
+   * The first `PIECE_BYTES` of a connection go ahead of other jobs. They are enough to log in and
+   * make a call, so a user gets in even while unauthenticated clients flood the node.
+   *
+   * A client that has begun to log in also goes ahead of newer connections. Otherwise, each of its
+   * calls would wait behind a whole burst of new clients, and all of them would time out.
+   */
+  get #urgency(): Urgency | undefined {
+    if (this.#handledBytes >= PIECE_BYTES) return undefined;
+    const pieces = this.#handledPieces;
+    return pieces > 0 && pieces < LOGIN_PIECES_MAX ? "highest" : "high";
   }
 
   /** Drops the waiting bytes. Call when the connection has closed. */
@@ -96,6 +113,7 @@ export class InputBacklog {
         client.isUnauthenticated ? PIECE_BYTES : Infinity,
       );
       this.#handledBytes += piece.length;
+      this.#handledPieces++;
       handle(piece.slice()); // A view would keep the socket's whole buffer in memory.
     } while (!this.isEmpty && !client.isUnauthenticated);
     if (!this.isEmpty) this.schedule();

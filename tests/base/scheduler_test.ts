@@ -60,10 +60,11 @@ Deno.test("scheduler: owners alternate, their jobs keep their order, and urgent 
   const cancel = add("x", { owner });
   add("b", { owner });
   add("c", {});
-  add("u", { isUrgent: true });
+  add("u", { urgency: "high" });
+  add("v", { urgency: "highest" });
   cancel();
   await clock.finish();
-  assertEquals(order, "uuacacbb");
+  assertEquals(order, "vvuuacacbb");
 });
 
 Deno.test("scheduler: an endless job starves no other, even if the clock stands still", async () => {

@@ -359,6 +359,27 @@ test("calls wait until the first login", async () => {
   assertEquals(client.resources.requestBytes.used, 0);
 });
 
+test("a login that has begun goes ahead of new connections, but a trickle doesn't", async () => {
+  const node = newNode();
+  const open = () => connect({ needsLogin: true, node });
+  const user = open(), trickler = open();
+  for (let at = 0; at < 10; at++) {
+    trickler.ping();
+    await node.clock.finish();
+  }
+  const clients = [open(), open(), trickler, user];
+  for (const client of clients) {
+    client.request(1);
+    client.flush();
+  }
+  const served = new Set<number>();
+  for (let steps = 0; steps < 100; steps++) {
+    await node.clock.finish(1);
+    clients.forEach(({ bodies }, at) => bodies.length > 0 && served.add(at));
+  }
+  assertEquals([...served], [3, 0, 1, 2]);
+});
+
 test("limits the waiting input of an unauthenticated client", async () => {
   const client = connect({ needsLogin: true });
   await client.clock.finish();
