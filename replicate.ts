@@ -150,9 +150,6 @@ export class Replica implements ReplicaStatus {
   get readRound(): number {
     return this.#leading?.readRound ?? 0;
   }
-  get isWithholding(): boolean {
-    return this.#leading?.isWithholding ?? false;
-  }
   get ticksUntilDue(): number {
     return this.#leading?.ticksUntilHeartbeat ?? this.#election.ticksLeft;
   }

@@ -6,7 +6,7 @@
  */
 
 import { Budget } from "../base/budget.ts";
-import type { Cancel, Clock } from "../base/clock.ts";
+import type { Clock } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
 import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
@@ -174,7 +174,6 @@ export class HostedReplica {
   readonly fail: (error: unknown) => void;
   /** True once nothing more may be written or sent. */
   isHalted = false;
-  #cancelTimer: Cancel = () => {};
   readonly #snapshotFiles: SnapshotFiles;
   /** The snapshots that this replica sends, by their receivers. */
   readonly #outgoing = new Map<MemberId, OutgoingSnapshot>();
@@ -314,7 +313,6 @@ export class HostedReplica {
   /** From now on, the replica writes and sends nothing. */
   halt(): void {
     this.isHalted = true;
-    this.#cancelTimer();
     this.incoming.discard();
     for (const snapshot of this.#outgoing.values()) snapshot.close();
     this.#outgoing.clear();
@@ -377,9 +375,6 @@ export class HostedReplica {
       ...tuning.quiesces && {
         isReachable: (member: MemberId) =>
           links.isConnected(nodeOfMember(member)),
-      },
-      after: (delayMs, run) => {
-        this.#cancelTimer = environment.clock.after(delayMs, run);
       },
       sendSnapshot: (to) => this.#sendSnapshot(to, { links, logger }),
       installSnapshot: (meta) => this.incoming.install(meta),

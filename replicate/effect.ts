@@ -132,8 +132,8 @@ export type Input =
     /**
      * If true, the leader sends entries only to the followers that were in the last majority, which
      * is enough to commit and saves messages. It still sends them to a follower that is catching
-     * up, and to all followers if heartbeats are due. The next flush without this option sends what
-     * was held back. Default: false.
+     * up or lacks many entries, and to all followers if heartbeats are due or a transfer is in
+     * progress. The next flush without this option also sends what was held back. Default: false.
      */
     readonly isThrifty?: boolean;
   }

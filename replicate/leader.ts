@@ -46,6 +46,11 @@ import type { MemberProgress } from "./status.ts";
  * behind would delay commits until it has caught up.
  */
 export const PROMOTION_LAG_MAX = 100;
+/**
+ * A thrifty leader holds back at most this many entries from a follower. If the leader dies, the
+ * next write waits until that follower has caught up.
+ */
+export const WITHHELD_ENTRIES_MAX = 24;
 
 /** The content of an entry, without index and term. */
 type Payload =
@@ -96,9 +101,9 @@ export class Leader {
   #isHeartbeatDue = true;
   /**
    * The followers that have confirmed the last read round first. Only they get new rounds. A read
-   * needs only a majority, and asking the others would double its cost. Each tick resets this to
-   * null, which means all followers, so a follower that stalls delays reads only until the next
-   * tick.
+   * needs only a majority, and asking the others would double its cost. Null means all followers. The
+   * regular heartbeats bring the newest round to all, so a follower that stalls delays reads only
+   * until then.
    */
   #confirmers: readonly MemberId[] | null = null;
   /**
@@ -148,7 +153,6 @@ export class Leader {
   tick(): void {
     const { electionTicksMin, heartbeatTicks } = this.#options;
     for (const follower of this.#followers.values()) follower.tick();
-    this.#confirmers = null;
     this.#heartbeatElapsed += 1;
     if (this.#heartbeatElapsed >= heartbeatTicks) {
       this.#heartbeatElapsed = 0;
@@ -169,9 +173,9 @@ export class Leader {
     { announceCommit, isThrifty = false }: Input & { type: "flush" },
   ): void {
     const hasNewRound = this.#reads.begin();
-    const mayWithhold = isThrifty && !this.#isHeartbeatDue;
-    // A round that goes to all followers replaces the regular heartbeats.
-    if (hasNewRound && this.#confirmers === null) this.#heartbeatElapsed = 0;
+    // The target of a transfer needs the whole log, and writes wait until it has that.
+    const mayWithhold = isThrifty && !this.#isHeartbeatDue &&
+      !this.isTransferring;
     for (const [id, follower] of this.#followers) {
       if (hasNewRound) follower.roundBegan();
       const needsRound = follower.lacksRound && this.#reads.count > 0 &&
@@ -179,20 +183,14 @@ export class Leader {
       if (this.#isHeartbeatDue || needsRound) this.#sendHeartbeat(id, follower);
       // A follower that is catching up gets entries anyway. If it got only one full set of appends
       // each time the leader stops being thrifty, it might never catch up.
-      if (!mayWithhold || follower.isPrompt || follower.isBehind) {
+      const isBehind = follower.isBehind ||
+        this.#host.log.lastIndex - follower.next >= WITHHELD_ENTRIES_MAX;
+      if (!mayWithhold || follower.isPrompt || isBehind) {
         this.#replicateTo(id, follower, { announceCommit });
       }
     }
     this.#isHeartbeatDue = false;
     this.#answerReads();
-  }
-
-  /** True if a follower lacks entries that a flush may send now. */
-  get isWithholding(): boolean {
-    const { lastIndex } = this.#host.log;
-    return this.#followers.values().some((follower) =>
-      follower.due(lastIndex, 0) === "entries"
-    );
   }
 
   /** Appends a batch; returns the reason if it is refused. */
@@ -345,7 +343,11 @@ export class Leader {
   /** Call when messages to the member may have been lost. */
   unreachable(member: MemberId): void {
     const follower = this.#followers.get(member);
-    if (follower?.state === "replicate") follower.becomeProbe();
+    if (follower?.state === "replicate") {
+      follower.becomeProbe();
+      // The other followers need the entries that were held back, to take this follower's place.
+      this.#isHeartbeatDue ||= follower.isPrompt;
+    }
     if (this.#confirmers?.includes(member)) this.#confirmers = null;
   }
 

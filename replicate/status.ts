@@ -42,11 +42,6 @@ export interface ReplicaStatus {
   readonly configuration: Configuration;
   /** The number of the newest read round (see `read_index.ts`); 0 unless this replica leads. */
   readonly readRound: number;
-  /**
-   * True if this replica leads, and has held back entries from a follower (see `isThrifty` in
-   * `effect.ts`). The group must then flush again, or the follower would never get them.
-   */
-  readonly isWithholding: boolean;
   /** In how many ticks a leader sends its heartbeats, or another replica campaigns. */
   readonly ticksUntilDue: number;
   /** True if this replica leads and no leadership transfer is in progress. */

@@ -55,8 +55,6 @@ export interface GroupOutputs {
   clusterVersion(): number;
   /** The rules of time zones that the node has now. */
   timeZones(): TimeZones;
-  /** Calls `run` after a delay. A group has at most one such timer at a time. */
-  after(delayMs: number, run: () => void): void;
   /** Brings a snapshot to a member, with the help of `Group.snapshots`. */
   sendSnapshot(to: MemberId): void;
   /**

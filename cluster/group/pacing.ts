@@ -6,19 +6,19 @@
  *
  * A write needs only a majority. So after a busy leader has sent one entry to all followers, it
  * sends the next entries to the majority that has answered first. The others get them together
- * when the pause ends (the "thrifty" variant in Moraru et al., "There Is More Consensus in
+ * with their next heartbeat (the "thrifty" variant in Moraru et al., "There Is More Consensus in
  * Egalitarian Parliaments", 2013). The followers in that majority are called _prompt_.
  *
  * ```text
- *   entry              1    2    3    4  │         5  …
- *   prompt follower    1    2    3    4  │         5
- *   other follower     1                 │ 2 3 4   5
- *                      └───── pause ─────┘
+ *   entry              1    2    3    4  │         5    6  │
+ *   prompt follower    1    2    3    4  │         5    6  │
+ *   other follower     1                 │ 2 3 4           │ 5 6
+ *                                    heartbeat         heartbeat
  * ```
  *
- * To Raft, this is a slow network. If a prompt follower stalls, writes wait until the pause ends,
- * and the follower that answers then takes its place. Nothing waits while a follower has clients
- * that need it.
+ * To Raft, this is a slow network. If a prompt follower stalls, writes wait until the next
+ * heartbeat, and the follower that answers then takes its place. Nothing waits while a follower has
+ * clients that need it.
  *
  * The price is that the serializable reads of followers are up to one heartbeat older.
  *
@@ -29,15 +29,9 @@ import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import { entryBytes } from "../../replicate/log.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
-import type { GroupOutputs } from "./group_options.ts";
 
-/** The leader becomes thrifty if two entries are less than this far apart. */
-const BUSY_MS = 5;
-/**
- * How long a thrifty leader holds back entries from the followers that the majority doesn't need.
- * Each pause costs such a follower one message and one fsync, so a longer pause saves more.
- */
-const PAUSE_MS = 25;
+/** A leader counts as busy for this many ticks after it has appended an entry. */
+const BUSY_TICKS = 2;
 /**
  * If the committed entries to apply have this many bytes, about a hundred small puts, the leader
  * tells the followers the commit index at once.
@@ -45,18 +39,15 @@ const PAUSE_MS = 25;
 const ANNOUNCED_BYTES_MIN = 16 * 1024;
 /**
  * After a write or a watch on a follower, the leader assumes for this many ticks that the
- * follower's clients are waiting.
+ * follower's clients are waiting. A follower with watches says so in each acknowledgement. The time
+ * outlasts {@linkcode BUSY_TICKS}, or that follower's next entry could be held back.
  */
-const CLIENTS_WAIT_TICKS = 3;
+const CLIENTS_WAIT_TICKS = BUSY_TICKS + 1;
 
 export interface PacingOptions {
-  readonly core: Pick<
-    ReplicaStatus,
-    "role" | "commit" | "isWithholding"
-  >;
-  readonly outputs: Pick<GroupOutputs, "after" | "now" | "wake">;
+  readonly core: Pick<ReplicaStatus, "role" | "commit" | "lastIndex">;
   /** Gives an input to the core, and performs its effects. */
-  readonly step: (input: Input) => readonly Effect[];
+  readonly step: (input: Input) => void;
 }
 
 export class Pacing {
@@ -69,15 +60,10 @@ export class Pacing {
   #isReaderWaiting = false;
   /** True from such a request until the next tick. More reads are likely to follow. */
   #hasReaders = false;
-  /** True while the timer of a pause is running. */
-  #isPausing = false;
-  /**
-   * True from the second of two entries in quick succession until the pause ends. Meanwhile, only
-   * the prompt followers get entries.
-   */
-  #isThrifty = false;
-  /** When the leader last sent new entries. Holding entries back helps only if more follow soon. */
-  #lastEntryMs = 0;
+  /** For this many more ticks, only the prompt followers get new entries at once. */
+  #busyTicks = 0;
+  /** The index of the last entry at the last flush. */
+  #flushedIndex: Index = 0;
 
   constructor(options: PacingOptions) {
     this.#options = options;
@@ -97,13 +83,11 @@ export class Pacing {
     this.#isReaderWaiting = this.#hasReaders = true;
   }
 
-  /**
-   * Call on each tick. The next entry goes to all followers again, so that a follower that has
-   * become faster can become prompt.
-   */
+  /** Call on each tick. */
   tick(): void {
     if (this.#clientsWaitTicks > 0) this.#clientsWaitTicks--;
-    this.#isThrifty = this.#hasReaders = false;
+    if (this.#busyTicks > 0) this.#busyTicks--;
+    this.#hasReaders = false;
   }
 
   /**
@@ -121,33 +105,17 @@ export class Pacing {
     return true;
   }
 
-  /** Makes the core send the messages that are due, and starts a pause for the rest. */
+  /** Makes the core send the messages that are due. */
   flush(): void {
-    const { core, outputs, step } = this.#options;
+    const { core, step } = this.#options;
     if (core.role !== "leader") return;
     const clientsWait = this.#clientsWaitTicks > 0;
     if (clientsWait || this.#isReaderWaiting) this.#dueCommit = core.commit;
+    const isThrifty = this.#busyTicks > 0 && !clientsWait && !this.#hasReaders;
+    if (core.lastIndex !== this.#flushedIndex) this.#busyTicks = BUSY_TICKS;
+    this.#flushedIndex = core.lastIndex;
     this.#isReaderWaiting = false;
-    const mayWait = !clientsWait && !this.#hasReaders;
-    const effects = step({
-      type: "flush",
-      announceCommit: this.#dueCommit,
-      isThrifty: mayWait && this.#isThrifty,
-    });
-    if (!mayWait || !effects.some(sendsEntries)) return;
-    const { nowMs } = outputs.now();
-    this.#isThrifty ||= nowMs - this.#lastEntryMs < BUSY_MS;
-    this.#lastEntryMs = nowMs;
-    if (this.#isPausing || !this.#isThrifty) return;
-    this.#isPausing = true;
-    outputs.after(PAUSE_MS, () => this.#endPause());
-  }
-
-  /** Requests a Ready cycle if entries were held back. Its flush sends them to all followers. */
-  #endPause(): void {
-    const { core, outputs } = this.#options;
-    this.#isPausing = this.#isThrifty = false;
-    if (core.isWithholding) outputs.wake();
+    step({ type: "flush", announceCommit: this.#dueCommit, isThrifty });
   }
 }
 

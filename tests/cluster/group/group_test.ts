@@ -23,6 +23,7 @@ import { Membership } from "../../../service/membership.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { put, putEntry } from "../../harness/put_entry.ts";
 import { messageBytes } from "../../../cluster/peer/frame.ts";
+import { WITHHELD_ENTRIES_MAX } from "../../../replicate/leader.ts";
 import { isVoter, simpleConfiguration } from "../../../replicate/members.ts";
 import type { MemberId, Message } from "../../../replicate/message.ts";
 import { summaryOf } from "../../../cluster/replica_summary.ts";
@@ -44,8 +45,6 @@ interface CallOptions {
   readonly writeId?: WriteId;
   readonly timeoutMs?: number;
   readonly valueBytes?: number;
-  /** See {@linkcode World.run}. */
-  readonly announce?: boolean;
 }
 
 /** The replicas and their network, which delivers every message that is not `lost`. */
@@ -148,27 +147,21 @@ class World {
     );
   }
 
-  /** Runs turns, delivers messages and, with `announce`, ends delays until nothing is left. */
-  run({ announce = true } = {}): void {
-    for (let round = 0; this.#isBusy(announce); round++) {
+  /** Runs turns and delivers messages until nothing is left. */
+  run(): void {
+    for (let round = 0; this.#isBusy; round++) {
       assert(round < 10_000, "the replicas never become idle");
       const woken = [...this.#woken];
       this.#woken.clear();
       for (const member of woken) {
         if (!this.dead.has(member)) runCycle(this.group(member));
       }
-      // The delay ends when nothing else is left to do.
-      if (announce && this.#inFlight.length === 0) this.endPauses();
       const arriving = this.#inFlight;
       this.#inFlight = [];
       for (const message of arriving) {
         if (!this.dead.has(message.to)) this.group(message.to).receive(message);
       }
     }
-  }
-
-  endPauses(): void {
-    this.clock.finishTimers();
   }
 
   tick(count = 1): void {
@@ -208,7 +201,7 @@ class World {
   /** Proposes a put, and runs the replicas until nothing is left to do. */
   write(group: Group, key: string, options: CallOptions = {}): Call {
     const call = this.put(group, key, options);
-    this.run(options);
+    this.run();
     return call;
   }
 
@@ -279,9 +272,8 @@ class World {
     return this.sent.filter((message) => message.type === "forward");
   }
 
-  #isBusy(announce: boolean): boolean {
-    return this.#woken.size + this.#inFlight.length > 0 ||
-      announce && this.clock.hasTimers;
+  get #isBusy(): boolean {
+    return this.#woken.size + this.#inFlight.length > 0;
   }
 
   #leader(): Group | undefined {
@@ -1073,7 +1065,7 @@ Deno.test("group: a follower with watchers or listeners gets the commit index at
   const put = (): void => {
     // Until the leader no longer assumes that clients of followers wait.
     world.tick(5);
-    world.write(leader, "a", { announce: false });
+    world.write(leader, "a");
   };
   put();
   assertEquals(follower.store.revision, leader.store.revision - 1);
@@ -1107,171 +1099,183 @@ Deno.test("group: followers learn at once that a large entry is committed", () =
   const { world, leader, follower } = elected();
   const lagAfter = (valueBytes: number) => {
     world.tick(5);
-    world.write(leader, "a", { valueBytes, announce: false });
+    world.write(leader, "a", { valueBytes });
     return leader.store.revision - follower.store.revision;
   };
   assertEquals([100, 50_000, 100].map(lagAfter), [1, 0, 1]);
 });
 
-/** A leader whose followers have no waiting clients. Time passes only with `wait`. */
+const { heartbeatTicks: HEARTBEAT_TICKS } = defaultSettings();
+
+/** A leader whose followers have no waiting clients, and which has just sent its heartbeats. */
 function paced() {
   const { world, leader, follower: prompt, other } = elected();
   world.tick(10);
-  const wait = (ms: number) => {
-    world.clock.advance(ms);
-    world.run({ announce: false });
-  };
+  world.tickUntil(() => leader.core.ticksUntilDue === HEARTBEAT_TICKS);
   const put = (key: string) => {
     const { commit } = leader.core;
-    world.write(leader, key, { announce: false });
+    world.write(leader, key);
     return leader.core.commit > commit;
   };
   const read = () => {
     const outcomes: unknown[] = [];
     leader.requests.read((error) => outcomes.push(error), 1000);
-    world.run({ announce: false });
+    world.run();
     return outcomes;
   };
   const sentTo = ({ member }: Group) =>
     world.sent.filter(({ to }) => to === member);
-  return { world, leader, prompt, other, put, read, wait, sentTo };
+  return { world, leader, prompt, other, put, read, sentTo };
 }
 
-/** Like {@linkcode paced}, after two writes in quick succession have made the leader thrifty. */
-function pausing() {
+/** Like {@linkcode paced}, after a write has made the leader thrifty. */
+function thrifty() {
   const group = paced();
   const { world, leader, other, put } = group;
-  assert(put("first") && put("second"));
+  assert(put("first"));
   assertEquals(other.core.lastIndex, leader.core.lastIndex);
   world.sent.length = 0;
   return group;
 }
 
 Deno.test("group: a commit index waits for the next entry or heartbeat", () => {
-  const { world, leader, prompt, other, put, wait } = paced();
-  const lags = () =>
-    [prompt, other].map(({ core }) => leader.core.commit - core.commit);
+  const { world, leader, prompt, put } = paced();
   for (const key of ["a", "b"]) {
     put(key);
-    wait(40);
-    assertEquals(lags(), [1, 1]);
+    assertEquals(prompt.core.commit, leader.core.commit - 1);
   }
-  world.tick(defaultSettings().heartbeatTicks);
-  assertEquals(lags(), [0, 0]);
+  world.tick(HEARTBEAT_TICKS);
+  for (const { core } of world.followers) {
+    assertEquals(core.commit, leader.core.commit);
+  }
 });
 
 Deno.test("group: a change of the members doesn't wait for a heartbeat", () => {
   const { world, leader, prompt, other } = paced();
   leader.membership.request({ remove: [other.member] });
-  world.run({ announce: false });
+  world.run();
   assert(!isVoter(prompt.configuration, other.member));
 });
 
-Deno.test("group: the first read of a tick replaces the heartbeats, and the others ask only a majority", () => {
+Deno.test("group: reads ask only a majority, and the other follower gets only the regular heartbeats", () => {
   const { world, prompt, other, read, sentTo } = paced();
-  world.tick(1);
   read();
   world.sent.length = 0;
-  for (let tick = 0; tick < 30; tick++) {
-    world.tick(1);
+  for (let beat = 0; beat < 15; beat++) {
+    world.tick(HEARTBEAT_TICKS);
     assertEquals([read(), read(), read()], [[null], [null], [null]]);
   }
   const heartbeats = [prompt, other].map((follower) =>
     sentTo(follower).filter(({ type }) => type === "heartbeat").length
   );
-  assertEquals(heartbeats, [90, 30]);
+  assertEquals(heartbeats, [60, 15]);
 });
 
-Deno.test("group: if the follower that confirms reads stalls, they wait only for the next tick, and only once", () => {
+Deno.test("group: if the follower that confirms reads stalls, they wait only for the next heartbeat, and only once", () => {
   const { world, prompt, read } = paced();
   read();
   world.dead.add(prompt.member);
   const outcomes = read();
   assertEquals(outcomes, []);
-  world.tick(1);
+  world.tick(HEARTBEAT_TICKS);
   assertEquals([outcomes, read(), read()], [[null], [null], [null]]);
 });
 
-Deno.test("group: only writes less than 5 ms apart make the leader leave out a follower", () => {
-  const isLeftOut = (gapMs: number) => {
-    const { leader, other, put, wait } = paced();
+Deno.test("group: only writes less than two ticks apart make the leader leave out a follower", () => {
+  const isLeftOut = (gapTicks: number) => {
+    const { world, leader, other, put } = paced();
     return ["a", "b", "c", "d"].some((key) => {
-      wait(gapMs);
+      world.tick(gapTicks);
       assert(put(key));
       return other.core.lastIndex < leader.core.lastIndex;
     });
   };
-  assertEquals([1, 4, 5, 20].map(isLeftOut), [true, true, false, false]);
+  assertEquals([0, 1, 2, 5].map(isLeftOut), [true, true, false, false]);
 });
 
-Deno.test("group: under a steady load, the follower that is left out gets entries every 25 ms", () => {
-  const { other, put, wait } = pausing();
-  const receivedAtMs: number[] = [];
-  for (let ms = 1; ms <= 90; ms++) {
-    const { lastIndex } = other.core;
+Deno.test("group: a busy leader writes to a majority, and the other follower gets one append with each heartbeat", () => {
+  const { world, leader, other, put, sentTo } = thrifty();
+  for (let beat = 0; beat < 3; beat++) {
+    for (let tick = 0; tick < HEARTBEAT_TICKS; tick++) {
+      assert(put("a") && put("b"));
+      assertEquals(sentTo(other), []);
+      world.tick(1);
+    }
+    const appends = sentTo(other).filter(({ type }) => type === "append");
+    assertEquals(appends.length, 1);
+    assertEquals(other.store.state, leader.store.state);
+    world.sent.length = 0;
+  }
+});
+
+Deno.test("group: between two heartbeats, a leader holds back only a limited number of entries", () => {
+  const { leader, other, put } = thrifty();
+  const lags = Array.from({ length: 3 * WITHHELD_ENTRIES_MAX }, () => {
     put("a");
-    wait(1);
-    if (other.core.lastIndex > lastIndex) receivedAtMs.push(ms);
-  }
-  assertEquals(receivedAtMs, [25, 50, 75]);
+    return leader.core.lastIndex - other.core.lastIndex;
+  });
+  assertEquals(Math.max(...lags), WITHHELD_ENTRIES_MAX);
 });
 
-Deno.test("group: during a pause, writes go to a majority, and the other follower then gets one message", () => {
-  const { world, leader, other, put, sentTo } = pausing();
-  assert(put("a") && put("b") && put("c"));
-  assertEquals(sentTo(other), []);
-  world.endPauses();
-  world.run({ announce: false });
-  assertEquals(sentTo(other).length, 1);
-  assertEquals(other.core.commit, leader.core.commit);
-  world.tick(2);
-  for (const { store } of world.followers) {
-    assertEquals(store.state, leader.store.state);
-  }
-});
-
-Deno.test("group: if the prompt follower stalls, writes wait only for the end of the pause, and only once", () => {
-  const { world, leader, prompt, put } = pausing();
+Deno.test("group: if the prompt follower stalls, writes wait only for the next heartbeat, and only once", () => {
+  const { world, leader, prompt, put } = thrifty();
   world.dead.add(prompt.member);
   put("a");
   assertEquals(leader.pending.proposals, 1);
-  world.endPauses();
-  world.run({ announce: false });
+  world.tick(HEARTBEAT_TICKS);
   assertEquals(leader.pending.proposals, 0);
   assert(put("b") && put("c"));
 });
 
-Deno.test("group: a follower's client doesn't wait for the end of a pause", () => {
-  const { world, leader, other, put } = pausing();
+Deno.test("group: if the connection to the prompt follower breaks, no write or read waits for a heartbeat", () => {
+  const { world, leader, prompt, put, read } = thrifty();
+  read();
+  world.dead.add(prompt.member);
+  put("a");
+  const outcomes = read();
+  assertEquals([leader.pending.proposals, outcomes], [1, []]);
+  leader.unreachable(prompt.member);
+  world.run();
+  assertEquals([leader.pending.proposals, outcomes], [0, [null]]);
+});
+
+Deno.test("group: a transfer to the follower that is left out doesn't wait for a heartbeat", () => {
+  const { world, leader, other, put } = thrifty();
+  put("a");
+  leader.leadership.request(other.member);
+  world.run();
+  assertEquals(world.leader, other);
+});
+
+Deno.test("group: a follower's client doesn't wait for a heartbeat", () => {
+  const { world, leader, other, put } = thrifty();
   put("a");
   let revision = 0;
   other.requests.read(() => revision = other.store.revision, 1000);
-  world.run({ announce: false });
+  world.run();
   assertEquals(revision, leader.store.revision);
 });
 
-Deno.test("group: a follower that is catching up doesn't wait for the end of a pause", () => {
-  const { world, leader, other, put } = pausing();
+Deno.test("group: a follower that is catching up doesn't wait for a heartbeat", () => {
+  const { world, leader, other, put } = thrifty();
   const valueBytes = LIMITS.appendBytesMax;
+  world.tick(HEARTBEAT_TICKS - 1);
   for (let at = 0; at <= LIMITS.inflightBytesMax / valueBytes; at++) {
-    world.write(leader, `k${at}`, { valueBytes, announce: false });
+    world.write(leader, `k${at}`, { valueBytes });
   }
-  // The entries of this pause don't fit into the window, and the next pause begins at once.
-  world.endPauses();
-  world.run({ announce: false });
+  // The entries that were held back don't fit into the window, and the leader stays thrifty.
+  world.tick(1);
   assertEquals(other.core.lastIndex, leader.core.lastIndex);
   put("a");
   assertEquals(other.core.lastIndex, leader.core.lastIndex - 1);
 });
 
 Deno.test("group: a commit index that was sent with entries is not announced again", () => {
-  const { world, leader, prompt, put, sentTo } = pausing();
+  const { world, leader, prompt, put, sentTo } = thrifty();
   put("a");
   assertEquals(prompt.core.commit, leader.core.commit - 1);
-  world.endPauses();
-  world.run({ announce: false });
-  assertEquals(sentTo(prompt).length, 1);
-  world.tick(2);
+  world.tick(HEARTBEAT_TICKS);
+  assertEquals(sentTo(prompt).map(({ type }) => type), ["append", "heartbeat"]);
   assertEquals(prompt.core.commit, leader.core.commit);
 });
 
