@@ -253,6 +253,7 @@ export class Group {
   tick(): void {
     if (this.quiescence.tick()) return this.#onQuiescentTick();
     this.#parts.clock.tickGiven();
+    this.#parts.pacing.tick();
     this.#inbox.push({ type: "tick" });
     this.#out.wake();
   }
@@ -534,17 +535,9 @@ export class Group {
   // ---------------------------------------------------------------- ticks
 
   #onTick(): void {
-    const {
-      applier,
-      changes,
-      clock,
-      housekeeping,
-      logClock,
-      pacing,
-      requests,
-    } = this.#parts;
+    const { applier, changes, clock, housekeeping, logClock, requests } =
+      this.#parts;
     clock.tickHandled();
-    pacing.tick();
     if (this.earlyCampaign.isDue) this.#step({ type: "campaign" });
     const hasLeader = this.#core.leader !== null;
     // While the next entries must wait, no lease can be renewed, just as without a leader.

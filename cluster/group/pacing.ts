@@ -58,7 +58,7 @@ export class Pacing {
   #dueCommit: Index = 0;
   /** True from a follower's request for a read index until the next flush. */
   #isReaderWaiting = false;
-  /** True from such a request until the next tick. More reads are likely to follow. */
+  /** True from such a request until the first tick after that flush. More reads may follow. */
   #hasReaders = false;
   /** For this many more ticks, only the prompt followers get new entries at once. */
   #busyTicks = 0;
@@ -83,11 +83,14 @@ export class Pacing {
     this.#isReaderWaiting = this.#hasReaders = true;
   }
 
-  /** Call on each tick. */
+  /**
+   * Call on each tick, at once and not in the next Ready cycle. A node that has slept gets its
+   * overdue ticks before a message, and these ticks must not end a wait that the message begins.
+   */
   tick(): void {
     if (this.#clientsWaitTicks > 0) this.#clientsWaitTicks--;
     if (this.#busyTicks > 0) this.#busyTicks--;
-    this.#hasReaders = false;
+    this.#hasReaders = this.#isReaderWaiting;
   }
 
   /**

@@ -156,11 +156,16 @@ class World {
       for (const member of woken) {
         if (!this.dead.has(member)) runCycle(this.group(member));
       }
-      const arriving = this.#inFlight;
-      this.#inFlight = [];
-      for (const message of arriving) {
-        if (!this.dead.has(message.to)) this.group(message.to).receive(message);
-      }
+      this.deliver();
+    }
+  }
+
+  /** Gives the replicas the messages that are in flight, without running the replicas. */
+  deliver(): void {
+    const arriving = this.#inFlight;
+    this.#inFlight = [];
+    for (const message of arriving) {
+      if (!this.dead.has(message.to)) this.group(message.to).receive(message);
     }
   }
 
@@ -1254,6 +1259,35 @@ Deno.test("group: a follower's client doesn't wait for a heartbeat", () => {
   other.requests.read(() => revision = other.store.revision, 1000);
   world.run();
   assertEquals(revision, leader.store.revision);
+});
+
+Deno.test("group: a follower's read doesn't wait for a heartbeat if it shares a cycle with a tick", () => {
+  for (const isTickFirst of [true, false]) {
+    const { world, leader, other, put } = thrifty();
+    put("a");
+    let revision = 0;
+    other.requests.read(() => revision = other.store.revision, 1000);
+    runCycle(other);
+    if (isTickFirst) leader.tick();
+    world.deliver();
+    if (!isTickFirst) leader.tick();
+    world.run();
+    assertEquals(revision, leader.store.revision);
+  }
+});
+
+Deno.test("group: the ticks that a leader has slept through don't make a follower's write wait", () => {
+  const { world, leader, follower } = elected(
+    new World({ heartbeatTicks: 5, electionTicksMin: 20 }),
+  );
+  world.tick(10);
+  world.tickUntil(() => leader.core.ticksUntilDue === 5);
+  const write = world.put(follower, "a");
+  runCycle(follower);
+  for (let tick = 0; tick < 3; tick++) leader.tick();
+  world.deliver();
+  world.run();
+  assertEquals(write.outcome, "done");
 });
 
 Deno.test("group: a follower that is catching up doesn't wait for a heartbeat", () => {
