@@ -101,9 +101,9 @@ export class Leader {
   #isHeartbeatDue = true;
   /**
    * The followers that have confirmed the last read round first. Only they get new rounds. A read
-   * needs only a majority, and asking the others would double its cost. Null means all followers. The
-   * regular heartbeats bring the newest round to all, so a follower that stalls delays reads only
-   * until then.
+   * needs only a majority, and asking the others would double its cost. Null means all followers.
+   * The regular heartbeats bring the newest round to all, so a follower that stalls delays reads
+   * only until then.
    */
   #confirmers: readonly MemberId[] | null = null;
   /**
@@ -414,7 +414,9 @@ export class Leader {
   /** Updates the followers to the configuration now in effect. */
   #configurationChanged(): void {
     const { log, history } = this.#host;
+    // The last majority may be no majority of this configuration, so all followers are asked again.
     this.#confirmers = null;
+    for (const follower of this.#followers.values()) follower.makePrompt();
     // New members count as inactive until they respond, so that they can't make up a majority.
     this.#updateFollowers(log.lastIndex, this.#options.electionTicksMin);
     const { voters } = history.latest.configuration;

@@ -180,6 +180,11 @@ export class Progress {
     this.#isPrompt = includesFollower;
   }
 
+  /** Lets even a thrifty flush send entries to the follower, until the next majority forms. */
+  makePrompt(): void {
+    this.#isPrompt = true;
+  }
+
   /** Call when a read round begins. The follower lacks the round until {@linkcode roundSent}. */
   roundBegan(): void {
     this.#lacksRound = true;

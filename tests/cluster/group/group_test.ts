@@ -1252,6 +1252,15 @@ Deno.test("group: a transfer to the follower that is left out doesn't wait for a
   assertEquals(world.leader, other);
 });
 
+Deno.test("group: if the prompt follower is removed, no write waits for a heartbeat", () => {
+  const { world, leader, prompt, put } = thrifty();
+  put("a");
+  leader.membership.request({ remove: [prompt.member] });
+  world.run();
+  assert(!isVoter(leader.configuration, prompt.member));
+  assert(put("b"));
+});
+
 Deno.test("group: a follower's client doesn't wait for a heartbeat", () => {
   const { world, leader, other, put } = thrifty();
   put("a");
