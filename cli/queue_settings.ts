@@ -76,10 +76,14 @@ export async function configure(
 ): Promise<void> {
   const { flags } = cli;
   const before = await queue.settings();
+  // If a tenant's queue repeated the inherited defaults, it would stop following its declaration.
+  const own = "ownDefaults" in queue
+    ? await queue.ownDefaults()
+    : before.defaults;
   await queue.configure(defined({
     rateLimit: flags.rate,
     keep: keepOf(flags, before),
-    defaults: defaultsOf(flags, before),
+    defaults: defaultsOf(flags, own),
   }));
   const settings = await queue.settings();
   await cli.print(settings, factLines(factsOf(settings)));
@@ -100,7 +104,7 @@ function keepOf(flags: Cli["flags"], { keep: before }: QueueSettings) {
  * The new defaults; undefined if no flag changes them. The store replaces all defaults together, so
  * the result repeats the defaults that no flag names.
  */
-function defaultsOf(flags: Cli["flags"], before: QueueSettings) {
+function defaultsOf(flags: Cli["flags"], before: QueueSettings["defaults"]) {
   const changed = defined({
     backoffMs: flags.backoff,
     priority: flags.priority,
@@ -108,7 +112,7 @@ function defaultsOf(flags: Cli["flags"], before: QueueSettings) {
     keepIdMs: flags["keep-id"],
   });
   if (Object.keys(changed).length === 0) return undefined;
-  const all = { ...before.defaults, ...changed };
+  const all = { ...before, ...changed };
   const defaults = defined({
     backoffMs: all.backoffMs ?? undefined,
     priority: all.priority ?? undefined,

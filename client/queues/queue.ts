@@ -45,6 +45,7 @@ import { awaitResult, type ResultOptions } from "./queue_result.ts";
 import { bindHandler, toJson } from "./queue_schemas.ts";
 import {
   changesOf,
+  defaultsOf,
   type QueueConfiguration,
   type QueueSettings,
   settingsOf,
@@ -320,6 +321,12 @@ export class Queue<
    */
   async settings(options: CallOptions = {}): Promise<QueueSettings> {
     return settingsOf((await this.#describe(options)).settings);
+  }
+
+  /** The defaults that the queue doesn't inherit. @internal */
+  async ownDefaults(): Promise<QueueSettings["defaults"]> {
+    const { ownDefaults } = await this.#describe({});
+    return ownDefaults ? defaultsOf(ownDefaults) : null;
   }
 
   /** Returns the first 1000 listeners, idle or not. */

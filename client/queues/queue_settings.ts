@@ -127,7 +127,8 @@ export function settingsOf(settings: api.QueueSettings | null): QueueSettings {
   };
 }
 
-function defaultsOf(defaults: api.MessageDefaults): MessageDefaults {
+/** @internal */
+export function defaultsOf(defaults: api.MessageDefaults): MessageDefaults {
   const { backoff, priority, timeoutMs, keepIdMs } = defaults;
   return {
     ...backoff && { backoffMs: backoff.pausesMs },

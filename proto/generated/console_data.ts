@@ -4369,7 +4369,7 @@ export interface GetQueueResponse {
   readonly listeners: readonly (QueueListener)[];
   /** The first 1000 schedules of the queue, sorted by name. */
   readonly schedules: readonly (QueueSchedule)[];
-  /** What ConfigureQueueRequests have set. */
+  /** What ConfigureQueueRequests have set, for the queue or for its declaration. */
   readonly settings: QueueSettings;
   /** Marks the moment of this response, for `all_through` in a ChangeMessagesRequest. */
   readonly sequence: number;
@@ -4378,6 +4378,8 @@ export interface GetQueueResponse {
    * ready messages have waited longest.
    */
   readonly backlogs: readonly (QueueStatus)[];
+  /** The defaults of the queue itself. `settings` also has the inherited defaults. */
+  readonly ownDefaults?: MessageDefaults | undefined;
 }
 
 export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
@@ -4388,6 +4390,7 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
   let $settings: GetQueueResponse["settings"] | null = null;
   let $sequence: GetQueueResponse["sequence"] = 0;
   const $backlogs: GetQueueResponse["backlogs"][number][] = [];
+  let $ownDefaults: GetQueueResponse["ownDefaults"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4433,12 +4436,18 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 66: {
+        const outer = reader.enter();
+        $ownDefaults = readMessageDefaults(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
   $status ??= reader.absent(readQueueStatus);
   $settings ??= reader.absent(readQueueSettings);
-  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence, backlogs: $backlogs };
+  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence, backlogs: $backlogs, ownDefaults: $ownDefaults };
 }
 
 /** A listener of a queue. */

@@ -10695,7 +10695,7 @@ export interface GetQueueResponse {
   readonly listeners: readonly (QueueListener)[];
   /** The first 1000 schedules of the queue, sorted by name. */
   readonly schedules: readonly (QueueSchedule)[];
-  /** What ConfigureQueueRequests have set. */
+  /** What ConfigureQueueRequests have set, for the queue or for its declaration. */
   readonly settings: QueueSettings | null;
   /** Marks the moment of this response, for `all_through` in a ChangeMessagesRequest. */
   readonly sequence: number;
@@ -10704,6 +10704,8 @@ export interface GetQueueResponse {
    * ready messages have waited longest.
    */
   readonly backlogs: readonly (QueueStatus)[];
+  /** The defaults of the queue itself. `settings` also has the inherited defaults. */
+  readonly ownDefaults?: MessageDefaults | undefined;
 }
 
 export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
@@ -10714,6 +10716,7 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
   let $settings: GetQueueResponse["settings"] | null = null;
   let $sequence: GetQueueResponse["sequence"] = 0;
   const $backlogs: GetQueueResponse["backlogs"][number][] = [];
+  let $ownDefaults: GetQueueResponse["ownDefaults"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10759,10 +10762,16 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 66: {
+        const outer = reader.enter();
+        $ownDefaults = readMessageDefaults(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence, backlogs: $backlogs };
+  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence, backlogs: $backlogs, ownDefaults: $ownDefaults };
 }
 
 export function writeGetQueueResponse(writer: pb.Writer, message: GetQueueResponse): void {
@@ -10797,6 +10806,11 @@ export function writeGetQueueResponse(writer: pb.Writer, message: GetQueueRespon
   for (const element of message.backlogs) {
     const opened = writer.open(7, element.queue.length + 2);
     writeQueueStatus(writer, element);
+    writer.close(opened);
+  }
+  if (message.ownDefaults !== undefined) {
+    const opened = writer.open(8);
+    writeMessageDefaults(writer, message.ownDefaults);
     writer.close(opened);
   }
 }

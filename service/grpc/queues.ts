@@ -83,6 +83,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
       listeners: queues.listeners(queue),
       schedules: queues.schedules(queue),
       settings: queues.settings(queue),
+      ownDefaults: queues.ownSettings(queue).defaults ?? undefined,
       sequence: queues.sequence,
       backlogs: queues.backlogs(queue, timeline.wallMs),
     })),

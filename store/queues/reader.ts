@@ -169,6 +169,11 @@ export class QueueReader {
     return readSettings(this.#keys, queue);
   }
 
+  /** Like {@linkcode settings}, without the inherited settings. */
+  ownSettings(queue: Key): api.QueueSettings {
+    return readOwnSettings(this.#keys, queue);
+  }
+
   listeners(queue: Key): api.QueueListener[] {
     const index = this.#index.heads.queue(queue);
     const range = rangeWith(baseOf(queue) + KIND.listener);

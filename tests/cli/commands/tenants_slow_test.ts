@@ -60,6 +60,15 @@ async function eraseDuringSplit(kv: Client): Promise<void> {
 async function clearDeclarations(dkv: CommandLine, kv: Client): Promise<void> {
   await dkv.prints("queue configure a --all-tenants --rate 5/s", /5\/1s/);
   await dkv.prints("queue status a --prefix t1/", /5\/1s/);
+  await dkv.prints("queue configure a --all-tenants --time-limit 1s");
+  await dkv.prints("queue configure a --prefix t1/ --priority 3");
+  await dkv.prints("queue configure a --prefix t1/ --keep-id 4s");
+  await dkv.prints("queue configure a --all-tenants --time-limit 2s");
+  assertEquals((await kv.tenants.queue("a").of("t1").settings()).defaults, {
+    priority: 3,
+    timeLimitMs: 2000,
+    keepIdMs: 4000,
+  });
   await dkv.prints("queue configure b --all-tenants --keep 1h");
   await dkv.prints("queue undeclare a --all-tenants");
   await dkv.exits("queue undeclare a --all-tenants", 1, /No queue a/);
