@@ -69,8 +69,9 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
         config: {
           adapterId: "dkv",
           transaction: tx ? false : transaction,
-          customTransformInput: ({ data, fieldAttributes }) =>
-            fieldAttributes.type === "date" ? toDates(data) : data,
+          customTransformInput: (
+            { data, fieldAttributes: { type, references } },
+          ) => references?.field === "id" ? data : toStored(data, type),
         },
         adapter: (helpers) => new Statements(open, { helpers, tx }),
       })(authOptions);
@@ -138,10 +139,14 @@ function saveResponse(): () => void {
   };
 }
 
-/** Parses the dates of a filter, which are text if the filter comes from the query of a URL. */
-function toDates(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(toDates);
-  return typeof value === "string" ? new Date(value) : value;
+/**
+ * Gives the values of a filter the type of their column. A date is text if the filter comes from
+ * the query of a URL, and a number must find the text as which it was stored.
+ */
+function toStored(value: unknown, type: unknown): unknown {
+  if (Array.isArray(value)) return value.map((item) => toStored(item, type));
+  if (type === "date" && typeof value === "string") return new Date(value);
+  return type === "string" && typeof value === "number" ? `${value}` : value;
 }
 
 type Helpers = Parameters<AdapterFactoryCustomizeAdapterCreator>[0];
@@ -215,11 +220,11 @@ class Statements implements CustomAdapter {
     return this.#write(call.model, async (table, tx) => {
       const [old] = await table.find(call.where, { tx, limit: 1 });
       if (old === undefined) return null;
-      const row = { ...old, ...call.set };
+      const values = { ...call.set };
       for (const [column, by] of Object.entries(call.increment)) {
-        row[column] = Number(old[column]) + by;
+        values[column] = Number(old[column]) + by;
       }
-      return await table.replace(old, { row, tx }) as T;
+      return await table.change(old, { values, tx }) as T;
     });
   }
 

@@ -19,6 +19,7 @@ interface Model {
 }
 
 interface Field {
+  readonly type: unknown;
   readonly fieldName?: string | undefined;
   readonly unique?: boolean | undefined;
   readonly index?: boolean | undefined;
@@ -34,6 +35,8 @@ export interface TableSchema {
   readonly prefix: string;
   /** A row in which each column is null. */
   readonly nulls: Row;
+  /** Better Auth's type of each column, except for ids, whose type depends on its options. */
+  readonly types: Readonly<Record<string, unknown>>;
   /** The indexes of the table, by their names. */
   readonly indexes: Readonly<Record<string, TableIndex>>;
   /** The foreign keys of this table. */
@@ -65,6 +68,15 @@ const UNDECLARED_LOOKUPS: Readonly<Record<string, readonly string[][]>> = {
   walletAddress: [["address"]],
 };
 
+const BOOLEANS = new Map([
+  ["true", true],
+  ["1", true],
+  ["on", true],
+  ["false", false],
+  ["0", false],
+  ["off", false],
+]);
+
 /**
  * Returns a table for each model.
  *
@@ -79,11 +91,46 @@ export function tablesOf(schema: Schema): TableSchema[] {
       name,
       prefix: `${encodeURIComponent(name)}/`,
       nulls: Object.fromEntries(fields.map((field) => [column(field), null])),
+      types: Object.fromEntries(
+        Object.entries(model.fields)
+          .filter(([field, { references }]) =>
+            (references?.field ?? field) !== "id"
+          )
+          .map(([field, { type }]) => [column(field), type]),
+      ),
       indexes: indexesOf(model, UNDECLARED_LOOKUPS[key] ?? []),
       references: foreignKeys.filter(({ table }) => table === name),
       referrers: foreignKeys.filter(({ parent }) => parent === name),
     };
   });
+}
+
+/**
+ * Converts values to the types of their columns, as PostgreSQL does. Better Auth passes on whatever
+ * a request has. A name that is an object would break each search for names, and an array would
+ * take a unique value with each element.
+ *
+ * @throws {TypeError} for a value that can't be converted.
+ */
+export function typed(values: Row, { name, types }: TableSchema): Row {
+  return Object.fromEntries(
+    Object.entries(values).map(([column, value]) => {
+      const type = types[column];
+      if (value === null || type === undefined) return [column, value];
+      const converted = convert(value, type);
+      if (converted !== undefined) return [column, converted];
+      throw new TypeError(`${name}.${column} must be a ${type}`);
+    }),
+  );
+}
+
+function convert(value: unknown, type: unknown): unknown {
+  if (type === "date") return value instanceof Date ? value : undefined;
+  if (value instanceof Date) value = value.toISOString();
+  const text = typeof value === "object" ? JSON.stringify(value) : `${value}`;
+  if (type === "boolean") return BOOLEANS.get(text);
+  if (type !== "number") return text;
+  return text.trim() !== "" && Number.isFinite(+text) ? +text : undefined;
 }
 
 function indexesOf(

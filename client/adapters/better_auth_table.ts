@@ -13,7 +13,7 @@ import {
   type Row,
   valuesOf,
 } from "./better_auth_filter.ts";
-import type { TableSchema } from "./better_auth_schema.ts";
+import { type TableSchema, typed } from "./better_auth_schema.ts";
 
 /** Options of {@linkcode Table.find}. */
 export interface FindOptions {
@@ -107,14 +107,19 @@ export class Table {
 
   /** Adds a row, and returns it with all columns. @throws {Error} with the code 23503 or 23505. */
   async insert(values: Row, tx: Tx): Promise<Row> {
+    values = typed(values, this.#schema);
     const row = { ...this.#schema.nulls, ...values };
     await this.#checkConstraints(row, { tx });
     await this.#view.in(tx).put(`${row.id}`, values);
     return row;
   }
 
-  /** Replaces a row that `tx` has read. @throws {Error} with the code 23503 or 23505. */
-  async replace(old: Row, { row, tx }: { row: Row; tx: Tx }): Promise<Row> {
+  /** Sets columns in a row that `tx` has read. @throws {Error} with the code 23503 or 23505. */
+  async change(
+    old: Row,
+    { values, tx }: { values: Row; tx: Tx },
+  ): Promise<Row> {
+    const row = { ...old, ...typed(values, this.#schema) };
     await this.#checkConstraints(row, { old, tx });
     for (const { table, column, target } of this.#schema.referrers) {
       if (compare(row[target], old[target]) === 0) continue;
@@ -141,7 +146,7 @@ export class Table {
   ): Promise<Row[]> {
     const rows = [];
     for (const old of await this.find(where, { tx })) {
-      rows.push(await this.replace(old, { row: { ...old, ...values }, tx }));
+      rows.push(await this.change(old, { values, tx }));
     }
     return rows;
   }

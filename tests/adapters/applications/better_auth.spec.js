@@ -320,6 +320,33 @@ test("ids may have slashes, and Better Auth recognizes duplicates", async () => 
   }
 });
 
+test("the values of a request get the types of their columns", async () => {
+  const optional = (type) => ({ type, required: false, unique: true });
+  const { api, adapter, signUp } = await startAuth(client, {
+    user: {
+      additionalFields: {
+        handle: optional("string"),
+        age: optional("number"),
+        news: optional("boolean"),
+        born: optional("date"),
+      },
+    },
+  });
+  const ann = await signUp("ann"), eve = await signUp("eve");
+  const update = ({ headers }, body) => api.updateUser({ headers, body });
+  const find = (...where) => adapter.findMany({ model: "user", where });
+  await update(eve, { name: { toString: 1 }, handle: ["7"], age: "7", news: "false" });
+  expect(await find(is("name", "ann", "contains"))).toHaveLength(1);
+  expect(await find(is("age", 7), is("news", false))).toMatchObject([{ handle: '["7"]' }]);
+  await update(ann, { handle: 7 });
+  for (const handle of [7, "7"]) {
+    expect(await find(is("handle", handle))).toMatchObject([{ name: "ann" }]);
+  }
+  for (const body of [{ age: "x" }, { age: "" }, { news: [] }, { born: 5 }]) {
+    await expect(update(eve, body)).rejects.toThrow(/^user\.\w+ must be a /);
+  }
+});
+
 test("lookups by equality and range use indexes", async () => {
   const { api, adapter, keys, signUp } = await startAuth(client, {
     ...organizations,
