@@ -106,14 +106,21 @@ function checkScheduleName(name: string): void {
   ]);
 }
 
+/** The limits for the parts of a message, with the names that their errors show. */
+const SIZE_LIMITS = {
+  message: [LIMITS.messageBytesMax, "messageBytesMax"],
+  result: [LIMITS.messageResultBytesMax, "messageResultBytesMax"],
+  progress: [LIMITS.messageProgressBytesMax, "messageProgressBytesMax"],
+} as const;
+
 function checkSize(
-  what: string,
+  what: keyof typeof SIZE_LIMITS,
   data: Uint8Array | undefined,
-  bytesMax: number,
 ): void {
+  const [bytesMax, name] = SIZE_LIMITS[what];
   if (data === undefined || data.length <= bytesMax) return;
   const text =
-    `The ${what} is too large: ${data.length} bytes, at most ${bytesMax}`;
+    `The ${what} is too large: ${data.length} bytes, at most ${bytesMax} (${name})`;
   throw new DkvError("VALUE_TOO_LARGE", text);
 }
 
@@ -232,7 +239,7 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
         "A message needs the queue of one tenant, not a declaration",
       );
     }
-    checkSize("message", value, LIMITS.messageBytesMax);
+    checkSize("message", value);
     checkMessageId(id);
     checkBetween("bytes of an order key", orderKey.length, NAME_BYTES);
     const { traceParent = "" } = request;
@@ -271,7 +278,7 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
     const { waitedMs = 0, isUnstarted, goesOn } = request;
     checkQueue(queue);
     checkBetween("wait in the listener in ms", waitedMs, DURATION_MS);
-    checkSize("result", result, LIMITS.messageResultBytesMax);
+    checkSize("result", result);
     if (isUnstarted && (errors.length > 0 || result !== undefined)) {
       throw malformed("An unstarted job has no error and no result");
     }
@@ -317,7 +324,7 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
 export const REPORT: OperationDefinition<api.ReportRequest> = {
   check({ queue, progress }) {
     checkQueue(queue);
-    checkSize("progress", progress, LIMITS.messageProgressBytesMax);
+    checkSize("progress", progress);
   },
 
   footprint: ({ queue, progress }) =>

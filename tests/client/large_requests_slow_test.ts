@@ -83,6 +83,11 @@ clientSteps("large requests", {
         () => kv.rename("photo", "k".repeat(100 * KIB)),
       ],
       [
+        "VALUE_TOO_LARGE",
+        /messageBytesMax/,
+        () => kv.queue("q").enqueue(new Uint8Array(LIMITS.messageBytesMax + 1)),
+      ],
+      [
         "TOO_MANY_OPERATIONS",
         /transactionOperationsMax/,
         () => kv.transaction((tx) => tx.delete(["photo", ...KEYS])),
