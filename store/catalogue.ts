@@ -328,7 +328,7 @@ export class Catalogue {
     if (this.#databases.size >= databasesMax) {
       return errorResult(
         "DATABASE_LIMIT",
-        `Too many databases: at most ${databasesMax}`,
+        `Too many databases: at most ${databasesMax} (databasesMax)`,
       );
     }
     const excess = this.#checkRoomFor(hosts.length);

@@ -318,7 +318,9 @@ function notIndexable(path: Path): Unindexable {
 function tooMany(path: Path): Unindexable {
   const max = LIMITS.indexEntriesPerRecordMax;
   return {
-    reason: `the field ${quoted(path)} has more than ${max} different values`,
+    reason: `the field ${
+      quoted(path)
+    } has more than ${max} different values (indexEntriesPerRecordMax)`,
   };
 }
 
@@ -326,7 +328,7 @@ function tooLarge(paths: readonly Path[], bytes: number): Unindexable {
   const names = paths.map(quoted).join(", ");
   return {
     reason:
-      `the values of ${names} take ${bytes} bytes, at most ${LIMITS.indexTupleBytesMax}`,
+      `the values of ${names} take ${bytes} bytes, at most ${LIMITS.indexTupleBytesMax} (indexTupleBytesMax)`,
   };
 }
 

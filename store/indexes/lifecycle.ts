@@ -232,7 +232,8 @@ export class IndexLifecycle implements IndexWork {
       definitions.size + added.length - declared,
     );
     if (count > indexesMax) {
-      const text = `There would be ${count} indexes, at most ${indexesMax}`;
+      const text =
+        `There would be ${count} indexes, at most ${indexesMax} (indexesMax)`;
       return errorResult("INDEX_LIMIT", text);
     }
     if (this.#discarded.size > ID_MAX - 2 * indexesMax) {
@@ -248,7 +249,7 @@ export class IndexLifecycle implements IndexWork {
       "INDEX_LIMIT",
       `More than ${indexesPerKeyMax} indexes would cover the keys that begin with ${
         quoteKey(shownPath(crowded))
-      }`,
+      } (indexesPerKeyMax)`,
     );
   }
 

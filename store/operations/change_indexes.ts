@@ -35,7 +35,7 @@ export const CREATE_INDEXES: CommandDefinition<
     const max = LIMITS.indexesPerKeyMax;
     if (indexes.length === 0 || indexes.length > max) {
       const text =
-        `A request creates 1 to ${max} indexes, not ${indexes.length}`;
+        `A request creates 1 to ${max} indexes, not ${indexes.length} (indexesPerKeyMax)`;
       throw new DkvError("INDEX_LIMIT", text);
     }
     for (const index of indexes) {
@@ -101,7 +101,7 @@ export function checkRequiredIndexes(
   const max = LIMITS.indexesPerKeyMax;
   if (requiredIndexes.length > max) {
     const text =
-      `A write requires ${requiredIndexes.length} indexes, at most ${max}`;
+      `A write requires ${requiredIndexes.length} indexes, at most ${max} (indexesPerKeyMax)`;
     throw new DkvError("INDEX_LIMIT", text);
   }
   for (const index of requiredIndexes) {

@@ -17,7 +17,7 @@ export const GRANT: CommandDefinition<GrantRequest, "lease"> = {
     const [min, max] = [LIMITS.leaseTtlMsMin, LIMITS.leaseTtlMsMax];
     if (ttlMs < min || ttlMs > max) {
       const text =
-        `The TTL of a lease must be ${min} to ${max} ms, not ${ttlMs}`;
+        `The TTL of a lease must be ${min} to ${max} ms, not ${ttlMs} (leaseTtlMsMin, leaseTtlMsMax)`;
       throw new DkvError("LEASE_INVALID", text);
     }
     if (lease !== 0n && !isLease(lease)) {

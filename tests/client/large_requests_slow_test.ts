@@ -99,6 +99,29 @@ clientSteps("large requests", {
     assertEquals((await kv.status()).revision, revision);
   },
 
+  async "the errors of indexes and leases name their limits, too"(kv) {
+    const notes = kv.json("note/", undefined, {
+      indexes: { tags: {} },
+    });
+    const putTags = (tags: string[]) => notes.put("a", { tags });
+    const names = KEYS.slice(0, LIMITS.indexesPerKeyMax);
+    const crowded = kv.json("note/", undefined, {
+      indexes: Object.fromEntries(names.map((name) => [`field${name}`, {}])),
+    });
+    const calls = {
+      indexTupleBytesMax: () =>
+        putTags(["a".repeat(LIMITS.indexTupleBytesMax + 1)]),
+      indexEntriesPerRecordMax: () =>
+        putTags(KEYS.slice(0, LIMITS.indexEntriesPerRecordMax + 1)),
+      indexesPerKeyMax: () => crowded.put("a", {}),
+      leaseTtlMsMin: () => kv.lease({ ttlMs: LIMITS.leaseTtlMsMin - 1 }),
+    };
+    for (const [limit, call] of Object.entries(calls)) {
+      await assertRejects(call, Error, limit);
+    }
+    assertEquals(await notes.get("a"), null);
+  },
+
   async "etcd's API keeps its limits, but reads larger values"(kv, cluster) {
     using etcd = await GrpcClient.open(cluster.addresses[0]!, ETCD_API);
     const key = Buffer.from("photo");
