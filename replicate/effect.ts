@@ -133,7 +133,7 @@ export type Input =
      * If true, the leader sends entries only to the followers that were in the last majority, which
      * is enough to commit and saves messages. It still sends them to a follower that is catching
      * up or lacks many entries, and to all followers if heartbeats are due or a transfer is in
-     * progress. The next flush without this option also sends what was held back. Default: false.
+     * progress. A flush without this option sends all withheld entries. Default: false.
      */
     readonly isThrifty?: boolean;
   }

@@ -173,7 +173,7 @@ export class Leader {
     { announceCommit, isThrifty = false }: Input & { type: "flush" },
   ): void {
     const hasNewRound = this.#reads.begin();
-    // The target of a transfer needs the whole log, and writes wait until it has that.
+    // The target of a transfer needs the whole log, and writes wait until the transfer ends.
     const mayWithhold = isThrifty && !this.#isHeartbeatDue &&
       !this.isTransferring;
     for (const [id, follower] of this.#followers) {
@@ -181,8 +181,8 @@ export class Leader {
       const needsRound = follower.lacksRound && this.#reads.count > 0 &&
         (this.#confirmers?.includes(id) ?? true);
       if (this.#isHeartbeatDue || needsRound) this.#sendHeartbeat(id, follower);
-      // A follower that is catching up gets entries anyway. If it got only one full set of appends
-      // each time the leader stops being thrifty, it might never catch up.
+      // A follower that is catching up gets entries anyway. With only one full set of appends for
+      // each heartbeat, that follower might never catch up.
       const isBehind = follower.isBehind ||
         this.#host.log.lastIndex - follower.next >= WITHHELD_ENTRIES_MAX;
       if (!mayWithhold || follower.isPrompt || isBehind) {

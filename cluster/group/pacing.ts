@@ -18,7 +18,7 @@
  *
  * To Raft, this is a slow network. If a prompt follower stalls, writes wait until the next
  * heartbeat, and the follower that answers then takes its place. Nothing waits while a follower has
- * clients that need it.
+ * clients that need it, and the core limits how many entries wait (`WITHHELD_ENTRIES_MAX`).
  *
  * The price is that the serializable reads of followers are up to one heartbeat older.
  *
