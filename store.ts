@@ -627,9 +627,10 @@ export class Store {
       .flatMap((rows) => rows);
   }
 
-  /** At most `limit` of the cron schedules whose next occurrence the leader must compute. */
-  unplannedSchedules(limit: number): CronTimer[] {
-    return this.isRestoring ? [] : unplannedTimers(this.#visible, limit);
+  /** The cron schedules whose next occurrence the leader must compute, the oldest first. */
+  unplannedSchedules(): IteratorObject<CronTimer> {
+    if (this.isRestoring) return [].values();
+    return unplannedTimers(this.#visible, this.#parts.queues.schedules);
   }
 
   /** The timers of all schedules, with null after each queue. The store may change in between. */

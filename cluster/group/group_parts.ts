@@ -152,7 +152,7 @@ export function createParts(
         timeline: (isReached) => disk.rows.searchTimeline(isReached),
         planner: new SchedulePlanner({
           ...shared,
-          propose,
+          propose: requests.proposeOwn.bind(requests),
           isFull: () => batcher.isFull,
         }),
         series: seriesOf(shared, { requests, batcher }),

@@ -2,6 +2,10 @@
  * The leader's work for cron schedules: it computes when each runs next, and proposes that time.
  * Only the leader computes it, because nodes may have different rules for a time zone.
  *
+ * The leader works in steps of a few milliseconds, and takes the oldest timers first. One step is
+ * in the log at a time, and the next step follows at once. So only the speed of the nodes limits
+ * the number of schedules, and a client's write never waits for more than one step.
+ *
  * A time may have been computed months ago, with rules that have changed since. So the leader also
  * reviews all schedules when it is elected, when its rules are updated, and after a restore. It
  * corrects the times that older rules have given, and leaves the times of newer rules alone.
@@ -17,27 +21,29 @@
 
 import { CronSchedule, type Occurrence } from "../../base/cron.ts";
 import { DkvError } from "../../base/errors.ts";
+import { MIB } from "../../base/limits.ts";
 import type { PlannedOccurrence } from "../../proto/generated/entry.ts";
 import type { Store } from "../../store.ts";
-import type { Request } from "../../store/command.ts";
 import type { CronTimer } from "../../store/queues/schedules.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
+import type { StepSeriesOptions } from "./step_series.ts";
 
-/**
- * The most schedules that the leader plans in one tick, and the most that it reviews. Each takes up
- * to a millisecond.
- */
-const SCHEDULES_PER_TICK_MAX = 20;
-/** The most queues that a review searches for schedules in one tick. */
-const QUEUES_PER_TICK_MAX = 500;
+/** What one step may do for each of its three tasks: planning, the review, and the search. */
+const STEP_MAX = {
+  /** Timers and queues that are read. */
+  visits: 250,
+  bytes: 1 * MIB,
+  /** Evaluations of cron expressions, and overdue occurrences. Each takes up to a millisecond. */
+  slowItems: 20,
+} as const;
 /**
  * A review leaves a timer alone if it expires within this time. The timer may belong to an
  * occurrence whose time has already come, and a new time would lose that occurrence.
  */
 const IMMINENT_MS = 60_000;
 
-export interface SchedulePlannerOptions {
+export interface SchedulePlannerOptions extends StepSeriesOptions {
   readonly store: () => Pick<
     Store,
     | "state"
@@ -51,8 +57,6 @@ export interface SchedulePlannerOptions {
   readonly outputs: Pick<GroupOutputs, "log" | "timeZones">;
   /** True while the quota or the disks have no room for the message of a schedule. */
   readonly isFull: () => boolean;
-  /** Proposes a command in the name of this node, and logs a failure. */
-  readonly propose: (request: Request) => void;
 }
 
 /** One review of all schedules, which goes through them in one or more passes. */
@@ -69,21 +73,25 @@ interface Review {
   mustRepeat: boolean;
 }
 
-/** Takes the timers that fit into one tick from a pass over all timers. */
-function takeForTick(
+/**
+ * Visits the timers of a pass that fit into one step. `visit` returns true if a timer was one of
+ * the `slowItems`. Returns true if the pass has ended.
+ */
+function visitStep(
   pass: Iterator<CronTimer | null>,
-): { timers: CronTimer[]; hasEnded: boolean } {
-  const timers: CronTimer[] = [];
-  let queues = 0;
-  while (
-    timers.length < SCHEDULES_PER_TICK_MAX && queues < QUEUES_PER_TICK_MAX
-  ) {
+  visit: (timer: CronTimer) => boolean,
+): boolean {
+  let bytes = 0;
+  let slowItems = 0;
+  for (let visits = 0; visits < STEP_MAX.visits; visits++) {
     const { done, value: timer } = pass.next();
-    if (done) return { timers, hasEnded: true };
-    if (timer === null) queues++;
-    else timers.push(timer);
+    if (done) return true;
+    if (timer === null) continue;
+    if (visit(timer)) slowItems++;
+    bytes += timer.bytes;
+    if (bytes >= STEP_MAX.bytes || slowItems === STEP_MAX.slowItems) break;
   }
-  return { timers, hasEnded: false };
+  return false;
 }
 
 /** Plans the schedules during one term of leadership. */
@@ -102,7 +110,7 @@ export class SchedulePlanner {
    * even if the timer has been proposed, because proposals can fail.
    */
   #hasSeenOverdue = false;
-  #hasProposed = false;
+  #isInFlight = false;
 
   constructor(options: SchedulePlannerOptions) {
     this.#options = options;
@@ -118,23 +126,48 @@ export class SchedulePlanner {
         this.#mayHaveOverdue);
   }
 
-  /** True if the last tick had work. A tick plans only a few schedules, so more may be waiting. */
+  /** True if the next tick may have work. */
   get isBusy(): boolean {
-    return this.#hasProposed || this.#review?.rest !== null;
+    return this.#isInFlight || this.#review?.rest !== null;
   }
 
-  /** Call on each tick. Proposing the same time again has no effect. */
+  /**
+   * Call on each tick. Proposes steps until a step fails or has nothing to propose. Proposing the
+   * same time again has no effect.
+   */
   tick(): void {
-    const store = this.#options.store();
-    if (store.isRestoring) return;
+    const { core, store, propose } = this.#options;
+    if (this.#isInFlight || !core.canPropose || store().isRestoring) return;
     if (this.#isReviewDue) this.#beginReview();
-    const occurrences = store.unplannedSchedules(SCHEDULES_PER_TICK_MAX)
-      .map((timer) => this.#plan(timer));
-    occurrences.push(...this.#continueReview(this.#review!));
-    occurrences.push(...this.#continueSearch());
-    this.#hasProposed = occurrences.length > 0;
-    if (!this.#hasProposed) return;
-    this.#options.propose({ type: "planSchedules", occurrences });
+    const occurrences = [
+      ...this.#planOldest(),
+      ...this.#continueReview(this.#review!),
+      ...this.#continueSearch(),
+    ];
+    if (occurrences.length === 0) return;
+    this.#isInFlight = true;
+    propose({ type: "planSchedules", occurrences }, (outcome) => {
+      this.#isInFlight = false;
+      if (!(outcome instanceof Error) && outcome.type === "done") this.tick();
+    });
+  }
+
+  /**
+   * Returns the next times of the timers that have waited longest. Many tenants usually have the
+   * same schedule, and their timers expire together, so they share one evaluation.
+   */
+  #planOldest(): PlannedOccurrence[] {
+    const plans: PlannedOccurrence[] = [];
+    const byTiming = new Map<string, PlannedOccurrence>();
+    visitStep(this.#options.store().unplannedSchedules(), (unplanned) => {
+      const { timer, revision, cron, timeZone, afterMs, localMs } = unplanned;
+      const timing = JSON.stringify([cron, timeZone, afterMs, localMs]);
+      const isNew = !byTiming.has(timing);
+      if (isNew) byTiming.set(timing, this.#plan(unplanned));
+      plans.push({ ...byTiming.get(timing)!, timer, revision });
+      return isNew;
+    });
+    return plans;
   }
 
   get #isReviewDue(): boolean {
@@ -160,15 +193,17 @@ export class SchedulePlanner {
       this.#searchRevision = store.revision;
       this.#hasSeenOverdue = false;
     }
-    const { timers, hasEnded } = takeForTick(this.#search);
+    const overdue: PlannedOccurrence[] = [];
+    const hasEnded = visitStep(this.#search, (found) => {
+      const { timer, revision, overdueMs: atMs, localMs, timeZoneVersion } =
+        found;
+      if (atMs === 0) return false;
+      overdue.push({ timer, revision, atMs, localMs, timeZoneVersion });
+      return true;
+    });
     if (hasEnded) this.#search = null;
-    const overdue = timers.filter(({ overdueMs }) => overdueMs !== 0);
     if (overdue.length > 0) this.#hasSeenOverdue = true;
-    return overdue.map((
-      { timer, revision, overdueMs, localMs, timeZoneVersion },
-    ) => (
-      { timer, revision, atMs: overdueMs, localMs, timeZoneVersion }
-    ));
+    return overdue;
   }
 
   #beginReview(): void {
@@ -186,10 +221,14 @@ export class SchedulePlanner {
   /** Reviews the next few timers, and returns the new times that they need. */
   #continueReview(review: Review): PlannedOccurrence[] {
     if (review.rest === null) return [];
-    const { timers, hasEnded } = takeForTick(review.rest);
-    const plans = timers.flatMap((timer) =>
-      this.#reviewTimer(timer, review) ?? []
-    );
+    const plans: PlannedOccurrence[] = [];
+    const hasEnded = visitStep(review.rest, (timer) => {
+      const plan = this.#reviewTimer(timer, review);
+      // Without the zone, the time that another leader has computed is better than none.
+      if (plan !== null && plan.atMs !== 0) plans.push(plan);
+      return plan !== null;
+    });
+    if (plans.length > 0) review.mustRepeat = true;
     if (hasEnded) {
       const store = this.#options.store();
       review.rest = review.mustRepeat ? store.cronTimers() : null;
@@ -198,7 +237,7 @@ export class SchedulePlanner {
     return plans;
   }
 
-  /** The new time that a timer needs, if any. */
+  /** Computes the time of a timer again; null if the timer needs no new time. */
   #reviewTimer(timer: CronTimer, review: Review): PlannedOccurrence | null {
     if (timer.overdueMs !== 0) {
       // `overdueRevision` doesn't cover timers from before a restart or a restore.
@@ -217,13 +256,9 @@ export class SchedulePlanner {
       timer.timeZoneVersion < review.version &&
       timer.atMs > nowMs + IMMINENT_MS;
     if (hasTime && !isOutdated) return null;
-    const plan = hasTime
+    return hasTime
       ? this.#planWith(timer, (cron) => cron.corrected(timer.localMs, nowMs))
       : this.#plan(timer);
-    // Without the zone, the time that another leader has computed is better than none.
-    if (plan.atMs === 0) return null;
-    review.mustRepeat = true;
-    return plan;
   }
 
   /** Computes the next time of a timer that has none. */

@@ -125,7 +125,7 @@ export function* basesIn(
 }
 
 /**
- * A base that no queue can have. Below it, `schedules.ts` lists the timers of all queues that wait
+ * A base that no queue can have. Below it, `unplanned_timers.ts` lists the timers that wait
  * for the leader, so that the leader finds them without visiting every queue.
  */
 export const NO_QUEUE: Key = baseOf("/");

@@ -355,6 +355,7 @@ export class Queues {
    */
   *restored(): Steps<void> {
     const { pace } = this.#keys;
+    this.schedules.unplanned.load();
     for (const base of basesIn(() => this.writer.mvcc)) {
       while (!pace.take()) yield;
       this.#index.open(queueOf(base));

@@ -48,6 +48,7 @@ import {
 import type { QueueChanges } from "./changes.ts";
 import { isWaiting, type Messages } from "./messages.ts";
 import type { Key } from "../range.ts";
+import { UnplannedTimers } from "./unplanned_timers.ts";
 import { decodeRow } from "../decode_row.ts";
 
 /** The value of a timer whose schedule has never occurred. */
@@ -72,6 +73,8 @@ export interface CronTimer extends CronTiming, ScheduleTimer {
   readonly atMs: number;
   /** True if the timer has been set, and no leader has tried to compute its deadline since. */
   readonly isUnplanned: boolean;
+  /** The size of the schedule with its name and its message, all of which had to be read. */
+  readonly bytes: number;
 }
 
 /** The keys as readers may see them. The leader reads timers outside a command. */
@@ -86,10 +89,20 @@ export function readSchedule(
   return readStored(mvcc, base + KIND.schedule + name, readScheduleRequest);
 }
 
-/** At most `limit` of the timers whose next occurrence the leader must compute. */
-export function unplannedTimers(mvcc: VisibleKeys, limit: number): CronTimer[] {
-  return firstKeys(mvcc, rangeWith(NO_QUEUE), limit)
-    .map(({ key }) => readTimer(mvcc, key.slice(NO_QUEUE.length)));
+/**
+ * Yields the timers whose next occurrence the leader must compute, the oldest first. The store must
+ * not change in between.
+ */
+export function* unplannedTimers(
+  mvcc: VisibleKeys,
+  { unplanned }: Pick<Schedules, "unplanned">,
+): Generator<CronTimer> {
+  for (const key of unplanned.oldestFirst) {
+    const timer = readTimer(mvcc, key);
+    // This timer and all later timers belong to an unfinished command.
+    if (!timer.isUnplanned) return;
+    yield timer;
+  }
 }
 
 /**
@@ -115,7 +128,7 @@ export function* allTimers(
 /** Reads a timer, and the timing of its schedule. */
 function readTimer(mvcc: VisibleKeys, timer: Key): CronTimer {
   const base = baseOfKey(timer);
-  const { cron = "", timeZone = "" } =
+  const { cron = "", timeZone = "", message } =
     readSchedule(mvcc, base, timer.slice(base.length + 1)) ?? {};
   const { modRevision = 0, lease = 0n } = mvcc.find(timer) ?? {};
   return {
@@ -125,6 +138,7 @@ function readTimer(mvcc: VisibleKeys, timer: Key): CronTimer {
     timer,
     revision: modRevision,
     atMs: lease === 0n ? 0 : deadlineOf(lease),
+    bytes: timer.length + (message?.value.length ?? 0),
     isUnplanned: mvcc.find(NO_QUEUE + timer) !== undefined,
   };
 }
@@ -137,6 +151,7 @@ export interface SchedulesNeeds {
 }
 
 export class Schedules {
+  readonly unplanned: UnplannedTimers;
   readonly #writer: QueueWriter;
   readonly #changes: SchedulesNeeds["changes"];
   readonly #messages: SchedulesNeeds["messages"];
@@ -144,6 +159,7 @@ export class Schedules {
 
   constructor({ writer, changes, messages }: SchedulesNeeds) {
     this.#writer = writer;
+    this.unplanned = new UnplannedTimers(writer);
     this.#changes = changes;
     this.#messages = messages;
   }
@@ -187,7 +203,7 @@ export class Schedules {
   remove(base: Key, name: string): boolean {
     const timer = base + KIND.timer + name;
     this.#writer.delete(timer);
-    this.#writer.delete(NO_QUEUE + timer);
+    this.unplanned.delete(timer);
     return this.#writer.delete(base + KIND.schedule + name);
   }
 
@@ -281,11 +297,11 @@ export class Schedules {
     });
     if (everyMs === 0) {
       writer.put(timer, value);
-      return writer.put(NO_QUEUE + timer);
+      return this.unplanned.add(timer);
     }
     const nextMs = afterMs - afterMs % everyMs + everyMs;
     writer.put(timer, value, leaseOfDeadline(nextMs));
-    writer.delete(NO_QUEUE + timer);
+    this.unplanned.delete(timer);
   }
 
   /**
@@ -297,7 +313,7 @@ export class Schedules {
     const { timer, revision, atMs, localMs, timeZoneVersion } = occurrence;
     const writer = this.#writer;
     if ((writer.mvcc.find(timer)?.modRevision ?? 0) !== revision) return;
-    writer.delete(NO_QUEUE + timer);
+    this.unplanned.delete(timer);
     const stored = readStored(writer.mvcc, timer, readScheduleTimer);
     if (stored !== null && stored.overdueMs !== 0) {
       if (!writer.isFull) this.#enqueue(timer, stored, stored.overdueMs);

@@ -3,6 +3,7 @@ import { fixedZone, type TimeZones } from "../../../base/time_zone.ts";
 import { SchedulePlanner } from "../../../cluster/group/schedule_planner.ts";
 import { Store } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
+import type { Result } from "../../../store/result.ts";
 import { emptyStore, TEST_LIMITS } from "../../store/fake_rows.ts";
 import { messagesIn, QUEUE } from "../../store/queues/queue_model.ts";
 import { ANONYMOUS } from "../../../store/caller.ts";
@@ -29,6 +30,8 @@ class Leader {
   zones: TimeZones;
   planner: SchedulePlanner;
   #nowMs = START_MS;
+  /** Tells the planner that its proposal has ended. */
+  #settle: ((outcome: Result | Error) => void) | null = null;
 
   constructor(zones: TimeZones) {
     this.zones = zones;
@@ -66,13 +69,26 @@ class Leader {
     assert(false, "the planner never rests, so its group could not quiesce");
   }
 
-  /** Sets the clock, applies the waiting proposals, and ticks once. */
+  /** Sets the clock, and applies the waiting proposals. Without any, it ticks once. */
   tickAt(hours: number): void {
     this.#nowMs = START_MS + hours * HOUR_MS;
     this.#apply(this.proposals.splice(0));
     // A timer that has just got a deadline in the past expires with the next entry.
     this.#apply([]);
-    this.planner.tick();
+    if (this.#settle === null) this.planner.tick();
+    else this.#endProposal({ type: "done" });
+  }
+
+  /** Lets the waiting proposal fail. */
+  loseProposal(): void {
+    this.proposals = [];
+    this.#endProposal(new Error("lost"));
+  }
+
+  #endProposal(outcome: Result | Error): void {
+    const settle = this.#settle;
+    this.#settle = null;
+    settle?.(outcome);
   }
 
   /** The next time of each schedule of a queue; null if it has none. */
@@ -99,7 +115,9 @@ class Leader {
 
   #newPlanner(): SchedulePlanner {
     const nowMs = () => this.#nowMs;
+    this.#settle = null;
     return new SchedulePlanner({
+      core: { canPropose: true },
       store: () => this.store,
       isFull: () => this.isFull,
       clock: {
@@ -112,7 +130,10 @@ class Leader {
         log: (_level, _text, fields) =>
           this.warnings.push(`${fields?.["reason"]}`),
       },
-      propose: (request) => this.proposals.push(request),
+      propose: (request, settle) => {
+        this.proposals.push(request);
+        this.#settle = settle;
+      },
     });
   }
 }
@@ -172,7 +193,7 @@ Deno.test("schedule planner: a late or a lost proposal leaves no outdated time",
   assertEquals(leader.nextHours(), [8]);
   leader.zones = release("2026c", 2);
   leader.planner.tick();
-  leader.proposals = [];
+  leader.loseProposal();
   leader.settleAt(0);
   assertEquals(leader.nextHours(), [7]);
 });
@@ -263,8 +284,60 @@ Deno.test("schedule planner: a lost, late or repeated proposal neither loses nor
   assertEquals(leader.store.revision, revision);
   leader.isFull = false;
   leader.tickAt(100);
-  leader.proposals = [];
+  leader.loseProposal();
   leader.tickAt(100);
   leader.proposals.push(...leader.proposals);
   assertOccursOnce(leader);
+});
+
+/** Gives each of `count` tenants a schedule, and returns their queues. */
+function declareTenants(
+  leader: Leader,
+  { count, cronOf }: { count: number; cronOf: (at: number) => string },
+): string[] {
+  return Array.from({ length: count }, (_, at) => {
+    const queue = `t${at}/queue:sync/`;
+    leader.declare(cronOf(at), { queue });
+    return queue;
+  });
+}
+
+Deno.test("schedule planner: a leader that is behind serves all tenants in turn, also across restarts", () => {
+  for (const restarts of [false, true]) {
+    const leader = new Leader(release("2026a", 0));
+    const queues = declareTenants(leader, {
+      count: 60,
+      cronOf: (at) => `${at} * * * *`,
+    });
+    // A step plans a third of the schedules, which are due again before the next step.
+    for (let step = 0; step <= 6; step++) {
+      if (restarts) leader.reload();
+      leader.tickAt(2 * step);
+    }
+    const jobs = queues.map((queue) =>
+      leader.store.queues.status(queue, 0).ready
+    );
+    assertEquals(jobs, Array(60).fill(2));
+  }
+});
+
+Deno.test("schedule planner: one tick plans 3,001 tenants, in bounded steps that follow each other", () => {
+  const leader = new Leader(release("2026a", 0));
+  const queues = declareTenants(leader, {
+    count: 3001,
+    cronOf: () => "0 9 * * *",
+  });
+  const steps: number[] = [];
+  leader.planner.tick();
+  while (leader.proposals[0]?.type === "planSchedules") {
+    steps.push(leader.proposals[0].occurrences.length);
+    leader.planner.tick();
+    assertEquals(leader.proposals.length, 1);
+    leader.tickAt(0);
+  }
+  assertEquals(steps, [...Array(12).fill(250), 1]);
+  assertEquals(
+    queues.flatMap((queue) => leader.nextHours(queue)),
+    Array(3001).fill(9),
+  );
 });

@@ -230,7 +230,7 @@ function occurrences(
     applyEntry(store, [transact({ type: "schedule", ...schedule })], timeMs);
     const plan = {
       type: "planSchedules",
-      occurrences: store.unplannedSchedules(1)
+      occurrences: store.unplannedSchedules().take(1).toArray()
         .map((timer) => ({
           ...timer,
           ...new CronSchedule(timer, BUILT_IN_ZONES).next(timer.afterMs)!,

@@ -1,0 +1,51 @@
+/**
+ * The timers of cron schedules that wait for the leader to compute their next time, the oldest
+ * first. Each has a key below `NO_QUEUE`, and this module keeps their order in memory. In the order
+ * of the keys, a leader that is behind would serve the first tenants again and again, and never
+ * reach the last tenants.
+ *
+ * Only the leader's proposals depend on the order, so it needn't be the same on all replicas.
+ *
+ * @module
+ */
+
+import type { Key } from "../range.ts";
+import { firstKeys, NO_QUEUE, type QueueWriter, rangeWith } from "./keys.ts";
+
+export class UnplannedTimers {
+  readonly #writer: QueueWriter;
+  #timers = new Set<Key>();
+
+  constructor(writer: QueueWriter) {
+    this.#writer = writer;
+    this.load();
+  }
+
+  /** The keys of the timers, including the timers of an unfinished command. */
+  get oldestFirst(): ReadonlySet<Key> {
+    return this.#timers;
+  }
+
+  /**
+   * Reads the list from its keys. Call it after a restore, which writes keys without this class.
+   */
+  load(): void {
+    const records = firstKeys(this.#writer.mvcc, rangeWith(NO_QUEUE))
+      .sort((a, b) => a.position - b.position);
+    this.#timers = new Set(
+      records.map(({ key }) => key.slice(NO_QUEUE.length)),
+    );
+  }
+
+  /** Puts a timer at the end of the list, even if the timer is listed already. */
+  add(timer: Key): void {
+    this.#writer.put(NO_QUEUE + timer);
+    this.#timers.delete(timer);
+    this.#timers.add(timer);
+  }
+
+  delete(timer: Key): void {
+    this.#writer.delete(NO_QUEUE + timer);
+    this.#timers.delete(timer);
+  }
+}
