@@ -15,11 +15,13 @@ import { compare, tls } from "./compare.ts";
 import { copy } from "./copy.ts";
 import { distance } from "./distance.ts";
 import { failover } from "./failover.ts";
+import { idle } from "./idle.ts";
 import { indexes } from "./indexes.ts";
 import { growth } from "./growth.ts";
 import { BadOption, Options } from "./options.ts";
 import { queue } from "./queue.ts";
 import { replica } from "./replica.ts";
+import { schedules } from "./schedules.ts";
 import { shards } from "./shards.ts";
 import { stall } from "./stall.ts";
 import { summary } from "./summary.ts";
@@ -43,6 +45,8 @@ const BENCHMARKS = new Map(
     queue,
     indexes,
     tenants,
+    schedules,
+    idle,
     auth,
   }),
 );
