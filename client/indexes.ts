@@ -66,7 +66,7 @@ export interface IndexInfo extends IndexDefinition {
   readonly entries: number;
   /** How much of the build is done, in percent. */
   readonly progress: number;
-  /** Why the build has failed. */
+  /** Why the build has failed, or is paused for lack of room. */
   readonly error: DkvError | undefined;
   /**
    * True if a tenant has the index because it is declared for all tenants. Such an index has no
@@ -156,7 +156,8 @@ export class Indexes {
    * An index that a tenant inherits counts as existing, and still ends with its declaration.
    *
    * @throws {DkvError} UNIQUE_VIOLATION or INDEX_VALUE_INVALID if the build has failed: correct the
-   *   named records, and call it again; INDEX_INVALID; INDEX_LIMIT; PERMISSION_DENIED unless the
+   *   named records, and call it again; INDEX_NOT_READY if the build has paused, because a node
+   *   lacks memory or disk space; INDEX_INVALID; INDEX_LIMIT; PERMISSION_DENIED unless the
    *   user may read and write the prefix.
    */
   async create(
@@ -167,7 +168,8 @@ export class Indexes {
     checkOptions(options, { ...CALL_OPTIONS, wait: "boolean" });
     const deadline = new Deadline(options);
     let info = (await this.start([index], deadline.left()))[0]!;
-    if (info.state === "building" && options.wait !== false) {
+    if (info.state === "building") {
+      if (options.wait === false) return info;
       const built = this.#afterBuild(info, deadline);
       info = await afterChange(
         built,
@@ -232,7 +234,7 @@ export class Indexes {
         } was dropped during its build`;
         throw new DkvError("INDEX_NOT_FOUND", text);
       }
-      if (info.state !== "building") return info;
+      if (info.state !== "building" || info.error !== undefined) return info;
     }
   }
 

@@ -50,7 +50,7 @@ const ROOM_BYTES = {
    * then drop the journal, accept writes, and soon be full again.
    */
   tight: 64 * MIB,
-  /** Below this, the node takes no new replicas, and a restore next to databases in use stops. */
+  /** Below this, the node takes no new replicas, and bulk work such as a restore stops. */
   headroom: 32 * MIB,
   /**
    * With this much, a full disk accepts writes again. That is more than comes free by itself when

@@ -264,6 +264,10 @@ export class HostedReplica {
     return this.group.store.indexBytes;
   }
 
+  get hasIndexWork(): boolean {
+    return this.group.store.indexWork.isUnfinished;
+  }
+
   /** About how many bytes a delete of all keys would write. */
   get deletionBytes(): number {
     return this.group.store.deletionBytes;

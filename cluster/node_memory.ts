@@ -25,8 +25,13 @@ const HEAP_PART = 3 / 4;
  */
 const TIGHT_PART = 3 / 4;
 const TIGHT_ROWS_PER_KEY = 1 / 8;
-/** A restore next to databases in use stops when the indexes take this share of their limit. */
-const HEADROOM_PART = 9 / 10;
+/**
+ * The headroom: the memory for keys that bulk work, such as a restore or the build of a secondary
+ * index, leaves to programs. It is `part` of the limit. All replicas may take a step at the same
+ * time, so it is at least `stepBytes` for each replica that takes steps, up to `partMax` of the
+ * limit.
+ */
+const HEADROOM = { part: 1 / 10, stepBytes: 1 * MIB, partMax: 1 / 2 } as const;
 /** About how much memory a busy node takes without any keys. */
 const RUNTIME_BYTES = 192 * MIB;
 /** Shares of the memory of the process. */
@@ -76,6 +81,8 @@ export interface ProcessMemory {
 export interface IndexedReplica {
   /** About how much memory the keys and their history take. */
   readonly indexBytes: number;
+  /** True while the replica builds or drops a secondary index. */
+  readonly hasIndexWork: boolean;
   /** Makes the replica remove compacted versions as soon as it has this many for each key. */
   removeRowsFrom(rowsPerKey: number): void;
 }
@@ -177,12 +184,17 @@ export class NodeMemory {
   }
 
   /**
-   * True if the node is still some way from refusing writes. It measures anew, because a restore
+   * True if the node is still some way from refusing writes. It measures anew, because bulk work
    * can fill the memory between two regular measurements.
    */
   hasHeadroom(replicas: readonly IndexedReplica[]): boolean {
+    const { part, stepBytes, partMax } = HEADROOM;
+    const bytesMax = this.indexBytesMax;
+    const steps = replicas.filter(({ hasIndexWork }) => hasIndexWork).length;
+    const stepsBytes = Math.min(steps * stepBytes, partMax * bytesMax);
+    const headroomBytes = Math.max(part * bytesMax, stepsBytes);
     return this.refusal === null &&
-      indexBytesOf(replicas) < HEADROOM_PART * this.indexBytesMax;
+      indexBytesOf(replicas) + headroomBytes < bytesMax;
   }
 
   #indexRefusal(marginBytes: number): string | null {

@@ -274,7 +274,7 @@ async function followBuild(
   const progress = new ProgressBar("building");
   let info: IndexInfo | undefined = started;
   try {
-    while (info?.state === "building") {
+    while (info?.state === "building" && info.error === undefined) {
       progress.update(info.entries, info.progress / 100);
       await delay(POLL_MS);
       info = (await client.indexes.list({ prefix, name })).find((other) =>

@@ -31,7 +31,7 @@ export interface BatcherOptions {
   readonly member: MemberId;
   readonly budgets: Pick<GroupBudgets, "forwardedBytes">;
   readonly core: Pick<ReplicaStatus, "term" | "canPropose">;
-  readonly store: () => Pick<Store, "clusterVersion">;
+  readonly store: () => Pick<Store, "clusterVersion" | "isRestoring">;
   readonly clock: Pick<
     GroupClock,
     "ticks" | "majorityWallMs" | "entryTimes" | "wrote"
@@ -175,7 +175,7 @@ export class Batcher {
   #refuseGrowth(): void {
     const { leadership, proposals } = this.#options;
     if (proposals.queued === 0) return;
-    if (!leadership.lacksSpace && leadership.headroomRefusal === null) return;
+    if (!leadership.lacksSpace && this.#restoreRefusal === null) return;
     for (const { id, data } of proposals.next(Infinity)) {
       const { request } = decodeCommand(data);
       const code = this.#spaceRefusalOf(commandOf(request).footprint(request));
@@ -187,8 +187,14 @@ export class Batcher {
     if (this.#lacksSpaceFor(footprint)) return "diskFull";
     const needsHeadroom = footprint.type === "administer" &&
       footprint.needsHeadroom;
-    return needsHeadroom ? this.#options.leadership.headroomRefusal : null;
+    return needsHeadroom ? this.#restoreRefusal : null;
   };
+
+  /** Why the steps of a restore that need headroom are refused; null if they aren't. */
+  get #restoreRefusal(): RefusalCode | null {
+    const { store, leadership } = this.#options;
+    return store().isRestoring ? leadership.headroomRefusal : null;
+  }
 
   /** True if the disks lack the kind of space that a write needs. */
   #lacksSpaceFor(footprint: Footprint): boolean {

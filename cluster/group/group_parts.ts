@@ -33,17 +33,16 @@ import type { Effect, Input } from "../../replicate/effect.ts";
 import type { Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
-import type { Request } from "../../store/command.ts";
 import { Applier } from "./applier.ts";
-import { Batcher } from "./batcher.ts";
+import { Batcher, type BatcherOptions } from "./batcher.ts";
 import { EarlyCampaign } from "./early_campaign.ts";
 import { GroupClock } from "./group_clock.ts";
 import type { GroupOptions } from "./group_options.ts";
 import { Housekeeping } from "./housekeeping.ts";
 import { Jobs } from "./jobs.ts";
 import { LeaderChanges } from "./leader_changes.ts";
-import { indexSteps } from "./index_steps.ts";
-import { LeaderDuties } from "./leader_duties.ts";
+import { IndexSteps, type IndexStepsOptions } from "./index_steps.ts";
+import { LeaderDuties, type LeaderDutiesOptions } from "./leader_duties.ts";
 import { Leadership } from "./leadership.ts";
 import { LogClock, newestTimeMs } from "./log_clock.ts";
 import { type ChangeInput, MembershipChanges } from "./membership_changes.ts";
@@ -52,12 +51,14 @@ import { PendingReads } from "./pending_reads.ts";
 import { Proposals } from "./proposals.ts";
 import { Quiescence } from "./quiescence.ts";
 import { Requests } from "./requests.ts";
-import { SchedulePlanner } from "./schedule_planner.ts";
+import {
+  SchedulePlanner,
+  type SchedulePlannerOptions,
+} from "./schedule_planner.ts";
 import { SnapshotRequests } from "./snapshot_requests.ts";
 import { StateCheck } from "./state_check.ts";
-import type { StepSeries } from "./step_series.ts";
 import { Syncs } from "./syncs.ts";
-import { trimSteps } from "./trim_steps.ts";
+import { trimSteps, type TrimStepsOptions } from "./trim_steps.ts";
 
 /** What waits in the inbox: an input of the core, a membership change, or forwarded proposals. */
 export type GroupInput =
@@ -143,38 +144,45 @@ export function createParts(
     snapshots: new SnapshotRequests({ ...shared, applier, housekeeping }),
     quiescence: new Quiescence(shared),
     /** Call when the replica has become the leader. */
-    createLeaderParts(): LeaderParts {
-      const batcher = new Batcher({ ...shared, syncs, leadership });
-      const propose = (request: Request) => requests.proposeOwn(request);
-      const duties = new LeaderDuties({
+    createLeaderParts: () =>
+      createLeaderParts({
         ...shared,
-        batcher,
-        timeline: (isReached) => disk.rows.searchTimeline(isReached),
-        planner: new SchedulePlanner({
-          ...shared,
-          propose: requests.proposeOwn.bind(requests),
-          isFull: () => batcher.isFull,
-        }),
-        series: seriesOf(shared, { requests, batcher }),
-        propose,
-      });
-      return { batcher, duties };
-    },
+        requests,
+        syncs,
+        leadership,
+        rowRemoval: housekeeping.rowRemoval,
+      }),
   };
 }
 
-/** The long work that a leader does through the log, one step at a time. */
-function seriesOf(
-  shared: {
-    core: ReplicaStatus;
-    store: () => Store;
-    outputs: GroupOptions["outputs"];
-    settings: GroupOptions["settings"];
-    logClock: LogClock;
-  },
-  { requests, batcher }: { requests: Requests; batcher: Batcher },
-): StepSeries[] {
-  const options = { ...shared, propose: requests.proposeOwn.bind(requests) };
-  const isFull = () => batcher.isFull;
-  return [indexSteps({ ...options, isFull }), trimSteps(options)];
+/** What the parts of a leader need from the other parts. */
+type LeaderNeeds =
+  & BatcherOptions
+  & Omit<
+    SchedulePlannerOptions & IndexStepsOptions & TrimStepsOptions,
+    "propose" | "isFull"
+  >
+  & Omit<
+    LeaderDutiesOptions,
+    "batcher" | "timeline" | "planner" | "series" | "propose"
+  >
+  & Pick<GroupOptions, "disk">
+  & { readonly requests: Requests; readonly store: () => Store };
+
+function createLeaderParts(parts: LeaderNeeds): LeaderParts {
+  const { disk, requests } = parts;
+  const batcher = new Batcher(parts);
+  const options = {
+    ...parts,
+    propose: requests.proposeOwn.bind(requests),
+    isFull: () => batcher.isFull,
+  };
+  const duties = new LeaderDuties({
+    ...options,
+    batcher,
+    timeline: (isReached) => disk.rows.searchTimeline(isReached),
+    planner: new SchedulePlanner(options),
+    series: [new IndexSteps(options), trimSteps(options)],
+  });
+  return { batcher, duties };
 }

@@ -63,7 +63,10 @@ export interface LeadershipOptions {
   readonly settings: ApplyProgressOptions["settings"];
   readonly clock: Pick<GroupClock, "givenTicks">;
   readonly stateCheck: Pick<StateCheck, "isDiverged" | "isOutvoted">;
-  readonly store: () => { readonly isRestoring: boolean };
+  readonly store: () => {
+    readonly isRestoring: boolean;
+    readonly indexWork: { readonly isUnfinished: boolean };
+  };
   readonly outputs: Pick<
     GroupOutputs,
     "writeRefusal" | "isReserveLow" | "headroomRefusal" | "unfitReason"
@@ -90,7 +93,7 @@ export class Leadership {
   readonly #full = new Set<MemberId>();
   /** The voters among them that have also reported that their reserved space runs low. */
   readonly #lowOnReserve = new Set<MemberId>();
-  /** The voters that have reported that they have no headroom for a restore, with their reasons. */
+  /** The voters that have reported that they have no headroom for bulk work, with their reasons. */
   readonly #withoutHeadroom = new Map<MemberId, RefusalCode>();
   /** The tick at which the role last changed, or at which this replica last tried a transfer. */
   #sinceTick = 0;
@@ -147,17 +150,26 @@ export class Leadership {
   }
 
   /**
-   * While the group is being restored: why the leader must refuse the steps that need headroom;
+   * During bulk work: why the leader must hold back the steps that need headroom;
    * null if it needn't. One running follower without headroom is reason enough, because the other
    * databases on its node would lose a replica.
    */
   get headroomRefusal(): RefusalCode | null {
-    const { core, store, outputs } = this.#options;
-    if (!store().isRestoring) return null;
+    const { core, outputs } = this.#options;
+    if (!this.#hasBulkWork) return null;
     for (const [id, refusal] of this.#withoutHeadroom) {
       if (core.progress().get(id)?.isActive) return refusal;
     }
     return outputs.headroomRefusal();
+  }
+
+  /**
+   * True during a restore, and the build or drop of an index. Measuring headroom is too slow to do
+   * always.
+   */
+  get #hasBulkWork(): boolean {
+    const { isRestoring, indexWork } = this.#options.store();
+    return isRestoring || indexWork.isUnfinished;
   }
 
   /**
@@ -189,8 +201,8 @@ export class Leadership {
       return { ...message, reason: isRemoved ? REMOVED : this.#reason };
     }
     if (message.type !== "heartbeatReply") return message;
-    const { core: { applied }, outputs, stateCheck, store } = this.#options;
-    const headroomRefusal = store().isRestoring && outputs.headroomRefusal();
+    const { core: { applied }, outputs, stateCheck } = this.#options;
+    const headroomRefusal = this.#hasBulkWork && outputs.headroomRefusal();
     const reply = {
       ...message,
       applied,

@@ -42,7 +42,9 @@ function totalOf<Item extends Info>(
   parts: readonly Item[],
   shards: number,
 ): Item {
-  const leastReady = parts.find(({ state }) => state === "building") ??
+  const building = parts.filter(({ state }) => state === "building");
+  // A build with an error is paused.
+  const leastReady = building.find(({ error }) => error) ?? building[0] ??
     parts.find(({ state }) => state === "failed") ?? parts[0]!;
   const entries = parts.reduce((sum, part) => sum + part.entries, 0);
   const percents = parts.reduce(

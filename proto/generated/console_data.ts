@@ -2751,7 +2751,7 @@ export interface IndexInfo {
   readonly entries: number;
   /** How much of the build is done, in percent. */
   readonly progress: number;
-  /** Why the build has failed. */
+  /** Why the build has failed, or is paused. */
   readonly error?: Error | undefined;
   /**
    * True if a tenant has the index through a declaration, and so can't drop it. Such an index

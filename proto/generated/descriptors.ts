@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "b8632b7ee29584433ff551aa9525f82c58dce4eea37b85a790adcd140d5d99a0";
+export const SOURCES_HASH: string = "871174bd504357650f14579901e92221b827f9e2812046217d7266deba23cd44";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -1003,12 +1003,17 @@ function readCommand_dropIndex(reader: pb.Reader) {
 }
 
 function readCommand_advanceIndexes(reader: pb.Reader) {
+  let $pauseReason: AdvanceIndexes["pauseReason"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      case 10: {
+        $pauseReason = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { type: "advanceIndexes" as const,  };
+  return { type: "advanceIndexes" as const, pauseReason: $pauseReason };
 }
 
 function readCommand_deleteMatches(reader: pb.Reader) {
@@ -5141,18 +5146,28 @@ export function writeScheduleTimer(writer: pb.Writer, message: ScheduleTimer): v
 
 /** One step of the work that indexes have left: see store/indexes/lifecycle.ts. */
 export interface AdvanceIndexes {
+  /** If set, the step builds nothing, and notes this reason in the indexes that are being built. */
+  readonly pauseReason?: string | undefined;
 }
 
 export function readAdvanceIndexes(reader: pb.Reader): AdvanceIndexes {
+  let $pauseReason: AdvanceIndexes["pauseReason"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      case 10: {
+        $pauseReason = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
     }
   }
-  return {  };
+  return { pauseReason: $pauseReason };
 }
 
-export function writeAdvanceIndexes(_writer: pb.Writer, _message: AdvanceIndexes): void {
+export function writeAdvanceIndexes(writer: pb.Writer, message: AdvanceIndexes): void {
+  if (message.pauseReason !== undefined) {
+    writer.string(1, message.pauseReason);
+  }
 }
 
 /**
@@ -5170,7 +5185,7 @@ export interface StoredIndex {
   readonly cursor: string;
   /** The revision in which the build has ended; 0 until then. */
   readonly builtRevision: number;
-  /** Why the build has failed. */
+  /** Why the build has failed, or is paused. */
   readonly error?: imported.Error | undefined;
   /** The records that the error names. Another build would fail again until one of them changes. */
   readonly culprits: readonly (string)[];

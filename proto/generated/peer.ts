@@ -1924,7 +1924,10 @@ export interface HeartbeatReply {
    * but is far from having applied it, would be a leader whose clients wait.
    */
   readonly applied?: number | undefined;
-  /** Only during a restore of the group: why the follower's node has no headroom for more data. */
+  /**
+   * Only during a restore, or the build or drop of an index: why the follower's node has no
+   * headroom for more data.
+   */
   readonly headroomRefusal?: RefusalCode | undefined;
 }
 

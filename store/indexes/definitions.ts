@@ -67,6 +67,15 @@ export class Definitions {
     return this.#building.size > 0;
   }
 
+  /**
+   * The indexes that are being built, and aren't marked as paused. In the same order on all
+   * replicas.
+   */
+  runningBuilds(): StoredIndex[] {
+    return [...this.#building.keys()].map((key) => this.#stored.get(key)!)
+      .filter(({ error }) => error === undefined).sort((a, b) => a.id - b.id);
+  }
+
   get(index: Index): StoredIndex | undefined {
     return this.#stored.get(definitionKey(index));
   }

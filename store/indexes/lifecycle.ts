@@ -24,7 +24,10 @@ import { KIB, LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { INDEX_FORMAT } from "../../proto/formats/index_entry.ts";
 import { isDeclaration, shownPath } from "../../proto/formats/tenant.ts";
-import type { StoredIndex } from "../../proto/generated/entry.ts";
+import type {
+  AdvanceIndexes,
+  StoredIndex,
+} from "../../proto/generated/entry.ts";
 import type { Index, IndexCounts } from "../../proto/generated/kvstore.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
@@ -32,7 +35,7 @@ import { type ErrorResult, errorResult } from "../result.ts";
 import { type BuildNeeds, buildStep } from "./build.ts";
 import { coveragesOf } from "./coverage.ts";
 import type { Definitions } from "./definitions.ts";
-import { quoteKey } from "./entries.ts";
+import { describeIndex, quoteKey } from "./entries.ts";
 import { stateOf } from "./flaws.ts";
 import type { IndexWriter } from "./index_writer.ts";
 import type { FoundIndex } from "./inheritance.ts";
@@ -63,15 +66,19 @@ export interface IndexLifecycleNeeds extends BuildNeeds {
 export interface IndexWork {
   /** True if an index is being built. */
   readonly hasBuilds: boolean;
+  /** True if one of these indexes isn't marked as paused. */
+  readonly hasRunningBuilds: boolean;
   /** True if entries of a dropped or failed index are left. */
   readonly hasDiscarded: boolean;
+  /** True if there are builds or discarded entries. */
+  readonly isUnfinished: boolean;
 }
 
 export class IndexLifecycle implements IndexWork {
   readonly #store: IndexLifecycleNeeds;
   readonly #definitions: Definitions;
-  /** The ids that have a "discarded" key (`layout.ts`). */
-  readonly #discarded = new Set<number>();
+  /** The ids that have a "discarded" key (`layout.ts`), each with the revision of that key. */
+  readonly #discarded = new Map<number, number>();
 
   constructor(store: IndexLifecycleNeeds) {
     this.#store = store;
@@ -80,6 +87,14 @@ export class IndexLifecycle implements IndexWork {
 
   get hasBuilds(): boolean {
     return this.#definitions.hasBuilding;
+  }
+
+  get hasRunningBuilds(): boolean {
+    return this.#definitions.runningBuilds().length > 0;
+  }
+
+  get isUnfinished(): boolean {
+    return this.hasBuilds || this.hasDiscarded;
   }
 
   get hasDiscarded(): boolean {
@@ -131,8 +146,8 @@ export class IndexLifecycle implements IndexWork {
     this.#definitions.load(options);
     this.#discarded.clear();
     if (options.isRestoring) return;
-    this.#store.mvcc.visit(ALL_DISCARDED, ({ key }) => {
-      this.#discarded.add(idOfDiscarded(key));
+    this.#store.mvcc.visit(ALL_DISCARDED, ({ key, modRevision }) => {
+      this.#discarded.set(idOfDiscarded(key), modRevision);
       return true;
     });
   }
@@ -171,16 +186,22 @@ export class IndexLifecycle implements IndexWork {
 
   /**
    * Makes the next step of a build, and deletes some discarded entries. Builds pause while the disk
-   * or the quota `isFull`; deleting goes on, because it makes room.
+   * or the quota `isFull`, or the leader has a `pauseReason`; deleting goes on, because it makes
+   * room.
    */
-  *advance({ isFull }: { isFull: boolean }): Steps<void> {
+  *advance(
+    { isFull, pauseReason }: { isFull: boolean } & AdvanceIndexes,
+  ): Steps<void> {
     const revision = this.#store.mvcc.revision + 1;
     if (this.hasDiscarded) {
-      const id = this.#discarded.values().reduce((a, b) => Math.min(a, b));
+      const id = this.#oldestDiscarded();
       if (yield* this.#deleteEntries(id, revision)) {
         this.#store.writer.delete(discardedKey(id), revision);
         this.#discarded.delete(id);
       }
+    }
+    if (pauseReason !== undefined) {
+      return yield* this.#pauseBuilds(pauseReason, revision);
     }
     const next = isFull ? undefined : this.#definitions.nextToBuild();
     if (next === undefined) return;
@@ -188,6 +209,34 @@ export class IndexLifecycle implements IndexWork {
     // The entries were made by older rules, so the index starts over with another id.
     this.#definitions.save(this.#unbuilt(next.index), revision);
     this.#discard(next.id, revision);
+  }
+
+  /**
+   * The id that was discarded first. Low ids are used again, so in the order of the ids, a program
+   * that keeps creating and dropping an index would keep other entries from ever being deleted.
+   */
+  #oldestDiscarded(): number {
+    const [id] = this.#discarded.entries().reduce((a, b) =>
+      (a[1] - b[1] || a[0] - b[0]) < 0 ? a : b
+    );
+    return id;
+  }
+
+  /**
+   * Gives each build the error that tells users why it stands still. Its next step removes the
+   * error.
+   */
+  *#pauseBuilds(reason: string, revision: number): Steps<void> {
+    for (const stored of this.#definitions.runningBuilds()) {
+      while (!this.#store.pace.take()) yield;
+      const message =
+        `The build of the ${
+          describeIndex(stored.index)
+        } is paused, because ${reason}. ` +
+        "It goes on when there is room. Make room, or drop the index";
+      const error = { code: "INDEX_NOT_READY", message } as const;
+      this.#definitions.save({ ...stored, error }, revision);
+    }
   }
 
   /** The definition of an index before the first step of its build. */
@@ -261,7 +310,10 @@ export class IndexLifecycle implements IndexWork {
     return id;
   }
 
-  *#build(before: StoredIndex, revision: number): Steps<void> {
+  *#build(
+    { error: _pause, ...before }: StoredIndex,
+    revision: number,
+  ): Steps<void> {
     const after = yield* buildStep(before, revision, this.#store);
     this.#definitions.save(after, revision);
     if (after.state === "failed") this.#discard(after.id, revision);
@@ -270,7 +322,7 @@ export class IndexLifecycle implements IndexWork {
   /** Leaves the entries with an id to later steps, which delete them. */
   #discard(id: number, revision: number): void {
     this.#store.writer.add(discardedKey(id), revision);
-    this.#discarded.add(id);
+    this.#discarded.set(id, revision);
   }
 
   /** Deletes one step's share of the entries with an id. Returns true if none is left. */

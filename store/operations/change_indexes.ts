@@ -87,8 +87,11 @@ export const ADVANCE_INDEXES: CommandDefinition<AdvanceIndexes, "done"> = {
   check() {},
   footprint: () => ({ type: "administer", action: "send advanceIndexes" }),
 
-  *apply(_, { store: { indexLifecycle, queues } }) {
-    yield* indexLifecycle.advance({ isFull: queues.writer.isFull });
+  *apply({ pauseReason }, { store: { indexLifecycle, queues } }) {
+    yield* indexLifecycle.advance({
+      isFull: queues.writer.isFull,
+      pauseReason,
+    });
     return { type: "done" };
   },
 };

@@ -55,6 +55,8 @@ class World {
   readonly full = new Set<MemberId>();
   readonly lowOnReserve = new Set<MemberId>();
   readonly withoutHeadroom = new Set<MemberId>();
+  /** The memory for keys from which a member has no headroom. */
+  readonly headroomEndBytes = new Map<MemberId, number>();
   /** Members that do not run. */
   readonly dead = new Set<MemberId>();
   /** Every message that was sent. */
@@ -122,8 +124,13 @@ class World {
           },
           isDiskTight: () => this.full.has(member),
           isReserveLow: () => this.lowOnReserve.has(member),
-          headroomRefusal: () =>
-            this.withoutHeadroom.has(member) ? "noDiskHeadroom" : null,
+          headroomRefusal: () => {
+            if (this.withoutHeadroom.has(member)) return "noDiskHeadroom";
+            const endBytes = this.headroomEndBytes.get(member) ?? Infinity;
+            return this.group(member).store.indexBytes < endBytes
+              ? null
+              : "noMemoryHeadroom";
+          },
         },
       }),
     ]));
@@ -605,6 +612,68 @@ Deno.test("group: one running follower without headroom stops a restore that nee
   world.dead.add(other.member);
   world.tick(100);
   assertEquals(outcomes(true), ["done", "done"]);
+});
+
+const TAGS = { prefix: "a/", name: "tags", fields: ["tags"], unique: false };
+
+/** A group that may quiesce, with records that have `entries` entries in the index `TAGS`. */
+function withTaggedRecords(entries: number) {
+  const world = new World({}, [], { mayQuiesce: true });
+  const leader = world.elect();
+  const value = new TextEncoder().encode('{"tags":[1,2,3,4,5]}');
+  for (let at = 0; at < entries / 5; at++) {
+    world.propose(leader, { ...put(`a/${at}`), value });
+    if (at % 500 === 0) world.run();
+  }
+  world.tick();
+  const index = () => leader.store.indexes.find(TAGS, leader.store.revision);
+  const create = () =>
+    world.finish(
+      world.propose(leader, { type: "createIndexes", indexes: [TAGS] }),
+    );
+  const drop = () => world.propose(leader, { type: "dropIndex", index: TAGS });
+  return { world, leader, index, create, drop };
+}
+
+Deno.test("group: a build waits while any replica lacks headroom, and says why", () => {
+  const { world, leader, index, create, drop } = withTaggedRecords(7500);
+  world.withoutHeadroom.add(leader.member).add(world.followers[0]!.member);
+  create();
+  world.tick(10);
+  const { revision } = leader.store;
+  world.withoutHeadroom.delete(leader.member);
+  world.tick(100);
+  assertEquals([index().state, leader.store.revision], ["building", revision]);
+  assertMatch(index().error!.message, /paused, because it would fill the disk/);
+  world.withoutHeadroom.clear();
+  world.tickUntil(() => index().state === "ready");
+  assertEquals(index().error, undefined);
+  drop();
+  world.tick(20);
+  const { indexWork, compactRevision } = leader.store;
+  assertEquals(
+    [indexWork.isUnfinished, compactRevision],
+    [false, 0],
+    "a drop with headroom keeps the history",
+  );
+});
+
+Deno.test("group: a build stops at the headroom of memory, and its drop frees that memory", () => {
+  const { world, leader, index, create, drop } = withTaggedRecords(20_000);
+  const beforeBytes = leader.store.indexBytes;
+  const addedBytes = () => leader.store.indexBytes - beforeBytes;
+  create();
+  const stepBytes = addedBytes();
+  world.headroomEndBytes.set(leader.member, beforeBytes + 5.5 * stepBytes);
+  world.tick(20);
+  assertMatch(index().error!.message, /indexBytesMax/);
+  drop();
+  for (let tick = 0; tick < 100; tick++) {
+    assertLess(addedBytes(), 7 * stepBytes);
+    world.tick();
+  }
+  assert(!leader.store.indexWork.isUnfinished);
+  assertLess(addedBytes(), 2.5 * stepBytes);
 });
 
 Deno.test("group: when most reserves run low, the leader refuses to retry jobs, but still drops them", () => {

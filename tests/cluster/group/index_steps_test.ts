@@ -2,7 +2,8 @@
 
 import { assertEquals } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
-import { indexSteps } from "../../../cluster/group/index_steps.ts";
+import { RowRemoval } from "../../../cluster/group/compaction.ts";
+import { IndexSteps } from "../../../cluster/group/index_steps.ts";
 import type { Result } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import { emptyStore } from "../../store/fake_rows.ts";
@@ -19,7 +20,10 @@ Deno.test("index steps: one is in flight at a time, and a tick resumes them afte
   applyEntry(store, [...puts, { type: "createIndexes", indexes: [INDEX] }]);
   const inFlight: [Request, (outcome: Result | Error) => void][] = [];
   let isFull = true;
-  const steps = indexSteps({
+  const steps = new IndexSteps({
+    leadership: { headroomRefusal: null },
+    rowRemoval: new RowRemoval(),
+    outputs: { log() {} },
     core: { canPropose: true },
     store: () => store,
     isFull: () => isFull,
@@ -30,7 +34,7 @@ Deno.test("index steps: one is in flight at a time, and a tick resumes them afte
   };
 
   steps.tick();
-  assertEquals([steps.isDue, inFlight.length], [false, 0]);
+  assertEquals([steps.isDue, inFlight.length], [true, 0]);
   isFull = false;
   steps.tick();
   steps.tick();

@@ -374,3 +374,17 @@ Deno.test("indexes: a key is covered by exactly the prefixes with which it begin
     assertEquals(coverage.of(BOOKKEEPING + "l"), null);
   }
 });
+
+Deno.test("indexes: the entries that were dropped first are deleted first, also after a restart", () => {
+  const { store, rows } = emptyStore();
+  applyEntry(store, [create(UNIQUE, PLAIN)]);
+  applyEntry(store, Array.from({ length: MANY }, (_, n) => record(n, n)));
+  const ranges = [UNIQUE, PLAIN].map((index) =>
+    entriesRange(definitionOf(store, index).id)
+  );
+  applyEntry(store, [drop(PLAIN), drop(UNIQUE)]);
+  const loaded = Store.load(rows, store.state, TEST_LIMITS);
+  applyOne(loaded, ADVANCE);
+  const left = ranges.map((range) => loaded.ranges.count(range, 0));
+  assertEquals(left, [MANY - LIMITS.indexDeleteStepEntries, 0]);
+});
