@@ -507,7 +507,7 @@ export class Store {
 
   /**
    * Runs the steps that end a lease or delete expired keys, and then lets the queues react to the
-   * deleted keys. Reads see both at once. Otherwise they could find a schedule without its timer.
+   * deleted keys. Reads see both at once. Otherwise they could find a job without its listener.
    */
   *#expire(steps: Steps<unknown>): Steps<void> {
     this.#visible.markComplete();

@@ -75,7 +75,7 @@ function queueKind(parts: QueueParts): StateKind {
       return KEYS_PER_MESSAGE * unfinished + completed;
     },
     dueLogMs: () => Infinity,
-    dueWallMs: () => messageIndex.heads.nextDueMs,
+    dueWallMs: () => queues.nextDueMs,
     /** Removes foreign queues from the name `start` on. */
     *trim(isOwned, start) {
       let visited = 0;

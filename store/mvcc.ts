@@ -248,6 +248,16 @@ export class Mvcc {
     return this.#index.records.get(this.#index.deadlines.firstId);
   }
 
+  /** The Unix time at which the next timer of a schedule is due; Infinity if never. */
+  get nextTimerMs(): number {
+    return this.#index.timers.firstDeadlineMs;
+  }
+
+  /** The timer of a schedule that is due next. There must be one. */
+  get nextTimer(): KeyRecord {
+    return this.#index.records.get(this.#index.timers.firstId);
+  }
+
   /** Changes the deadline of a key in memory. `store/renewals.ts` stores it. */
   renew({ id }: KeyRecord, lease: bigint): void {
     this.#index.renew(id, lease);

@@ -77,6 +77,16 @@ export class KeyView {
     return at < this.length ? this.long!.charCodeAt(at) : -1;
   }
 
+  /** Like the method of strings. It makes no string of the key, because every write calls it. */
+  startsWith(prefix: string): boolean {
+    if (this.long !== null) return this.long.startsWith(prefix);
+    if (prefix.length > this.headBytes) return false;
+    for (let at = 0; at < prefix.length; at++) {
+      if (this.bytes[this.start + at] !== prefix.charCodeAt(at)) return false;
+    }
+    return true;
+  }
+
   toString(): Key {
     return this.long ?? latin1At(this.bytes, this.start, this.headBytes);
   }

@@ -91,7 +91,7 @@ export class KeyCensus {
 
   /** Call with 1 when the key of a record begins to exist, and with -1 when it is deleted. */
   count(key: KeyView, id: number, change: number): void {
-    if (startsWith(key, BOOKKEEPING)) return;
+    if (key.startsWith(BOOKKEEPING)) return;
     this.#keys += change;
     if (this.#search !== null && id < this.#search.nextId) {
       this.#tally(key, change);
@@ -112,7 +112,7 @@ export class KeyCensus {
     const endId = Math.min(search.nextId + STEP_RECORDS, lastId + 1);
     for (let id = search.nextId; id < endId; id++) {
       const key = this.#records.liveKey(id);
-      if (key !== null && !startsWith(key, BOOKKEEPING)) this.#tally(key, 1);
+      if (key !== null && !key.startsWith(BOOKKEEPING)) this.#tally(key, 1);
     }
     search.nextId = endId > lastId ? Infinity : endId;
   }
@@ -122,14 +122,4 @@ export class KeyCensus {
     search.keys += change;
     if (search.isOwned(key.toString())) search.owned += change;
   }
-}
-
-/** Like the method of strings. It makes no string of the key, because every write calls it. */
-function startsWith(key: KeyView, prefix: string): boolean {
-  if (key.long !== null) return key.long.startsWith(prefix);
-  if (prefix.length > key.headBytes) return false;
-  for (let at = 0; at < prefix.length; at++) {
-    if (key.bytes[key.start + at] !== prefix.charCodeAt(at)) return false;
-  }
-  return true;
 }

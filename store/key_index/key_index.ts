@@ -16,7 +16,10 @@
  */
 import { assert } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { BOOKKEEPING } from "../../proto/formats/bookkeeping.ts";
+import {
+  BOOKKEEPING,
+  bookkeepingKey,
+} from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf, isLease } from "../../proto/formats/deadline.ts";
 import { DeadlineHeap } from "./deadline_heap.ts";
 import { inSteps, sortByKey } from "./key_sort.ts";
@@ -28,6 +31,9 @@ import { NumberTable } from "./number_table.ts";
 import { type Link, OlderVersions } from "./older_versions.ts";
 import type { EntryMeta, Key, KeyRange, ReadPoint } from "../range.ts";
 import type { VersionRow, VersionView } from "../rows.ts";
+
+/** The only keys of queues that have deadlines are the timers of schedules. */
+const QUEUE_KEYS = bookkeepingKey("queue", "");
 
 /** What the index keeps of a version besides its key. */
 type Version = Omit<VersionView, "key">;
@@ -374,6 +380,7 @@ export class KeyIndex {
    */
   #order = this.#newOrder();
   #deadlines = this.#newDeadlines();
+  #timers = this.#newDeadlines();
   /** The number of keys whose newest version is a put. */
   #live = 0;
   /** The sum of the lengths of these keys. */
@@ -418,6 +425,7 @@ export class KeyIndex {
     this.#hashIndex = new HashIndex(this.#records.keys);
     this.#order = this.#newOrder();
     this.#deadlines = this.#newDeadlines();
+    this.#timers = this.#newDeadlines();
     this.#live = this.#liveKeyBytes = 0;
     this.#census = this.#newCensus();
   }
@@ -444,6 +452,24 @@ export class KeyIndex {
     "size" | "firstId" | "firstDeadlineMs" | "due"
   > {
     return this.#deadlines;
+  }
+
+  /**
+   * The timers of schedules, by their deadlines. They aren't among the `deadlines`, because all
+   * expired keys must be gone before the next command, while a due timer can wait for its turn.
+   */
+  get timers(): Pick<DeadlineHeap, "firstId" | "firstDeadlineMs"> {
+    return this.#timers;
+  }
+
+  /** The heap that has the deadline of a key, if the key has a deadline. */
+  #heapOf(id: number): DeadlineHeap {
+    const isTimer = this.#records.keys.view(id, counted).startsWith(QUEUE_KEYS);
+    return isTimer ? this.#timers : this.#deadlines;
+  }
+
+  get #deadlineCount(): number {
+    return this.#deadlines.size + this.#timers.size;
   }
 
   /**
@@ -496,7 +522,7 @@ export class KeyIndex {
    * About how much memory the keys and their versions take. The memory of removed keys is reused.
    */
   get bytes(): number {
-    return this.#records.bytes + DEADLINE_BYTES * this.#deadlines.size;
+    return this.#records.bytes + DEADLINE_BYTES * this.#deadlineCount;
   }
 
   get(key: Key): KeyRecord | undefined {
@@ -545,7 +571,7 @@ export class KeyIndex {
   #add(key: KeyView, row: Version, hash = hashOf(key)): number {
     const id = this.#records.add(key, row);
     this.#hashIndex.add(key, id, hash);
-    if (row.lease !== 0n) this.#deadlines.set(id, deadlineOf(row.lease));
+    if (row.lease !== 0n) this.#heapOf(id).set(id, deadlineOf(row.lease));
     if (row.version > 0) this.#countLive(id, 1);
     if (!this.#isSorted) return id;
     this.#order.add(id);
@@ -557,8 +583,8 @@ export class KeyIndex {
     const change = Number(row.version > 0) - Number(this.isLive(id));
     this.#records.append(id, row);
     if (change !== 0) this.#countLive(id, change);
-    if (row.lease !== 0n || this.#deadlines.size > 0) {
-      this.#deadlines.set(id, deadlineOf(row.lease));
+    if (row.lease !== 0n || this.#deadlineCount > 0) {
+      this.#heapOf(id).set(id, deadlineOf(row.lease));
     }
     if (!this.#isSorted) return;
     this.#order.markChanged(id, row.revision);
@@ -576,7 +602,7 @@ export class KeyIndex {
   /** Gives the newest version of a key another deadline. */
   renew(id: number, lease: bigint): void {
     this.#records.setLease(id, lease);
-    this.#deadlines.set(id, deadlineOf(lease));
+    this.#heapOf(id).set(id, deadlineOf(lease));
   }
 
   /** The row position of the version that was current at `revision`; 0 if the key didn't exist. */
@@ -651,6 +677,7 @@ export class KeyIndex {
     this.#order.assertInvariants();
     this.#hashIndex.assertInvariants();
     this.#deadlines.assertInvariants();
+    this.#timers.assertInvariants();
     const ids: number[] = [];
     for (const start of ["", BOOKKEEPING]) {
       this.#order.visit({ start, end: null }, (id) => ids.push(id) > 0);
@@ -666,7 +693,7 @@ export class KeyIndex {
         `Cannot be found: ${key}`,
       );
       assert(
-        this.#deadlines.deadlineMsOf(id) === deadlineOf(lease),
+        this.#heapOf(id).deadlineMsOf(id) === deadlineOf(lease),
         `The heap has another deadline for ${key}`,
       );
       if (version > 0) live++;
@@ -677,7 +704,7 @@ export class KeyIndex {
       assert(counted === found, `${counted} ${what} counted, ${found} found`);
     assertCount("existing keys", this.#live, live);
     assertCount("bytes of existing keys", this.#liveKeyBytes, liveKeyBytes);
-    assertCount("deadlines", this.#deadlines.size, withDeadline);
+    assertCount("deadlines", this.#deadlineCount, withDeadline);
     assertCount("keys in order", this.#order.size, ids.length);
     assertCount("keys in the hash index", this.#hashIndex.size, ids.length);
     assertCount("records", this.#records.size, ids.length);

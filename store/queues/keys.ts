@@ -12,8 +12,8 @@
  *   d         empty; keeps a declaration without listeners and settings (`declarations.ts`)
  * ```
  *
- * When the store deletes the key of a listener or a timer, because its lease or its deadline has
- * ended, `queues.ts` reacts.
+ * When the store deletes the key of a listener, because its lease has ended, `queues.ts` reacts.
+ * A timer isn't deleted at its deadline: `queues.ts` lets its schedule occur.
  *
  * @module
  */

@@ -10,8 +10,8 @@
  * @module
  */
 
+import { MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { deadlineOf } from "../../proto/formats/deadline.ts";
 import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
 import type {
   ChangeMessagesRequest,
@@ -52,6 +52,11 @@ import { TOPIC, Topics } from "./topics.ts";
  * million messages became due in one entry, all later commands would wait for many seconds.
  */
 const TIMERS_PER_ENTRY_MAX = 5000;
+/**
+ * The same for the occurrences of schedules, and the size of their messages. The schedules of all
+ * tenants are often due at the same moment.
+ */
+const OCCURRENCES_PER_ENTRY_MAX = { count: 250, bytes: 4 * MIB } as const;
 
 /** What {@linkcode Queues} needs from the store. */
 export interface QueuesNeeds {
@@ -170,14 +175,14 @@ export class Queues {
   }
 
   /**
-   * Reacts to the keys of queues that have expired or lost their lease: a lost listener gives back
-   * its messages, and a schedule enqueues its message. Call it before the next command, which would
-   * otherwise find messages that are held by no listener.
+   * Reacts to the keys of queues that have lost their lease: a lost listener gives back its
+   * messages. Call it before the next command, which would otherwise find messages that are held by
+   * no listener.
    */
   *followExpiries(): Steps<void> {
     if (!this.#keys.hasEndedBookkeeping) return;
     this.writer.begin();
-    for (const { key, position, lease } of this.#keys.takeEndedBookkeeping()) {
+    for (const { key } of this.#keys.takeEndedBookkeeping()) {
       if (!isQueueKey(key)) continue;
       while (!this.#keys.pace.take()) yield;
       const base = baseOfKey(key);
@@ -186,20 +191,22 @@ export class Queues {
         const name = key.slice(base.length + 1);
         this.#keys.pace.spend(this.listeners.lose(queueOf(base), name));
       }
-      if (kind === KIND.timer) {
-        this.schedules.occur(key, { position, atMs: deadlineOf(lease) });
-      }
     }
+  }
+
+  /** The Unix time at which {@linkcode runTimers} next has work; Infinity if never. */
+  get nextDueMs(): number {
+    return Math.min(this.#index.heads.nextDueMs, this.writer.mvcc.nextTimerMs);
   }
 
   /** True if {@linkcode runTimers} has work to do in the current log entry. */
   get isTimerDue(): boolean {
-    return this.#index.heads.nextDueMs <= this.writer.nowMs;
+    return this.nextDueMs <= this.writer.nowMs;
   }
 
   /**
    * Makes delayed messages ready, discards completed messages whose time is over, and wakes the
-   * queues that were held back until now.
+   * queues that were held back until now. Then it lets the due schedules occur.
    */
   *runTimers(): Steps<void> {
     const index = this.#index;
@@ -216,6 +223,20 @@ export class Queues {
         yield* this.#kept.trim(queue);
       } else if (due.state === "delayed") this.messages.becomeDue(queue, due);
       else this.#kept.expire(queue, due);
+    }
+    yield* this.#runSchedules();
+  }
+
+  /** Lets the schedules occur that have been due for the longest time. */
+  *#runSchedules(): Steps<void> {
+    const { mvcc, nowMs } = this.writer;
+    const max = OCCURRENCES_PER_ENTRY_MAX;
+    let bytes = 0;
+    this.writer.begin();
+    for (let count = 0; count < max.count && bytes < max.bytes; count++) {
+      if (mvcc.nextTimerMs > nowMs) break;
+      while (!this.#keys.pace.take()) yield;
+      bytes += this.schedules.occur(mvcc.nextTimer);
     }
   }
 

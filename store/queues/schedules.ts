@@ -31,6 +31,7 @@ import {
   type ScheduleRequest,
   writeScheduleRequest,
 } from "../../proto/generated/kvstore.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import {
   baseOf,
@@ -209,24 +210,32 @@ export class Schedules {
 
   /**
    * Lets a schedule occur whose timer has expired, or marks the timer as overdue if there is no
-   * room. `expired` has the row position and the deadline of the timer, whose key is already
-   * deleted.
+   * room. Returns the size of the schedule, as a measure of the work.
    */
-  occur(timer: Key, expired: { position: number; atMs: number }): void {
+  occur({ key: timer, position, lease }: KeyRecord): number {
     const writer = this.#writer;
-    const { value } = writer.mvcc.read(expired.position);
-    const stored = decodeRow(readScheduleTimer, value);
-    if (!writer.isFull) return this.#enqueue(timer, stored, expired.atMs);
-    const overdue = { ...stored, overdueMs: expired.atMs };
-    writer.put(timer, encode(writeScheduleTimer, overdue));
+    const stored = decodeRow(
+      readScheduleTimer,
+      writer.mvcc.read(position).value,
+    );
+    const atMs = deadlineOf(lease);
+    if (!writer.isFull) {
+      return timer.length + this.#enqueue(timer, stored, atMs);
+    }
+    writer.put(
+      timer,
+      encode(writeScheduleTimer, { ...stored, overdueMs: atMs }),
+    );
     this.#overdueRevision = writer.mvcc.find(timer)!.modRevision;
+    return timer.length;
   }
 
   /**
    * Enqueues the message of the occurrence at `atMs`, and sets the timer again. It skips the
    * message if the previous occurrence hasn't started yet, unless the schedule has `pileUp`.
+   * Returns the size of the message.
    */
-  #enqueue(timer: Key, stored: ScheduleTimer, atMs: number): void {
+  #enqueue(timer: Key, stored: ScheduleTimer, atMs: number): number {
     const { mvcc } = this.#writer;
     const base = baseOfKey(timer);
     const name = timer.slice(base.length + 1);
@@ -244,6 +253,7 @@ export class Schedules {
       this.#enqueueOccurrence(message, queue.queue, `${name}@${lastMs}`);
     }
     this.#wind(timer, { everyMs, lastMs, localMs });
+    return message.value.length;
   }
 
   /**
