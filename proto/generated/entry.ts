@@ -4853,6 +4853,10 @@ export interface QueueState {
   readonly lineRunning: number;
   /** For a declaration: the first queue that hasn't seen its latest change; empty if all have. */
   readonly sweepStart: string;
+  /**
+   * True if the declaration has changed again since the queues before `sweep_start` have seen it.
+   */
+  readonly sweepsAgain: boolean;
 }
 
 export function readQueueState(reader: pb.Reader): QueueState {
@@ -4869,6 +4873,7 @@ export function readQueueState(reader: pb.Reader): QueueState {
   let $lineTurn: QueueState["lineTurn"] = 0;
   let $lineRunning: QueueState["lineRunning"] = 0;
   let $sweepStart: QueueState["sweepStart"] = "";
+  let $sweepsAgain: QueueState["sweepsAgain"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4943,10 +4948,14 @@ export function readQueueState(reader: pb.Reader): QueueState {
         $sweepStart = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15]);
+      case 128: {
+        $sweepsAgain = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16]);
     }
   }
-  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs, lineTurn: $lineTurn, lineRunning: $lineRunning, sweepStart: $sweepStart };
+  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs, lineTurn: $lineTurn, lineRunning: $lineRunning, sweepStart: $sweepStart, sweepsAgain: $sweepsAgain };
 }
 
 export function writeQueueState(writer: pb.Writer, message: QueueState): void {
@@ -4996,6 +5005,9 @@ export function writeQueueState(writer: pb.Writer, message: QueueState): void {
   }
   if (message.sweepStart !== "") {
     writer.latin1(15, message.sweepStart);
+  }
+  if (message.sweepsAgain !== false) {
+    writer.boolean(16, message.sweepsAgain);
   }
 }
 

@@ -25,6 +25,15 @@ const SWEPT_PER_ENTRY_MAX = 2000;
 /** Sorts before the name of every queue. */
 const SWEEP_START = "\0";
 
+/**
+ * Begins a sweep, or lets another sweep follow the running sweep. If each change began at the first
+ * queue again, frequent changes would keep the sweep from ever reaching the last queues.
+ */
+function requestSweep({ state }: QueueIndex): void {
+  state.sweepStart ||= SWEEP_START;
+  state.sweepsAgain = state.sweepStart !== SWEEP_START;
+}
+
 /** What {@linkcode Declarations} needs from the store and the other parts of the queues. */
 export interface DeclarationsNeeds {
   readonly index: MessageIndex;
@@ -54,7 +63,7 @@ export class Declarations {
     const key = baseOf(declaration.queue) + KIND.declared;
     if (this.#writer.mvcc.find(key) !== undefined) return false;
     this.#writer.put(key);
-    declaration.state.sweepStart = SWEEP_START;
+    requestSweep(declaration);
     return true;
   }
 
@@ -68,7 +77,7 @@ export class Declarations {
     // A pause or new defaults need no sweep: they make no queue hand out or discard a message.
     const { undeclare, isPaused, rateLimit, keep } = request;
     if (undeclare || isPaused === false || rateLimit || keep) {
-      declaration.state.sweepStart = SWEEP_START;
+      requestSweep(declaration);
     }
     return true;
   }
@@ -80,6 +89,10 @@ export class Declarations {
     const names = heads.names(state.sweepStart).take(SWEPT_PER_ENTRY_MAX + 1)
       .toArray();
     state.sweepStart = names.length > SWEPT_PER_ENTRY_MAX ? names.pop()! : "";
+    if (state.sweepStart === "" && state.sweepsAgain) {
+      state.sweepStart = SWEEP_START;
+      state.sweepsAgain = false;
+    }
     return names.map((name) => heads.queue(name)!)
       .filter(({ declaration }) => declaration === path);
   }

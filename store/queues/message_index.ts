@@ -128,6 +128,7 @@ export class MessageIndex {
     if (state.lineTurn !== 0) digest.number(state.lineTurn);
     if (state.lineRunning !== 0) digest.number(state.lineRunning);
     if (state.sweepStart !== "") digest.text(state.sweepStart);
+    if (state.sweepsAgain) digest.number(1);
   }
 
   /**

@@ -386,3 +386,22 @@ Deno.test("declarations: a replica that restarts agrees with the others, and no 
     }
   }
 });
+
+Deno.test("declarations: frequent changes don't keep a sweep from the last tenants, nor from the first", () => {
+  const shard = new Shard();
+  const keep = (ageMs: number) => configure({ keep: { ageMs, bytes: 10_000 } });
+  const kept = () => [..."az"].map((tenant) => shard.status(tenant).completed);
+  shard.apply(keep(60_000), listen(2), ...send("az"));
+  shard.drain();
+  shard.apply(...send(manyTenants(2100)));
+  shard.wait(5000);
+  shard.apply(keep(50_000));
+  assertEquals(kept(), [1, 1]);
+  const none = configure({ keep: { ageMs: 0, bytes: 0 } });
+  shard.apply(none);
+  shard.apply();
+  assertEquals(kept(), [1, 0]);
+  shard.restart();
+  shard.wait(0);
+  assertEquals(kept(), [0, 0]);
+});
