@@ -149,7 +149,10 @@ export class Store {
   readonly ownership: Ownership;
   readonly users: UserDirectory;
   readonly catalogue: CatalogueReader;
-  readonly sessions: Pick<Sessions, "isOver" | "resultOf" | "hasRefused">;
+  readonly sessions: Pick<
+    Sessions,
+    "isOver" | "resultOf" | "hasRefused" | "expiryLagMs"
+  >;
   /** Tells the leader whether indexes need more steps. */
   readonly indexWork: IndexWork;
   readonly leases: Pick<Leases, "ids">;
@@ -170,6 +173,7 @@ export class Store {
   readonly #renewals: Renewals;
   readonly #state: StoreParts["state"];
   readonly #recentHashes: RecentHashes;
+  #isCounted = true;
 
   /** Loads the store from its rows and the state that was committed with them. */
   static load(rows: Rows, state: StoreState, limits: StoreLimits): Store {
@@ -340,7 +344,12 @@ export class Store {
    */
   advanceCensus(): void {
     advanceCensus({ index: this.#index, ownership: this.ownership });
-    this.queues.advanceGroups();
+    this.#isCounted = this.queues.advanceGroups() && this.#index.census.isExact;
+  }
+
+  /** False if the last {@linkcode advanceCensus} has left something to count. */
+  get isCounted(): boolean {
+    return this.#isCounted;
   }
 
   /** Estimates from a sample which shard key has the most data; undefined if it can't tell. */

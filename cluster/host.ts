@@ -251,6 +251,7 @@ export class NodeHost<N extends Network = Network> {
       others: all.filter((replica) => replica !== main).map(({ summary }) =>
         summary
       ),
+      lagsMs: all.map(({ group }) => group.lagsMs),
       ledKeys: all.flatMap(({ ledKeys }) => ledKeys ?? []),
       disk: {
         directory: this.#options.directory,

@@ -46,6 +46,8 @@ export interface NodeFigures {
   /** The running replicas of all other groups. */
   readonly others: readonly ReplicaSummary[];
   readonly ledKeys: readonly LedKeys[];
+  /** For each replica, how far each kind of its background work is behind. */
+  readonly lagsMs: readonly Readonly<Record<string, number>>[];
   readonly disk: DiskFigures;
   /** The memory of all key indexes, and its limit. */
   readonly memory: {
@@ -133,6 +135,7 @@ export class NodeMetrics {
     this.#writeDisk(text, node);
     writePeers(text, peers, node.main);
     writeGroups(text, node);
+    writeLags(text, node);
     writeStore(text, node, mayCount(DEFAULT));
     const counted = node.ledKeys.filter(({ database }) => mayCount(database));
     text.add({
@@ -310,6 +313,19 @@ function writeGroups(text: MetricsText, node: NodeFigures): void {
     dkv_groups_without_leader: [
       "The groups without a leader, which serve no writes.",
       others.filter(({ leader }) => leader === null).length,
+    ],
+  });
+}
+
+function writeLags(text: MetricsText, { lagsMs }: NodeFigures): void {
+  const worstMs = new Map<string, number>();
+  for (const [work, ms] of lagsMs.flatMap((lags) => Object.entries(lags))) {
+    worstMs.set(work, Math.max(ms, worstMs.get(work) ?? 0));
+  }
+  text.add({
+    dkv_background_lag_seconds: [
+      "How far a kind of background work is behind, in the replica on this node that is furthest behind.",
+      [...worstMs].map(([work, ms]) => [{ work }, ms / 1000]),
     ],
   });
 }

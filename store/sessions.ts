@@ -130,6 +130,10 @@ export interface SessionsNeeds extends SessionCacheNeeds {
 }
 
 export class Sessions {
+  /**
+   * If the last log entry had to leave expired sessions: how long ago they expired. Otherwise 0.
+   */
+  expiryLagMs = 0;
   readonly #store: SessionsNeeds;
   readonly #cache: SessionCache;
   /** True if the current log entry says that the disks or the quota are full. */
@@ -425,18 +429,23 @@ export class Sessions {
   /** Removes expired sessions. */
   expire(timeMs: number): void {
     const { openSessions, endedSessions } = this.#store.state;
+    this.expiryLagMs = 0;
     if (openSessions > 0) this.#expire("open", timeMs);
     if (endedSessions > 0) this.#expire("ended", timeMs);
   }
 
   #expire(phase: SessionPhase, timeMs: number): void {
     const { sessionIdleMsMin, sessionTtlMs } = this.#store.limits;
+    let lagMs = 0;
     this.#removeSome(() => {
       const idleMs = phase === "open" && this.#isCrowded
         ? sessionIdleMsMin
         : sessionTtlMs;
-      return this.#cache.oldest(phase, timeMs - idleMs);
+      const oldest = this.#cache.oldest(phase, timeMs - idleMs);
+      lagMs = oldest ? timeMs - idleMs - oldest.active.timeMs : 0;
+      return oldest;
     });
+    this.expiryLagMs = Math.max(this.expiryLagMs, lagMs);
   }
 
   /** Removes the sessions that `next` returns, up to `REMOVALS_MAX`. */

@@ -18,6 +18,7 @@ import {
   TABLE_OF_KIND,
 } from "./row_codec.ts";
 import { assert, type DkvError, hasCode } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import {
   type Boundary,
@@ -291,6 +292,12 @@ export class SqliteRows implements Rows {
   pruneTimeline(horizon: TimelineHorizon, { isDiskFull = false } = {}): void {
     const prune = () => this.#timeline.prune(horizon, { isDiskFull });
     if (this.#run(prune)) this.#dirty = true;
+  }
+
+  /** True if the timeline or the message log is beyond its size limit, and awaits pruning. */
+  get areBackupLogsTooLong(): boolean {
+    return this.#run(() => this.#timeline.bytes) > LIMITS.timelineBytesMax ||
+      this.messages.logBytes > LIMITS.messageLogBytesMax;
   }
 
   // ---------------------------------------------------------------- values saved with the rows

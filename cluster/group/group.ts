@@ -125,6 +125,7 @@ export class Group {
       onVerdict: () => this.#onVerdict(),
       clusterVersion: () => this.clusterVersion,
       isQuotaUsedUp: () => this.#quota?.isUsedUp ?? false,
+      isReviewingSchedules: () => this.#leading?.planner.isReviewing ?? false,
     });
     this.budgets = parts.budgets;
     this.requests = parts.requests;
@@ -194,6 +195,11 @@ export class Group {
     const timeoutTicks = Math.min(proposals.dueTick, reads.dueTick) -
       clock.ticks;
     return Math.min(this.#core.ticksUntilDue, dutyTicks, timeoutTicks);
+  }
+
+  /** How far each kind of background work is behind. */
+  get lagsMs(): Readonly<Record<string, number>> {
+    return this.#parts.lag.byWork;
   }
 
   /** The number of writes and reads without a result. */
@@ -558,6 +564,7 @@ export class Group {
       this.#leading.duties.compactHistory();
     }
     if (isDue || this.rowRemoval.isRunning) housekeeping.removeRows();
+    if (isDue) this.#parts.lag.sample();
   }
 
   /**
@@ -572,6 +579,7 @@ export class Group {
     if (duties?.isEntryDue) quiescence.disturb();
     if (!quiescence.isHousekeepingDue && !rowRemoval.isRunning) return;
     this.#parts.housekeeping.removeRows();
+    this.#parts.lag.sample();
     this.#disk.commitSoon();
     if (duties === undefined) return;
     if (this.#parts.clock.detectStep()) quiescence.disturb();

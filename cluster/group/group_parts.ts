@@ -21,6 +21,7 @@
  * | `housekeeping.ts`       | drops old log entries and compacted rows                          |
  * | `snapshot_requests.ts`  | on the leader, starts snapshots for members that are far behind   |
  * | `state_check.ts`        | compares the data of the replicas                                 |
+ * | `background_lag.ts`     | measures how far the background work is behind                    |
  * | `quiescence.ts`         | stops the ticks of an idle group                                  |
  * | `group_clock.ts`        | knows the ticks, the log time and the time of day                 |
  *
@@ -34,6 +35,7 @@ import type { Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
 import { Applier } from "./applier.ts";
+import { BackgroundLag } from "./background_lag.ts";
 import { Batcher, type BatcherOptions } from "./batcher.ts";
 import { EarlyCampaign } from "./early_campaign.ts";
 import { GroupClock } from "./group_clock.ts";
@@ -84,12 +86,14 @@ export interface CycleHooks {
   readonly onVerdict: () => void;
   readonly clusterVersion: () => number;
   readonly isQuotaUsedUp: () => boolean;
+  readonly isReviewingSchedules: () => boolean;
 }
 
 /** The parts that exist for one term of leadership. */
 export interface LeaderParts {
   readonly batcher: Batcher;
   readonly duties: LeaderDuties;
+  readonly planner: Pick<SchedulePlanner, "isReviewing">;
 }
 
 /** The parts that exist as long as their group. */
@@ -142,6 +146,7 @@ export function createParts(
     changes: new MembershipChanges({ ...shared, applier, firstId }),
     housekeeping,
     snapshots: new SnapshotRequests({ ...shared, applier, housekeeping }),
+    lag: new BackgroundLag({ ...shared, rowRemoval: housekeeping.rowRemoval }),
     quiescence: new Quiescence(shared),
     /** Call when the replica has become the leader. */
     createLeaderParts: () =>
@@ -177,12 +182,13 @@ function createLeaderParts(parts: LeaderNeeds): LeaderParts {
     propose: requests.proposeOwn.bind(requests),
     isFull: () => batcher.isFull,
   };
+  const planner = new SchedulePlanner(options);
   const duties = new LeaderDuties({
     ...options,
     batcher,
     timeline: (isReached) => disk.rows.searchTimeline(isReached),
-    planner: new SchedulePlanner(options),
+    planner,
     series: [new IndexSteps(options), trimSteps(options)],
   });
-  return { batcher, duties };
+  return { batcher, duties, planner };
 }

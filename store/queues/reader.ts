@@ -13,6 +13,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
 import {
   declarationOf,
+  EVERY_TENANT,
   isDeclaration,
   tenantPrefixOf,
 } from "../../proto/formats/tenant.ts";
@@ -118,6 +119,16 @@ export class QueueReader {
    */
   advanceGroups(): boolean {
     return this.#index.heads.groups.advance(this.#ownership);
+  }
+
+  /** True while a change of a declaration hasn't reached the queues of all tenants. */
+  get isSweeping(): boolean {
+    const { heads } = this.#index;
+    for (const name of heads.names(EVERY_TENANT)) {
+      if (!isDeclaration(name)) break;
+      if (heads.queue(name)!.state.sweepStart !== "") return true;
+    }
+    return false;
   }
 
   get #groups(): QueueGroups {

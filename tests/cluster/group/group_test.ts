@@ -645,11 +645,13 @@ Deno.test("group: a build waits while any replica lacks headroom, and says why",
   world.tick(100);
   assertEquals([index().state, leader.store.revision], ["building", revision]);
   assertMatch(index().error!.message, /paused, because it would fill the disk/);
+  assertGreater(leader.lagsMs["index_build"]!, 4000);
   world.withoutHeadroom.clear();
   world.tickUntil(() => index().state === "ready");
   assertEquals(index().error, undefined);
   drop();
   world.tick(20);
+  assertEquals(Math.max(...Object.values(leader.lagsMs)), 0);
   const { indexWork, compactRevision } = leader.store;
   assertEquals(
     [indexWork.isUnfinished, compactRevision],
@@ -674,6 +676,26 @@ Deno.test("group: a build stops at the headroom of memory, and its drop frees th
   }
   assert(!leader.store.indexWork.isUnfinished);
   assertLess(addedBytes(), 2.5 * stepBytes);
+});
+
+Deno.test("group: the lag shows leases, keys and schedules that wait for their turn", () => {
+  const { world, leader } = elected();
+  const timing = { cron: "0 9 * * *", timeZone: "", everyMs: 0, pileUp: false };
+  const message = enqueue("queue:a/");
+  world.propose(leader, grant(1n, 2000));
+  world.propose(leader, { ...put("a"), ttlMs: 2000 });
+  world.propose(
+    leader,
+    transact({ type: "schedule", name: "s", message, ...timing }),
+  );
+  world.run();
+  const behind = () =>
+    Object.keys(leader.lagsMs).filter((work) => leader.lagsMs[work]! > 1000);
+  world.lost = ({ type }) => type === "append";
+  world.tick(80);
+  assertEquals(behind().slice(0, 3), ["leases", "timers", "schedule_planning"]);
+  world.lost = () => false;
+  world.tickUntil(() => behind().length === 0);
 });
 
 Deno.test("group: when most reserves run low, the leader refuses to retry jobs, but still drops them", () => {

@@ -1,0 +1,92 @@
+/**
+ * Measures how far each kind of a replica's background work is behind. All of this work goes in
+ * bounded steps. Without the measurement, nothing would show that the steps don't keep up.
+ *
+ * Work with deadlines is behind by the wait of its oldest due item. Other work is behind by the
+ * time since it last had nothing left to do.
+ *
+ * @module
+ */
+
+import type { Store } from "../../store.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
+import type { RowRemoval } from "./compaction.ts";
+import type { GroupClock } from "./group_clock.ts";
+import type { LogClock } from "./log_clock.ts";
+
+export interface BackgroundLagOptions {
+  readonly store: () => Pick<
+    Store,
+    | "dueLogMs"
+    | "dueWallMs"
+    | "unplannedSchedules"
+    | "sessions"
+    | "indexWork"
+    | "ownership"
+    | "queues"
+    | "isCounted"
+  >;
+  readonly disk: Pick<ReplicaStorage, "rows">;
+  readonly clock: Pick<GroupClock, "wallMs">;
+  readonly logClock: Pick<LogClock, "timeMs">;
+  readonly rowRemoval: Pick<RowRemoval, "isRunning">;
+  /** True while this replica leads, and reviews its schedules or has overdue schedules. */
+  readonly isReviewingSchedules: () => boolean;
+}
+
+export class BackgroundLag {
+  readonly #options: BackgroundLagOptions;
+  /** For each unfinished work without deadlines, the log time at which it was first seen. */
+  readonly #sinceMs = new Map<string, number>();
+
+  constructor(options: BackgroundLagOptions) {
+    this.#options = options;
+  }
+
+  /** Notes which work is unfinished. Call it about once a second. */
+  sample(): void {
+    const { timeMs } = this.#options.logClock;
+    for (const [work, isUnfinished] of Object.entries(this.#unfinished)) {
+      if (isUnfinished) this.#sinceMs.getOrInsert(work, timeMs);
+      else this.#sinceMs.delete(work);
+    }
+  }
+
+  /** True if all work that is left waits for a deadline. */
+  get isCaughtUp(): boolean {
+    return this.#sinceMs.size === 0 &&
+      !Object.values(this.#unfinished).includes(true);
+  }
+
+  /** The lag of each work in milliseconds, by its label in docs/monitoring.md. */
+  get byWork(): Record<string, number> {
+    const { clock: { wallMs }, logClock: { timeMs } } = this.#options;
+    const store = this.#options.store();
+    const [unplanned] = store.unplannedSchedules();
+    const lagsMs: Record<string, number> = {
+      leases: Math.max(0, timeMs - store.dueLogMs),
+      timers: Math.max(0, wallMs - store.dueWallMs),
+      schedule_planning: Math.max(0, wallMs - (unplanned?.afterMs ?? wallMs)),
+      sessions: store.sessions.expiryLagMs,
+    };
+    for (const work of Object.keys(this.#unfinished)) {
+      lagsMs[work] = Math.max(0, timeMs - (this.#sinceMs.get(work) ?? timeMs));
+    }
+    return lagsMs;
+  }
+
+  get #unfinished(): Record<string, boolean> {
+    const { store, disk, rowRemoval, isReviewingSchedules } = this.#options;
+    const { indexWork, ownership: { shard }, queues, isCounted } = store();
+    return {
+      schedule_review: isReviewingSchedules(),
+      queue_sweep: queues.isSweeping,
+      index_build: indexWork.hasBuilds,
+      index_drop: indexWork.hasDiscarded,
+      trimming: shard !== null && shard.trimCursor !== null,
+      census: !isCounted,
+      compaction: rowRemoval.isRunning,
+      backup_logs: disk.rows.areBackupLogsTooLong,
+    };
+  }
+}
