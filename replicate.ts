@@ -249,6 +249,8 @@ export class Replica implements ReplicaStatus {
         return this.#campaign("preVote");
       case "unreachable":
         return this.#leading?.unreachable(input.member);
+      case "delayed":
+        return this.#delayed(input.member);
       case "disconnected":
         return this.#disconnected(input.member);
       case "snapshotSent":
@@ -281,6 +283,13 @@ export class Replica implements ReplicaStatus {
     this.#becomeFollower(this.term, null);
     this.#campaign("preVote");
     this.#election.markEarly();
+  }
+
+  #delayed(member: MemberId): void {
+    if (this.#leading !== null) return this.#leading.delayed(member);
+    if (member !== this.#leader) return;
+    this.#election.excuseLeader();
+    this.#forwardedReads.excuse(this.#options.electionTicksMin);
   }
 
   #propose(data: Uint8Array): void {
@@ -400,7 +409,9 @@ export class Replica implements ReplicaStatus {
     if (message.type === "vote") {
       // Ignore vote requests while the leader is alive. Otherwise, a removed member, which gets no
       // more heartbeats, could depose the leader again and again (Raft thesis, 4.2.3).
-      if (this.#hasLiveLeader && !message.transfer) return false;
+      // A leader that asks for votes itself has stepped down, although its node is alive.
+      const isLed = this.#hasLiveLeader && message.from !== this.#leader;
+      if (isLed && !message.transfer) return false;
       if (message.preVote) return true; // A pre-vote changes no state.
     }
     // A granted pre-vote carries the term in which this replica would campaign. Nobody is in that

@@ -149,6 +149,14 @@ export type Input =
   | { readonly type: "applied"; readonly index: Index }
   | {
     /**
+     * A member's node is running, but the messages to or from it are late. This replica waits
+     * longer for that member before it campaigns or steps down. Only timers change.
+     */
+    readonly type: "delayed";
+    readonly member: MemberId;
+  }
+  | {
+    /**
      * The connection from a member has ended. If that member is the leader, this replica campaigns
      * without waiting for the election timeout.
      */

@@ -8,6 +8,7 @@
 
 import { type VoteResult, voteResult } from "./members.ts";
 import type { Configuration, MemberId } from "./message.ts";
+import { Silence } from "./silence.ts";
 
 /** One replica's election timer and vote count. */
 export class Election {
@@ -22,7 +23,7 @@ export class Election {
    * Ticks since the last message from the leader, the last vote granted, or the start of a
    * campaign.
    */
-  #elapsedTicks = 0;
+  readonly #elapsed = new Silence();
   /** The current election timeout, in [ticksMin, 2 * ticksMin). */
   #timeoutTicks = 0;
   #randomState: number;
@@ -47,23 +48,28 @@ export class Election {
    * follower that has heard its leader this recently takes the leader to be alive.
    */
   get isWithinMinimumTimeout(): boolean {
-    return this.#elapsedTicks < this.#ticksMin;
+    return this.#elapsed.ticks < this.#ticksMin;
   }
 
   /** In how many ticks the election timeout ends. */
   get ticksLeft(): number {
-    return this.#timeoutTicks - this.#elapsedTicks;
+    return this.#timeoutTicks - this.#elapsed.ticks;
   }
 
   /** Advances the timer; true if the timeout has passed and the replica must campaign. */
   tick(): boolean {
-    this.#elapsedTicks += 1;
-    return this.#elapsedTicks >= this.#timeoutTicks;
+    this.#elapsed.tick();
+    return this.#elapsed.ticks >= this.#timeoutTicks;
   }
 
   /** Restarts the timer, because the leader sent a message or this replica granted a vote. */
   restartTimer(): void {
-    this.#elapsedTicks = 0;
+    this.#elapsed.end();
+  }
+
+  /** Gives the leader more time, because its messages are known to be late. */
+  excuseLeader(): void {
+    this.#elapsed.excuse(this.#ticksMin);
   }
 
   /**
@@ -73,7 +79,7 @@ export class Election {
   reset(): void {
     this.#votes.clear();
     this.#isEarly = false;
-    this.#elapsedTicks = 0;
+    this.#elapsed.end();
     this.#drawTimeout();
   }
 
@@ -96,7 +102,7 @@ export class Election {
     return {
       isEarly: this.#isEarly,
       votes: [...this.#votes],
-      elapsedTicks: this.#elapsedTicks,
+      elapsed: this.#elapsed.dump(),
       timeoutTicks: this.#timeoutTicks,
       randomState: this.#randomState,
     };

@@ -340,6 +340,12 @@ export class Leader {
     this.#answerReads();
   }
 
+  /** Call when the messages to or from a member are late. An inactive member stays inactive. */
+  delayed(member: MemberId): void {
+    if (!this.#isActive(member)) return;
+    this.#followers.get(member)?.excuse(this.#options.electionTicksMin);
+  }
+
   /** Call when messages to the member may have been lost. */
   unreachable(member: MemberId): void {
     const follower = this.#followers.get(member);

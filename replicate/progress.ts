@@ -15,6 +15,7 @@
 import { assert } from "../base/errors.ts";
 import type { ReplicaOptions } from "./effect.ts";
 import type { Index } from "./message.ts";
+import { Silence } from "./silence.ts";
 
 /**
  * - `probe`: the leader doesn't know where the logs match and sends one append at a time to find
@@ -112,7 +113,7 @@ export class Progress {
   /** In the state `probe`: true while an append is unanswered, so that no other append is sent. */
   #paused = false;
   /** Ticks since the last message from the follower. */
-  #silentTicks: number;
+  readonly #silence: Silence;
   /**
    * The highest commit index that the follower can have learned from appends. A follower commits no
    * further than the end of an append, so the value is limited by the entries sent.
@@ -134,7 +135,7 @@ export class Progress {
   ) {
     this.#next = next;
     this.#limits = options.limits;
-    this.#silentTicks = options.silentTicks;
+    this.#silence = new Silence(options.silentTicks);
   }
 
   get match(): Index {
@@ -147,7 +148,7 @@ export class Progress {
     return this.#state;
   }
   get silentTicks(): number {
-    return this.#silentTicks;
+    return this.#silence.ticks;
   }
   get isPrompt(): boolean {
     return this.#isPrompt;
@@ -166,13 +167,18 @@ export class Progress {
   }
 
   tick(): void {
-    this.#silentTicks += 1;
+    this.#silence.tick();
     this.#ticksSinceAppend += 1;
   }
 
   /** Call for every message from the follower. */
   heard(): void {
-    this.#silentTicks = 0;
+    this.#silence.end();
+  }
+
+  /** Gives the follower more time, because its messages are known to be late. */
+  excuse(electionTicksMin: number): void {
+    this.#silence.excuse(electionTicksMin);
   }
 
   /** Call when a majority has committed an entry, with or without this follower. */
@@ -319,7 +325,7 @@ export class Progress {
       next: this.#next,
       state: this.#state,
       paused: this.#paused,
-      silentTicks: this.#silentTicks,
+      silence: this.#silence.dump(),
       commitSent: this.#commitSent,
       mustSendEmpty: this.#mustSendEmpty,
       ticksSinceAppend: this.#ticksSinceAppend,

@@ -18,6 +18,7 @@
 import { assert } from "../base/errors.ts";
 import { committedIndex } from "./members.ts";
 import type { Configuration, Index, MemberId } from "./message.ts";
+import { Silence } from "./silence.ts";
 
 /** The maximum number of pending reads on a replica. Further reads fail immediately. */
 export const READS_MAX = 16_384;
@@ -172,13 +173,13 @@ export class ReadRounds {
 /** A follower's pending reads, which it has forwarded to the leader. */
 export class ForwardedReads {
   /** For how many ticks each read has been pending, by id. */
-  readonly #ages = new Map<number, number>();
+  readonly #ages = new Map<number, Silence>();
 
   /** Adds a read; returns false if there are too many. */
   add(id: number): boolean {
     if (this.#ages.size >= READS_MAX) return false;
     assert(!this.#ages.has(id), `Read ${id} is already pending`);
-    this.#ages.set(id, 0);
+    this.#ages.set(id, new Silence());
     return true;
   }
 
@@ -194,10 +195,18 @@ export class ForwardedReads {
   tick(ticksMax: number): number[] {
     const late: number[] = [];
     for (const [id, age] of this.#ages) {
-      if (age < ticksMax) this.#ages.set(id, age + 1);
+      if (age.ticks < ticksMax) age.tick();
       else if (this.take(id)) late.push(id);
     }
     return late;
+  }
+
+  /**
+   * Call when the leader's messages are late. Otherwise, each read would be given up and repeated
+   * before its reply arrives, and no read would ever succeed.
+   */
+  excuse(electionTicksMin: number): void {
+    for (const age of this.#ages.values()) age.excuse(electionTicksMin);
   }
 
   /** Removes and returns all reads, because the leader changed. */
@@ -209,6 +218,6 @@ export class ForwardedReads {
 
   /** See `Replica.dump`. */
   dump() {
-    return { ages: [...this.#ages] };
+    return { ages: [...this.#ages].map(([id, age]) => [id, age.dump()]) };
   }
 }

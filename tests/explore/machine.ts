@@ -148,11 +148,13 @@ export class Machine {
             return undefined;
           case "emittedHardState":
             return value.vote;
-          case "elapsedTicks":
+          case "elapsed":
             // A pending read is lost after some time.
-            return this.#setup.hasReads && value >= ELECTION_TICKS;
-          case "silentTicks":
-            return value >= ELECTION_TICKS;
+            return this.#setup.hasReads && value.ticks >= ELECTION_TICKS;
+          case "silence":
+            return value.ticks >= ELECTION_TICKS;
+          case "ages":
+            return JSON.stringify(value); // Keeps the ticks of each read.
           case "ticksSinceAppend":
             return value > 0;
           default:
@@ -202,8 +204,8 @@ export class Machine {
   #forgetLeader(): void {
     const { leader, role } = this.replica;
     if (leader === null || role === "leader") return;
-    const { elapsedTicks } = this.replica.dump().election;
-    for (let tick = elapsedTicks; tick < ELECTION_TICKS; tick += 1) {
+    const { elapsed } = this.replica.dump().election;
+    for (let tick = elapsed.ticks; tick < ELECTION_TICKS; tick += 1) {
       this.#step({ type: "tick" });
     }
     assert(

@@ -11,6 +11,7 @@ testScripts([
   "elections.txt",
   "prevote.txt",
   "check_quorum.txt",
+  "delays.txt",
   "log_repair.txt",
   "commit_own_term.txt",
   "read_index.txt",

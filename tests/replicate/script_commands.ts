@@ -5,6 +5,7 @@
  * nodes 3 [learners=4,5] [extra=6] [limit=N…]  replicas 1, 2, 3; extra ones run but aren't members
  * elect 1                       campaign and deliver all messages, without output
  * campaign 1 | tick 1 10 | propose 1 a b | read 2 id=7 | transfer 1 2 | unreachable 1 2
+ * delayed 1 2 10                10 ticks of replica 1, while the messages of 2 are late
  * configure 1 add=4 promote=4 demote=3 remove=3
  * deliver                       delivers messages until none are left
  * deliver 1->2 … [type=vote]    delivers the matching messages that are in flight now
@@ -152,6 +153,15 @@ class Script {
         this.#isBrief = Number(second || 1) > 1;
         for (let i = 0; i < Number(second || 1); i += 1) {
           cluster.turn(id, { type: "tick" });
+        }
+        this.#isBrief = false;
+        return;
+      case "delayed":
+        this.#isBrief = true;
+        for (let i = 0; i < Number(rest[0]); i += 1) {
+          cluster.turn(id, { type: "delayed", member: second }, {
+            type: "tick",
+          });
         }
         this.#isBrief = false;
         return;
