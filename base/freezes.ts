@@ -1,10 +1,11 @@
 /**
  * Notices when the whole process was frozen: by SIGSTOP, with its container, or with its virtual
  * machine. To the main thread, a freeze during an fsync looks just like a hanging disk. So a second
- * thread, the witness, does nothing but count the time in which it runs. A hanging disk or a busy
+ * thread, the witness, counts the time in which it runs. A hanging disk or a busy
  * event loop doesn't stop the witness, and a freeze does.
  *
- * A freeze concerns the whole process, so all nodes in a process share one witness.
+ * A freeze concerns the whole process, so all nodes in a process share one witness. The witness
+ * also tells other nodes that this process is slow rather than frozen: see `pulse.ts`.
  *
  * A handler for SIGCONT would cost less than a thread, but would miss paused containers and virtual
  * machines.
@@ -19,7 +20,9 @@ import {
   MUST_STOP,
   SLOTS,
   STEP_MS,
+  UNREAD_TARGETS,
 } from "./freeze_witness.ts";
+import type { PulseTarget } from "./pulse.ts";
 
 /** A shorter freeze goes unnoticed. The witness's count may lag by two of its steps. */
 const FREEZE_MS_MIN = 2.5 * STEP_MS;
@@ -30,7 +33,7 @@ const CHECK_MS = 1000;
 class Witness {
   readonly #shared = new Int32Array(new SharedArrayBuffer(4 * SLOTS));
   readonly #worker = new Worker(
-    new URL("./freeze_worker.ts", import.meta.url),
+    new URL("./witness/freeze_worker.ts", import.meta.url),
     { type: "module" },
   );
   readonly #timer = setInterval(runningMs, CHECK_MS);
@@ -60,6 +63,11 @@ class Witness {
     if (!wasCounting || passedMs - countedMs < FREEZE_MS_MIN) return 0;
     // Up to one step of the counted time may have passed before the last call.
     return passedMs - Math.max(0, countedMs - STEP_MS);
+  }
+
+  addPulseTarget(target: PulseTarget): void {
+    Atomics.add(this.#shared, UNREAD_TARGETS, 1);
+    this.#worker.postMessage(target);
   }
 
   stop(): void {
@@ -98,6 +106,11 @@ export function runningMs(): number {
 export function lastThawMs(): number {
   runningMs(); // Looks for a freeze that has only just ended.
   return thawMs;
+}
+
+/** Has the witness send pulses. It works only while somebody uses {@linkcode watchFreezes}. */
+export function addPulseTarget(target: PulseTarget): void {
+  witness?.addPulseTarget(target);
 }
 
 /** Calls `onFreeze` after each freeze of half a second or more, with the approximate duration. */

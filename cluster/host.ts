@@ -140,6 +140,7 @@ export class NodeHost<N extends Network = Network> {
       settings,
       onTick: () => this.#try(() => this.#onTick()),
       afterTicks: (lateMs) => this.#try(() => this.#afterTicks(lateMs)),
+      onSleep: (delayMs) => this.peers.expectTick(delayMs),
       ticksUntilDue: () => this.#ticksUntilDue,
     });
     this.#clocks = new PeerClocks(clock, { ...identity, ...settings });
@@ -366,6 +367,10 @@ export class NodeHost<N extends Network = Network> {
     // too full to save the version there.
     this.version.observe(this.replicas.main.group.store.clusterVersion);
     this.addresses.update();
+    for (const nodeId of this.peers.takeDelayedNodes()) {
+      this.#heartbeats.received(nodeId);
+      for (const replica of this.replicas.all) replica.delayed(nodeId);
+    }
     this.replicas.tick();
     if (!this.#isHalted) this.#splits.tick();
     if (this.#isHalted) return;

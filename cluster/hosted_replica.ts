@@ -291,6 +291,14 @@ export class HostedReplica {
     }
   }
 
+  /** Call before a tick if a node is running, but the messages to or from it are late. */
+  delayed(nodeId: string): void {
+    if (this.isHalted || this.group.quiescence.isQuiescent) return;
+    for (const member of membersOf(this.group.core.configuration)) {
+      if (nodeOfMember(member) === nodeId) this.group.delayed(member);
+    }
+  }
+
   /**
    * Deletes some rows of compacted versions now, although they aren't due yet. Returns true if more
    * such rows are left.

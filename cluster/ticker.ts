@@ -40,6 +40,8 @@ export interface TickerOptions {
    * earlier.
    */
   readonly afterTicks: (lateMs: number) => void;
+  /** Called whenever the timer is set, with the time until the next tick runs. */
+  readonly onSleep?: (delayMs: number) => void;
   /** In how many ticks a part of the node next has work; Infinity if none has a deadline. */
   readonly ticksUntilDue: () => number;
 }
@@ -128,13 +130,12 @@ export class Ticker {
     const dueMs = this.#lastTickMs + ticks * tickMs;
     const run = () => this.#run();
     this.#sleepTicks = ticks;
-    this.#cancelTimer = clock.after(
-      Math.max(1, Math.ceil(dueMs - clock.nowMs())),
-      () => {
-        if (clock.nowMs() - dueMs < tickMs) run();
-        else this.#cancelTimer = clock.afterPoll(run);
-      },
-    );
+    const delayMs = Math.max(1, Math.ceil(dueMs - clock.nowMs()));
+    this.#options.onSleep?.(delayMs);
+    this.#cancelTimer = clock.after(delayMs, () => {
+      if (clock.nowMs() - dueMs < tickMs) run();
+      else this.#cancelTimer = clock.afterPoll(run);
+    });
   }
 
   #run(): void {

@@ -31,6 +31,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "opens, uses and breaks TLS connections: --seconds 300 --seed N",
       "run tests/torture/tls.ts",
     ],
+    cpu: [
+      "checks that nodes with little CPU time keep their leaders under large values: --seconds 60 --cores 0.33",
+      "run tests/torture/cpu.ts",
+    ],
     recovery: [
       "restores random moments and compares them with a model, despite kills: --moments 10 --steps 300 --seed N",
       "run tests/torture/recovery.ts",

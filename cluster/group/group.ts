@@ -321,6 +321,11 @@ export class Group {
     this.#input({ type: "unreachable", member });
   }
 
+  /** Call before a tick if the messages to or from a member are late. The tick starts the cycle. */
+  delayed(member: MemberId): void {
+    this.#inbox.push({ type: "delayed", member });
+  }
+
   /** Call when the connection from a member has ended, or its whole node has fallen silent. */
   disconnected(member: MemberId, { isSilent = false } = {}): void {
     if (member !== this.#core.leader) return;

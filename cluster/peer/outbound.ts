@@ -32,12 +32,13 @@ import {
 } from "../../proto/generated/peer.ts";
 import { encodeFrame, messageBytes } from "./frame.ts";
 import { type NodeId, refusalOf } from "./handshake.ts";
+import { Pulses } from "./pulses.ts";
 import { type Dial, dial, type PeerLimits } from "./rpc.ts";
 
 /** What an {@linkcode Outbound} needs from its node. */
 export interface OutboundOptions {
   readonly limits: PeerLimits;
-  readonly credentials: Pick<PeerCredentials, "to">;
+  readonly credentials: Pick<PeerCredentials, "to" | "tlsOptions">;
   readonly logger: Pick<Logger, LogLevel>;
   /** Returns the hello with which this node introduces itself. */
   readonly hello: () => Hello;
@@ -117,6 +118,8 @@ interface SentFrame {
 export class Outbound {
   /** The time from each ping to its acknowledgement, in seconds. */
   readonly roundTrips = new Histogram(NETWORK_BOUNDS_S);
+  /** Open while the stream is open. */
+  readonly pulses = new Pulses();
   /** The number of messages that were not sent. */
   dropped = 0;
   /** Why the last stream ended, if one of the nodes refused the other; otherwise null. */
@@ -246,14 +249,27 @@ export class Outbound {
     const stream = this.#stream;
     if (stream === null) return;
     const { isOpen, leaving } = stream;
-    const { peerSilenceMsMax, peerHandshakeMsMax } = this.#options.limits;
+    const { peerSilenceMsMax, peerHandshakeMsMax, peerPingMs } =
+      this.#options.limits;
+    // A new connection would send the same large messages again, to a node that is slow already.
+    const isSlow = performance.now() - this.pulses.heardMs < 2 * peerPingMs;
+    const silenceMsMax = (isSlow ? 2 : 1) * peerSilenceMsMax;
     // If this process was paused, responses may be waiting in the socket.
     if (wasPaused && isOpen) stream.movedMs = performance.now();
     const silentMs = Math.round(performance.now() - stream.movedMs);
-    if (silentMs > (isOpen ? peerSilenceMsMax : peerHandshakeMsMax)) {
+    if (silentMs > (isOpen ? silenceMsMax : peerHandshakeMsMax)) {
       const text = `no ${isOpen ? "response" : "handshake"} for ${silentMs} ms`;
       this.#lose(stream, leaving ?? new DkvError("UNREACHABLE", text));
-    } else if (isOpen) stream.write({ type: "ping" });
+    } else if (isOpen) {
+      stream.write({ type: "ping" });
+      this.#openPulses();
+    }
+  }
+
+  #openPulses(): void {
+    const { credentials, hello } = this.#options;
+    const tls = credentials.tlsOptions(this.#nodeId);
+    this.pulses.open(hello, { address: this.dialed, tls });
   }
 
   /** Ends the connection permanently. Resolves when gRPC reports the end of the call. */
@@ -262,6 +278,7 @@ export class Outbound {
     clearTimeout(this.#timer);
     const stream = this.#stream;
     this.#stream = null;
+    this.pulses.close();
     await stream?.dial.close();
   }
 
@@ -341,6 +358,7 @@ export class Outbound {
       return;
     }
     stream.isOpen = true;
+    this.#openPulses();
     if (this.dialed === this.#address) this.#knownReport = welcome.address;
     this.#failures = 0;
     this.#reason = "";
@@ -381,6 +399,7 @@ export class Outbound {
   #lose(stream: OutboundStream, error: DkvError): void {
     if (stream !== this.#stream) return;
     this.#stream = null;
+    this.pulses.close();
     stream.dial.close();
     const isRefusal = error.code === "IDENTITY_MISMATCH";
     this.refusal = isRefusal ? error.message : null;

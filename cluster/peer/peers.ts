@@ -18,11 +18,18 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import type { Logger, LogLevel } from "../../base/log.ts";
 import type { Message } from "../../replicate/message.ts";
 import { DkvError } from "../../base/errors.ts";
-import type { Hello, Messages } from "../../proto/generated/peer.ts";
+import { Reader } from "../../base/protobuf.ts";
+import {
+  type Hello,
+  type Messages,
+  readPulseRequest,
+} from "../../proto/generated/peer.ts";
+import type { CertifiedCall } from "../../base/tls/subject.ts";
 import type { SnapshotDescription, SnapshotSink } from "./frame.ts";
 import { type NodeId, quote, refusalOf, withDigest } from "./handshake.ts";
 import {
@@ -31,6 +38,8 @@ import {
   PEER_LIMITS,
   PEER_SERVICE,
   type PeerLimits,
+  statusOfError,
+  toDkvError,
 } from "./rpc.ts";
 import {
   type AcceptedCall,
@@ -95,6 +104,8 @@ export interface PeersOptions {
   ) => SnapshotSink;
 }
 
+type PulseCall = grpc.ServerUnaryCall<Buffer, Buffer> & Partial<CertifiedCall>;
+
 /** The options with their defaults. */
 type CompleteOptions = PeersOptions & {
   readonly limits: PeerLimits;
@@ -141,7 +152,48 @@ export class Peers {
       Exchange: (call: ServerCall) => this.#accept(call, this.#streams),
       InstallSnapshot: (call: ServerCall) =>
         this.#accept(call, this.#receivers),
+      Pulse: (call: PulseCall, send: grpc.sendUnaryData<Buffer>) => {
+        try {
+          this.#receivePulse(call);
+          send(null, Buffer.alloc(0));
+        } catch (error) {
+          send(statusOfError(toDkvError(error)));
+        }
+      },
     });
+  }
+
+  /** Accepts a pulse only from a node that has passed the handshake of its stream. */
+  #receivePulse(call: PulseCall): void {
+    const reader = new Reader(call.request, "PulseRequest");
+    const { nodeId, incarnation } = readPulseRequest(reader);
+    const { isSecure } = this.#options.credentials;
+    const hasStream = callsOf(nodeId, this.#streams)
+      .some(({ dialer }) => isSecure || dialer?.incarnation === incarnation);
+    const refusal = certificateRefusal(call, { nodeId, isSecure }) ??
+      (hasStream ? null : "the caller has no stream of messages");
+    if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
+    this.outbound.get(nodeId)?.pulses.received();
+  }
+
+  /** Says when this node's next tick is due. If that tick is late, the other nodes get pulses. */
+  expectTick(delayMs: number): void {
+    const { peerFrameBytes } = this.#options.limits;
+    for (const { pulses, unackedBytes } of this.outbound.values()) {
+      pulses.expectTick(delayMs, { hasBacklog: unackedBytes > peerFrameBytes });
+    }
+  }
+
+  /**
+   * The nodes that have sent or answered a pulse since the last call. These nodes are running and
+   * connected in both directions, but the messages between them and this node are late.
+   */
+  takeDelayedNodes(): NodeId[] {
+    const delayed: NodeId[] = [];
+    for (const [nodeId, { pulses }] of this.outbound) {
+      if (pulses.take() && this.isReachedBy(nodeId)) delayed.push(nodeId);
+    }
+    return delayed;
   }
 
   /** Connects to every other node. */

@@ -43,7 +43,7 @@ export const PEER_LIMITS = {
   peerAcknowledgeFrames: 256,
   /** How often pings are sent and timeouts are checked. */
   peerPingMs: 1000,
-  /** A connection ends after this time without a response. */
+  /** A connection ends after this time without a response; with pulses, after twice the time. */
   peerSilenceMsMax: 5000,
   /** The maximum time from dialing to the welcome. */
   peerHandshakeMsMax: 3000,
@@ -99,6 +99,7 @@ export const PEER_SERVICE = {
   Exchange: methodOf("Exchange", { isStream: true }),
   InstallSnapshot: methodOf("InstallSnapshot", { isStream: true }),
   Ask: methodOf("Ask", { isStream: false }),
+  Pulse: methodOf("Pulse", { isStream: false }),
 } as const;
 
 /**

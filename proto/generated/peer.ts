@@ -36,16 +36,81 @@ export const PEER_ASK: pb.ServerMethod<Frame, Report, "unary"> = {
   writeResponse: writeReport,
 };
 
+/**
+ * Says that the caller is running, although its messages are late. The caller must have an open
+ * `Exchange`, on another connection.
+ */
+export const PEER_PULSE: pb.ServerMethod<PulseRequest, PulseReply, "unary"> = {
+  path: "/kvstore.peer.v1.Peer/Pulse",
+  kind: "unary",
+  readRequest: readPulseRequest,
+  writeResponse: writePulseReply,
+};
+
 /** Every node serves it to the other nodes of its cluster, on the port for its clients. */
 export const PEER_METHODS: {
   readonly Exchange: typeof PEER_EXCHANGE;
   readonly InstallSnapshot: typeof PEER_INSTALL_SNAPSHOT;
   readonly Ask: typeof PEER_ASK;
+  readonly Pulse: typeof PEER_PULSE;
 } = {
   Exchange: PEER_EXCHANGE,
   InstallSnapshot: PEER_INSTALL_SNAPSHOT,
   Ask: PEER_ASK,
+  Pulse: PEER_PULSE,
 };
+
+/** Identifies the sender of a pulse. */
+export interface PulseRequest {
+  /** As in the sender's hello. */
+  readonly nodeId: string;
+  /** As in the sender's hello. Empty with TLS, where the certificate proves who calls. */
+  readonly incarnation: string;
+}
+
+export function readPulseRequest(reader: pb.Reader): PulseRequest {
+  let $nodeId: PulseRequest["nodeId"] = "";
+  let $incarnation: PulseRequest["incarnation"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $nodeId = reader.string();
+        break;
+      }
+      case 18: {
+        $incarnation = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { nodeId: $nodeId, incarnation: $incarnation };
+}
+
+export function writePulseRequest(writer: pb.Writer, message: PulseRequest): void {
+  if (message.nodeId !== "") {
+    writer.string(1, message.nodeId);
+  }
+  if (message.incarnation !== "") {
+    writer.string(2, message.incarnation);
+  }
+}
+
+/** Says that the receiver of a pulse is running, too. */
+export interface PulseReply {
+}
+
+export function readPulseReply(reader: pb.Reader): PulseReply {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return {  };
+}
+
+export function writePulseReply(_writer: pb.Writer, _message: PulseReply): void {
+}
 
 /**
  * How a node introduces itself, at both ends of a connection. Every version must keep it as field 1

@@ -37,7 +37,7 @@ const MODULE = "mod.ts";
 const CHILD_NODE = "scripts/pack/child_node.ts";
 /** The programs of `dkv`, its workers and `startNode`'s node: all that is loaded by its path. */
 const PROGRAMS: readonly string[] = [
-  "base/freeze_worker.ts",
+  "base/witness/freeze_worker.ts",
   "cli/launcher_main.ts",
   "cli/main.ts",
   "cli/node_main.ts",
@@ -275,7 +275,7 @@ async function bundleDkv(dir: string): Promise<void> {
     write: false,
   });
   const names = PROGRAMS.map((path) => path.replace(/^.*\/|\.ts$/g, ""));
-  const loaded = new RegExp(`"\\./(${names.join("|")})\\.ts"`, "g");
+  const loaded = new RegExp(`"\\./(?:\\w+/)?(${names.join("|")})\\.ts"`, "g");
   for (const { path, text } of outputFiles) {
     // esbuild leaves the paths that the programs themselves load, such as the paths of workers.
     Deno.writeTextFileSync(path, text.replace(loaded, '"./$1.js"'));

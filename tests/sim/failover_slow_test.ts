@@ -192,3 +192,40 @@ Deno.test("failover: a single node leads its groups again after a restart, befor
   const terms = started.leaders().map((leader) => leader?.group?.core.term);
   assertEquals(terms, [2, 2, 2, 2]);
 });
+
+/** Holds back all messages to and from a node, while its pulses and their answers arrive. */
+function slowDown(
+  { machines, network }: Cluster,
+  victim: Machine,
+  ms: number,
+): void {
+  for (const other of machines.filter((one) => one !== victim)) {
+    for (const [from, to] of [[victim, other], [other, victim]] as const) {
+      network.clog(from.name, to.name, ms);
+      to.host!.peers.hearPulses(from.name, ms);
+    }
+  }
+}
+
+Deno.test("failover: a slow node keeps its busy and idle groups, and loses them in time once it freezes", () => {
+  using idle = idleCluster(6, 3, REAL_TIMEOUT);
+  const { cluster, runFor } = idle;
+  const allTerms = () => cluster.machines.map((one) => termsOf(cluster, one));
+  const before = allTerms();
+  for (const machine of cluster.machines) {
+    slowDown(cluster, machine, 3000);
+    runFor(5000);
+  }
+  assertEquals(allTerms(), before);
+
+  const victim = cluster.main.leader!.machine;
+  slowDown(cluster, victim, 2000);
+  runFor(2000);
+  freeze(victim, cluster.clock.nowMs + 60_000);
+  const { tickMs, electionTicksMin } = cluster.config.settings;
+  runFor(2.5 * tickMs * electionTicksMin);
+  const others = cluster.machines.filter((other) => other !== victim);
+  for (const group of cluster.liveGroups) {
+    assert(others.some((one) => group.on(one).group!.core.role === "leader"));
+  }
+});

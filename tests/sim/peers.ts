@@ -46,6 +46,7 @@ export class SimPeers implements Network {
   readonly #refusals = new Map<string, string | null>();
   /** Nodes to which a message was dropped since the last flush. */
   readonly #dropped = new Set<string>();
+  readonly #pulsesUntilMs = new Map<string, number>();
 
   constructor(process: Process, options: PeersOptions) {
     this.#process = process;
@@ -59,7 +60,19 @@ export class SimPeers implements Network {
   isResponsive = this.connected;
   isReachedBy = (nodeId: string) => this.#inbound.has(nodeId);
   refusalOf = (nodeId: string) => this.#refusals.get(nodeId) ?? null;
+  expectTick = () => {};
   stop = () => Promise.resolve();
+
+  /** Lets the pulses of a node arrive for a while. The simulator has no witness thread. */
+  hearPulses(nodeId: string, ms: number): void {
+    this.#pulsesUntilMs.set(nodeId, this.#cluster.clock.nowMs + ms);
+  }
+
+  takeDelayedNodes(): string[] {
+    return [...this.#pulsesUntilMs]
+      .filter(([, untilMs]) => this.#cluster.clock.nowMs < untilMs)
+      .map(([nodeId]) => nodeId);
+  }
 
   setAddresses(addresses: ReadonlyMap<string, string>): void {
     this.#addresses = addresses;
