@@ -38,7 +38,10 @@ export type StartNodeOptions =
     readonly id: string;
     /** The data directory of this node. It is created if it doesn't exist. */
     readonly directory: string;
-    /** Receives the log of the node, line by line. Default: the node logs nothing. */
+    /**
+     * Receives the log of the node, line by line. If the function fails, only that line is lost. On
+     * Deno, the node waits while the function runs. Default: the node logs nothing.
+     */
     readonly log?: (line: string) => void;
     /**
      * For TLS and users: a folder that `dkv certs` has written for this node, or the paths of three
@@ -146,7 +149,9 @@ export async function startNode(
     : parseConfig(configText(options), "startNode");
   const { address } = nodeOf(config, id);
   const { Logger } = await import("./base/log.ts");
-  const logger = new Logger({ node: id, sink: log });
+  // As a rejection, an error of the program's callback costs only the line, and not the node.
+  const sink = async (line: string) => void await log(line);
+  const logger = new Logger({ node: id, sink });
   const node = await Node.start({
     config,
     id,

@@ -120,6 +120,8 @@ export interface NodeOptions {
   logger: Logger;
   /** Stops the node, also if it is aborted before or during {@linkcode Node.start}. */
   signal?: AbortSignal;
+  /** Ends the node at once, with the reason of the signal: nothing more is written or sent. */
+  crashed?: AbortSignal;
 }
 
 /** The services for clients. */
@@ -180,6 +182,8 @@ export class Node {
     const stop = () => void node.stop();
     if (options.signal?.aborted) stop();
     else options.signal?.addEventListener("abort", stop);
+    const { crashed } = options;
+    crashed?.addEventListener("abort", () => node.#fail(crashed.reason));
     await node.#awaitBriefLoad();
     try {
       const entering = Promise.all([
@@ -228,7 +232,11 @@ export class Node {
       proxyTo: (call) => this.#proxyTo(call),
       clusterId: () =>
         this.#clusterId ||= this.#host?.replicas.defaultGroup.clusterId ?? "",
-      onTick: () => this.#sampleActivity(),
+      onTick: () =>
+        this.#runSideTask(
+          "sampling the activity",
+          () => this.#sampleActivity(),
+        ),
       isConnected: (nodeId) => this.#host?.peers.connected(nodeId) ?? false,
       isCutOff: () => this.#host?.health.isCutOff ?? false,
       databaseOf: (credentials) =>
@@ -321,9 +329,23 @@ export class Node {
     }
     this.#metrics.writeCertificate(text, this.#certificate);
     this.#metrics.writeTimeZones(text, this.#timeZones.current);
+    this.#metrics.writeLog(text, this.#options.logger);
     this.#server.writeMetrics(text);
     this.#services?.grpc.operations.write(text);
     this.#services?.backups.writeMetrics(text);
+  }
+
+  /** Runs work that no data depends on. If the work fails, the node logs that and goes on. */
+  #runSideTask(name: string, task: () => void): void {
+    try {
+      task();
+    } catch (error) {
+      // These two errors are about the replicas, whichever task has come across them.
+      if (error instanceof AssertionError || hasCode(error, "DATA_CORRUPT")) {
+        return this.#fail(error);
+      }
+      this.#options.logger.error(`${name} has failed`, { error });
+    }
   }
 
   #sampleActivity(): void {
@@ -394,7 +416,11 @@ export class Node {
     const { address: grpcAddress, listen, listenHttp } = nodeOf(config, id);
     this.#watchCertificate();
     this.#timeZonesTimer = setInterval(
-      () => this.#timeZones.refresh(),
+      () =>
+        this.#runSideTask(
+          "reading the time zones",
+          () => this.#timeZones.refresh(),
+        ),
       FILES_CHECK_MS,
     );
     const ports = [
@@ -443,7 +469,10 @@ export class Node {
       logged = warnings;
     };
     check();
-    this.#certificateTimer = setInterval(check, FILES_CHECK_MS);
+    this.#certificateTimer = setInterval(
+      () => this.#runSideTask("renewing the certificate", check),
+      FILES_CHECK_MS,
+    );
   }
 
   /** What the node serves over plain HTTP, also before it takes part in the cluster. */
@@ -476,7 +505,11 @@ export class Node {
       readiness,
       alarms: () =>
         this.#state === "running" ? this.#services?.etcd.alarms() ?? [] : [],
-      writeMetrics: (text, reader) => this.#writeMetrics(text, reader),
+      writeMetrics: (text, reader) =>
+        this.#runSideTask(
+          "collecting the metrics",
+          () => this.#writeMetrics(text, reader),
+        ),
       onFatalError: (error) => this.#fail(error),
     });
   }

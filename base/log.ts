@@ -22,8 +22,11 @@ export type LogLevel = (typeof LOG_LEVELS)[number];
 /** Fields that follow the message, such as `term=3`. Undefined ones are left out. */
 export type LogFields = Readonly<Record<string, unknown>>;
 
-/** Receives each line, without a line break at its end. */
-export type LogSink = (line: string, level: LogLevel) => void;
+/**
+ * Receives each line, without a line break at its end. A sink must neither block nor throw. If it
+ * can lose a line, it returns a promise: the line counts as dropped after false or a rejection.
+ */
+export type LogSink = (line: string, level: LogLevel) => unknown;
 
 /** A line of the log as data, without the node's id. `text` is the message with its fields. */
 export interface LogEvent {
@@ -43,7 +46,7 @@ export interface LoggerOptions {
   readonly level?: LogLevel;
   /** Default: text. */
   readonly format?: "text" | "json";
-  /** Default: standard error. */
+  /** Default: the lines go nowhere. */
   readonly sink?: LogSink;
   /** Returns milliseconds since 1970. Default: `Date.now`. */
   readonly now?: () => number;
@@ -56,12 +59,12 @@ export interface LoggerOptions {
 /** Longer messages and field values are cut. */
 const LOG_VALUE_CHARACTERS_MAX = 500;
 
-const printLine: LogSink = (line) => console.error(line);
-
 /** Writes log lines. */
 export class Logger {
   readonly #options: LoggerOptions;
   readonly #fields: LogFields;
+  /** Shared with the loggers that are derived from this logger. */
+  #dropped = { lines: 0 };
 
   /** `fields` are added to every line. */
   constructor(options: LoggerOptions, fields: LogFields = {}) {
@@ -69,14 +72,19 @@ export class Logger {
     this.#fields = fields;
   }
 
+  /** How many lines the sink has failed to write. */
+  get droppedLines(): number {
+    return this.#dropped.lines;
+  }
+
   /** Returns a logger that adds more fields to every line. */
   with(fields: LogFields): Logger {
-    return new Logger(this.#options, { ...this.#fields, ...fields });
+    return this.#derive(this.#options, { ...this.#fields, ...fields });
   }
 
   /** Returns the same logger with an `onEvent`. */
   observedBy(onEvent: (event: LogEvent) => void): Logger {
-    return new Logger({ ...this.#options, onEvent }, this.#fields);
+    return this.#derive({ ...this.#options, onEvent }, this.#fields);
   }
 
   /** Details for debugging dkv itself. */
@@ -99,9 +107,14 @@ export class Logger {
     this.#write("error", message, fields);
   }
 
+  #derive(options: LoggerOptions, fields: LogFields): Logger {
+    const logger = new Logger(options, fields);
+    logger.#dropped = this.#dropped;
+    return logger;
+  }
+
   #write(level: LogLevel, message: string, fields: LogFields = {}): void {
-    const { node, format, onEvent, sink = printLine, now = Date.now } =
-      this.#options;
+    const { node, format, onEvent, sink, now = Date.now } = this.#options;
     const isWritten = LOG_LEVELS.indexOf(level) >=
       LOG_LEVELS.indexOf(this.#options.level ?? "info");
     if (level === "debug" && !isWritten) return;
@@ -120,7 +133,11 @@ export class Logger {
     const line = format === "json"
       ? jsonLine(head, entries)
       : `${time} ${level.padEnd(5)} ${node} ${text}`;
-    sink(line, level);
+    const outcome = sink?.(line, level);
+    if (!(outcome instanceof Promise)) return;
+    void outcome.catch(() => false).then((result) => {
+      if (result === false) this.#dropped.lines++;
+    });
   }
 }
 

@@ -5,6 +5,7 @@
  */
 
 import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
+import { LineWriter } from "../base/line_writer.ts";
 import { withoutSecrets } from "../base/text.ts";
 import { commandNamed, parseArguments } from "./arguments.ts";
 import type { Command, Commands } from "./command.ts";
@@ -14,6 +15,7 @@ import { isLauncher } from "./installation.ts";
 import { Invocation, type Shell } from "./invocation.ts";
 import {
   configureColors,
+  forTerminal,
   note,
   oneLine,
   Output,
@@ -64,9 +66,18 @@ export async function runCommandLine(
     if (shell && hasCode(lastFailureOf(error), "DATABASE_REPLACED")) {
       shell.isOutdated = true;
     }
-    const code = report(error, name);
-    return isLauncher(name) && code !== EXIT.usage ? LAUNCH_FAILED : code;
+    return isLauncher(name)
+      ? await reportLaunch(error, name)
+      : report(error, name);
   }
+}
+
+/** A node that can't start must exit even if nobody reads its log, or it is never started again. */
+async function reportLaunch(error: unknown, command: string): Promise<number> {
+  await using log = new LineWriter(Deno.stderr);
+  const print = (text: string) => void log.write(forTerminal(text));
+  const code = report(error, command, { print });
+  return code === EXIT.usage ? code : LAUNCH_FAILED;
 }
 
 /**
@@ -118,32 +129,36 @@ function dropPermissions({ permissions = [] }: Command): void {
 }
 
 /** Prints an error in one line and returns the exit code. */
-export function report(error: unknown, command: string): number {
+export function report(
+  error: unknown,
+  command: string,
+  { print = note } = {},
+): number {
   if (error instanceof UsageError) {
     const about = error.command || command;
     const help = ["", "help", "shell"].includes(about)
       ? "dkv help"
       : `dkv ${about} --help`;
     const text = oneLine(withoutSecrets(error.message));
-    note(`dkv: ${text}. See: ${help}`.replace("?. ", "? "));
+    print(`dkv: ${text}. See: ${help}`.replace("?. ", "? "));
     return EXIT.usage;
   }
   if (error instanceof StoppedError) return exitCodeOf(error.signal);
   if (error instanceof DkvError) {
-    note(`dkv: ${oneLine(error.message)} (${error.code})`);
+    print(`dkv: ${oneLine(error.message)} (${error.code})`);
     return error.code === "UNREACHABLE" ? EXIT.unreachable : EXIT.error;
   }
   if (error instanceof Deno.errors.NotCapable) {
-    note(`dkv: missing permission: ${oneLine(withoutSecrets(error.message))}`);
+    print(`dkv: missing permission: ${oneLine(withoutSecrets(error.message))}`);
     return EXIT.error;
   }
   // The program that reads from the pipe has exited, as in `dkv list | head`.
   if (error instanceof Deno.errors.BrokenPipe) return EXIT.done;
   if (error instanceof CommandError || isSystemError(error)) {
-    note(`dkv: ${oneLine(withoutSecrets(error.message))}`);
+    print(`dkv: ${oneLine(withoutSecrets(error.message))}`);
     return EXIT.error;
   }
-  note(`dkv: internal error, please report it: ${describe(error)}`);
+  print(`dkv: internal error, please report it: ${describe(error)}`);
   return EXIT.error;
 }
 

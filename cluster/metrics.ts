@@ -109,6 +109,18 @@ export class NodeMetrics {
     });
   }
 
+  writeLog(
+    text: MetricsText,
+    { droppedLines }: { droppedLines: number },
+  ): void {
+    text.add({
+      dkv_log_lines_dropped_total: [
+        "Lines of the log that could not be written.",
+        droppedLines,
+      ],
+    });
+  }
+
   /** Writes the few metrics of a node that has no data yet, and is waiting for the other nodes. */
   writeWaiting(text: MetricsText): void {
     text.add({

@@ -6,14 +6,20 @@
  */
 
 import { DkvError } from "../base/errors.ts";
+import { LineWriter } from "../base/line_writer.ts";
 import { startNode } from "../mod.ts";
 
-function report(line: object): void {
-  try {
-    console.log(JSON.stringify(line));
-  } catch {
-    // The parent is gone, and the node still has to stop.
-  }
+/** The node must go on while the parent is too busy to read, and stop when the parent is gone. */
+const output = new LineWriter(Deno.stdout);
+
+function report(line: object): Promise<boolean> {
+  return output.write(JSON.stringify(line), { isImportant: true });
+}
+
+/** Rejects if the line is dropped, so that the node counts the line. */
+async function log(line: string): Promise<void> {
+  const isWritten = await output.write(JSON.stringify({ log: line }));
+  if (!isWritten) throw new Error("The parent doesn't read the log");
 }
 
 function reportError(error: unknown): void {
@@ -26,7 +32,6 @@ function reportError(error: unknown): void {
 Deno.addSignalListener("SIGINT", () => {});
 try {
   const [options] = Deno.args;
-  const log = (line: string) => report({ log: line });
   await using node = await startNode(
     options === undefined ? undefined : { ...JSON.parse(options), log },
   );
@@ -37,4 +42,6 @@ try {
 } catch (error) {
   reportError(error);
 }
+// The node has stopped, so only this process waits until the parent has read all, or is gone.
+await output.flush();
 Deno.exit();

@@ -19,6 +19,7 @@ import type { Invocation } from "../invocation.ts";
 import { EXEC_CODE, EXEC_VARIABLE, execScript } from "../launch/exec.ts";
 import type { NodeSpec } from "../launch/launcher.ts";
 import { NODE_VARIABLES } from "../launch/node_flags.ts";
+import { NodeLog } from "../launch/node_log.ts";
 import { NODE_FLAGS, SHARED_FLAGS } from "../launch/node_options.ts";
 import { readVariable, StopSignals } from "../terminal.ts";
 
@@ -106,6 +107,7 @@ async function runInProcess(
   Deno.permissions.revokeSync({ name: "run" });
   // Created before the node starts: a signal may arrive as soon as the node listens.
   using stop = new StopSignals();
+  await using log = new NodeLog();
   // Imported dynamically: the launcher doesn't need the server.
   const { Node } = await import("../../node.ts");
   const { "log-level": level = "info", "log-format": format = "text" } = flags;
@@ -115,7 +117,8 @@ async function runInProcess(
     directory: dataDir,
     certificates: certificates ?? certificatesBeside(dataDir, id),
     without: flags.without?.split(",") ?? [],
-    logger: new Logger({ node: id, level, format }),
+    logger: new Logger({ node: id, level, format, sink: log.sink }),
+    crashed: log.crashed,
     signal: stop.abortSignal,
   });
   // The signal may have arrived before the start, while the modules were loading.

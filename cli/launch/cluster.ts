@@ -9,6 +9,7 @@ import * as colors from "@std/fmt/colors";
 import type { Config } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { makeDirectory } from "../../base/files.ts";
+import { LineWriter } from "../../base/line_writer.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import type { GivenFlags } from "../arguments.ts";
 import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
@@ -40,6 +41,11 @@ const SAME_SIGNAL_MS = 1000;
 const LINE_REGEXP =
   /^(?<time>\d{4}-\d\d-\d\dT[\d:.]+Z) (?<level>[a-z]+) +\S+ (?<rest>.*)$/s;
 
+/** The nodes end with this process, so it must outlive a full disk and a closed pipe. */
+const output = new LineWriter(Deno.stdout);
+/** The lines that were dropped since the last notice about dropped lines. */
+let droppedLines = 0;
+
 /** What the user has chosen with the flags and the variables of `dkv cluster`. */
 export interface ClusterOptions {
   /** The number of nodes; null for as many as last time. */
@@ -62,6 +68,7 @@ export async function runCluster(options: ClusterOptions): Promise<number> {
   const config = configOf({ given: new Map(given).set("config", [path]) });
   hideFromGit(data, config);
   checkCertificates(config, data);
+  await using _ = output;
   return await run(config, { data, nodeArgs });
 }
 
@@ -141,7 +148,7 @@ async function run(
     const prefix = color(`${node.id.padEnd(width)} │`);
     node.follow((line) => {
       if (line !== null) {
-        console.log(`${prefix} ${formatLine(line)}`);
+        printLine(`${prefix} ${formatLine(line)}`);
         announce(node, line);
       } else if (!stopping && hasListened(node)) {
         print(red(exitNotice(node, nodes)));
@@ -268,5 +275,15 @@ function nodeOptions({ spec }: NodeProcess): string {
 }
 
 function print(text: string): void {
-  console.log(`${dim("cluster │")} ${text}`);
+  printLine(`${dim("cluster │")} ${text}`);
+}
+
+function printLine(line: string): void {
+  void output.write(line).then((isWritten) => {
+    if (!isWritten) droppedLines++;
+    else if (droppedLines > 0) {
+      print(`lines that could not be written: ${droppedLines}`);
+      droppedLines = 0;
+    }
+  });
 }

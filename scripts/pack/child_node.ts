@@ -26,6 +26,15 @@ export interface Report {
   readonly error?: { readonly code?: ErrorCode; readonly message: string };
 }
 
+/** A child that is killed while it writes leaves half a line, which goes to the log. */
+function parseReport(line: string): Report {
+  try {
+    return JSON.parse(line);
+  } catch {
+    return { log: line };
+  }
+}
+
 /** `mod.ts` has the types and the documentation. */
 export async function startNode(
   options?: { readonly log?: (line: string) => void },
@@ -41,8 +50,9 @@ export async function startNode(
   let failure: Error | undefined;
   const started = Promise.withResolvers<Report["started"]>();
   createInterface({ input: child.stdout }).on("line", (line) => {
-    const { log, error, ...report }: Report = JSON.parse(line);
-    if (log !== undefined) options?.log?.(log);
+    const { log, error, ...report } = parseReport(line);
+    // An uncaught error of the callback would end the program, and with it the node.
+    if (log !== undefined) Promise.resolve(log).then(options?.log).catch(() => {});
     else if (error === undefined) started.resolve(report.started);
     else if (error.code === undefined) failure = new Error(error.message);
     else failure = new DkvError(error.code, error.message);
