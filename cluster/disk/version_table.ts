@@ -40,6 +40,7 @@ const BUFFER_BYTES_MAX = 1024 * 1024;
 const FLUSH_VERSIONS = 16;
 const FLUSH_BYTES = 2000;
 const PAGE_BLOCKS_MAX = 128;
+const PREVIOUS_BYTES_MAX = 16 * 1024;
 /**
  * The least and the most blocks that one statement fetches for positions that are far apart. Below
  * `min`, a separate statement for each block is just as fast.
@@ -81,6 +82,11 @@ export class VersionTable {
   #bufferBytes = 0;
   /** The block that was read last. Most reads go through versions in order. */
   #block: Block | null = null;
+  /**
+   * The block that was read before. Some reads alternate between two series, such as schedules and
+   * their timers.
+   */
+  #previousBlock: Block | null = null;
   readonly #cache: ValueCache | undefined;
   readonly #cached: CachedValues = new Map();
   readonly #packer: PagePacker;
@@ -181,7 +187,9 @@ export class VersionTable {
     }
     // Don't keep the last block: it may be a view of a blob with many other blocks, and would keep
     // that whole blob in memory.
-    if (missing.length >= SCATTERED_BLOCKS.min) this.#block = null;
+    if (missing.length >= SCATTERED_BLOCKS.min) {
+      this.#block = this.#previousBlock = null;
+    }
     return values;
   }
 
@@ -312,7 +320,7 @@ export class VersionTable {
 
   /** Removes versions from a block. Returns about how many bytes that has freed. */
   #shrink(block: Block, gone: ReadonlySet<number>): number {
-    this.#block = null;
+    this.#block = this.#previousBlock = null;
     const bytes = block.meta.length + block.values.length;
     const left = block.versions(gone);
     if (left.length === 0) {
@@ -327,13 +335,21 @@ export class VersionTable {
 
   /** The block whose range of positions includes `position`; null if there is none. */
   #blockOf(position: number): Block | null {
-    const known = this.#block;
-    const isKnown = known !== null && position >= known.position &&
-      position <= known.last;
-    if (isKnown) return known;
-    const columns = this.#sql.eventGet.get(position);
-    if (columns === undefined) return null;
-    this.#block = new Block(columns, this.#path);
+    if (covers(this.#block, position)) return this.#block;
+    let block = this.#previousBlock;
+    if (!covers(block, position)) {
+      const columns = this.#sql.eventGet.get(position);
+      if (columns === undefined) return null;
+      block = new Block(columns, this.#path);
+    }
+    // A second large block isn't worth its memory.
+    const isSmall = (this.#block?.values.length ?? 0) <= PREVIOUS_BYTES_MAX;
+    this.#previousBlock = isSmall ? this.#block : null;
+    this.#block = block;
     return this.#block;
   }
+}
+
+function covers(block: Block | null, position: number): boolean {
+  return block !== null && position >= block.position && position <= block.last;
 }
