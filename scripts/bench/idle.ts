@@ -1,7 +1,7 @@
 /**
- * Shows what idle databases cost. Two clusters run side by side without requests: one has a single
- * database besides `default`, and the other has many. Each database has a key with a history, and a
- * key that expires tomorrow.
+ * Shows what idle databases cost. Two clusters run side by side without requests: one has only
+ * the database `default`, and the other has many. Each of the other databases has a key with a
+ * history, and a key that expires tomorrow.
  *
  * @module
  */
@@ -21,7 +21,7 @@ const SETTLE_MS = 30_000;
 
 export const idle: Benchmark = {
   usage: `CPU time of a node with many idle databases, and with one
-  --databases N  the many databases (1000)
+  --databases N  the many databases, with default (1000)
   --nodes N      nodes in each cluster (1)
   --seconds S    length of a round (60)
   --rounds N     number of rounds (5)`,
@@ -32,8 +32,7 @@ export const idle: Benchmark = {
     const rounds = options.number("rounds", 5);
     const start = () => cleanup.own(() => TestCluster.start({ nodes }));
     const clusters = { many: await start(), one: await start() };
-    await createDatabases(clusters.many, count);
-    await createDatabases(clusters.one, 1);
+    await createDatabases(clusters.many, count - 1);
     await sleep(SETTLE_MS);
     const figures = new Figures();
     const measure = async ([size, cluster]: [string, TestCluster]) => {

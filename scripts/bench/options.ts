@@ -33,7 +33,7 @@ const RANGES = {
   ballast: [0, 100_000],
   puts: [1, 2048],
   tenants: [100, 1_000_000],
-  databases: [1, 1000],
+  databases: [2, 1000],
   nodes: [1, 5],
   signups: [1, 100_000],
   // PostgreSQL accepts 100 connections by default.
