@@ -36,6 +36,7 @@ import {
 } from "./load_reports.ts";
 import {
   Balancer,
+  BALANCER_DEFAULTS,
   type BalancerOptions,
   type Decision,
 } from "./placement/balancer.ts";
@@ -119,6 +120,12 @@ export class Balancing {
   #refusalsLoggedMs: number | null = null;
   /** The last report about each group, by the id of the group. */
   readonly #reports = new Map<string, Report>();
+  /** By node: the tick of its last report, which also confirms the loads of its dormant groups. */
+  readonly #heardTicks = new Map<HostId, number>();
+  /** True if the load of any group has been reported since the last decision. */
+  #hasNewLoads = false;
+  /** The epoch of the catalogue and the log time at the last decision. */
+  #decided = { epoch: -1, timeMs: 0 };
   readonly #fullDisks = new Set<HostId>();
   /** The nodes without room for another replica, which include the nodes with full disks. */
   readonly #withoutHeadroom = new Set<HostId>();
@@ -140,6 +147,7 @@ export class Balancing {
       this.#refusalsLoggedMs = null;
       this.#downSinceMs.clear();
       this.#reports.clear();
+      this.#heardTicks.clear();
       return;
     }
     this.#noteDown();
@@ -150,9 +158,23 @@ export class Balancing {
     this.#splits.tick();
     this.#refusalsLoggedMs ??= this.#main.logTimeMs;
     if (this.#ticks % DECIDE_TICKS !== 0) return;
-    this.#logRefusedSplits(this.#refusalsLoggedMs);
-    this.#decide();
+    if (this.#isDecisionDue) {
+      this.#logRefusedSplits(this.#refusalsLoggedMs);
+      this.#decide();
+    }
     this.#placeOwnLeader();
+  }
+
+  /**
+   * A decision visits all groups. While they are all dormant, and all nodes run, only the passing
+   * of time can change the result.
+   */
+  get #isDecisionDue(): boolean {
+    const { catalogue, logTimeMs } = this.#main;
+    const { unevenMs } = { ...BALANCER_DEFAULTS, ...this.#options.balancer };
+    return this.#hasNewLoads || this.#downSinceMs.size > 0 ||
+      catalogue.epoch !== this.#decided.epoch ||
+      logTimeMs - this.#decided.timeMs >= unevenMs;
   }
 
   /**
@@ -169,8 +191,12 @@ export class Balancing {
   }
 
   /** Takes the report of a node. */
-  receive({ from, groups, isDiskFull, lacksHeadroom }: LoadReport): void {
+  receive(
+    { from, groups, isDiskFull, lacksHeadroom, isComplete }: LoadReport,
+  ): void {
     const main = this.#main;
+    this.#heardTicks.set(from, main.ticks);
+    if (isComplete) this.#forgetDormancy(from);
     if (isDiskFull) this.#fullDisks.add(from);
     else this.#fullDisks.delete(from);
     if (lacksHeadroom) this.#withoutHeadroom.add(from);
@@ -178,8 +204,10 @@ export class Balancing {
     for (const load of groups) {
       const { group } = load;
       if (main.catalogue.group(group) === null) continue;
-      // A new leader has only a part of the first period.
-      const before = this.#reports.get(group) ?? load;
+      this.#hasNewLoads = true;
+      // A new leader has only a part of the first period. The average of a dormant group would
+      // never fall, because no further reports follow.
+      const before = load.isDormant ? load : this.#reports.get(group) ?? load;
       // A report names no hot shard key once the load has fallen, while the average may still be
       // high. Without the earlier key, a useless split would seem due.
       const { hotShardKey, hotPercent } = load.hotPercent ? load : before;
@@ -194,6 +222,24 @@ export class Balancing {
         ),
       });
     }
+  }
+
+  /** Lets the loads that a node has reported grow old, unless it reports them again. */
+  #forgetDormancy(host: HostId): void {
+    for (const [group, report] of this.#reports) {
+      if (report.host === host && report.isDormant) {
+        this.#reports.set(group, {
+          ...report,
+          isDormant: false,
+          tick: this.#main.ticks,
+        });
+      }
+    }
+  }
+
+  #isCurrent({ host, tick, isDormant }: Report): boolean {
+    const confirmedTick = isDormant ? this.#heardTicks.get(host)! : tick;
+    return this.#main.ticks - confirmedTick <= REPORT_TICKS_MAX;
   }
 
   #noteDown(): void {
@@ -272,7 +318,9 @@ export class Balancing {
   }
 
   #decide(): void {
-    const { catalogue } = this.#main;
+    const { catalogue, logTimeMs } = this.#main;
+    this.#hasNewLoads = false;
+    this.#decided = { epoch: catalogue.epoch, timeMs: logTimeMs };
     for (const group of this.#reports.keys()) {
       if (catalogue.group(group) === null) this.#reports.delete(group);
     }
@@ -360,7 +408,7 @@ export class Balancing {
     const { catalogue } = this.#main;
     const report = this.#reports.get(id);
     const isCurrent = report !== undefined &&
-      this.#main.ticks - report.tick <= REPORT_TICKS_MAX;
+      this.#isCurrent(report);
     const hosts = replicas.map(({ host }) => host);
     // Not every replica in the catalogue votes: a new replica first copies the data, and its node
     // may die before that. So the voters come from the last report of a leader, however old it is.

@@ -23,6 +23,7 @@ import type { GroupId } from "../store/catalogue.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { translateErrors } from "./disk/errors.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
+import type { ReplicaSizes } from "./dormancy.ts";
 import { FileShrinker, type ShrinkableReplica } from "./file_shrinker.ts";
 import { journalBytesMax } from "./group/log_retention.ts";
 
@@ -90,8 +91,10 @@ export interface DiskMaintenanceOptions {
   readonly directory: string;
   readonly files: Pick<ReplicaFiles, "journal" | "spareBytes" | "reserve">;
   readonly scheduler: Scheduler;
-  /** Returns the running replicas. */
+  /** Returns the running replicas that aren't dormant. */
   readonly replicas: () => readonly MaintainedReplica[];
+  /** The other replicas. Default: none. */
+  readonly dormant?: () => { readonly totals: ReplicaSizes; rouseAll(): void };
   /** True while an existing replica can't be opened for lack of space. */
   readonly isReplicaWaiting: () => boolean;
   /** True while a replica hasn't loaded all its keys. */
@@ -221,7 +224,8 @@ export class DiskMaintenance {
    * Deletes the compacted rows of all replicas, and returns their free pages to the file system.
    */
   async defragment(): Promise<void> {
-    const { scheduler } = this.#options;
+    const { scheduler, dormant } = this.#options;
+    dormant?.().rouseAll();
     for (const replica of this.#options.replicas()) {
       await scheduler.complete(defragment(replica), { priority: "bulk" });
     }
@@ -258,7 +262,7 @@ export class DiskMaintenance {
     // would free no space.
     const pendingBytes = all.reduce(
       (sum, { disk }) => sum + disk.rows.pendingBytes,
-      0,
+      this.#options.dormant?.().totals.pendingBytes ?? 0,
     );
     return this.#options.files.spareBytes - pendingBytes;
   }
@@ -267,7 +271,10 @@ export class DiskMaintenance {
     const { files, isReplicaOpening, isReplicaWaiting, logger } = this.#options;
     // The keys of an opening replica aren't counted yet, but their space must stay reserved.
     files.reserve.provideFor(
-      all.reduce((sum, { deletionBytes }) => sum + deletionBytes, 0),
+      all.reduce(
+        (sum, { deletionBytes }) => sum + deletionBytes,
+        this.#options.dormant?.().totals.deletionBytes ?? 0,
+      ),
       { mayShrink: () => !isReplicaOpening() },
     );
     this.#roomBytes = this.#measureRoomBytes(all);

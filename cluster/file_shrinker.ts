@@ -21,7 +21,7 @@ const REVIEW_TICKS = 100;
  */
 const KEPT_TICKS = 1200;
 /** Less space than this isn't worth a commit and a checkpoint. */
-const RETURNED_BYTES_MIN = MIB;
+export const RETURNED_BYTES_MIN = MIB;
 /**
  * The pages that one step of the scheduler frees. SQLite may search its whole list of free pages
  * for each of them, so a larger step would block the node after a delete of gigabytes.
@@ -42,6 +42,8 @@ interface Plan {
   /** The unused space that the files may keep; null if they need not shrink. */
   keptBytes: number | null;
   isScheduled: boolean;
+  /** The replicas take turns, so that no tick has to measure hundreds of files. */
+  readonly turn: number;
 }
 
 /** Shrinks each file by at most one commit per tick, in the background. */
@@ -61,9 +63,8 @@ export class FileShrinker {
   ): void {
     this.#ticks++;
     replicas.forEach((replica, at) => {
-      const plan = this.#plans.getOrInsertComputed(replica, newPlan);
-      // The replicas take turns, so that no tick has to measure hundreds of files.
-      if ((this.#ticks + at) % REVIEW_TICKS === 0) {
+      const plan = this.#plans.getOrInsertComputed(replica, () => newPlan(at));
+      if ((this.#ticks + plan.turn) % REVIEW_TICKS === 0) {
         replica.guard(() => review(replica.disk, plan, { isDiskTight }));
       }
       if (plan.keptBytes !== null && !plan.isScheduled) {
@@ -89,8 +90,8 @@ export class FileShrinker {
   }
 }
 
-function newPlan(): Plan {
-  return { appendedBytes: 0, keptBytes: null, isScheduled: false };
+function newPlan(turn: number): Plan {
+  return { appendedBytes: 0, keptBytes: null, isScheduled: false, turn };
 }
 
 /** Decides whether the files of a replica shrink until the next review, and how far. */

@@ -71,7 +71,9 @@ export interface ProbedGroup {
 export interface ReplicaStates {
   /** The groups whose replica belongs on this node, but can't be counted on. */
   readonly unavailable: { opening?: GroupId[]; damaged?: GroupId[] };
-  /** For each running replica: whether it has the same data as the others of its group. */
+  /**
+   * For each replica that isn't dormant: whether it has the same data as the others of its group.
+   */
   readonly stateChecks: ReadonlyMap<GroupId, DataComparison>;
 }
 

@@ -12,6 +12,7 @@ import type { Logger } from "../base/log.ts";
 import type { PeerCredentials } from "../base/tls/peer_credentials.ts";
 import { TokenBucket } from "../base/token_bucket.ts";
 import type { Hello, Messages } from "../proto/generated/peer.ts";
+import { membersOf } from "../replicate/members.ts";
 import type { MemberId } from "../replicate/message.ts";
 import { ALARM_TEXT, DEFAULT } from "../store/catalogue.ts";
 import type { KeyLoader } from "../store/key_loader.ts";
@@ -180,7 +181,12 @@ export class NodeHost<N extends Network = Network> {
     this.#reports = this.#makeReports();
     this.peers = this.#makePeers();
     const process = environment.memory;
-    this.memory = new NodeMemory({ settings, process, logger });
+    this.memory = new NodeMemory({
+      settings,
+      process,
+      dormant: this.replicas.dormancy.totals,
+      logger,
+    });
     this.#splits = this.#makeSplits();
     this.health = this.#makeHealth();
   }
@@ -354,7 +360,7 @@ export class NodeHost<N extends Network = Network> {
     const needsEachTick = this.#isStopping || !this.health.wasReady ||
       this.#splits.isUnderWay || this.maintenance.mayFill;
     if (needsEachTick) return 1;
-    return this.replicas.all.reduce(
+    return this.replicas.dormancy.awake.reduce(
       (ticks, { group }) => Math.min(ticks, group.ticksUntilDue),
       Math.min(this.#heartbeats.ticksUntilDue, this.memory.ticksUntilDue),
     );
@@ -380,7 +386,7 @@ export class NodeHost<N extends Network = Network> {
     this.memory.tick();
     if (main.ticks % CHECK_TICKS === 0) {
       this.addresses.joinConnected();
-      this.memory.measure(this.replicas.all);
+      this.memory.measure(this.replicas.dormancy.awake);
       this.health.obstacle = this.#options.problem();
     }
     if (
@@ -405,6 +411,17 @@ export class NodeHost<N extends Network = Network> {
     this.health.tick();
     // If the permissions may be outdated, the watches that rely on them must end.
     if (!this.users.tick()) this.replicas.checkPermissions(this.users);
+  }
+
+  /**
+   * What quiescent replicas react to: the connections, and the rules of time zones. Null while the
+   * disk is tight, because all replicas must then give up space.
+   */
+  get #surroundings(): string | null {
+    if (this.maintenance.isTight) return null;
+    const connected = membersOf(this.replicas.defaultGroup.latestConfiguration)
+      .filter((id) => this.peers.connected(nodeOfMember(id)));
+    return `${connected.join()} ${this.#environment.timeZones().version}`;
   }
 
   #checkClock(): void {
@@ -461,7 +478,8 @@ export class NodeHost<N extends Network = Network> {
       directory,
       files,
       scheduler,
-      replicas: () => this.replicas.all,
+      replicas: () => this.replicas.dormancy.awake,
+      dormant: () => this.replicas.dormancy,
       isReplicaWaiting: () => this.replicas.lacksSpace,
       isReplicaOpening: () => this.replicas.unavailable.opening !== undefined,
       releaseJournal: (holders) => this.replicas.releaseJournal(holders),
@@ -488,6 +506,14 @@ export class NodeHost<N extends Network = Network> {
         isAwaited: (placement) => this.#splits.children.isAwaited(placement),
         takeLoader: (id) => this.#splits.children.takeLoader(id),
         onOpened: () => this.#splits.notice(),
+      },
+      dormancy: {
+        settings: this.#options.config.settings,
+        clocks: () => ({
+          wallMs: this.replicas.main.group.clock.wallMs,
+          nowMs: environment.clock.nowMs(),
+        }),
+        surroundings: () => this.#surroundings,
       },
       mayLeave: (group) => this.redundancy.mayLeave(group),
       onFailure: (error) => this.#fail(error),
@@ -547,7 +573,7 @@ export class NodeHost<N extends Network = Network> {
       isReserveLow: () => this.maintenance.isReserveLow,
       headroomRefusal: () => {
         if (!this.maintenance.hasHeadroom()) return "noDiskHeadroom";
-        return this.memory.hasHeadroom(this.replicas.all)
+        return this.memory.hasHeadroom(this.replicas.dormancy.awake)
           ? null
           : "noMemoryHeadroom";
       },
@@ -621,7 +647,7 @@ export class NodeHost<N extends Network = Network> {
       isUp: (host) => this.addresses.isUp(host),
       isDiskFull: () => this.maintenance.writeRefusal !== null,
       hasHeadroom: () => this.maintenance.hasHeadroom(),
-      work: () => this.replicas.work,
+      replicas: this.replicas,
       settings: this.#options.config.settings,
       send: (report) =>
         this.peers.send(nodeOfMember(report.to), DEFAULT, report),

@@ -16,6 +16,8 @@ import type {
   ReplicaStorage,
   ReplicaStorageOptions,
 } from "./disk/replica_storage.ts";
+import type { DormantState } from "./dormancy.ts";
+import { RETURNED_BYTES_MIN } from "./file_shrinker.ts";
 import { Group } from "./group/group.ts";
 import type { GroupOptions, GroupOutputs } from "./group/group_options.ts";
 import { IncomingSnapshots } from "./incoming_snapshots.ts";
@@ -92,6 +94,8 @@ export interface HostedReplicaOptions
    * Called with any error of the group or its disk. It must stop this replica, or the whole node.
    */
   readonly onFailure: (error: unknown) => void;
+  /** Called before the replica is used while it may be dormant (`dormancy.ts`). */
+  readonly rouse: () => void;
 }
 
 /** The replica whose snapshots are sent and received. */
@@ -217,9 +221,48 @@ export class HostedReplica {
     for (const snapshot of this.#outgoing.values()) snapshot.tick();
   }
 
+  get isQuiescent(): boolean {
+    return this.group.quiescence.isQuiescent;
+  }
+
+  skipTicks(count: number): void {
+    this.group.skipTicks(count);
+  }
+
+  /** Finishes the work of an idle replica. Returns null until the replica may lie dormant. */
+  settle(): DormantState | null {
+    const { group, disk, disk: { rows } } = this;
+    const isHealthy = group.stateCheck.verdict === "same" &&
+      (rows.damage ?? rows.failure) === null;
+    const isCopying = this.incoming.isBusy || this.#outgoing.size > 0;
+    if (!isHealthy || isCopying || !group.settle()) return null;
+    disk.requestCommit();
+    if (
+      disk.isCommitDue || disk.full || rows.unusedBytes >= RETURNED_BYTES_MIN
+    ) return null;
+    return {
+      indexBytes: this.indexBytes,
+      deletionBytes: this.deletionBytes,
+      pendingBytes: rows.pendingBytes,
+      dueWallMs: group.store.dueWallMs,
+      leaderNode: nodeOfMember(group.core.leader!),
+      followerNodes: this.quiescentFollowerNodes,
+    };
+  }
+
+  /** The nodes of the other replicas, if this replica leads a quiescent group; otherwise empty. */
+  get quiescentFollowerNodes(): string[] {
+    if (!this.isLeader || !this.isQuiescent) return [];
+    const { core, member: own } = this.group;
+    return membersOf(core.configuration).filter((member) => member !== own).map(
+      nodeOfMember,
+    );
+  }
+
   /** Takes a message that another replica has sent to this replica. */
   receive(message: Message): void {
     if (message.type === "snapshotOffer") {
+      this.group.quiescence.noteUse();
       this.guard(() => this.incoming.offered(message));
     } else if (message.type === "snapshotAnswer") {
       this.guard(() => this.#outgoing.get(message.from)?.answered(message));
@@ -305,6 +348,7 @@ export class HostedReplica {
    */
   removeCompactedRows(): boolean {
     const { rowRemoval, store } = this.group;
+    this.group.quiescence.noteUse();
     rowRemoval.force();
     const hasMore = rowRemoval.step(store);
     this.disk.saveStoreState(store.state);
@@ -377,6 +421,7 @@ export class HostedReplica {
           onError: this.fail,
         }) === null,
       wake: this.wake,
+      rouse: options.rouse,
       hasChild: (handover) => children().hasChild(this, handover),
       standbyIndex: () => children().standbyIndex(this),
       unfitReason: () =>

@@ -142,6 +142,11 @@ export class IncomingSnapshots {
     return loader;
   }
 
+  /** True while a snapshot is on its way, or awaits its installation. */
+  get isBusy(): boolean {
+    return this.#transfer !== null;
+  }
+
   /** Removes a file that Raft will never install. */
   tick(): void {
     const transfer = this.#transfer;

@@ -8,6 +8,9 @@
  *   the load of the groups that it leads      ──▶ the leader of `default` (`balancing.ts`)
  * ```
  *
+ * Most reports leave out the dormant replicas (`dormancy.ts`). A _complete_ report includes them.
+ * It follows each change that could leave another node without their state.
+ *
  * @module
  */
 
@@ -30,6 +33,8 @@ import type { HotShardKey } from "./placement/split_advice.ts";
 export const REPORT_TICKS = 40;
 /** How often a node checks whether the state of its replicas has changed, to report that early. */
 const NEWS_TICKS = 5;
+/** How often a report is complete although nothing has changed, in case a report was lost. */
+const COMPLETE_TICKS = 30 * REPORT_TICKS;
 
 /**
  * The report about a shard names its busiest shard key once the shard has this share of the load at
@@ -46,6 +51,7 @@ export type GroupLoad = LoadReport["groups"][number];
 export interface ReplicaWork extends Traffic {
   readonly group: GroupId;
   readonly isLeader: boolean;
+  readonly isDormant?: boolean;
   /** Asks SQLite for the size of the replica's data. */
   bytes(): number;
   /** Searches the samples of recent requests. Undefined if unsharded, or with too few samples. */
@@ -67,17 +73,26 @@ export interface LoadReportsOptions {
     readonly term: Term;
     readonly latestConfiguration: Configuration;
   };
-  readonly redundancy: Pick<Redundancy, "tick" | "ownReport" | "receive">;
+  readonly redundancy: Pick<
+    Redundancy,
+    "tick" | "ownReport" | "reportOn" | "receive"
+  >;
   readonly isUp: (host: HostId) => boolean;
   /** Whether this node refuses writes for lack of space. */
   readonly isDiskFull: () => boolean;
   /** Whether this node's disk has room for another replica. */
   readonly hasHeadroom: () => boolean;
-  /**
-   * Returns the work of each running replica. The key is an object that identifies the replica: a
-   * replica that replaces another replica of its group has a new key.
-   */
-  readonly work: () => ReadonlyMap<object, ReplicaWork>;
+  readonly replicas: {
+    /** The groups whose replica belongs on this node, and isn't dormant. */
+    readonly watchedIds: readonly GroupId[];
+    /** `changes` rises whenever a replica begins or ceases to be dormant. */
+    readonly dormancy: { readonly changes: number };
+    /**
+     * Returns the work of each running replica. The key is an object that identifies the replica: a
+     * replica that replaces another replica of its group has a new key.
+     */
+    work(options: { withDormant: boolean }): ReadonlyMap<object, ReplicaWork>;
+  };
   readonly settings: Pick<
     Settings,
     "tickMs" | "largeShardBytes" | "busyShardPercent"
@@ -93,8 +108,10 @@ export class LoadReports {
   #ticks = 0;
   /** The work of each replica at the time of the last regular report. */
   readonly #reported = new WeakMap<object, ReplicaWork>();
-  /** The loads in the last regular report. */
-  #loads = new Map<GroupId, GroupLoad>();
+  /** The load of each group in its last regular report. */
+  readonly #loads = new Map<GroupId, GroupLoad>();
+  /** What the last complete report was based on; null if any node has had news since. */
+  #completeFor: string | null = null;
 
   constructor(options: LoadReportsOptions) {
     this.#options = options;
@@ -102,34 +119,56 @@ export class LoadReports {
 
   /** Call on every tick. */
   tick(): void {
-    const { main, redundancy } = this.#options;
+    const { main, redundancy, replicas } = this.#options;
     this.#ticks++;
     const isUrgent = redundancy.tick();
     if (!isUrgent && this.#ticks % NEWS_TICKS !== 0) return;
-    const own = redundancy.ownReport;
+    const own = redundancy.reportOn(replicas.watchedIds);
     const isNews = redundancy.receive(main.member, own);
     // A report is due even if nothing has changed, because followers also learn each other's clocks
     // from the reports (`peer_clocks.ts`).
     const isDue = this.#ticks % REPORT_TICKS === 0;
     if (!isDue && !isNews && !isUrgent) return;
-    const groups = isDue ? this.#measure() : this.#recountSplitShards();
-    this.#sendToAll(own, groups);
+    if (isUrgent) this.#completeFor = null;
+    if (isDue) return this.#sendRegular(own);
+    this.#sendToAll(redundancy.ownReport, {
+      groups: this.#recountSplitShards(),
+    });
+  }
+
+  /** `own` is the report without the dormant replicas. */
+  #sendRegular(own: ReplicaReport): void {
+    const { main, redundancy, replicas } = this.#options;
+    const basis = `${main.term} ${main.leader} ${replicas.dormancy.changes}`;
+    const isComplete = basis !== this.#completeFor ||
+      this.#ticks % COMPLETE_TICKS === 0;
+    this.#completeFor = basis;
+    const groups = this.#measure({ withDormant: isComplete });
+    this.#sendToAll(isComplete ? redundancy.ownReport : own, {
+      groups,
+      isComplete,
+    });
   }
 
   /** Takes the report of a node. */
   receive(report: LoadReport): void {
     const { redundancy, onReport } = this.#options;
     const { from, epoch, notVoting, isFull, followers } = report;
-    redundancy.receive(from, {
+    const isNews = redundancy.receive(from, {
       epoch,
       notVoting: new Set(notVoting),
       isFull,
       followers,
     });
+    // A node whose catalogue was behind has ignored the groups that it didn't know.
+    if (isNews) this.#completeFor = null;
     onReport(report);
   }
 
-  #sendToAll(own: ReplicaReport, groups: readonly GroupLoad[]): void {
+  #sendToAll(
+    own: ReplicaReport,
+    { groups, isComplete }: Pick<LoadReport, "groups" | "isComplete">,
+  ): void {
     const { main, isUp, isDiskFull, hasHeadroom, send } = this.#options;
     const lacksHeadroom = !hasHeadroom();
     for (const to of futureMembersOf(main.latestConfiguration)) {
@@ -141,6 +180,7 @@ export class LoadReports {
         term: main.term,
         isDiskFull: isDiskFull(),
         lacksHeadroom,
+        isComplete,
         ...own,
         notVoting: [...own.notVoting],
         groups: to === main.leader ? groups : [],
@@ -151,12 +191,12 @@ export class LoadReports {
   }
 
   /** The load of each group that this node leads, since the last regular report. */
-  #measure(): GroupLoad[] {
+  #measure(options: { withDormant: boolean }): GroupLoad[] {
     const { tickMs, largeShardBytes, busyShardPercent } =
       this.#options.settings;
     const seconds = REPORT_TICKS * tickMs / 1000;
     const loads: GroupLoad[] = [];
-    for (const [replica, work] of this.#options.work()) {
+    for (const [replica, work] of this.#options.replicas.work(options)) {
       const before = this.#reported.get(replica) ?? work;
       this.#reported.set(replica, work);
       if (!work.isLeader) continue;
@@ -169,6 +209,7 @@ export class LoadReports {
       const bytes = work.bytes();
       loads.push({
         group: work.group,
+        ...work.isDormant && { isDormant: true },
         ...traffic,
         bytes,
         ...isNearlyBusy && work.hotShardKey?.(),
@@ -178,7 +219,8 @@ export class LoadReports {
         voters: [...voters, ...votersOutgoing],
       });
     }
-    this.#loads = new Map(loads.map((load) => [load.group, load]));
+    if (options.withDormant) this.#loads.clear();
+    for (const load of loads) this.#loads.set(load.group, load);
     return loads;
   }
 
@@ -187,20 +229,26 @@ export class LoadReports {
    * last known load. The list of the databases would otherwise wait for the next regular report.
    */
   #recountSplitShards(): GroupLoad[] {
-    return [...this.#options.work().values()].flatMap((work) => {
-      const { group, isLeader, contents, quotaKeys, configuration } = work;
-      const last = this.#loads.get(group);
-      if (!isLeader || contents.countedWidth === last?.countedWidth) return [];
-      const voters = [...configuration.voters, ...configuration.votersOutgoing];
-      const load = last ??
-        { group, ...trafficOf(() => 0), bytes: work.bytes() };
-      return {
-        ...load,
-        ...contents,
-        quotaKeys,
-        indexes: contents.indexes,
-        voters,
-      };
-    });
+    return [...this.#options.replicas.work({ withDormant: false }).values()]
+      .flatMap((work) => {
+        const { group, isLeader, contents, quotaKeys, configuration } = work;
+        const last = this.#loads.get(group);
+        if (!isLeader || contents.countedWidth === last?.countedWidth) {
+          return [];
+        }
+        const voters = [
+          ...configuration.voters,
+          ...configuration.votersOutgoing,
+        ];
+        const load = last ??
+          { group, ...trafficOf(() => 0), bytes: work.bytes() };
+        return {
+          ...load,
+          ...contents,
+          quotaKeys,
+          indexes: contents.indexes,
+          voters,
+        };
+      });
   }
 }

@@ -12,6 +12,7 @@
 import type { Settings } from "../base/config.ts";
 import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
+import type { DormantTotals } from "./dormancy.ts";
 
 /**
  * The key indexes may take this share of V8's heap limit. An index keeps long keys on the heap, so
@@ -89,6 +90,10 @@ export interface IndexedReplica {
 
 interface NodeMemoryOptions {
   readonly settings: Pick<Settings, "indexBytesMax">;
+  /**
+   * The current sums over the dormant replicas, which no method gets as an argument. Default: none.
+   */
+  readonly dormant?: DormantTotals;
   /** Default: no limits. */
   readonly process?: ProcessMemory | undefined;
   readonly logger: Logger;
@@ -164,10 +169,13 @@ export class NodeMemory {
    */
   measure(replicas: readonly IndexedReplica[]): void {
     const wasFull = this.refusal !== null;
-    this.indexBytes = indexBytesOf(replicas);
+    this.indexBytes = this.#indexBytesWith(replicas);
     const refusalWith = (marginBytes: number) =>
       this.#indexRefusal(marginBytes) ??
-        this.#processRefusal(replicas.length, marginBytes);
+        this.#processRefusal(
+          replicas.length + (this.#options.dormant?.count ?? 0),
+          marginBytes,
+        );
     const refusal = refusalWith(0);
     this.refusal = refusal;
     this.isMarginUsedUp = refusal !== null &&
@@ -194,7 +202,14 @@ export class NodeMemory {
     const stepsBytes = Math.min(steps * stepBytes, partMax * bytesMax);
     const headroomBytes = Math.max(part * bytesMax, stepsBytes);
     return this.refusal === null &&
-      indexBytesOf(replicas) + headroomBytes < bytesMax;
+      this.#indexBytesWith(replicas) + headroomBytes < bytesMax;
+  }
+
+  #indexBytesWith(awake: readonly IndexedReplica[]): number {
+    return awake.reduce(
+      (sum, { indexBytes }) => sum + indexBytes,
+      this.#options.dormant?.indexBytes ?? 0,
+    );
   }
 
   #indexRefusal(marginBytes: number): string | null {
@@ -224,8 +239,4 @@ export class NodeMemory {
     return `The process takes ${rss} bytes of memory on this node, at most ${refusedBytes} of its ` +
       `${bytesMax}. Delete keys, leases or databases, or give the node more memory`;
   }
-}
-
-function indexBytesOf(replicas: readonly IndexedReplica[]): number {
-  return replicas.reduce((sum, { indexBytes }) => sum + indexBytes, 0);
 }

@@ -31,8 +31,13 @@ import type {
   ReplicaStorage,
   ReplicaStorageOptions,
 } from "./disk/replica_storage.ts";
+import {
+  Dormancy,
+  type DormancyOptions,
+  type DormantState,
+} from "./dormancy.ts";
 import type { Group } from "./group/group.ts";
-import { membersOf, simpleConfiguration } from "../replicate/members.ts";
+import { simpleConfiguration } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
 import {
   DEFAULT,
@@ -90,6 +95,7 @@ export interface ReplicasOptions {
     /** Called when any replica but `default` has started. */
     onOpened(): void;
   };
+  readonly dormancy: Omit<DormancyOptions<HostedReplica>, "review">;
   /** True if a majority of a group votes without this node's replica. */
   readonly mayLeave: (group: GroupPlacement) => boolean;
   /** Called with an error that isn't limited to one replica. It must stop the node. */
@@ -99,7 +105,7 @@ export interface ReplicasOptions {
 
 /** What is known about a replica before its file is opened. */
 type ReplicaSpec =
-  & Omit<HostedReplicaOptions, "disk" | "onFailure">
+  & Omit<HostedReplicaOptions, "disk" | "onFailure" | "rouse">
   & Required<Pick<ReplicaStorageOptions, "ifEmpty">>;
 
 /** The state of one replica, from when the node begins to open it until the node deletes it. */
@@ -122,6 +128,10 @@ export class Replicas {
   readonly defaultGroup: DefaultGroup;
   /** The replicas that this node should have, and the replicas that it has created. */
   readonly list: ReplicaList;
+  /** Divides the running replicas into awake and dormant replicas. */
+  readonly dormancy: Dormancy<HostedReplica>;
+  /** The last result of {@linkcode watchedIds}, and what it was computed from. */
+  #watched = { ids: [DEFAULT], epoch: -1, changes: 0 };
   readonly #options: ReplicasOptions;
   /** This node's member id in `default`. */
   readonly #hostId: MemberId;
@@ -154,6 +164,10 @@ export class Replicas {
     this.#options = options;
     this.#hostId = identity.memberId;
     this.#files = options.files;
+    this.dormancy = new Dormancy({
+      ...options.dormancy,
+      review: (replica) => this.#review(replica),
+    });
     const slot = this.#addSlot({
       id: DEFAULT,
       database: DEFAULT,
@@ -206,20 +220,38 @@ export class Replicas {
   }
 
   /**
+   * The groups whose replica belongs on this node, except for the dormant replicas. Those are
+   * healthy, and don't change.
+   */
+  get watchedIds(): readonly GroupId[] {
+    const { epoch } = this.#catalogue;
+    const { changes } = this.dormancy;
+    if (epoch !== this.#watched.epoch || changes !== this.#watched.changes) {
+      const placed = this.#placements.map(({ id }) => id).filter((id) => {
+        const replica = this.get(id);
+        return replica === undefined || !this.dormancy.isDormant(replica);
+      });
+      this.#watched = { ids: [DEFAULT, ...placed], epoch, changes };
+    }
+    return this.#watched.ids;
+  }
+
+  /**
    * The groups whose replica belongs on this node, but can't be counted on. A replica counts as
    * opening until its file has been verified, even if it is already running.
    */
   get unavailable(): { opening?: GroupId[]; damaged?: GroupId[] } {
-    const ids = [DEFAULT, ...this.#placements.map(({ id }) => id)];
-    return Object.groupBy(ids, (id) => {
+    return Object.groupBy(this.watchedIds, (id) => {
       const { damage, replica, isVerified } = this.#slots.get(id) ?? {};
       return damage ? "damaged" : replica && isVerified ? "running" : "opening";
     });
   }
 
-  /** For each running replica: whether it has the same data as the others of its group. */
+  /** For each awake replica: whether it has the same data as the others of its group. */
   get stateChecks(): ReadonlyMap<GroupId, Group["stateCheck"]> {
-    return new Map(this.all.map(({ group }) => [group.id, group.stateCheck]));
+    return new Map(
+      this.dormancy.awake.map(({ group }) => [group.id, group.stateCheck]),
+    );
   }
 
   /** True if the cluster can count on this node's replica of a group. */
@@ -265,12 +297,10 @@ export class Replicas {
 
   /** Call on every tick. */
   tick(): void {
-    const { ticks } = this.defaultGroup;
-    for (const { spec, replica, damage } of this.#slots.values()) {
-      if (replica !== null) replica.guard(() => this.#tick(replica));
-      else if (damage !== null && ticks % LEAVE_TICKS === 0) {
-        this.#leave(spec.id);
-      }
+    const isLeaveDue = this.defaultGroup.ticks % LEAVE_TICKS === 0;
+    this.dormancy.tick((replica) => replica.guard(() => this.#tick(replica)));
+    if (isLeaveDue) {
+      for (const id of this.unavailable.damaged ?? []) this.#leave(id);
     }
     this.followCatalogue();
   }
@@ -299,13 +329,25 @@ export class Replicas {
     this.#moves.tick(group);
   }
 
+  #review(replica: HostedReplica): DormantState | null {
+    let state: DormantState | null = null;
+    if (this.votesIn(replica.group.id)) {
+      replica.guard(() => state = replica.settle());
+    }
+    return state;
+  }
+
   /** The work that each running replica has done since it was opened. */
-  get work(): ReadonlyMap<HostedReplica, ReplicaWork> {
-    return new Map(this.all.map((replica) => {
+  work(
+    { withDormant }: { withDormant: boolean },
+  ): ReadonlyMap<HostedReplica, ReplicaWork> {
+    const replicas = withDormant ? this.all : this.dormancy.awake;
+    return new Map(replicas.map((replica) => {
       const { group, disk } = replica;
       return [replica, {
         group: group.id,
         isLeader: replica.isLeader,
+        isDormant: this.dormancy.isDormant(replica),
         writes: group.commandsApplied,
         reads: this.#observer?.readsOf(group) ?? 0,
         writtenBytes: disk.appendedBytes,
@@ -344,14 +386,11 @@ export class Replicas {
 
   /** The other nodes with a replica of a quiescent group that this node leads. */
   get quiescentFollowerNodes(): Set<string> {
-    const nodeIds = new Set<string>();
-    for (const { group, isLeader } of this.all) {
-      if (!isLeader || !group.quiescence.isQuiescent) continue;
-      for (const member of membersOf(group.core.configuration)) {
-        if (member !== group.member) nodeIds.add(nodeOfMember(member));
-      }
-    }
-    return nodeIds;
+    const { awake, followerNodes } = this.dormancy;
+    return new Set([
+      ...followerNodes,
+      ...awake.flatMap((replica) => replica.quiescentFollowerNodes),
+    ]);
   }
 
   /**
@@ -359,7 +398,10 @@ export class Replicas {
    * woken, whose election timeout has only begun. `default` never quiesces, and needs no such help.
    */
   nodeFellSilent(nodeId: string): void {
-    for (const replica of this.all) {
+    // A node that leads nothing falls silent between any two of its reports.
+    const { dormancy } = this;
+    const replicas = dormancy.hasLeaderOn(nodeId) ? this.all : dormancy.awake;
+    for (const replica of replicas) {
       if (replica !== this.main) replica.lost(nodeId, "silent");
     }
   }
@@ -495,8 +537,10 @@ export class Replicas {
       disk: slot.disk!,
       loader,
       budgets,
+      rouse: () => slot.replica && this.dormancy.rouse(slot.replica),
       onFailure: (error) => this.#fail(slot, error),
     });
+    this.dormancy.add(slot.replica);
     this.#observer?.opened(slot.replica);
   }
 
@@ -514,6 +558,7 @@ export class Replicas {
     const { replica, disk } = slot;
     slot.replica = slot.disk = null;
     if (replica !== null) {
+      this.dormancy.delete(replica);
       replica.halt();
       replica.group.close();
       this.#observer?.closed(replica.group);
@@ -528,9 +573,11 @@ export class Replicas {
    * the next tick deals with that replica.
    */
   isDamage(error: unknown): boolean {
-    return this.#slots.values().some(({ disk, damage }) =>
+    const slot = this.#slots.values().find(({ disk, damage }) =>
       error === (damage ?? disk?.rows.damage)
     );
+    if (slot?.replica) this.dormancy.rouse(slot.replica);
+    return slot !== undefined;
   }
 
   /**

@@ -146,6 +146,8 @@ export class Catalogue {
   readonly #databases = new Map<string, Database>();
   /** The databases with a running split. Nodes ask for them on every tick. */
   readonly #splitting = new Map<string, SplittingDatabase>();
+  /** The names of the databases with `isRestoring`. The check of readiness asks in every tick. */
+  readonly #restoring = new Set<string>();
   /** All groups but `default`. */
   readonly #groups = new Map<GroupId, GroupPlacement>();
   /**
@@ -207,8 +209,7 @@ export class Catalogue {
 
   /** The names of the databases that an unfinished restore hides, sorted. */
   restoring(): string[] {
-    return this.#databases.values().filter(({ isRestoring }) => isRestoring)
-      .map(({ name }) => name).toArray().sort();
+    return [...this.#restoring].sort();
   }
 
   /**
@@ -474,6 +475,7 @@ export class Catalogue {
       this.#remove("group", group);
     }
     this.#databases.delete(name);
+    this.#restoring.delete(name);
     this.#splitting.delete(name);
     this.#remove("database", name);
     return this.#changed();
@@ -654,6 +656,8 @@ export class Catalogue {
   #setDatabase(database: Database): void {
     const { name, splitting } = database;
     this.#databases.set(name, database);
+    if (database.isRestoring) this.#restoring.add(name);
+    else this.#restoring.delete(name);
     if (splitting === undefined) this.#splitting.delete(name);
     else this.#splitting.set(name, { ...database, splitting });
   }

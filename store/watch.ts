@@ -694,6 +694,16 @@ export class Watchers {
     }
   }
 
+  /** Counts ticks in which {@linkcode tick} wasn't called, because the replica was idle. */
+  skipTicks(count: number): void {
+    this.#reported.ticks += count;
+  }
+
+  /** True if the next ticks have more watchers to tell the current revision. */
+  get isReporting(): boolean {
+    return this.#toReport.length > 0;
+  }
+
   #reportProgress(): void {
     const { tickMs, historyMs, historyRevisionsMax } = this.#limits;
     const revisions = this.#published - this.#reported.revision;

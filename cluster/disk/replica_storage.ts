@@ -375,6 +375,11 @@ export class ReplicaStorage implements LogStorage {
     }
   }
 
+  /** Makes a commit of the changed rows due now. */
+  requestCommit(): void {
+    if (this.rows.dirty) this.#isCommitWanted = true;
+  }
+
   /**
    * Makes a commit due even if no row has changed. The commit saves the journal's current frame, so
    * that the journal can release older segments.

@@ -264,6 +264,24 @@ export class Group {
     this.#out.wake();
   }
 
+  /** Call with the number of ticks that a dormant replica has missed (`../dormancy.ts`). */
+  skipTicks(count: number): void {
+    this.#parts.logClock.skipTicks(count);
+    this.watchers.skipTicks(count);
+  }
+
+  /**
+   * Does the regular work of a quiescent replica now. Returns true if the replica has nothing left
+   * to do until a key expires, a timer is due, or its history grows old.
+   */
+  settle(): boolean {
+    if (!this.quiescence.isQuiescent) return false;
+    this.#workWhileQuiescent({ isHousekeepingDue: true });
+    const { compactRevision, physicalRevision } = this.store.state;
+    return this.quiescence.isQuiescent && this.#parts.lag.isCaughtUp &&
+      physicalRevision >= compactRevision && !this.watchers.isReporting;
+  }
+
   /** Takes a message from another replica. */
   receive(message: Message): void {
     const isForNode = message.type === "load" || message.type === "alive" ||
@@ -577,12 +595,18 @@ export class Group {
    * wakes the group when it has something to append.
    */
   #onQuiescentTick(): void {
+    this.#parts.logClock.tick({ hasLeader: true });
+    this.#workWhileQuiescent(this.quiescence);
+  }
+
+  #workWhileQuiescent(
+    { isHousekeepingDue }: { isHousekeepingDue: boolean },
+  ): void {
     const { quiescence, rowRemoval } = this;
     const duties = this.#leading?.duties;
-    this.#parts.logClock.tick({ hasLeader: true });
     if (this.watchers.size > 0) this.watchers.tick(true);
     if (duties?.isEntryDue) quiescence.disturb();
-    if (!quiescence.isHousekeepingDue && !rowRemoval.isRunning) return;
+    if (!isHousekeepingDue && !rowRemoval.isRunning) return;
     this.#parts.housekeeping.removeRows();
     this.#parts.lag.sample();
     this.#disk.commitSoon();

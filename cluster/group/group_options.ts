@@ -66,6 +66,10 @@ export interface GroupOutputs {
    * True if this node is connected to the node of a member. If absent, the group never quiesces.
    */
   isReachable?(member: MemberId): boolean;
+  /**
+   * Called before a quiescent replica is used. If its node has stopped its ticks, they must resume.
+   */
+  rouse?(): void;
   /** Called when users or roles may have changed. Only `default` has any. */
   usersChanged(): void;
   /** Called when the catalogue has changed. Only `default` has a catalogue. */

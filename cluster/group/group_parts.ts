@@ -127,7 +127,8 @@ export function createParts(
   const given = { ...options, ...hooks, ...basics, store };
   const clock = new GroupClock(given);
   const pacing = new Pacing(given);
-  const shared = { ...given, clock, pacing };
+  const startRevision = disk.storeState.revision;
+  const shared = { ...given, clock, pacing, startRevision };
   const applier = new Applier(shared, loader);
   const requests = new Requests(shared);
   const syncs = new Syncs(shared);

@@ -44,6 +44,8 @@ export interface LeaderDutiesOptions {
     | "dueLogMs"
   >;
   readonly timeline: Timeline;
+  /** The revision of the store when this replica started. */
+  readonly startRevision: number;
   readonly clock: Pick<
     GroupClock,
     "majorityWallMs" | "ticksUntilExpiry" | "hasExpired" | "detectStep"
@@ -81,8 +83,15 @@ export class LeaderDuties {
    * or overdue schedules may do so. A quiescent group must then wake up.
    */
   get isEntryDue(): boolean {
-    const { clock, planner, series } = this.#options;
-    return clock.hasExpired() || this.#isLogTimeDue || planner.isReviewing ||
+    const { clock, planner, series, startRevision, store } = this.#options;
+    // Entries that only record the age of the history matter if nodes keep restarting. So they wake
+    // a group only while it has history from before a restart.
+    const hasOldHistory = hasHistory({
+      revision: startRevision,
+      compactRevision: store().compactRevision,
+    });
+    return clock.hasExpired() || hasOldHistory && this.#isLogTimeDue ||
+      planner.isReviewing ||
       series.some((steps) => steps.isDue);
   }
 

@@ -91,6 +91,11 @@ export class LogClock {
     if (hasLeader) this.#timeMs += this.#options.tickMs;
   }
 
+  /** Call with the ticks that a quiescent replica has missed. */
+  skipTicks(count: number): void {
+    this.#timeMs += count * this.#options.tickMs;
+  }
+
   /** Call when a follower has appended entries. */
   received(entries: readonly Entry[]): void {
     const newest = entries.findLast(({ type }) => type === "batch");

@@ -55,7 +55,7 @@ export interface QuiescenceOptions {
   /** The reads of this node's clients that have no result yet. */
   readonly reads: { readonly size: number };
   readonly stateCheck: Pick<StateCheck, "hasCompared">;
-  readonly outputs: Pick<GroupOutputs, "isReachable" | "send">;
+  readonly outputs: Pick<GroupOutputs, "isReachable" | "rouse" | "send">;
 }
 
 /** Decides when one replica stops and resumes its ticks. */
@@ -104,15 +104,28 @@ export class Quiescence {
 
   /** Call when there is work to do. Wakes the replica, and restarts the count of idle ticks. */
   disturb(): void {
-    this.#isQuiescent = false;
+    this.#end();
     this.#idleTicks = 0;
+  }
+
+  /**
+   * Call before a use that leaves the group quiescent, but needs its clocks, such as a serializable
+   * read.
+   */
+  noteUse(): void {
+    if (this.#isQuiescent) this.#options.outputs.rouse?.();
+  }
+
+  #end(): void {
+    this.noteUse();
+    this.#isQuiescent = false;
   }
 
   /** Call for each message from another replica. */
   received(message: Message): void {
     const isRoutine = ROUTINE.has(message.type) ||
       message.type === "append" && message.entries.length === 0;
-    if (isRoutine) this.#isQuiescent = false;
+    if (isRoutine) this.#end();
     else this.disturb();
   }
 

@@ -48,6 +48,7 @@ export interface GatedReplica extends ViewedReplica, BackupViewSource {
   readonly store: ViewedReplica["store"] & BackupViewSource["store"];
   readonly rowRemoval: BackupViewSource["rowRemoval"];
   readonly isFilled: boolean;
+  readonly quiescence: { noteUse(): void };
   readonly requests: Pick<Requests, "read" | "deleteExpired">;
   readonly clock:
     & ViewedReplica["clock"]
@@ -150,6 +151,7 @@ export class ReadGate {
    * {@linkcode open} and {@linkcode get} decide that with the state that they read.
    */
   wait(access: Footprint, reader: WaitingReader, done: ReadCallback): void {
+    this.#replica.quiescence.noteUse();
     if (!this.#admission.isAllowed(access, reader.caller)) {
       return this.#waitForPermission(access, reader, done);
     }
@@ -200,6 +202,7 @@ export class ReadGate {
    * must wait. A refusal must wait too, because no statement confirms an error.
    */
   confirmingStatements(access: Footprint, caller: Caller): string[] {
+    this.#replica.quiescence.noteUse();
     const mustWait = !this.#admission.isAllowed(access, caller) ||
       this.#hasExpired(targetsOf(access));
     return mustWait ? [] : this.#options.confirmingStatements();
@@ -358,6 +361,7 @@ export class ReadGate {
 
   /** Checks the permission, the shard and the quota, and returns the expired keys to hide. */
   #enter(access: Footprint, reader: Reader): Expired | null {
+    this.#replica.quiescence.noteUse();
     this.#admission.check(access, reader.caller);
     this.#filterFor(access, reader.caller, reader.revision ?? 0);
     // The node's own reads are exempt: it must be able to clean up after a client that has used up

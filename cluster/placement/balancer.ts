@@ -72,7 +72,7 @@ export interface BalancerOptions {
   readonly copiesPerNodeMax: number;
 }
 
-const BALANCER_DEFAULTS: BalancerOptions = {
+export const BALANCER_DEFAULTS: BalancerOptions = {
   replaceAfterMs: 300_000,
   unevenMs: 20_000,
   restMs: 30_000,

@@ -171,6 +171,7 @@ export class Redundancy {
     const previous = this.#epochs?.current ?? epoch;
     if (previous !== this.#epochs?.previous) this.#cached = null;
     this.#epochs = { previous, current: epoch };
+    if (previous === epoch) return;
     this.#followers.retain((id) =>
       id === DEFAULT || this.#catalogue.group(id) !== null
     );
@@ -202,9 +203,13 @@ export class Redundancy {
   }
 
   get ownReport(): ReplicaReport {
-    const { host, votesIn, coreOf, isFull } = this.#options;
-    const placed = this.#catalogue.groupsOf(host).map(({ id }) => id);
-    const ids = [DEFAULT, ...placed];
+    const placed = this.#catalogue.groupsOf(this.#options.host);
+    return this.reportOn([DEFAULT, ...placed.map(({ id }) => id)]);
+  }
+
+  /** Like {@linkcode ownReport}, if the replicas of all other groups vote, and have no news. */
+  reportOn(ids: readonly GroupId[]): ReplicaReport {
+    const { votesIn, coreOf, isFull } = this.#options;
     return {
       epoch: this.#catalogue.epoch,
       notVoting: new Set(ids.filter((id) => !votesIn(id))),

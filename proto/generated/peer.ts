@@ -1648,6 +1648,7 @@ function readMessage_load(reader: pb.Reader) {
   let $isFull: Load["isFull"] = false;
   const $followers: Load["followers"][number][] = [];
   let $lacksHeadroom: Load["lacksHeadroom"] = false;
+  let $isComplete: Load["isComplete"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1685,10 +1686,14 @@ function readMessage_load(reader: pb.Reader) {
         $lacksHeadroom = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12]);
+      case 104: {
+        $isComplete = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13]);
     }
   }
-  return { type: "load" as const, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom };
+  return { type: "load" as const, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete };
 }
 
 function readMessage_alive(reader: pb.Reader) {
@@ -2912,6 +2917,11 @@ export interface Load {
   readonly followers: readonly (FollowerReport)[];
   /** True if the node's disk has no room for another replica, even if it still takes writes. */
   readonly lacksHeadroom: boolean;
+  /**
+   * True if `groups` and `followers` include all dormant groups that the node leads. Other reports
+   * may leave these groups out.
+   */
+  readonly isComplete?: boolean | undefined;
 }
 
 export function readLoad(reader: pb.Reader): Load {
@@ -2922,6 +2932,7 @@ export function readLoad(reader: pb.Reader): Load {
   let $isFull: Load["isFull"] = false;
   const $followers: Load["followers"][number][] = [];
   let $lacksHeadroom: Load["lacksHeadroom"] = false;
+  let $isComplete: Load["isComplete"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2959,10 +2970,14 @@ export function readLoad(reader: pb.Reader): Load {
         $lacksHeadroom = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12]);
+      case 104: {
+        $isComplete = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13]);
     }
   }
-  return { isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom };
+  return { isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete };
 }
 
 export function writeLoad(writer: pb.Writer, message: Load): void {
@@ -2990,6 +3005,9 @@ export function writeLoad(writer: pb.Writer, message: Load): void {
   }
   if (message.lacksHeadroom !== false) {
     writer.boolean(12, message.lacksHeadroom);
+  }
+  if (message.isComplete !== undefined) {
+    writer.boolean(13, message.isComplete);
   }
 }
 
@@ -3083,6 +3101,8 @@ export interface GroupLoad {
   readonly countedWidth?: number | undefined;
   /** What a quota of keys counts in the group. */
   readonly quotaKeys: number;
+  /** True if the replica is dormant, so that this load holds until the next complete report. */
+  readonly isDormant?: boolean | undefined;
   /**
    * The shard key with the most calls in the node's samples. Absent unless the shard is nearly busy
    * enough for a split, and with too few samples.
@@ -3111,6 +3131,7 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
   let $indexes: GroupLoad["indexes"];
   let $countedWidth: GroupLoad["countedWidth"];
   let $quotaKeys: GroupLoad["quotaKeys"] = 0;
+  let $isDormant: GroupLoad["isDormant"];
   let $hotShardKey: GroupLoad["hotShardKey"];
   let $hotPercent: GroupLoad["hotPercent"];
   let $largestShardKey: GroupLoad["largestShardKey"];
@@ -3168,6 +3189,10 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         $quotaKeys = reader.uint64("quotaKeys");
         break;
       }
+      case 128: {
+        $isDormant = reader.bool();
+        break;
+      }
       case 162: {
         $hotShardKey = reader.latin1();
         break;
@@ -3184,10 +3209,10 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         $largestPercent = reader.uint64("largestPercent");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 12, 13, 14, 15, 20, 21, 22, 23]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23]);
     }
   }
-  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, writtenBytes: $writtenBytes, readBytes: $readBytes, keys: $keys, messages: $messages, indexes: $indexes, countedWidth: $countedWidth, quotaKeys: $quotaKeys, hotShardKey: $hotShardKey, hotPercent: $hotPercent, largestShardKey: $largestShardKey, largestPercent: $largestPercent };
+  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, writtenBytes: $writtenBytes, readBytes: $readBytes, keys: $keys, messages: $messages, indexes: $indexes, countedWidth: $countedWidth, quotaKeys: $quotaKeys, isDormant: $isDormant, hotShardKey: $hotShardKey, hotPercent: $hotPercent, largestShardKey: $largestShardKey, largestPercent: $largestPercent };
 }
 
 export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
@@ -3228,6 +3253,9 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
   }
   if (message.quotaKeys !== 0) {
     writer.uint64(15, message.quotaKeys);
+  }
+  if (message.isDormant !== undefined) {
+    writer.boolean(16, message.isDormant);
   }
   if (message.hotShardKey !== undefined) {
     writer.latin1(20, message.hotShardKey);

@@ -17,6 +17,12 @@ Deno.test("load reports: the load of a replaced replica counts from zero", () =>
   };
   let replica = { writes: 0 };
   const reported: number[] = [];
+  const ownReport = {
+    epoch: 0,
+    notVoting: new Set<string>(),
+    isFull: false,
+    followers: [],
+  };
   const reports = new LoadReports({
     main: {
       member: "n1",
@@ -26,18 +32,18 @@ Deno.test("load reports: the load of a replaced replica counts from zero", () =>
     },
     redundancy: {
       tick: () => false,
-      ownReport: {
-        epoch: 0,
-        notVoting: new Set(),
-        isFull: false,
-        followers: [],
-      },
+      ownReport,
+      reportOn: () => ownReport,
       receive: () => false,
     },
     isUp: () => true,
     isDiskFull: () => false,
     hasHeadroom: () => true,
-    work: () => new Map([[replica, { ...idle, writes: replica.writes }]]),
+    replicas: {
+      watchedIds: [],
+      dormancy: { changes: 0 },
+      work: () => new Map([[replica, { ...idle, writes: replica.writes }]]),
+    },
     settings: { tickMs: 25, largeShardBytes: 2 ** 30, busyShardPercent: 60 },
     send: ({ groups }) => reported.push(...groups.map(({ writes }) => writes)),
     onReport: () => {},

@@ -1,0 +1,153 @@
+/** Idle databases on simulated nodes: they cause no work, and still miss nothing. */
+
+import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
+import { TRUSTED } from "../../store/caller.ts";
+import { keyAccess } from "../../cluster/group/read_gate.ts";
+import { Cluster } from "../sim/cluster.ts";
+import { planOf } from "../sim/plan.ts";
+import { put } from "../store/requests.ts";
+
+const DATABASES = 3;
+/** After this time without requests, a replica is dormant. */
+const SETTLE_MS = 12_000;
+
+/** A cluster without clients and faults. Each database has the key `a`, and lies dormant. */
+function dormantCluster(
+  { nodes = 1, ttlMs = 3_600_000, historyMs = 3_600_000 },
+) {
+  const plan = planOf(1, {
+    only: [],
+    groups: 1 + DATABASES,
+    clients: 0,
+    watches: 0,
+  });
+  const cluster = new Cluster({
+    ...plan,
+    ...{ nodes, initialMembers: nodes, hostNames: nodes },
+    ...{ denoKvClients: 0, hasAdministrator: false },
+    databases: plan.databases.map((one) => ({ ...one, replicas: nodes })),
+    balancer: { unevenMs: Infinity },
+    settings: { historyMs, clockHoldMs: 0 },
+  });
+  const runFor = (ms: number) => {
+    const endMs = cluster.clock.nowMs + ms;
+    while (cluster.clock.step(endMs));
+  };
+  cluster.network.heal();
+  for (const machine of cluster.machines) machine.start();
+  cluster.operator.start();
+  runFor(10_000);
+  // The simulated operator would visit all replicas, and wake them with an upgrade.
+  cluster.operator.start = () => {};
+  const leaders = cluster.liveGroups.filter((one) => one !== cluster.main).map((
+    { leader },
+  ) => leader!);
+  const groups = leaders.map(({ group }) => group!);
+  for (const { requests } of groups) {
+    requests.proposeOwn({ ...put("a"), ttlMs });
+  }
+  runFor(SETTLE_MS);
+  const hosts = cluster.machines.map(({ host }) => host!);
+  const dormant = () =>
+    hosts.map(({ replicas }) => replicas.dormancy.totals.count);
+  assertEquals(dormant(), Array(nodes).fill(DATABASES));
+  const stop = () => cluster.machines.forEach((node) => node.crash("the end"));
+  const keys = () => groups.filter(({ store }) => store.has("a")).length;
+  return {
+    cluster,
+    runFor,
+    leaders,
+    groups,
+    hosts,
+    dormant,
+    keys,
+    [Symbol.dispose]: stop,
+  };
+}
+
+Deno.test("dormancy: no node looks at an idle database, but all still count it", () => {
+  using idle = dormantCluster({ nodes: 3 });
+  const { cluster, hosts, runFor } = idle;
+  runFor(4000);
+  let visits = 0;
+  for (const { replicas } of hosts) {
+    for (const replica of replicas.all.filter((one) => one !== replicas.main)) {
+      for (const part of ["group", "disk"] as const) {
+        const value = replica[part];
+        Object.defineProperty(replica, part, {
+          get() {
+            visits++;
+            return value;
+          },
+        });
+      }
+    }
+  }
+  runFor(15_000);
+  assertEquals(visits, 0);
+  for (const { memory, replicas, redundancy } of hosts) {
+    assertEquals(
+      memory.indexBytes,
+      replicas.all.reduce((sum, one) => sum + one.indexBytes, 0),
+    );
+    assertEquals(redundancy.failuresTolerated, 1);
+  }
+  const led = () =>
+    cluster.main.leader!.machine.host!.balancing.state.groups.filter((
+      { leader },
+    ) => leader !== null).length;
+  assertEquals(led(), DATABASES);
+  const { machine } = cluster.main.leader!;
+  machine.host!.replicas.main.resign(() => true);
+  runFor(5000);
+  assert(cluster.main.leader!.machine !== machine);
+  assertEquals(led(), DATABASES, "a new balancer learns the dormant leaders");
+});
+
+Deno.test("dormancy: keys expire on time", () => {
+  using idle = dormantCluster({ ttlMs: 30_000 });
+  idle.runFor(30_000 - SETTLE_MS - 500);
+  assertEquals(idle.keys(), DATABASES);
+  idle.runFor(1000);
+  assertEquals(idle.keys(), 0);
+});
+
+Deno.test("dormancy: a jump of the clocks is recorded at once", () => {
+  using idle = dormantCluster({});
+  const eras = () => idle.groups.map(({ store }) => store.state.era);
+  const before = eras();
+  idle.cluster.wallErrorMs -= 60_000;
+  idle.runFor(3000);
+  assertEquals(eras(), before.map((era) => era + 1));
+});
+
+Deno.test("dormancy: the history grows old without log entries, and is then removed", () => {
+  using idle = dormantCluster({ historyMs: 60_000 });
+  const { store } = idle.groups[0]!;
+  const { appliedIndex } = store;
+  idle.runFor(45_000);
+  assertEquals(store.appliedIndex, appliedIndex);
+  idle.runFor(12_000);
+  assertEquals(store.state.physicalRevision, store.revision);
+});
+
+Deno.test("dormancy: a serializable read rouses only its replica, with the right log time", () => {
+  using idle = dormantCluster({});
+  const { gate, group } = idle.leaders[0]!;
+  const beforeMs = group!.logTimeMs;
+  idle.runFor(10_000);
+  gate!.open(keyAccess("a"), { caller: TRUSTED, serializable: true }).close();
+  assertEquals(idle.dormant(), [DATABASES - 1]);
+  assertGreater(group!.logTimeMs - beforeMs, 10_000);
+  assertLess(group!.logTimeMs - beforeMs, 15_000);
+});
+
+Deno.test("dormancy: a leader that has lost its followers steps down", () => {
+  using idle = dormantCluster({ nodes: 3 });
+  const { machine, group } = idle.leaders[0]!;
+  for (const other of idle.cluster.machines) {
+    if (other !== machine) other.crash("killed", 60_000);
+  }
+  idle.runFor(8000);
+  assertEquals(group!.core.leader, null);
+});
