@@ -6,7 +6,11 @@
  */
 
 import type { X509Certificate } from "node:crypto";
-import { checkServerIdentity, type PeerCertificate } from "node:tls";
+import {
+  checkServerIdentity,
+  createSecureContext,
+  type PeerCertificate,
+} from "node:tls";
 import { DkvError } from "../errors.ts";
 import { counted, withoutSecrets } from "../text.ts";
 import {
@@ -202,6 +206,13 @@ function check(contents: Contents, nodeId: string): Checked {
     cert: chain.presented.join(""),
     key: privateKeyIn(key),
   };
+  // TLS has rules of its own, such as a minimum size of keys. Without this check, the node would
+  // take the files, and then fail when it opens its next connection.
+  try {
+    createSecureContext(files);
+  } catch (error) {
+    throw unusable(cert, `TLS refuses it: ${(error as Error).message}`, error);
+  }
   return { contents, certificate, chain, trusted, files };
 }
 

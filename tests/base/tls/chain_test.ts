@@ -45,6 +45,8 @@ programTest(
     node.refresh();
     assertStringIncludes(node.trustWarning, "CN=Root");
 
+    write(await sign("n1", { extensions, rsaBits: 1024 }));
+    refused("key too small");
     write(own, { chain: "" });
     refused('incomplete: the issuer "O=Example, CN=Issuer"');
     for (

@@ -23,7 +23,7 @@ programTest(
     const deliver = async ({ ca = root, chain = issuer } = {}) => {
       const a = await sign("a", {
         extensions: EXTENSIONS.node("a"),
-        isRsa: true,
+        rsaBits: 2048,
       });
       const b = await sign("b", { extensions: EXTENSIONS.node("b") });
       const files = {

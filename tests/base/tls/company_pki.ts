@@ -26,7 +26,7 @@ export interface SignOptions {
   /**
    * Default: a key on the curve P-384, whose signatures with SHA-256 Deno can verify only in TLS.
    */
-  readonly isRsa?: boolean;
+  readonly rsaBits?: number;
 }
 
 /** `root` and `issuer` are the certificates of the CAs. */
@@ -37,8 +37,10 @@ export async function createCompanyPki(cwd: string) {
     assertEquals(code, 0, stderr);
   };
   const sign = async (name: string, options: SignOptions): Promise<KeyPair> => {
-    const { by = "Issuer", extensions, days = 90, isRsa } = options;
-    const key = isRsa ? "rsa:2048" : "ec -pkeyopt ec_paramgen_curve:P-384";
+    const { by = "Issuer", extensions, days = 90, rsaBits } = options;
+    const key = rsaBits
+      ? `rsa:${rsaBits}`
+      : "ec -pkeyopt ec_paramgen_curve:P-384";
     await openssl(
       `req -newkey ${key} -nodes -keyout ${name}.key -out request -subj /O=Example/CN=${name}`,
     );
