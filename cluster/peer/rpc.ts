@@ -142,7 +142,9 @@ export function clientOf(
     "grpc.initial_reconnect_backoff_ms": 10,
     "grpc.max_reconnect_backoff_ms": 10,
     "grpc.keepalive_time_ms": 10_000,
-    "grpc.keepalive_timeout_ms": 5000,
+    // Each call has its own timeout, so these pings only clean up dead sockets. They wait behind
+    // large messages, and with a short timeout, they would end the connections of a slow node.
+    "grpc.keepalive_timeout_ms": 60_000,
     "grpc.enable_retries": 0,
     "grpc.enable_http_proxy": 0,
     "grpc.service_config_disable_resolution": 1,
