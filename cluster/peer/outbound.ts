@@ -252,7 +252,7 @@ export class Outbound {
     const { peerSilenceMsMax, peerHandshakeMsMax, peerPingMs } =
       this.#options.limits;
     // A new connection would send the same large messages again, to a node that is slow already.
-    const isSlow = performance.now() - this.pulses.heardMs < 2 * peerPingMs;
+    const isSlow = this.pulses.wasHeardWithin(2 * peerPingMs);
     const silenceMsMax = (isSlow ? 2 : 1) * peerSilenceMsMax;
     // If this process was paused, responses may be waiting in the socket.
     if (wasPaused && isOpen) stream.movedMs = performance.now();

@@ -17,11 +17,6 @@ export class Pulses {
   #hasReceived = false;
   #heardMs = -Infinity;
 
-  /** When {@linkcode take} last returned true, as `performance.now()`. */
-  get heardMs(): number {
-    return this.#heardMs;
-  }
-
   /** Tells the witness thread where to send pulses. Call regularly, to pass on new certificates. */
   open(
     hello: () => Hello,
@@ -55,17 +50,23 @@ export class Pulses {
     this.#state?.report(Date.now() + delayMs, options);
   }
 
-  /** Call when a pulse of the other node has arrived. */
+  /** Call when the other node has sent or answered a pulse. */
   received(): void {
     this.#hasReceived = true;
+    this.#heardMs = performance.now();
+  }
+
+  /** True if the other node has sent or answered a pulse within this time. */
+  wasHeardWithin(ms: number): boolean {
+    if (this.#state?.takeAnswer()) this.received();
+    return performance.now() - this.#heardMs < ms;
   }
 
   /** True if the other node has sent or answered a pulse since the last call. */
   take(): boolean {
-    const isHeard = this.#state !== null &&
-      (this.#state.takeAnswer() || this.#hasReceived);
+    if (this.#state?.takeAnswer()) this.received();
+    const isHeard = this.#hasReceived && this.#state !== null;
     this.#hasReceived = false;
-    if (isHeard) this.#heardMs = performance.now();
     return isHeard;
   }
 }

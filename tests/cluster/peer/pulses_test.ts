@@ -74,6 +74,11 @@ needs(
     assertEquals(await send(pulse("n1-disk").subarray(0, -1)), "MALFORMED");
     assertEquals(n2.peers.takeDelayedNodes(), []);
     assertEquals(await send(pulse("n1-disk")), "ok");
+    // The timeout of the connection must see the pulse even if no tick has taken it yet.
+    assertEquals(
+      n2.peers.outbound.get("n1")!.pulses.wasHeardWithin(HOUR_MS),
+      true,
+    );
     assertEquals(n2.peers.takeDelayedNodes(), ["n1"]);
     assertEquals(n2.peers.takeDelayedNodes(), []);
   },
