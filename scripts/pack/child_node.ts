@@ -52,8 +52,9 @@ export async function startNode(
   createInterface({ input: child.stdout }).on("line", (line) => {
     const { log, error, ...report } = parseReport(line);
     // An uncaught error of the callback would end the program, and with it the node.
-    if (log !== undefined) Promise.resolve(log).then(options?.log).catch(() => {});
-    else if (error === undefined) started.resolve(report.started);
+    if (log !== undefined) {
+      Promise.resolve(log).then(options?.log).catch(() => {});
+    } else if (error === undefined) started.resolve(report.started);
     else if (error.code === undefined) failure = new Error(error.message);
     else failure = new DkvError(error.code, error.message);
   });
