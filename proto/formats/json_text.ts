@@ -7,6 +7,10 @@
  * @module
  */
 
+import { allSteps } from "../../base/scheduler.ts";
+import { UNMETERED } from "../../base/work.ts";
+import { closingQuote, parseInSteps } from "./json_parser.ts";
+
 /**
  * A field of an object or an element of an array. Its three texts fill the space between commas.
  */
@@ -24,32 +28,18 @@ export interface Member {
 export type Container = Record<string, unknown>;
 
 /** Matches every JSON text that has an integer with 16 or more digits, and a few other texts. */
-const MAY_HAVE_LONG_INTEGER = /(?:^|[\s:,[-])\d{16}/;
-/** Has an upper limit, because converting millions of digits would stall a node. */
-const LONG_INTEGER = /^-?\d{16,10000}$/;
+export const MAY_HAVE_LONG_INTEGER: RegExp = /(?:^|[\s:,[-])\d{16}/;
 
 /**
- * Like `JSON.parse`, but an integer from ±2^53 on becomes a bigint, if it is written without a
- * fraction or an exponent, in at most 10,000 digits.
+ * Like `JSON.parse`, but large integers become bigints: see {@linkcode parseInSteps}.
  *
  * @throws {SyntaxError}
  */
 export function parseExactly(text: string): unknown {
   const value = JSON.parse(text);
-  if (!MAY_HAVE_LONG_INTEGER.test(text)) return value;
-  // A second parse has the same structure, with the digits in place of each rounded number.
-  const root = { value };
-  const pending: [Container, Container][] = [
-    [root, { value: JSON.parse(quoteLargeIntegers(text)) }],
-  ];
-  for (const [rounded, quoted] of pending) {
-    for (const name of Object.keys(rounded)) {
-      const part = rounded[name], exact = quoted[name];
-      if (isContainer(part)) pending.push([part, exact as Container]);
-      else if (part !== exact) rounded[name] = BigInt(exact as string);
-    }
-  }
-  return root.value;
+  return MAY_HAVE_LONG_INTEGER.test(text)
+    ? allSteps(parseInSteps(text, { meter: UNMETERED }))
+    : value;
 }
 
 /** Whether a part of parsed JSON is an object or an array. */
@@ -109,34 +99,6 @@ export function membersOf(text: string): Member[] {
     }
   }
   return members;
-}
-
-/** Turns the integers that a number can't hold into strings. `text` must be valid JSON. */
-function quoteLargeIntegers(text: string): string {
-  const tokens = /"|-?\d[\d.eE+-]*/g;
-  let quoted = "";
-  let copied = 0;
-  for (let match = tokens.exec(text); match; match = tokens.exec(text)) {
-    const [token] = match;
-    if (token === '"') {
-      tokens.lastIndex = closingQuote(text, match.index) + 1;
-    } else if (LONG_INTEGER.test(token) && !Number.isSafeInteger(+token)) {
-      quoted += `${text.slice(copied, match.index)}"${token}"`;
-      copied = tokens.lastIndex;
-    }
-  }
-  return quoted + text.slice(copied);
-}
-
-/** The offset of the quote that ends the string whose first quote is at `start`. */
-function closingQuote(text: string, start: number): number {
-  let at = text.indexOf('"', start + 1);
-  for (; at >= 0; at = text.indexOf('"', at + 1)) {
-    let backslashes = 0;
-    while (text[at - backslashes - 1] === "\\") backslashes++;
-    if (backslashes % 2 === 0) return at;
-  }
-  return text.length;
 }
 
 function unquoted(literal: string): string {
