@@ -75,10 +75,12 @@ export class NodeResources {
    */
   readonly largeResponses = new Budget(LIMITS.largeResponsesMax);
   /**
-   * A single slot for reads that sort many keys or collect their whole result in memory. Such reads
-   * take turns, so that their memory doesn't add up.
+   * A single slot for reads that collect their whole result in memory. Such reads take turns, so
+   * that their memory doesn't add up.
    */
   readonly collectingReads = new Budget(1);
+  /** The same for sorts of many keys, and for the reads that need more than a short turn. */
+  readonly longReads = new Budget(1);
   /**
    * The memory of the sorted lists of keys, which sorted responses keep until their clients have
    * read them.

@@ -63,7 +63,12 @@ const WHOLE_RESPONSE_BYTES_MAX = 2 * 1024 * 1024;
  */
 const COUNTED_BYTES_MIN = 4096;
 /** How long a read waits if the client has set no deadline. */
-const WAIT_MS_MAX = 30_000;
+export const WAIT_MS_MAX = 30_000;
+/**
+ * A read that has had the slot of `collectingReads` for this long moves on to `longReads` if
+ * another read waits. Otherwise, one long read would hold up the queries of all databases.
+ */
+const SHORT_TURN_MS = 100;
 /** How often waiting reads are checked for their deadlines, and for cancelled calls. */
 const SWEEP_MS = 20;
 const BULK = { priority: "bulk" } as const;
@@ -141,8 +146,8 @@ export class ReadQueue {
   /**
    * Like `run`, for a read that may need many steps, and up to `responseBytesMax` of memory. A read
    * that ends in its first step is done. Any other is dropped, waits for its turn among the large
-   * reads, and then begins again, so that it holds no memory while it waits. `check` is called
-   * before each step.
+   * reads, and then begins again, so that it holds no memory while it waits. The same happens once
+   * more if a short turn isn't enough. `check` is called before each step.
    */
   async runSteps<T>(
     begin: () => Steps<T>,
@@ -163,35 +168,48 @@ export class ReadQueue {
       bytesOf: (step) => step.done ? bytesOf(step.value) : 0,
     });
     if (first.done) return first.value;
-    const { scheduler, collectingReads, unsentRangeBytes } = this.resources;
+    const { scheduler, collectingReads, longReads, unsentRangeBytes } =
+      this.resources;
     const own = reader?.output?.unsentBytes ?? unsentRangeBytes;
-    await this.#beginCollecting(
-      () => own.isExceeded ? own : unsentRangeBytes.lacking(0),
-      deadline,
-    );
-    try {
-      const steps = begin();
-      return await scheduler.complete({ next: () => advance(steps) }, BULK);
-    } finally {
-      this.#releaseSoon(collectingReads, 1);
-    }
+    const lacking = () => own.isExceeded ? own : unsentRangeBytes.lacking(0);
+    /** Runs the read from its beginning. Resolves with null if its turn ends first. */
+    const takeTurn = async (slot: Budget, turnMs: number) => {
+      await this.#beginCollecting(slot, { lacking, deadline });
+      const endMs = scheduler.clock.nowMs() + turnMs;
+      try {
+        const steps = begin();
+        return await scheduler.complete<{ value: T } | null>({
+          next() {
+            const step = advance(steps);
+            if (step.done) return { done: true, value: step };
+            const mustYield = slot.waiting > 0 &&
+              scheduler.clock.nowMs() >= endMs;
+            return mustYield ? { done: true, value: null } : step;
+          },
+        }, BULK);
+      } finally {
+        this.#releaseSoon(slot, 1);
+      }
+    };
+    const last = await takeTurn(collectingReads, SHORT_TURN_MS) ??
+      await takeTurn(longReads, Infinity);
+    return last!.value;
   }
 
   /**
-   * Takes a slot of `collectingReads`, which limits the large reads that build their results in
-   * memory. `lacking` returns a budget that is full, or null. While it returns one, the read waits
-   * for that budget without the slot, so that it doesn't block other reads.
+   * Takes a slot, which limits the large reads that build their results in memory. `lacking`
+   * returns a budget that is full, or null. While it returns one, the read waits for that budget
+   * without the slot, so that it doesn't block other reads.
    */
   async #beginCollecting(
-    lacking: () => Budget | null,
-    deadline: Deadline,
+    slot: Budget,
+    { lacking, deadline }: { lacking: () => Budget | null; deadline: Deadline },
   ): Promise<void> {
-    const { collectingReads } = this.resources;
     while (true) {
-      await this.#acquire(collectingReads, 1, deadline);
+      await this.#acquire(slot, 1, deadline);
       const full = lacking();
       if (full === null) return;
-      collectingReads.release(1);
+      slot.release(1);
       await this.#acquire(full, 0, deadline);
     }
   }
@@ -234,7 +252,7 @@ export class ReadQueue {
    * waits until earlier sorts have released enough.
    */
   async #complete(steps: Steps<Parts>, call: ResponseCall): Promise<Parts> {
-    const { scheduler, collectingReads, sortedKeyBytes } = this.resources;
+    const { scheduler, longReads, sortedKeyBytes } = this.resources;
     const runUntil = (mustWait: () => boolean) =>
       scheduler.complete<Parts | null>({
         next() {
@@ -245,11 +263,12 @@ export class ReadQueue {
     const parts = await runUntil(() => call.ranges.isSortingMany);
     if (parts !== null) return parts;
     const deadline = { reader: call.reader, endMs: Infinity };
-    await this.#beginCollecting(() => sortedKeyBytes.lacking(0), deadline);
+    const lacking = () => sortedKeyBytes.lacking(0);
+    await this.#beginCollecting(longReads, { lacking, deadline });
     try {
       return (await runUntil(() => false))!;
     } finally {
-      this.#releaseSoon(collectingReads, 1);
+      this.#releaseSoon(longReads, 1);
     }
   }
 

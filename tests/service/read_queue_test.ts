@@ -52,6 +52,19 @@ Deno.test("read queue: reads that collect their results run one at a time, and d
   assertEquals([order, resources.collectingReads.used], ["saaabbb", 0]);
 });
 
+Deno.test("read queue: a long read lets a read of a few steps pass", async () => {
+  const { clock, queue, call } = start();
+  const ended: number[] = [];
+  for (const steps of [500, 3]) {
+    void queue.runSteps(function* () {
+      for (let at = 0; at < steps; at++, yield) clock.timeMs += 10;
+      ended.push(steps);
+    }, call());
+  }
+  await clock.finish();
+  assertEquals(ended, [3, 500]);
+});
+
 Deno.test("read queue: a slow client delays only itself, until its deadline or cancellation", async () => {
   for (const code of ["DEADLINE_EXCEEDED", "CANCELLED"]) {
     const { clock, queue, call } = start();
