@@ -10,7 +10,7 @@ import type { KeyIndex } from "./key_index/key_index.ts";
 import type { KeyHistory } from "./key_history.ts";
 import { compactedError, type Mvcc, type WatchEvent } from "./mvcc.ts";
 import type { KeyFilter } from "./ownership.ts";
-import { isOneKey, isWithin, type KeyRange } from "./range.ts";
+import { entryWith, isOneKey, isWithin, type KeyRange } from "./range.ts";
 import { mayHaveDelete } from "./removed_deletes.ts";
 import { entryBytes } from "./result.ts";
 import {
@@ -96,7 +96,7 @@ export interface EventHistoryNeeds {
     StoreState,
     "compactRevision" | "watchableRevision" | "removedDeletes"
   >;
-  readonly mvcc: Pick<Mvcc, "revision" | "nextPosition" | "read">;
+  readonly mvcc: Pick<Mvcc, "revision" | "nextPosition" | "read" | "metaAt">;
   readonly keyHistory: Pick<KeyHistory, "lastChange">;
 }
 
@@ -237,9 +237,13 @@ export class EventHistory {
    * long as the better way.
    */
   *#rowsFrom(
-    { range, fromRevision: revision, fromPosition: position, eventsMax }:
-      HistoryOptions,
+    options: HistoryOptions,
   ): Generator<VersionMeta> {
+    const { range, fromRevision: revision, eventsMax } = options;
+    let position = options.fromPosition;
+    // A page counts only the values that it returns, so it must not read the others.
+    const skipsValues = options.keysOnly || options.noPuts || options.skip ||
+      options.filter;
     let spareRows = position &&
       this.#index.order.countChanged(range, revision) / KEYS_PER_ROW;
     for (let limit = Math.ceil(spareRows); spareRows > 0; limit *= 2) {
@@ -263,7 +267,11 @@ export class EventHistory {
         position,
         count,
       });
-      for (const found of positions) yield this.#rows.readVersion(found);
+      for (const found of positions) {
+        yield skipsValues
+          ? this.#rows.scanVersions(found, 1)[0]!
+          : this.#rows.readVersion(found);
+      }
       if (positions.length < count) return;
       position = positions.at(-1)! + 1;
     }
@@ -285,9 +293,11 @@ export class EventHistory {
       record === undefined || modRevision - 1 < this.#state.compactRevision
         ? 0
         : this.#index.positionAt(record.id, modRevision - 1);
-    const previous = withPrevious && previousPosition !== 0
-      ? this.#mvcc.read(previousPosition)
-      : null;
+    const previous = !withPrevious || previousPosition === 0
+      ? null
+      : keysOnly
+      ? entryWith(this.#mvcc.metaAt(key, { revision: modRevision - 1 }))
+      : this.#mvcc.read(previousPosition);
     const event = {
       type: row.type,
       key,
@@ -297,9 +307,7 @@ export class EventHistory {
       version,
       lease,
       previousPosition,
-      previous: previous && keysOnly
-        ? { ...previous, value: NO_BYTES }
-        : previous,
+      previous,
     };
     const isExpired = !put && createRevision === EXPIRED;
     return isExpired ? { ...event, isExpired } : event;
