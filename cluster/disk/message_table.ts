@@ -78,6 +78,8 @@ export class MessageTable {
   readonly #queues = new Map<Key, (() => Uint8Array) | null>();
   #bufferBytes = 0;
   #removals = 0;
+  /** The size of the stored parts that wait to be deleted. SQLite reads a row to free its pages. */
+  #removedBytes = 0;
   /** How many stored rows were replaced or deleted since the last commit, or are about to be. */
   #changedRows = 0;
   /**
@@ -104,7 +106,7 @@ export class MessageTable {
 
   /** True if the buffer has reached its limit. */
   get mustFlush(): boolean {
-    return this.#bufferBytes >= BUFFER_MAX.bytes ||
+    return this.#bufferBytes + this.#removedBytes >= BUFFER_MAX.bytes ||
       this.#heads.size + this.#removals >= BUFFER_MAX.changes;
   }
 
@@ -149,6 +151,9 @@ export class MessageTable {
     const { number } = head;
     if (this.#heads.delete(number)) this.#bufferBytes -= headBytes(head);
     this.#removeRow(number, "head");
+    if (number <= this.#storedNumberMax) {
+      this.#removedBytes += head.bodyBytes + head.noteBytes;
+    }
     if (head.bodyBytes > 0) this.#removePart(number, "body");
     if (head.noteBytes > 0) this.#removePart(number, "note");
   }
@@ -317,7 +322,7 @@ export class MessageTable {
     this.#parts.body.clear();
     this.#parts.note.clear();
     for (const table of TABLE_NAMES) this.#removed[table].length = 0;
-    this.#bufferBytes = this.#removals = 0;
+    this.#bufferBytes = this.#removedBytes = this.#removals = 0;
   }
 
   #missingError(number: number, part: MessagePart): Error {
