@@ -22,13 +22,19 @@ import type { Key } from "./latin1.ts";
 export type WriteTogether = (keys: readonly Key[]) => Promise<void>;
 
 /** True if an index has refused a write because of the value of one of its keys. */
-export function isRefusedByIndex(error: unknown): error is DkvError {
+function isRefusedByIndex(error: unknown): error is DkvError {
   return hasCode(error, "UNIQUE_VIOLATION", "INDEX_VALUE_INVALID");
+}
+
+/** True if the store may accept a part of a batch that it has refused with this error. */
+export function mayAcceptPart(error: unknown): boolean {
+  return isRefusedByIndex(error) || hasCode(error, "REQUEST_TOO_LARGE");
 }
 
 /**
  * Writes as many keys of a batch as the indexes accept now, and returns the other keys in their
- * order. If an index refuses the batch, each half of the batch is tried in the same way.
+ * order. If an index refuses the batch, or the batch has too many entries for one transaction,
+ * each half of the batch is tried in the same way.
  */
 export async function writeAccepted(
   keys: readonly Key[],
@@ -38,7 +44,10 @@ export async function writeAccepted(
     await write(keys);
     return [];
   } catch (error) {
-    if (!isRefusedByIndex(error)) throw error;
+    const goesOn = keys.length > 1
+      ? mayAcceptPart(error)
+      : isRefusedByIndex(error);
+    if (!goesOn) throw error;
   }
   if (keys.length === 1) return keys;
   const middle = keys.length >> 1;

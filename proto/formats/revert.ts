@@ -9,7 +9,7 @@
 import type { DkvError } from "../../base/errors.ts";
 import type { Key } from "../../base/latin1.ts";
 import {
-  isRefusedByIndex,
+  mayAcceptPart,
   writeAccepted,
   writeRefused,
 } from "../../base/refused_writes.ts";
@@ -79,7 +79,7 @@ export class Reverter implements RevertCounts {
         this.#add(page);
         progress.start = page.next;
       } catch (error) {
-        if (!isRefusedByIndex(error)) throw error;
+        if (!mayAcceptPart(error)) throw error;
         const page = await calls.diffPage(progress.start);
         for (const key of await writeAccepted(page.keys, write)) {
           postponed.add(key);

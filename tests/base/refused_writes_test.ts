@@ -98,3 +98,18 @@ Deno.test("refused writes: other errors end the work", async () => {
   await assertRejects(() => writeAccepted(["a", "b"], write), DkvError, "Full");
   await assertRejects(() => writeRefused(["a", "b"], write), DkvError, "Full");
 });
+
+Deno.test("refused writes: a batch beyond the budget of a transaction is divided", async () => {
+  const written: string[] = [];
+  const writeUpTo = (max: number) => (keys: readonly string[]) =>
+    keys.length > max
+      ? Promise.reject(new DkvError("REQUEST_TOO_LARGE", "Large"))
+      : Promise.resolve(void written.push(...keys));
+  assertEquals(await writeAccepted([..."abcde"], writeUpTo(2)), []);
+  assertEquals(written.sort(), [..."abcde"]);
+  await assertRejects(
+    () => writeAccepted(["a"], writeUpTo(0)),
+    DkvError,
+    "Large",
+  );
+});
