@@ -7,11 +7,14 @@
  */
 import { assert } from "./base/errors.ts";
 import { allSteps, type Steps } from "./base/scheduler.ts";
+import { WORK } from "./base/work.ts";
 import { deadlineOf } from "./proto/formats/deadline.ts";
+import type { WriteId } from "./proto/generated/kvstore.ts";
 import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
 import { Catalogue, type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
 import type { Command, CommandBatch } from "./proto/generated/entry.ts";
+import { CommandBudget, SENT_BACK } from "./store/command_budget.ts";
 import { Compactor } from "./store/compactor.ts";
 import { Digest } from "./store/digest.ts";
 import { stepBefore } from "./store/eras.ts";
@@ -50,9 +53,9 @@ import {
 import { RecentHashes } from "./store/recent_hashes.ts";
 import { Renewals } from "./store/renewals.ts";
 import { replacedError, Restore, restoringError } from "./store/restore.ts";
-import type { ErrorResult, Result } from "./store/result.ts";
+import { type ErrorResult, type Result, resultBytes } from "./store/result.ts";
 import type { LeaseRow, Rows, StoreState } from "./store/rows.ts";
-import { type GrowthOf, predictGrowth } from "./store/indexes/growth.ts";
+import { predictGrowth, type Prediction } from "./store/indexes/growth.ts";
 import { IndexReader } from "./store/indexes/index_reader.ts";
 import { loadIndexes } from "./store/indexes/indexes.ts";
 import type { IndexWork } from "./store/indexes/lifecycle.ts";
@@ -184,7 +187,9 @@ export class Store {
   constructor(rows: Rows, options: StoreOptions) {
     const { limits, initialShard, loader = new KeyLoader() } = options;
     const state = this.#state = { ...options.state };
-    const base = { rows, limits, state, digest: new Digest(state.hash) };
+    const pace = this.pace = new Pace();
+    const base = { rows, limits, state, pace, digest: new Digest(state.hash) };
+    const budget = new CommandBudget(base);
     while (loader.step(rows));
     const shardBase = (state.shard ?? initialShard)?.range.base;
     const leases = new Leases({ ...base, shardBase }, loader.leases);
@@ -209,11 +214,11 @@ export class Store {
     this.queues = new QueueReader(queueSources);
     const users = this.users = new Users(base);
     const catalogue = this.catalogue = new Catalogue(base);
-    const pace = this.pace = new Pace();
+
     const parts = {
       ...base,
-      ...loadIndexes({ ...base, mvcc, pace }),
-      pace,
+      ...loadIndexes({ ...base, mvcc, budget }),
+      budget,
       leases,
       renewals,
       mvcc,
@@ -246,10 +251,8 @@ export class Store {
       this.isRestoring || this.#leases.missing === 0,
       "Keys are attached to unknown leases",
     );
-    this.recentHashes = this.#recentHashes = new RecentHashes({
-      index: state.appliedIndex,
-      hash: state.hash,
-    });
+    const last = { index: state.appliedIndex, hash: state.hash };
+    this.recentHashes = this.#recentHashes = new RecentHashes(last);
   }
 
   /**
@@ -319,6 +322,11 @@ export class Store {
   /** The log time of the last applied log entry. Leases and sessions expire by this clock. */
   get timeMs(): number {
     return this.#state.timeMs;
+  }
+
+  /** See {@linkcode StoreState.work}. */
+  get work(): number {
+    return this.#state.work;
   }
 
   get appliedIndex(): number {
@@ -436,7 +444,7 @@ export class Store {
     );
     this.#parts.digest.number(index);
     this.#parts.digest.number(term);
-    const { keys, queues, sessions } = this.#parts;
+    const { keys, queues, sessions, budget } = this.#parts;
     if (members !== undefined) this.#state.hosts = members;
     queues.writer.isFull = sessions.isFull = batch?.isFull ?? false;
     if (batch !== null) this.#advance(batch);
@@ -462,11 +470,14 @@ export class Store {
       while (keys.pace.isOverdrawn) yield;
       const { origin, id, writeId } = command;
       const at = { index, offset: results.length, timeMs: this.#state.timeMs };
+      budget.begin(command);
       // A retry with a write id gets the result of the first attempt.
-      const earlier = writeId === null ? null : sessions.admit(writeId, at);
+      const earlier = writeId && this.#earlierResult(writeId, at);
       const work = earlier ?? this.#applyRequest(command, at);
       const result = isSteps(work) ? yield* work : work;
-      if (writeId !== null && earlier === null) {
+      if (keys.hasUpkeep) yield* keys.finishUpkeep();
+      budget.end();
+      if (writeId !== null && earlier === null && result !== SENT_BACK) {
         sessions.remember(writeId, { result, at });
       }
       if (keys.hasEndedBookkeeping) yield* queues.followExpiries();
@@ -480,6 +491,7 @@ export class Store {
     this.#parts.splitting.endEntry(index);
     this.#state.appliedIndex = index;
     this.#state.appliedTerm = term;
+    this.#parts.digest.number(this.#state.work);
     this.#state.hash = this.#parts.digest.seal();
     this.#recentHashes.add(this.#state.hash);
     return results;
@@ -551,6 +563,15 @@ export class Store {
         : null);
   }
 
+  /** See `Sessions.admit`. The entries of a result are read from the history, which is work. */
+  #earlierResult(writeId: WriteId, at: LogPosition): Result | null {
+    const { sessions, budget } = this.#parts;
+    const earlier = sessions.admit(writeId, at);
+    if (earlier === null) return null;
+    budget.meter(resultBytes(earlier) * WORK.writtenByte);
+    return budget.refusal ?? earlier;
+  }
+
   #applyRequest(command: Command, at: LogPosition): Work<Result> {
     const { request, caller, deferReads = false } = command;
     const definition = commandOf(request);
@@ -591,8 +612,8 @@ export class Store {
     return this.#visible.find(key)?.valueBytes ?? 0;
   }
 
-  /** What a request with this footprint would add to the indexes now. May read the disk. */
-  indexGrowth(footprint: Footprint): GrowthOf {
+  /** Predicts what a request would add to the indexes; null if it changes no index. */
+  indexGrowth(footprint: Footprint): Prediction | null {
     const definitions = this.#parts.indexDefinitions;
     return predictGrowth(footprint, { keys: this.#visible, definitions });
   }

@@ -52,14 +52,21 @@ export const LIMITS = {
   /** The comparisons and operations of a transaction and all its nested transactions together. */
   nestedOperationsMax: 30_000,
   /**
-   * The keys in all ranges that a transaction with writes compares. The limit is needed because
-   * later writes to the database wait for the comparison.
+   * The work of a transaction with writes, for which later writes to its database or shard wait.
+   * One unit is about the write of one key or entry of an index. Deletes don't count, and the
+   * transactions of etcd's API have no such limit.
    */
-  comparedKeysMax: 20_000_000,
-  /** The keys whose values a transaction with writes compares. Each value is read from disk. */
-  comparedValuesMax: 200_000,
-  /** The total size of the values that a transaction with writes compares. */
-  comparedValueBytesMax: 512 * MIB,
+  transactionWorkMax: 750_000,
+  /**
+   * The keys, entries of indexes and KiB that a transaction without writes compares or passes,
+   * except in etcd's API. Other long reads of the node wait for it.
+   */
+  readWorkMax: 5_000_000,
+  /**
+   * What one write or transaction stores besides its request: the entries of indexes, counted as
+   * for `indexBytesPerRecordMax`, and the copies of messages, as for the runs of a schedule.
+   */
+  derivedBytesMax: 32 * MIB,
   /**
    * The size of the entries that a transaction or a delete of dkv's own API returns. `List` has no
    * limit.
@@ -152,7 +159,7 @@ export const LIMITS = {
   indexDefinitionBytesMax: 2 * KIB,
   /**
    * The objects, arrays and commas in the JSON of a record that an index covers. Every replica
-   * parses the record in one step, and megabytes of empty objects would exhaust a small node.
+   * parses the record, and megabytes of empty objects would exhaust a small node.
    */
   indexedJsonPartsMax: 1_000_000,
   /** The values in one entry of an index. The entries of all indexes are kept in memory. */
@@ -161,8 +168,6 @@ export const LIMITS = {
   indexEntriesPerRecordMax: 1000,
   /** The entries of one record in one index. Each counts its values, the key, and 64 bytes. */
   indexBytesPerRecordMax: 512 * KIB,
-  /** The index entries of all records that one write or transaction puts, counted the same way. */
-  indexBytesPerWriteMax: 32 * MIB,
   /** The alternatives of one query of an index, in `anyOf`. */
   indexQueryAlternativesMax: 1000,
   /** The values of one query. The values outside of `anyOf` count once for each alternative. */
@@ -382,6 +387,13 @@ export const LIMITS = {
   listPageEntries: 1000,
   /** The size of the keys and values in a page of `List`. A larger entry gets its own page. */
   listPageBytes: 512 * KIB,
+  /**
+   * The work that other writes may do between a node's check of the quota and the memory for a
+   * write, and the write itself. After more work, the write goes back to be checked again.
+   */
+  uncheckedWorkMax: 100_000,
+  /** A write with no more work than this never goes back, so it passes the writes that do. */
+  smallWriteWorkMax: 32,
   /** How much a watch that is behind reads from disk at a time. */
   watchSliceBytes: 256 * KIB,
 

@@ -19,6 +19,8 @@
 
 import { DkvError, hasCode } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import { allSteps } from "../base/scheduler.ts";
+import { UNMETERED } from "../base/work.ts";
 import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Contested } from "./contenders.ts";
@@ -414,7 +416,8 @@ export class TransactionRun {
       const put = includes(span, name) && this.#writes.get(name);
       if (!put) return [];
       const read = () => entryOf(name, put);
-      return selection.positionsInIndex(name, toBytes(put.value))
+      const record = { key: name, value: toBytes(put.value) };
+      return allSteps(selection.positionsInIndex(record, UNMETERED))
         .map((position) => ({ position, name, read }));
     };
     const id = JSON.stringify(toIndex(query.index, prefix));

@@ -7,15 +7,10 @@
  */
 
 import { type Encoded, mapErrors } from "../base/bytes.ts";
-import { isOneKey, type KeyRange } from "../store/range.ts";
+import type { KeyRange } from "../store/range.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type { Request } from "../store/command.ts";
-import {
-  type Access,
-  findIn,
-  type Footprint,
-  largestSum,
-} from "../store/footprint.ts";
+import { type Access, findIn, type Footprint } from "../store/footprint.ts";
 import {
   checkRequest,
   commandOf,
@@ -26,8 +21,7 @@ import { checkTimeZones } from "../store/operations/queue.ts";
 import { checkWrite, printable } from "../store/validate.ts";
 import type { Settings } from "../base/config.ts";
 import type { TimeZones } from "../base/time_zone.ts";
-import { LIMITS } from "../base/limits.ts";
-import { attemptText, DkvError, hasClass, hasCode } from "../base/errors.ts";
+import { attemptText, DkvError } from "../base/errors.ts";
 import {
   Admission,
   type AdmissionOptions,
@@ -57,16 +51,12 @@ import type { MessageWaiters } from "../cluster/group/message_waiters.ts";
 import type { QueueSignals } from "../cluster/group/queue_signals.ts";
 import type { ReadGate, WaitingReader } from "../cluster/group/read_gate.ts";
 import { gateOf, type ReadableReplica, sharedCatchUp, waitAt } from "./gate.ts";
-import {
-  ENTRY_BYTES,
-  ReadService,
-  type ResponseOptions,
-  returnedBytes,
-} from "./read_service.ts";
+import { ReadService, type ResponseOptions } from "./read_service.ts";
 import {
   type MaintainedReplica,
   ReplicaMaintenance,
 } from "./replica_maintenance.ts";
+import { WriteQueue, type WrittenReplica } from "./write_queue.ts";
 
 /** What handlers may use of a replica directly: nothing here reads or writes keys. */
 export interface ReplicaHandle {
@@ -98,18 +88,11 @@ interface ServedReplica extends ParallelReader {
     | "revision"
     | "state"
     | "restore"
-    | "sessions"
     | "eventHistory"
-    | "valueBytesOf"
-    | "ownership"
   >;
   readonly configuration: Configuration;
   readonly watchers: Pick<Watchers, "add">;
   readonly divergence: DkvError | null;
-  readonly requests: {
-    /** Copies the values of the request before it returns. */
-    propose(request: Request, waiter: WriteWaiter): void;
-  };
   useQuota(quota: Pick<QuotaCheck, "isUsedUp">): void;
 }
 
@@ -139,8 +122,6 @@ export interface ReplicaStatus {
   readonly hash: number;
   readonly isLearner: boolean;
 }
-
-const NO_CHANGE: Footprint = { type: "inspectData" };
 
 /** The options of a watch that gets all events, without previous entries, and always has room. */
 const PLAIN = {
@@ -173,16 +154,12 @@ export class KeyValueService {
   /** Null for `default`, whose id changes while its replica is open. */
   readonly #databaseId: string | null;
   readonly #isSharded: boolean;
-  /**
-   * For each client whose writes wait for memory, resolves when the last of them has been proposed.
-   * A later write that depends on them waits, too: if it reached the log first, the store would
-   * refuse it with OUT_OF_ORDER.
-   */
-  readonly #waitingWrites = new Map<string, Promise<void>>();
+  readonly #writes: WriteQueue;
 
   constructor(
     group:
       & ServedReplica
+      & WrittenReplica
       & ReplicaHandle
       & AdmittingReplica
       & ReadableReplica
@@ -216,6 +193,11 @@ export class KeyValueService {
     });
     this.catchUp = sharedCatchUp(gate);
     this.readQueue = queue;
+    this.#writes = new WriteQueue(group, {
+      admission,
+      quota: this.quota,
+      readQueue: queue,
+    });
     this.reads = new ReadService(gate, { queue, sample });
     this.maintenance = new ReplicaMaintenance(group, {
       gate,
@@ -361,109 +343,28 @@ export class KeyValueService {
       try {
         return this.#propose(request, footprint, waiter);
       } catch (error) {
-        settle(this.#earlierResult(waiter, error));
+        settle(this.#writes.earlierResult(waiter, error));
         return true;
       }
     }
     // This node's state may be stale, and the user or the permission new. Catch up before refusing.
     this.admit(footprint, { caller, timeoutMs })
       .then(() => this.#propose(request, footprint, waiter))
-      .catch((error) => settle(this.#earlierResult(waiter, error)))
+      .catch((error) => settle(this.#writes.earlierResult(waiter, error)))
       .catch(settle);
     return false;
   }
 
-  /**
-   * Call when a write is refused. If it is the retry of a write that was applied, this returns the
-   * result of that first attempt. The refusal would wrongly tell the client that nothing was
-   * changed: the first attempt may itself have filled the quota, or its permission may have been
-   * revoked since.
-   *
-   * @throws the refusal, if there is no such result
-   */
-  #earlierResult({ writeId }: WriteWaiter, refusal: unknown): Result {
-    const mayBeRetry = writeId !== null && this.#group.divergence === null &&
-      (hasClass(refusal, "full") ||
-        hasCode(refusal, "PERMISSION_DENIED"));
-    const result = mayBeRetry && this.#group.store.sessions.resultOf(writeId);
-    if (result) return result;
-    throw refusal;
-  }
-
-  /**
-   * Proposes a write, after reserving its room in the quota, and memory for the entries that it
-   * returns. Both are released when the write ends. The store applies many writes at once and can't
-   * wait for memory then, so a write waits here, in the queue of the reads, until there is enough.
-   * Returns false if the write waits.
-   */
+  /** Returns false if the write waits. */
   #propose(
     checked: Request,
     footprint: Footprint,
     waiter: WriteWaiter,
   ): boolean {
-    const { writeId, caller, timeoutMs, deferReads } = waiter;
     if (this.#isSharded) findIn(footprint, this.#checkSharded);
-    const request = this.admission.withPermissions(checked, caller);
-    // The write of a client that has missed a split needs no room: the store will refuse it. If a
-    // full quota refused it first, the client would never learn of the split.
-    const isStale = this.#group.store.ownership.isStale(caller);
-    const releaseQuota = this.quota.checkWrite(isStale ? NO_CHANGE : footprint);
-    const bytes = deferReads ? 0 : Math.min(
-      largestSum(footprint, this.#reservedBytes),
-      LIMITS.responseBytesMax,
-    );
-    const ahead = writeId?.after && this.#waitingWrites.get(writeId.client);
-    if (releaseQuota === null && bytes === 0 && !ahead) {
-      this.#group.requests.propose(request, waiter);
-      return true;
-    }
-    const startMs = performance.now();
-    let heldBytes = 0;
-    const settle = (outcome: Result | Error) => {
-      releaseQuota?.();
-      this.readQueue.resources.unsentRangeBytes.release(heldBytes);
-      waiter.settle(outcome);
-    };
-    const propose = () => {
-      heldBytes = bytes;
-      const leftMs = timeoutMs && timeoutMs - (performance.now() - startMs);
-      try {
-        const own = { writeId, caller, timeoutMs: leftMs, deferReads, settle };
-        this.#group.requests.propose(request, own);
-      } catch (error) {
-        settle(error as Error);
-      }
-    };
-    const reserve = () =>
-      bytes > 0 ? this.readQueue.reserve(bytes, waiter) : null;
-    const waiting = ahead ? ahead.then(reserve) : reserve();
-    if (waiting === null) {
-      propose();
-      return true;
-    }
-    const client = writeId?.client ?? "";
-    const proposed: Promise<void> = waiting.then(propose, settle).then(() => {
-      const isLast = this.#waitingWrites.get(client) === proposed;
-      if (isLast) this.#waitingWrites.delete(client);
-    });
-    this.#waitingWrites.set(client, proposed);
-    return false;
+    const request = this.admission.withPermissions(checked, waiter.caller);
+    return this.#writes.add(request, footprint, waiter);
   }
-
-  /** The memory for the entries that a write returns, and for the values that it copies. */
-  readonly #reservedBytes = (access: Access): number => {
-    const { store } = this.#group;
-    if (access.type === "store" && access.from !== undefined) {
-      const isAppend = access.from === access.key;
-      return store.valueBytesOf(access.from) + (isAppend ? ENTRY_BYTES : 0);
-    }
-    if (access.type !== "return") return 0;
-    const { range, keysOnly } = access.selection;
-    const knownBytes = !keysOnly && isOneKey(range)
-      ? store.valueBytesOf(range.start)
-      : 0;
-    return Math.max(knownBytes, returnedBytes(access));
-  };
 
   /**
    * Refuses what no sharded database can do. The store checks which shard owns a key, when it

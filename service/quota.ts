@@ -27,7 +27,11 @@ import {
 } from "../store/footprint.ts";
 import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
 import { isOneKey } from "../store/range.ts";
-import type { GrowthOf } from "../store/indexes/growth.ts";
+import {
+  type GrowthOf,
+  noGrowth,
+  type Prediction,
+} from "../store/indexes/growth.ts";
 import type { Store } from "../store.ts";
 import { RequestBuckets } from "./request_buckets.ts";
 
@@ -40,10 +44,12 @@ export interface QuotaCheckOptions {
     CatalogueReader,
     "epoch" | "alarms" | "database"
   >;
-  readonly store: () => Pick<
-    Store,
-    "has" | "valueBytesOf" | "quotaKeys" | "indexGrowth"
-  >;
+  readonly store: () =>
+    & Pick<
+      Store,
+      "has" | "valueBytesOf" | "quotaKeys" | "indexGrowth"
+    >
+    & { readonly queues: Pick<Store["queues"], "copiedBytes"> };
   /** The size of the data on disk. */
   readonly bytes: () => number;
   /** Whether the node has memory for more keys and versions. Default: it always has. */
@@ -53,6 +59,16 @@ export interface QuotaCheckOptions {
   /** Default: the real time. */
   readonly nowMs?: () => number;
 }
+
+/** What {@linkcode QuotaCheck.checkWrite} can't tell from a footprint. */
+export interface WriteFacts {
+  /** The result of {@linkcode QuotaCheck.predictionOf}, unless that is null. */
+  readonly growthOf?: GrowthOf | undefined;
+  /** True if the write has been counted as a request before. */
+  readonly isRepeated?: boolean;
+}
+
+const NO_FACTS: WriteFacts = {};
 
 export class QuotaCheck {
   readonly #options: QuotaCheckOptions;
@@ -86,6 +102,11 @@ export class QuotaCheck {
     return this.#limits.bytes;
   }
 
+  /** The room that the writes in flight may take. */
+  get reserved(): { keys: number; bytes: number } {
+    return { keys: this.#pendingKeys, bytes: this.#pendingBytes };
+  }
+
   /** True if the database has a limit of requests per second. */
   get limitsRate(): boolean {
     this.#update();
@@ -115,6 +136,14 @@ export class QuotaCheck {
     this.#takeToken();
   }
 
+  /** The prediction whose result {@linkcode checkWrite} needs; null if it needs none. */
+  predictionOf(footprint: Footprint): Prediction | null {
+    this.#update();
+    const { bytes, keys } = this.#limits;
+    if (bytes + keys === 0 || !someOf(footprint, needsRoom)) return null;
+    return this.#options.store().indexGrowth(footprint);
+  }
+
   /**
    * Counts a write, and reserves room for it. Returns a function to call when the write has ended,
    * or null if nothing was reserved. A write that needs no room, such as a delete, is possible even
@@ -122,7 +151,10 @@ export class QuotaCheck {
    *
    * @throws {DkvError} QUOTA_EXCEEDED
    */
-  checkWrite(footprint: Footprint): (() => void) | null {
+  checkWrite(
+    footprint: Footprint,
+    { growthOf = noGrowth, isRepeated = false }: WriteFacts = NO_FACTS,
+  ): (() => void) | null {
     this.#update();
     if (this.#hasAlarm && someOf(footprint, needsRoom)) {
       throw new DkvError("QUOTA_EXCEEDED", ALARM_TEXT);
@@ -130,12 +162,12 @@ export class QuotaCheck {
     this.#checkMemory(footprint);
     const { bytes, keys, requestsPerSecond } = this.#limits;
     if (bytes + keys + requestsPerSecond === 0) return null;
-    if (!someOf(footprint, isExempt)) this.#takeToken();
-    if (!someOf(footprint, needsRoom)) return null;
+    if (!isRepeated && !someOf(footprint, isExempt)) this.#takeToken();
     if (bytes + keys === 0) return null;
-    const growthOf = this.#options.store().indexGrowth(footprint);
-    const newKeys = keys && this.#checkKeys(footprint, growthOf);
-    const newBytes = bytes && this.#checkBytes(footprint, growthOf);
+    const needed = withOptionalParts(footprint);
+    if (!someOf(needed, needsRoom)) return null;
+    const newKeys = keys && this.#checkKeys(needed, growthOf);
+    const newBytes = bytes && this.#checkBytes(needed, growthOf);
     this.#pendingKeys += newKeys;
     this.#pendingBytes += newBytes;
     return () => {
@@ -230,7 +262,13 @@ export class QuotaCheck {
     const store = this.#options.store();
     let added = largestSum(footprint, (access) => growthOf(access).addedBytes);
     for (const access of accessesOf(footprint)) {
-      if (access.type === "useQueue") added += access.addedBytes;
+      if (access.type === "useQueue") {
+        const { queue, addedBytes, copies } = access;
+        added += addedBytes;
+        if (copies !== undefined) {
+          added += store.queues.copiedBytes(queue, copies);
+        }
+      }
       if (access.type !== "store") continue;
       const { key, valueBytes, rewritesValue } = access;
       const from = rewritesValue ? key : access.from;
@@ -260,6 +298,25 @@ export class QuotaCheck {
     const text = `Database ${database} has reached its quota: ${what}`;
     return new DkvError("QUOTA_EXCEEDED", text);
   }
+}
+
+/**
+ * A single failure of a job, or change of a queue's settings, needs no room, so that a full
+ * database can be managed. But a transaction with several of them needs room for all.
+ */
+function withOptionalParts(footprint: Footprint): Footprint {
+  const parts = accessesOf(footprint).flatMap((access) =>
+    access.type === "useQueue" && access.optionalBytes
+      ? {
+        ...access,
+        addedBytes: access.optionalBytes,
+        addedKeys: access.optionalKeys ?? 0,
+      }
+      : []
+  );
+  return parts.length > 1
+    ? { type: "all", parts: [footprint, ...parts] }
+    : footprint;
 }
 
 /**

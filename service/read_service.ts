@@ -8,6 +8,7 @@
  *   queryIndex   one page of an index
  *   readNow      a small result, computed at once
  *   read         a result of bounded size, computed in steps
+ *   readQueues   the same, for queues
  *   list         any number of pages, at the pace of the client
  *   respond      one encoded response of any size, sent in pieces
  * ```
@@ -20,6 +21,7 @@
 import { allPieces, type Encoded, type Parts } from "../base/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
 import { allSteps, type Steps } from "../base/scheduler.ts";
+import { stepsOf } from "../base/work.ts";
 import {
   type Consistency,
   keyAccess,
@@ -52,11 +54,7 @@ import {
   type ReadPoint,
   type StoredEntry,
 } from "../store/range.ts";
-import {
-  queryIndex,
-  recordsAccess,
-  stepsOf,
-} from "../store/reads/index_query.ts";
+import { queryIndex, recordsAccess } from "../store/reads/index_query.ts";
 import { query } from "../store/operations/read_only_transaction.ts";
 import type { RangeReader } from "../store/reads/range_read.ts";
 import {
@@ -68,7 +66,7 @@ import {
 } from "../store/result.ts";
 import type { CallOptions } from "./admission.ts";
 import { waitAt } from "./gate.ts";
-import type { ReadQueue } from "./read_queue.ts";
+import { type ReadQueue, WAIT_MS_MAX } from "./read_queue.ts";
 import type { Sample } from "./top.ts";
 
 export interface ReadOptions extends CallOptions, Consistency {}
@@ -101,7 +99,7 @@ export const ENTRY_BYTES = 64 * 1024;
  * How many entries of an index a query may visit without asking the queue for time. Thousands of
  * such queries can run back to back.
  */
-const ENTRIES_AT_ONCE = 32;
+const ENTRIES_AT_ONCE = 40;
 /** How many entries a query visits in each step. A full page takes a little fewer. */
 const ENTRIES_PER_STEP = 1.2 * LIMITS.listPageEntries;
 
@@ -257,6 +255,31 @@ export class ReadService {
       .finally(end);
   }
 
+  /**
+   * Like {@linkcode read}, but no step runs while a transaction has changed only a part of its
+   * queues. The read then begins again at the gate, which waits for the end of that transaction.
+   */
+  async readQueues<T extends object>(
+    access: Footprint,
+    options: StepOptions<T>,
+    begin: (views: Views) => Steps<T>,
+  ): Promise<T> {
+    const startMs = performance.now();
+    const bytesOf = (result: T | null) =>
+      (result && options.bytesOf?.(result)) ?? 0;
+    for (let { timeoutMs } = options;;) {
+      const call = { ...options, timeoutMs, bytesOf };
+      const result = await this.read(
+        access,
+        call,
+        (views) => outsideTransactions(begin(views), views),
+      );
+      if (result !== null) return result;
+      timeoutMs = (options.timeoutMs ?? WAIT_MS_MAX) -
+        (performance.now() - startMs);
+    }
+  }
+
   /** Runs a transaction that can't change anything. It needs no log entry and no write id. */
   query(
     request: TransactRequest,
@@ -267,7 +290,8 @@ export class ReadService {
     return this.read(
       options.footprint,
       { ...options, isSnapshot, bytesOf: resultBytes },
-      ({ keys: view }) => query(request, { view, responseBytesMax }),
+      ({ keys: view }) =>
+        query(request, { view, responseBytesMax, workMax: LIMITS.readWorkMax }),
     );
   }
 
@@ -440,6 +464,19 @@ export class ReadService {
     await waitAt(this.#gate, access, options);
     return this.#gate.open(access, options);
   }
+}
+
+/** Runs the steps of a read of queues. Gives up, with null, if a transaction is changing queues. */
+function* outsideTransactions<T>(
+  steps: Steps<T>,
+  views: Views,
+): Steps<T | null> {
+  while (!views.queues.isInTransaction) {
+    const step = steps.next();
+    if (step.done) return step.value;
+    yield;
+  }
+  return null;
 }
 
 /** The memory to expect for the entries that an access puts into a result. */

@@ -9,9 +9,10 @@
 import { compareBytes } from "../base/byte_order.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
+import { WORK, workToRead } from "../base/work.ts";
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
-import { rangesOf } from "../proto/formats/index_selection.ts";
 import type { Compare, QueriedRange } from "../proto/generated/kvstore.ts";
+import type { CommandBudget } from "./command_budget.ts";
 import type { Access } from "./footprint.ts";
 import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
@@ -20,19 +21,21 @@ import type { Pace } from "./pace.ts";
 import { recordsAccess } from "./reads/index_query.ts";
 import { keyAfter, type KeyRange, type StoredEntry } from "./range.ts";
 
-/**
- * Reading this many bytes of a value takes about as long as comparing one key. So large values end
- * a step sooner.
- */
-const VALUE_BYTES_PER_KEY = 1024;
+/** The command that compares. `Execution` explains each member. */
+interface Comparing {
+  readonly mvcc: Pick<Mvcc, "read" | "visitUnnamed">;
+  readonly keys: { readonly pace: Pace };
+  readonly budget: Pick<CommandBudget, "meter" | "reserve">;
+  count(range: KeyRange): number;
+}
 
 /**
  * What a comparison knows of an existing key. The value is missing, because it is only read from
  * the disk if the comparison is about the value.
  */
-type Compared = Omit<StoredEntry, "value">;
+type Compared = Omit<StoredEntry, "key" | "value">;
 
-/** @throws {DkvError} KEY_EMPTY, MALFORMED, and the errors of an invalid query */
+/** @throws {DkvError} KEY_EMPTY, MALFORMED */
 export function checkCompare(compare: Compare): void {
   if (compare.queried) return checkQueried(compare, compare.queried);
   const { key, version, createRevision, modRevision, value, lease } = compare;
@@ -47,7 +50,7 @@ export function checkCompare(compare: Compare): void {
 
 function checkQueried(
   { key, end, relation }: Compare,
-  { range, count, revision }: QueriedRange,
+  { count, revision }: QueriedRange,
 ): void {
   if (key !== "" || end !== undefined || relation !== "equal") {
     throw new DkvError(
@@ -57,8 +60,6 @@ function checkQueried(
   }
   checkCount("count", count);
   checkRevision(revision);
-  // Without fields, only the state tells which values are valid. Others then compare as false.
-  if (range.index.fields.length > 0) rangesOf(range, range.index);
 }
 
 export function comparedRange({ key, end }: Compare): KeyRange {
@@ -69,7 +70,7 @@ export function compareAccess(compare: Compare): Access {
   const { value, queried } = compare;
   if (queried !== undefined) {
     const { range } = recordsAccess(queried.range.index);
-    return { type: "compare", range, value, keysMax: queried.count };
+    return { type: "compare", range, value };
   }
   return { type: "compare", range: comparedRange(compare), value };
 }
@@ -77,33 +78,34 @@ export function compareAccess(compare: Compare): Access {
 /** Compares the current version of a key; `record` is undefined if the key does not exist. */
 export function isTrue(
   compare: Compare,
-  record: KeyRecord | undefined,
-  { mvcc, pace }: { mvcc: Mvcc; pace: Pace },
+  record: Omit<KeyRecord, "key"> | undefined,
+  { mvcc, budget }: Comparing,
 ): boolean {
+  if (compare.value === undefined) return isTrueFor(compare, record);
   return isTrueFor(compare, record, () => {
-    pace.spend(1 + record!.valueBytes / VALUE_BYTES_PER_KEY);
-    return mvcc.read(record!.position).value;
+    const { key, value } = mvcc.read(record!.position);
+    budget.meter(workToRead(key.length + value.length));
+    return value;
   });
 }
 
 /**
  * True if a comparison holds for every key that exists in its range, or for the number of these
- * keys. It pauses whenever `pace` says that the step is over.
+ * keys.
  */
 export function* isTrueForAll(
   compare: Compare,
-  mvcc: Mvcc,
-  pace: Pace,
+  command: Comparing,
 ): Steps<boolean> {
+  const range = comparedRange(compare);
   if (compare.count !== undefined) {
-    return isTrueOfCount(compare, mvcc.count(comparedRange(compare), 0));
+    return isTrueOfCount(compare, command.count(range));
   }
   let result = isTrueFor(compare);
-  yield* mvcc.visitInSteps(
-    comparedRange(compare),
-    pace,
-    (record) => result = isTrue(compare, record, { mvcc, pace }),
-  );
+  yield* command.mvcc.visitUnnamed(range, command.keys.pace, (record) => {
+    command.budget.reserve(WORK.visit);
+    return result = isTrue(compare, record, command);
+  });
   return result;
 }
 

@@ -26,6 +26,7 @@ export function* deleteBatch(
     while (!keys.pace.take()) yield;
     bytes += mvcc.find(key)!.valueBytes;
     keys.delete(key, revision);
+    if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }
   return found.length;
 }

@@ -4,36 +4,37 @@
  * phase, the operations only "announce" what they will write and return:
  *
  * ```text
- *   1. the footprint               duplicate keys, ranges that are too large to compare
+ *   1. the footprint               duplicate keys
  *   2. `apply` of each operation   comparisons, unknown leases, invalid values
- *   3. the announced writes        duplicates in unique indexes
+ *   3. the announced writes        their entries in indexes, and duplicates among them
  *   4. the announced reads         invalid revisions, a result that is too large
  *   5. the changes and the reads, in order, which can't fail
  * ```
  *
  * So writes are checked before reads, as in etcd, and a transaction with several errors gets the
- * same error.
+ * same error. Steps 1 to 4 count all work in the budget (`command_budget.ts`), also for step 5.
  *
  * @module
  */
 
 import { DkvError } from "../base/errors.ts";
-import { allSteps, type Steps } from "../base/scheduler.ts";
+import type { Steps } from "../base/scheduler.ts";
+import { WORK, workToCount, workToRead } from "../base/work.ts";
 import type { Index } from "../proto/generated/kvstore.ts";
+import type { CommandBudget } from "./command_budget.ts";
 import { findDuplicateWrite } from "./duplicate_writes.ts";
 import {
-  accessesOf,
   type Footprint,
-  hasAccess,
   type Scan,
   scanOf,
   type Selection,
 } from "./footprint.ts";
 import type { Keys, KeyWrite } from "./keys.ts";
-import type { Mvcc } from "./mvcc.ts";
+import type { ListPage, Mvcc, ScanPart } from "./mvcc.ts";
 import type { StoreLimits } from "./limits.ts";
 import { hasOneShardKey, type Ownership } from "./ownership.ts";
-import type { Queues } from "./queues/queues.ts";
+import type { Work } from "./pace.ts";
+import type { QueueChange, Queues } from "./queues/queues.ts";
 import {
   isOneKey,
   isWithin,
@@ -42,13 +43,15 @@ import {
   needsAll,
   needsValues,
   overlap,
+  rangeAfter,
+  rangeOf,
   type RangeOperation,
   type RangeQuery,
   readOf,
   type StoredEntry,
 } from "./range.ts";
-import type { IndexSource, StepCounter } from "./reads/index_query.ts";
-import { RangeReader } from "./reads/range_read.ts";
+import type { IndexSource } from "./reads/index_query.ts";
+import { KEYS_PER_STEP, PAGE_BYTES, RangeReader } from "./reads/range_read.ts";
 import {
   ENTRY_OVERHEAD_BYTES,
   type ErrorResult,
@@ -87,7 +90,12 @@ const COUNTED_KEY_BYTES = 16;
 /** A command pauses after this many comparisons, checks and changes: a few milliseconds of work. */
 const ACTIONS_PER_STEP = 1000;
 /** Testing this many keys against a range takes about as long as deleting a key. */
-const RANGE_TESTS_PER_KEY = 50;
+const RANGE_TESTS_PER_KEY = 100;
+/**
+ * The price of reading a range at a past revision. Such a read also passes deleted keys, which
+ * can't be counted, because replicas forget them at different times.
+ */
+const PAST_RANGE_WORK = 5000;
 
 const NOTHING: Selected = { entries: [], count: 0, more: false, revision: 0 };
 const selectNothing = () => NOTHING;
@@ -103,8 +111,9 @@ export interface ExecutionNeeds {
   readonly limits: StoreLimits;
   readonly indexUpkeep: Pick<
     IndexUpkeep,
-    "hasIndexes" | "entriesOf" | "checkReady"
+    "hasIndexes" | "covering" | "storedTuples" | "checkReady"
   >;
+  readonly budget: CommandBudget;
   readonly ownership: Pick<Ownership, "currentFilter">;
 }
 
@@ -113,10 +122,10 @@ export class Execution {
   readonly keys: Keys;
   readonly queues: Queues;
   readonly limits: StoreLimits;
+  readonly budget: CommandBudget;
   /** The revision that the changes will get: one above the store's revision before the command. */
   readonly revision: number;
-  readonly #indexReader: IndexReader;
-  readonly #ownership: ExecutionNeeds["ownership"];
+  readonly #store: ExecutionNeeds;
   readonly #deferReads: boolean;
   readonly #selections: Selection[] = [];
   /**
@@ -131,10 +140,10 @@ export class Execution {
   #bytesLeft: number;
   /** The number of comparisons, checks and changes so far. */
   #actions = 0;
-  readonly #indexUpkeep: ExecutionNeeds["indexUpkeep"];
+
   /** The announced writes that matter for indexes; undefined as long as there are none. */
   #indexCheck: WriteCheck | undefined;
-  #queueChanges: (() => void)[] | undefined;
+  #queueChanges: QueueChange[] | undefined;
 
   constructor(
     store: ExecutionNeeds,
@@ -145,60 +154,19 @@ export class Execution {
     this.queues = store.queues;
     this.limits = store.limits;
     this.revision = store.mvcc.revision + 1;
-    this.#indexReader = store.indexReader;
-    this.#ownership = store.ownership;
+    this.budget = store.budget;
+    this.#store = store;
     this.#deferReads = deferReads;
-    this.#indexUpkeep = store.indexUpkeep;
     this.#bytesLeft = store.limits.responseBytesMax;
   }
 
-  /**
-   * Returns an error if a transaction writes a key twice, or compares too many keys, values or
-   * bytes. Otherwise returns null.
-   */
-  *checkTransaction(footprint: Footprint): Steps<ErrorResult | null> {
+  /** Returns an error if a transaction writes a key twice, otherwise null. */
+  checkTransaction(footprint: Footprint): ErrorResult | null {
     if (!this.#deferReads) this.#announced = { writes: new Map(), deletes: [] };
     const duplicate = findDuplicateWrite(footprint);
-    if (duplicate !== null) {
-      const text = `Transaction writes a key twice: ${
-        JSON.stringify(duplicate)
-      }`;
-      return errorResult("DUPLICATE_KEY", text);
-    }
-    if (!hasAccess(footprint, "compare")) return null;
-    let keys = 0;
-    let values = 0;
-    for (const access of accessesOf(footprint)) {
-      if (access.type !== "compare" || isOneKey(access.range)) continue;
-      const count = access.keysMax ?? this.mvcc.count(access.range, 0);
-      keys += count;
-      if (access.value !== undefined) values += count;
-    }
-    const refusal = (count: number, what: string, max: number) =>
-      count <= max ? null : errorResult(
-        "REQUEST_TOO_LARGE",
-        `The transaction compares ${count} ${what}, at most ${max}`,
-      );
-    return refusal(values, "values", this.limits.comparedValuesMax) ??
-      refusal(keys, "keys", this.limits.comparedKeysMax) ??
-      refusal(
-        yield* this.#comparedBytes(footprint),
-        "bytes",
-        this.limits.comparedValueBytesMax,
-      );
-  }
-
-  *#comparedBytes(footprint: Footprint): Steps<number> {
-    let bytes = 0;
-    const add = (
-      { key }: { key: Key },
-    ) => (bytes += this.mvcc.valueBytesOf(key), true);
-    for (const access of accessesOf(footprint)) {
-      if (access.type !== "compare" || access.value === undefined) continue;
-      if (isOneKey(access.range)) add({ key: access.range.start });
-      else yield* this.mvcc.visitInSteps(access.range, this.keys.pace, add);
-    }
-    return bytes;
+    if (duplicate === null) return null;
+    const text = `Transaction writes a key twice: ${JSON.stringify(duplicate)}`;
+    return errorResult("DUPLICATE_KEY", text);
   }
 
   /**
@@ -211,28 +179,28 @@ export class Execution {
   }
 
   /** What a read of an index needs. Such a read is only valid in the first phase. */
-  indexReads(): { indexSource: IndexSource; isStepOver: StepCounter } {
-    const { mvcc, keys: { pace } } = this;
+  indexSource(): IndexSource {
+    const { mvcc, indexReader } = this.#store;
     const point = mvcc.pointOf(0);
     return {
-      indexSource: {
-        point,
-        hiddenUntilMs: undefined,
-        readyIndex: (index) =>
-          this.#indexReader.findReady(index, point.revision),
-        scan: (range, options) => mvcc.scan(range, options),
-        countIfCurrent: (range, at) => mvcc.countIfCurrent(range, at),
-        values: (metas, at) => mvcc.values(metas, at),
-      },
-      isStepOver(entries) {
-        pace.spend(entries);
-        return !pace.take();
-      },
+      point,
+      hiddenUntilMs: undefined,
+      readyIndex: (index) => indexReader.findReady(index, point.revision),
+      scan: (range, options) => mvcc.scan(range, options),
+      countIfCurrent: (range, at) => mvcc.countIfCurrent(range, at),
+      values: (metas, at) => mvcc.values(metas, at),
     };
   }
 
+  /** Counts the current keys of a range, in the first phase. */
+  count(range: KeyRange): number {
+    const count = this.mvcc.count(range, 0);
+    this.budget.meter(workToCount(count));
+    return count;
+  }
+
   /**
-   * Notes that an operation will put a key, and checks the key, its lease and its indexes.
+   * Notes that an operation will put a key, and checks the key, its lease and its required indexes.
    * Returns the error if {@linkcode Execution.put} must not be called with this write, otherwise
    * null.
    */
@@ -242,11 +210,19 @@ export class Execution {
   ): ErrorResult | null {
     this.#announced?.writes.set(write.key, write);
     const error = this.keys.checkPut(write) ??
-      this.#indexUpkeep.checkReady(requiredIndexes);
+      this.#store.indexUpkeep.checkReady(requiredIndexes);
     if (error !== null) return error;
-    const entries = this.#indexUpkeep.entriesOf(write.key, write.value);
-    if (entries === null || "code" in entries) return entries;
-    return (this.#indexCheck ??= new WriteCheck()).addPut(entries);
+    const { key, value } = write;
+    this.budget.reserve(WORK.row);
+    const indexes = this.#store.indexUpkeep.covering(key);
+    if (indexes !== null) {
+      (this.#indexCheck ??= new WriteCheck(this.#store)).addPut({
+        key,
+        value,
+        indexes,
+      });
+    }
+    return null;
   }
 
   /** Makes an announced put, in the second phase. Returns the key's new version number. */
@@ -260,13 +236,13 @@ export class Execution {
    * and frees the unique values of the deleted records.
    */
   announceDelete(range: KeyRange): void {
-    if (this.#indexUpkeep.hasIndexes) {
-      (this.#indexCheck ??= new WriteCheck()).addDelete(range);
+    if (this.#store.indexUpkeep.hasIndexes) {
+      (this.#indexCheck ??= new WriteCheck(this.#store)).addDelete(range);
     }
-    this.#announced?.deletes.push({
-      range,
-      count: isOneKey(range) ? 1 : this.mvcc.count(range, 0),
-    });
+    if (this.#announced === null) return;
+    const count = isOneKey(range) ? 1 : this.mvcc.count(range, 0);
+    this.keys.pace.spend(workToCount(count));
+    this.#announced.deletes.push({ range, count });
   }
 
   /**
@@ -274,7 +250,7 @@ export class Execution {
    * first change. Returns a function that reads them. Call that function in the second phase, when
    * it sees the changes of the transaction's earlier operations.
    */
-  select(selection: Selection): () => Selected {
+  select(selection: Selection): () => Work<Selected> {
     this.#selections.push(this.#afterChanges(selection));
     return () => this.#read(selection);
   }
@@ -304,7 +280,7 @@ export class Execution {
       if (write !== undefined) subtract(write);
       return selection;
     }
-    this.keys.pace.spend((writes.size + deletes.length) / RANGE_TESTS_PER_KEY);
+    this.budget.meter((writes.size + deletes.length) / RANGE_TESTS_PER_KEY);
     for (const write of writes.values()) {
       if (isWithin(range, write.key)) subtract(write);
     }
@@ -320,11 +296,19 @@ export class Execution {
    * Like {@linkcode Execution.select}, for the entries that a write replaces or deletes. `range` is
    * false if the request doesn't ask for them.
    */
-  selectPrevious(range: KeyRange | false): () => Selected {
+  selectPrevious(range: KeyRange | false): () => Work<Selected> {
     if (!range) return selectNothing;
     const selection = scanOf(range);
     this.#selections.push(selection);
     return () => this.#read(selection);
+  }
+
+  /** Like {@linkcode Execution.selectPrevious}, for one key, which needs no steps. */
+  selectReplaced(key: Key | false): () => Selected {
+    if (key === false) return selectNothing;
+    const selection = scanOf(rangeOf(key));
+    this.#selections.push(selection);
+    return () => this.#readAtOnce(selection);
   }
 
   /**
@@ -333,7 +317,7 @@ export class Execution {
    * of a transaction: all other reads in the log have one shard key.
    */
   mayReturnForeign(range: KeyRange): boolean {
-    return !this.#deferReads && this.#ownership.currentFilter !== null &&
+    return !this.#deferReads && this.#store.ownership.currentFilter !== null &&
       !hasOneShardKey(range);
   }
 
@@ -343,7 +327,7 @@ export class Execution {
    */
   *readOwned(range: KeyRange): Steps<Selected | ErrorResult> {
     const { mvcc, keys: { pace } } = this;
-    const isOwned = this.#ownership.currentFilter!;
+    const isOwned = this.#store.ownership.currentFilter!;
     const owned: Key[] = [];
     let error: ErrorResult | null = null;
     yield* mvcc.visitInSteps(range, pace, ({ key, valueBytes }) => {
@@ -353,34 +337,35 @@ export class Execution {
       return error === null;
     });
     if (error !== null) return error;
-    const entries = owned.map((key) => mvcc.get(key, 0)!);
+    const entries: StoredEntry[] = [];
+    for (const key of owned) {
+      if (this.budget.meter(WORK.row)) yield;
+      entries.push(mvcc.get(key, 0)!);
+    }
     return { ...NOTHING, entries, revision: mvcc.revision };
   }
 
   /**
    * Postpones a change of queues until {@linkcode Execution.finishQueues}, which copies what
-   * `change` returns into `result`. Messages have no history in which readers could skip the
-   * changes of a paused transaction, so they must change after its last pause.
+   * `change` returns into `result`. Readers of queues wait while messages change, so these changes
+   * come last, and together. `work` is the most that the change does, apart from removals.
    */
   changeQueues<Result extends OperationResult>(
     result: Result,
-    change: (queues: Queues) => object,
+    { work, change }: { work: number; change: QueueChange["change"] },
   ): () => Result {
-    (this.#queueChanges ??= []).push(() =>
-      Object.assign(result, change(this.queues))
-    );
+    this.budget.reserve(work);
+    (this.#queueChanges ??= []).push({ result, change });
     return () => result;
   }
 
-  /**
-   * Makes the postponed changes of queues. Call it after all other changes. Returns false if the
-   * transaction has no operations on queues.
-   */
-  finishQueues(): boolean {
-    if (this.#queueChanges === undefined) return false;
-    this.queues.writer.begin(this.revision);
-    for (const change of this.#queueChanges) change();
-    return true;
+  get changesQueues(): boolean {
+    return this.#queueChanges !== undefined;
+  }
+
+  /** Makes the postponed changes of queues. Call it after all other changes. */
+  finishQueues(): Steps<void> {
+    return this.queues.changeTogether(this.#queueChanges ?? [], this.revision);
   }
 
   /**
@@ -389,6 +374,7 @@ export class Execution {
    * huge values.
    */
   spend(bytes: number): ErrorResult | null {
+    this.budget.meter(bytes * WORK.writtenByte);
     this.#bytesLeft -= bytes;
     return this.#bytesLeft < 0 ? responseTooLarge(this.limits) : null;
   }
@@ -400,15 +386,16 @@ export class Execution {
 
   /**
    * The error if the announced writes together would break a unique index, or if the announced
-   * entries are too large or cannot be read. Otherwise null.
+   * entries are too large or cannot be read. Otherwise null. `failure` is the error of the last
+   * operation, if it has failed. An earlier value that an index refuses goes before that error.
    */
-  *checkAnnounced(): Steps<ErrorResult | null> {
-    if (this.#indexCheck !== undefined) {
-      // A large record has just been parsed, and its change will parse its old value.
-      if (this.mustPause()) yield;
-      const duplicate = yield* this.#indexCheck.findDuplicate(this.mvcc, this);
-      if (duplicate !== null) return duplicate;
-    }
+  *checkAnnounced(failure: ErrorResult | null): Steps<ErrorResult | null> {
+    const check = this.#indexCheck;
+    const refusal = check === undefined
+      ? failure
+      : (yield* check.computeEntries()) ?? failure ??
+        (yield* check.findDuplicate());
+    if (refusal !== null) return refusal;
     for (const selection of this.#selections) {
       if (this.mustPause()) yield;
       const isRange = "countOnly" in selection;
@@ -416,7 +403,9 @@ export class Execution {
       if (error !== null) return error;
       if (this.#deferReads) continue;
       const tooLarge = this.spend(
-        isRange ? this.#rangeCost(selection) : this.#scanBytes(selection, 0),
+        yield* isRange
+          ? this.#rangeCost(selection)
+          : this.#scanBytes(selection, 0),
       );
       if (tooLarge !== null) return tooLarge;
     }
@@ -440,11 +429,15 @@ export class Execution {
    * without returning it: to sort, to filter, or to count the keys of a past revision. This number
    * decides whether the command fails, so all replicas and releases must compute it alike.
    */
-  #rangeCost(operation: RangeOperation): number {
+  *#rangeCost(operation: RangeOperation): Steps<number> {
     const { range, revision, limit, keysOnly, countOnly } = operation;
     const isPast = revision !== 0 && revision !== this.mvcc.revision;
-    const counted = isPast ? this.mvcc.count(range, revision) : 0;
-    const bytes = countOnly ? 0 : this.#scanBytes({
+    const current = this.count(range);
+    if (isPast && !isOneKey(range)) {
+      this.budget.reserve(PAST_RANGE_WORK + current * WORK.lookup);
+    }
+    const counted = isPast ? yield* this.#countAt(range, revision) : 0;
+    const bytes = countOnly ? 0 : yield* this.#scanBytes({
       range,
       limit: limit === 0 || needsAll(operation) ? 0 : limit + 1,
       keysOnly: keysOnly && !needsValues(operation),
@@ -453,34 +446,112 @@ export class Execution {
     return Math.max(bytes, counted * COUNTED_KEY_BYTES);
   }
 
-  /** The size of the entries at a revision; Infinity if they don't fit into the result. */
-  #scanBytes(scan: Scan, revision: number): number {
-    const { range, limit, keysOnly, reverse } = scan;
-    const bytesMax = this.#bytesLeft;
-    const options = { revision, limit, keysOnly, reverse, bytesMax };
-    const { entries, more } = this.mvcc.list(range, options);
-    const isAll = !more || limit > 0 && entries.length === limit;
-    return isAll ? sumBytes(entries) : Infinity;
+  *#countAt(range: KeyRange, revision: number): Steps<number> {
+    const operation = readOf(range, { revision, countOnly: true });
+    const { count } = yield* this.#newReader().select({
+      operation,
+      at: { revision },
+    });
+    return count;
   }
 
-  #read(selection: Selection): Selected {
-    const { mvcc, mvcc: { revision } } = this;
+  /** The size of the entries at a revision. It stops when they no longer fit into the result. */
+  *#scanBytes(scan: Scan, revision: number): Steps<number> {
+    const { keysOnly, reverse } = scan;
+    const at = this.mvcc.pointOf(revision);
+    let left = scan.limit || Infinity;
+    let bytes = 0;
+    for (let rest: KeyRange | null = scan.range; rest !== null && left > 0;) {
+      const keysMax = Math.min(left, KEYS_PER_STEP);
+      const part: ScanPart = this.mvcc.scan(rest, { at, keysMax, reverse });
+      for (const { key, valueBytes } of part.metas) {
+        this.budget.reserve(WORK.row);
+        bytes += ENTRY_OVERHEAD_BYTES + key.length +
+          (keysOnly ? 0 : valueBytes);
+        if (bytes > this.#bytesLeft) return bytes;
+      }
+      left -= part.count;
+      rest = part.rest;
+      if (this.keys.pace.meter(part.visited)) yield;
+    }
+    return bytes;
+  }
+
+  /** The reads need no size limit: `checkAnnounced` has already checked that their entries fit. */
+  #read(selection: Selection): Work<Selected> {
+    if (this.#deferReads) return this.#readAtOnce(selection);
+    if ("countOnly" in selection) return this.#readRange(selection);
+    return isOneKey(selection.range)
+      ? this.#readAtOnce(selection)
+      : this.#readPages(selection);
+  }
+
+  /** Reads one key, or defers any read. */
+  #readAtOnce(selection: Selection): Selected {
+    const { revision } = this.mvcc;
     if (this.#deferReads) {
       return { ...NOTHING, revision, deferred: this.#queryOf(selection) };
     }
-    if ("countOnly" in selection) {
-      // This read needs no size limit: `checkAnnounced` has already checked that its entries fit.
-      const steps = new RangeReader(() => mvcc).select(
-        this.#queryOf(selection),
-      );
-      const { count, more, pages } = allSteps(steps);
-      return { entries: [...pages()].flat(), count, more, revision };
+    const { range, keysOnly } = selection;
+    const { entries } = this.#page({
+      range,
+      keysOnly,
+      limit: 1,
+      reverse: false,
+    });
+    return { entries, count: 0, more: false, revision };
+  }
+
+  *#readRange(operation: RangeOperation): Steps<Selected> {
+    const { count, more, pages } = yield* this.#newReader().select(
+      this.#queryOf(operation),
+    );
+    const entries: StoredEntry[] = [];
+    for (const page of pages()) {
+      entries.push(...page);
+      // A page at a past revision may have passed a whole step's keys, and found few.
+      const keys = operation.revision === 0 ? page.length : KEYS_PER_STEP;
+      if (this.keys.pace.meter(keys + workToRead(sumBytes(page)))) yield;
     }
-    const { range, limit, keysOnly, reverse } = selection;
-    const bytesMax = this.limits.responseBytesMax;
-    const options = { revision: 0, limit, keysOnly, reverse, bytesMax };
-    const { entries, more } = mvcc.list(range, options);
-    return { entries, count: 0, more, revision };
+    return { entries, count, more, revision: this.mvcc.revision };
+  }
+
+  *#readPages({ range, limit, keysOnly, reverse }: Scan): Steps<Selected> {
+    const entries: StoredEntry[] = [];
+    while (true) {
+      const left = (limit || Infinity) - entries.length;
+      const page = this.#page({
+        range,
+        limit: Math.min(left, KEYS_PER_STEP),
+        keysOnly,
+        reverse,
+      });
+      entries.push(...page.entries);
+      const { more, revision } = page;
+      if (!more || entries.length === limit) {
+        return { entries, count: 0, more, revision };
+      }
+      range = rangeAfter(range, { entries: page.entries, reverse });
+      if (this.keys.pace.isOverdrawn) yield;
+    }
+  }
+
+  #page({ range, limit, keysOnly, reverse }: Scan): ListPage {
+    const page = this.mvcc.list(range, {
+      revision: 0,
+      limit,
+      keysOnly,
+      reverse,
+      bytesMax: PAGE_BYTES,
+    });
+    this.keys.pace.spend(
+      page.entries.length + sumBytes(page.entries) * WORK.readByte,
+    );
+    return page;
+  }
+
+  #newReader(): RangeReader {
+    return new RangeReader(() => this.mvcc);
   }
 
   /**

@@ -35,8 +35,6 @@ export type Access =
     readonly range: KeyRange;
     /** Undefined if the values of the keys aren't compared. */
     readonly value: Uint8Array | undefined;
-    /** Set if an index selects the keys to compare: how many they are at most. */
-    readonly keysMax?: number;
   }
   /** Read and write any entries of a Deno KV database. */
   | { readonly type: "useDenoKv"; readonly database: string }
@@ -47,14 +45,20 @@ export type Access =
     /**
      * The most that a new message, schedule, listener, result or progress writes; 0 if the
      * request adds none. Besides that, a change writes only small records: for its queue, for its
-     * listener, and for each message that it moves. A new message may also get the default backoff
-     * of its queue.
+     * listener, and for each message that it moves. A new message also gets what it `copies`.
      */
     readonly addedBytes: number;
     /** What the addition counts as in a quota of keys; absent for nothing. */
     readonly addedKeys?: number;
+    /**
+     * Set for a new message, which may copy the default backoff of its queue. Unless it is empty,
+     * it names the schedule whose stored message is copied, too.
+     */
+    readonly copies?: string;
     /** What the request writes only if the disk and the quota have room, such as whole errors. */
     readonly optionalBytes?: number;
+    /** Like `optionalBytes`, for the keys of new settings. */
+    readonly optionalKeys?: number;
     /**
      * True if such changes can go on for ever without a new message, as the failures and retries of
      * a job can. The queue doesn't grow, but its history does.

@@ -10,12 +10,14 @@ import { assert } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
+import { WORK } from "../base/work.ts";
 import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
 import {
   isDeadline,
   isLease,
   leaseOfDeadline,
 } from "../proto/formats/deadline.ts";
+import { mayBeRecord } from "../proto/formats/record_fields.ts";
 import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
@@ -90,6 +92,19 @@ export class Keys {
   /** The Unix time of the log entry that is being applied. */
   get wallTimeMs(): number {
     return this.#state.wallTimeMs;
+  }
+
+  /** True if records have changed, and their entries in indexes haven't followed yet. */
+  get hasUpkeep(): boolean {
+    return this.#indexes.isPending;
+  }
+
+  /**
+   * Changes the entries of the records that have changed. It must end before the next revision
+   * begins, and before anything reads an index. The store calls it after each command.
+   */
+  finishUpkeep(): Steps<void> {
+    return this.#indexes.finish();
   }
 
   /** Returns the changes since the last call, in order. */
@@ -185,24 +200,24 @@ export class Keys {
    * shard. Returns the number of deleted keys.
    */
   *deleteRange(range: KeyRange, revision: number): Steps<number> {
+    if (this.hasUpkeep) yield* this.finishUpkeep();
     const isOwned = this.#ownership.currentFilter;
     let deleted = 0;
-    const indexed: KeyRecord[] = [];
+    let last = range.start;
     const visit = (record: KeyRecord): boolean => {
       if (isOwned !== null && !isOwned(record.key)) return true;
       deleted++;
-      if (this.#indexes.covers(record.key)) indexed.push(record);
-      else this.deleteRecord(record, revision);
-      return indexed.length === 0;
+      last = record.key;
+      this.deleteRecord(record, revision);
+      return !this.hasUpkeep;
     };
     // Deleting an indexed record also deletes its entries, and a visit must not change other keys.
     // So the visit stops at each such record, and begins again after it.
     for (let rest = range;;) {
       yield* this.#mvcc.visitInSteps(rest, this.pace, visit);
-      const record = indexed.pop();
-      if (record === undefined) return deleted;
-      this.deleteRecord(record, revision);
-      rest = { start: keyAfter(record.key), end: range.end };
+      if (!this.hasUpkeep) return deleted;
+      yield* this.finishUpkeep();
+      rest = { start: keyAfter(last), end: range.end };
     }
   }
 
@@ -232,6 +247,7 @@ export class Keys {
         "A lease has a key that isn't attached to it",
       );
       this.#deleteDetached(record, { revision, isExpired });
+      if (this.hasUpkeep) yield* this.finishUpkeep();
       if (isBookkeeping(key)) this.#endedBookkeeping.push(record);
       if (isOwned === null || isOwned(key)) deleted++;
     }
@@ -250,6 +266,7 @@ export class Keys {
       while (!this.pace.take()) yield;
       const record = this.#mvcc.nextToExpire;
       this.#deleteDetached(record, { revision, isExpired: true });
+      if (this.hasUpkeep) yield* this.finishUpkeep();
       if (isBookkeeping(record.key)) this.#endedBookkeeping.push(record);
     }
   }
@@ -259,13 +276,13 @@ export class Keys {
    * JSON objects. The write may still replace a record that has entries.
    */
   #withoutEntries({ key, value }: KeyWrite): RecordEntries | null {
-    const entries = this.#indexes.entriesOf(key, value);
-    if (entries === null) return null;
+    const indexes = this.#indexes.covering(key);
+    if (indexes === null) return null;
     assert(
-      "tuples" in entries && entries.tuples.every(({ length }) => length === 0),
+      !mayBeRecord(value),
       "An indexed record was written without a check of its indexes",
     );
-    return entries;
+    return { key, indexes, tuples: [] };
   }
 
   /** The lease or the deadline that a key has after a write. */
@@ -311,5 +328,6 @@ export class Keys {
     if (event.lease !== 0n) digest.bigint(event.lease);
     digest.bytes(event.value);
     this.#events.push(event);
+    this.pace.spend((event.key.length + event.value.length) * WORK.writtenByte);
   }
 }

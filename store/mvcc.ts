@@ -12,6 +12,7 @@
 import { assert, DkvError } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
+import { WORK } from "../base/work.ts";
 import { isDeadline, leaseOfDeadline } from "../proto/formats/deadline.ts";
 import type { DeadlineHeap } from "./key_index/deadline_heap.ts";
 import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
@@ -54,8 +55,8 @@ export interface WatchEvent extends StoredEntry {
   readonly previous: StoredEntry | null;
 }
 
-/** A page ends after its filter has left out this many keys, so that reading it stays short. */
-const FILTERED_KEYS_MAX = 4000;
+/** A pinned page ends after it has left out this many keys, so that reading it stays short. */
+const SKIPPED_KEYS_MAX = 4000;
 
 export interface ListOptions {
   /** The revision at which to read; 0 for the current revision. */
@@ -86,6 +87,8 @@ export interface ListPage {
   readonly more: boolean;
   /** The revision at which the page was read. */
   readonly revision: number;
+  /** Set if the page has skipped too many keys. It may then be empty, and `more` is a guess. */
+  readonly isCutShort?: true;
 }
 
 export interface ScanOptions {
@@ -292,20 +295,48 @@ export class Mvcc {
    * Like {@linkcode visit}, but pauses whenever `pace` says that the step is used up, so that a
    * large range doesn't stall the node.
    */
-  *visitInSteps(
+  visitInSteps(
     range: KeyRange,
     pace: Pace,
     visit: (record: KeyRecord) => boolean,
   ): Steps<void> {
+    const { records } = this.#index;
+    return this.#visitIds(
+      range,
+      () => pace.take(),
+      (id) => visit(records.get(id)),
+    );
+  }
+
+  /** Like {@linkcode visitInSteps}, but much faster, because it doesn't decode the keys. */
+  visitUnnamed(
+    range: KeyRange,
+    pace: Pace,
+    visit: (record: Omit<KeyRecord, "key">) => boolean,
+  ): Steps<void> {
+    const { records } = this.#index;
+    return this.#visitIds(
+      range,
+      () => pace.take(WORK.visit),
+      (id) => visit(records.get(id, "")),
+    );
+  }
+
+  *#visitIds(
+    range: KeyRange,
+    mayGoOn: () => boolean,
+    visit: (id: number) => boolean,
+  ): Steps<void> {
+    const { order, records } = this.#index;
     const end = endOf(range);
     for (let rest = range;;) {
       let next: Key | undefined;
       let isWanted = true;
-      this.visit(rest, (record) => {
-        if (pace.take()) return isWanted = visit(record);
-        next = record.key;
+      order.visit(rest, (id) => {
+        if (mayGoOn()) return isWanted = visit(id);
+        next = records.keys.key(id);
         return false;
-      });
+      }, { liveAt: Infinity });
       if (next !== undefined) yield;
       else if (!isWanted || endOf(rest) === end) return;
       // Continues at the key before which the step ended. Without such a key, `endOf` has cut
@@ -454,12 +485,14 @@ export class Mvcc {
     const unread: { at: number; position: number }[] = [];
     let bytes = 0;
     let more = false;
-    let filtered = 0;
+    let skipped = 0;
+    const skippedMax = options.isPinned || filter ? SKIPPED_KEYS_MAX : Infinity;
     const visit = (id: number): boolean => {
       const position = this.#index.positionAt(id, revision);
-      if (position === 0) return true;
-      if (filter && !filter(this.#index.records.keys.key(id))) {
-        more = ++filtered > FILTERED_KEYS_MAX;
+      if (
+        position === 0 || filter && !filter(this.#index.records.keys.key(id))
+      ) {
+        more = ++skipped > skippedMax;
         return !more;
       }
       more = limit > 0 && entries.length >= limit || bytes >= bytesMax;
@@ -482,7 +515,9 @@ export class Mvcc {
     unread.forEach(({ at }, i) =>
       entries[at] = entryWith(entries[at]!, values[i]!)
     );
-    return { entries, more, revision };
+    return skipped > skippedMax
+      ? { entries, more, revision, isCutShort: true }
+      : { entries, more, revision };
   }
 
   /**

@@ -8,6 +8,7 @@
  */
 
 import type { Steps } from "../base/scheduler.ts";
+import type { Meter } from "../base/work.ts";
 
 export interface StepLimits {
   /** How many keys a step deletes or compares. */
@@ -37,7 +38,7 @@ export class Pace {
     this.#keysLeft = keys;
   }
 
-  /** Counts work that takes as long as the work on this many keys. */
+  /** Counts work that takes as long as the work on this many keys: see `base/work.ts`. */
   spend(keys: number): void {
     this.#keysLeft -= keys;
   }
@@ -51,12 +52,20 @@ export class Pace {
     return this.#keysLeft < -OVERDRAFT_KEYS;
   }
 
+  /** Like {@linkcode spend}, and returns {@linkcode isOverdrawn}. */
+  readonly meter: Meter = (work) => {
+    this.spend(work);
+    return this.isOverdrawn;
+  };
+
   /**
    * Counts the work on one key; call it before that work. If it returns false, the step is used up:
    * the caller must yield, and then call it again.
    */
-  take(): boolean {
-    return this.#keysLeft-- > 0;
+  take(work = 1): boolean {
+    const hasRoom = this.#keysLeft > 0;
+    this.#keysLeft -= work;
+    return hasRoom;
   }
 }
 
@@ -81,6 +90,14 @@ export function andThen<T extends object, U extends object, Context>(
   context: Context,
 ): Work<U> {
   return isSteps(work) ? continued(work, next, context) : next(work, context);
+}
+
+/** Runs the steps, and converts their result. */
+export function* mapSteps<T, U>(
+  steps: Steps<T>,
+  convert: (result: T) => U,
+): Steps<U> {
+  return convert(yield* steps);
 }
 
 function* continued<T, U extends object, Context>(

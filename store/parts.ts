@@ -6,6 +6,7 @@
 
 import type { Mutable } from "../base/protobuf.ts";
 import type { Catalogue } from "./catalogue.ts";
+import type { CommandBudget } from "./command_budget.ts";
 import type { Compactor } from "./compactor.ts";
 import type { Digest } from "./digest.ts";
 import type { KeyHistory } from "./key_history.ts";
@@ -45,6 +46,7 @@ export interface StoreParts extends StoreBase {
   readonly mvcc: Mvcc;
   /** Changes keys. */
   readonly keys: Keys;
+  readonly budget: CommandBudget;
   readonly keyHistory: KeyHistory;
   readonly compactor: Compactor;
   readonly leases: Leases;

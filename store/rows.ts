@@ -298,6 +298,8 @@ export interface StoreState extends TimeOfDay, SessionsState {
    * their versionstamps differ.
    */
   readonly stampCount: number;
+  /** The work that all commands together have counted in their budgets (`command_budget.ts`). */
+  readonly work: number;
   /** Absent unless a restore has loaded keys into this group. */
   readonly restore?: RestoreState;
   /** Absent until a split or a restore changes what the group owned at its creation. */
@@ -415,4 +417,5 @@ export const EMPTY_STATE: StoreState = {
   // Not 0, which in the `all_through` of a request means that the field is absent.
   sequence: 1,
   stampCount: 0,
+  work: 0,
 };

@@ -110,6 +110,11 @@ export class GroupClock {
       Math.max(1, Math.floor(timeoutMs / tickMs));
   }
 
+  /** The time that is left until a {@linkcode deadlineTick}. */
+  msUntil(deadlineTick: number): number {
+    return (deadlineTick - this.#givenTicks) * this.#options.settings.tickMs;
+  }
+
   /** How many ticks after the last tick a lease, a key or a timer of a queue ends. */
   get ticksUntilExpiry(): number {
     const { logClock, outputs, settings, store } = this.#options;

@@ -113,7 +113,12 @@ export function createParts(
   const basics = {
     budgets,
     jobs: new Jobs(outputs),
-    proposals: new Proposals({ origin, budgets, commandBytesMax }),
+    proposals: new Proposals({
+      origin,
+      budgets,
+      commandBytesMax,
+      msUntil: (tick): number => clock.msUntil(tick),
+    }),
     reads: new PendingReads({ budget: budgets.reads, firstId }),
     stateCheck: new StateCheck(hooks.onVerdict, disk),
     logClock: new LogClock({

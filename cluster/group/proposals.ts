@@ -23,6 +23,7 @@ import type { GroupBudgets } from "../../base/resources.ts";
 import type { Caller } from "../../store/caller.ts";
 import {
   batchCommands,
+  decodeCommand,
   encodeCommand,
   type Request,
 } from "../../store/command.ts";
@@ -30,6 +31,7 @@ import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { assert, DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Term } from "../../replicate/message.ts";
+import { SENT_BACK } from "../../store/command_budget.ts";
 import type { Result } from "../../store/result.ts";
 import { SlidingMap } from "../../base/sliding_map.ts";
 import type { CallHandle } from "../../base/call.ts";
@@ -56,6 +58,15 @@ export interface WriteWaiter {
   settle(outcome: Result | Error): void;
 }
 
+/**
+ * Gets a write that the store has sent back (`store/command_budget.ts`), and the time that is left
+ * for it. It must propose the write again or settle its waiter, and must not throw.
+ */
+export type Recheck = (
+  request: Request,
+  rest: { waiter: WriteWaiter; timeoutMs: number },
+) => void;
+
 /** A write without a result. */
 export interface Proposal {
   readonly id: number;
@@ -65,6 +76,7 @@ export interface Proposal {
   wasSubmitted: boolean;
   readonly waiter: WriteWaiter;
   readonly deadlineTick: number;
+  readonly recheck: Recheck | undefined;
   /** The term in which it was submitted; null while it is queued. */
   term: Term | null;
   /** When it was last sent to the leader. */
@@ -79,6 +91,8 @@ export interface ProposalsOptions {
   budgets: Pick<GroupBudgets, "proposals" | "proposalBytes">;
   /** The maximum size of an encoded command, which must fit into one message between nodes. */
   commandBytesMax: number;
+  /** The time from now until a tick. */
+  msUntil: (tick: number) => number;
 }
 
 /** The writes of this node's clients that have no result yet. */
@@ -134,7 +148,12 @@ export class Proposals {
   /** @throws {DkvError} REQUEST_TOO_LARGE, OVERLOADED */
   add(
     request: Request,
-    { waiter, deadlineTick }: { waiter: WriteWaiter; deadlineTick: number },
+    { waiter, deadlineTick, recheck, checkedAtWork }: {
+      waiter: WriteWaiter;
+      deadlineTick: number;
+      recheck?: Recheck | undefined;
+      checkedAtWork?: number | undefined;
+    },
   ): Proposal {
     const { origin, budgets } = this.#options;
     const commandBytesMax = request.type === "restore"
@@ -150,6 +169,7 @@ export class Proposals {
       caller,
       request,
       deferReads,
+      checkedAtWork,
     });
     if (data.length > commandBytesMax) {
       throw new DkvError(
@@ -171,6 +191,7 @@ export class Proposals {
       wasSubmitted: false,
       waiter,
       deadlineTick,
+      recheck,
       term: null,
       sentTick: 0,
       onEnd: null,
@@ -227,7 +248,13 @@ export class Proposals {
     this.#forget(proposal);
     if (proposal.term === null) this.#pruneQueue();
     if (outcome instanceof DkvError) this.failed++;
-    proposal.waiter.settle(outcome);
+    const { waiter, recheck, data, deadlineTick } = proposal;
+    if (outcome !== SENT_BACK || recheck === undefined) {
+      return waiter.settle(outcome);
+    }
+    const timeoutMs = this.#options.msUntil(deadlineTick);
+    // The copy keeps a waiting write from holding its whole log entry in memory.
+    recheck(decodeCommand(new Uint8Array(data)).request, { waiter, timeoutMs });
   }
 
   /**

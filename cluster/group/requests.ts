@@ -19,7 +19,7 @@ import { EndedSessions } from "./ended_sessions.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { PendingReads, ReadCallback } from "./pending_reads.ts";
-import type { Proposal, Proposals, WriteWaiter } from "./proposals.ts";
+import type { Proposal, Proposals, Recheck, WriteWaiter } from "./proposals.ts";
 import { RequestTimer } from "./request_timer.ts";
 
 /** Read rounds and forwarded proposals are sent again after this many ticks without a response. */
@@ -41,6 +41,7 @@ export interface RequestsOptions {
   readonly core: Pick<ReplicaStatus, "role" | "term" | "leader">;
   readonly clock: Pick<GroupClock, "ticks" | "deadlineTick">;
   readonly proposals: Proposals;
+  readonly store: () => { readonly work: number };
   readonly reads: PendingReads;
   readonly outputs: Pick<
     GroupOutputs,
@@ -86,16 +87,22 @@ export class Requests {
 
   /**
    * Proposes a write. `waiter` gets the result when a majority has stored the write and this
-   * replica has applied it.
+   * replica has applied it. Only with `recheck` may the store send the write back.
    *
    * @throws {DkvError} REQUEST_TOO_LARGE, OVERLOADED, SHUTTING_DOWN; NO_LEADER with wrong data
    */
-  propose(request: Request, waiter: WriteWaiter): void {
+  propose(request: Request, waiter: WriteWaiter, recheck?: Recheck): void {
     const { admit, clock, outputs, proposals, settings } = this.#options;
     admit();
     const timeoutMs = waiter.timeoutMs ?? settings.requestTimeoutMs;
     const deadlineTick = clock.deadlineTick(timeoutMs);
-    const proposal = proposals.add(request, { waiter, deadlineTick });
+    const checkedAtWork = recheck && this.#options.store().work;
+    const proposal = proposals.add(request, {
+      waiter,
+      deadlineTick,
+      recheck,
+      checkedAtWork,
+    });
     const stop = this.#writeTimer.start();
     const { type } = request;
     if (stop !== null) proposal.onEnd = () => outputs.timed(type, stop());

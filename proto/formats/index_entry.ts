@@ -22,19 +22,20 @@
 import { DkvError } from "../../base/errors.ts";
 import type { Key } from "../../base/latin1.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { foldCase } from "./case_folding.ts";
-import { encodeValue, isNullAt, valueEnd } from "./index_value.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import { type Meter, WORK } from "../../base/work.ts";
+import { isNullAt, valueEnd } from "./index_value.ts";
 import { countParts, parseExactly } from "./json_text.ts";
-import { unwrap } from "./json_wrappers.ts";
-
-/** A record's value, parsed by {@linkcode parseRecord}. */
-export type ParsedRecord = Readonly<Record<string, unknown>>;
+import {
+  type Collation,
+  encodeField,
+  type EntryRules,
+  type Path,
+  RecordFields,
+} from "./record_fields.ts";
 
 /** The encoded values of an entry, one for each field of the index. */
 export type Tuple = string;
-
-/** The field of an index as the names of nested properties: `["profile", "city"]`. */
-export type Path = readonly string[];
 
 /** The parts of the message `Index` on which the entries of a record depend. */
 export interface IndexShape {
@@ -45,26 +46,14 @@ export interface IndexShape {
     | undefined;
 }
 
-/** An {@linkcode IndexShape}, parsed once for all records. */
-export interface EntryRules {
-  readonly paths: readonly Path[];
-  readonly ignoreCase: boolean;
-  readonly conditions: readonly Condition[];
-}
-
-/** A condition of a partial index: a field, and the encoded value that the field must have. */
-interface Condition {
-  readonly path: Path;
-  readonly value: string;
-}
-
-type Collation = Pick<IndexShape, "ignoreCase">;
-
 /** Why a record can't be in an index. */
 export interface Unindexable {
   /** A phrase that names the field, such as `the field "profile" is an object`. */
   readonly reason: string;
 }
+
+/** The tuples of a record's entries in one index, sorted and distinct, or why it has none. */
+export type Tuples = readonly Tuple[] | Unindexable;
 
 /** The positions from `start` to `end` (exclusive). */
 export interface PositionRange {
@@ -78,10 +67,12 @@ export interface PositionRange {
 export const INDEX_FORMAT = 1;
 
 const NO_TUPLES: readonly Tuple[] = [];
-/** What a JSON object can begin with: a brace, white space, or the byte order mark of an editor. */
-const FIRST_BYTES: readonly number[] = [0x7b, 0x20, 0x09, 0x0a, 0x0d, 0xef];
-
-const decoder = new TextDecoder("utf-8", { fatal: true });
+const TOO_MANY_PARTS: Unindexable = {
+  reason:
+    `its JSON has more than ${LIMITS.indexedJsonPartsMax} objects, arrays and commas (indexedJsonPartsMax)`,
+};
+/** A value of a query with more parts isn't parsed. The wrappers of Extended JSON have up to 3. */
+const QUERY_VALUE_PARTS_MAX = 1000;
 
 /** @throws {DkvError} INDEX_INVALID if a condition has a value that no index can have. */
 export function rulesOf(
@@ -97,55 +88,52 @@ export function rulesOf(
   };
 }
 
-/** Marks a record that exceeds `LIMITS.indexedJsonPartsMax`. Every index refuses that record. */
-const TOO_MANY_PARTS: ParsedRecord = {};
-
-/** Parses a stored value. Returns null if it isn't a JSON object; such a value has no entries. */
-export function parseRecord(value: Uint8Array): ParsedRecord | null {
-  // Most other values are recognized by their first byte, which saves the cost of an exception.
-  if (!FIRST_BYTES.includes(value[0] ?? 0)) return null;
-  try {
-    const text = decoder.decode(value);
-    const max = LIMITS.indexedJsonPartsMax;
-    if (text.length > max && countParts(text) > max) return TOO_MANY_PARTS;
-    const parsed = parseExactly(text);
-    return isObject(parsed) ? parsed : null;
-  } catch (error) {
-    if (error instanceof SyntaxError || error instanceof TypeError) return null;
-    throw error;
-  }
-}
-
 /**
- * The tuples of a record's entries in an index with these rules, sorted and distinct.
+ * The tuples of a stored value in each of some indexes. A value that isn't a JSON object has none.
  *
  * An array on a path gives one tuple for each element. A missing field and an empty array count as
  * null.
  */
-export function tuplesOf(
-  record: ParsedRecord | null,
-  rules: EntryRules,
-): readonly Tuple[] | Unindexable {
-  if (record === null) return NO_TUPLES;
-  if (record === TOO_MANY_PARTS) {
-    const max = LIMITS.indexedJsonPartsMax;
-    return {
-      reason:
-        `its JSON has more than ${max} objects, arrays and commas (indexedJsonPartsMax)`,
-    };
+export function* tuplesOf(
+  value: Uint8Array,
+  { rules, meter }: { rules: readonly EntryRules[]; meter: Meter },
+): Steps<Tuples[]> {
+  const record = new RecordFields(rules, meter);
+  const kind = yield* record.parse(value);
+  if (kind !== "record") {
+    return rules.map(() => kind === "other" ? NO_TUPLES : TOO_MANY_PARTS);
   }
+  const all: Tuples[] = [];
+  for (const ofIndex of rules) {
+    const tuples = yield* tuplesByRules(record, ofIndex);
+    all.push(tuples);
+    const count = isUnindexable(tuples)
+      ? LIMITS.indexEntriesPerRecordMax
+      : tuples.length;
+    if (record.isStepOver(count * WORK.visit)) yield;
+  }
+  return all;
+}
+
+function* tuplesByRules(
+  record: RecordFields,
+  rules: EntryRules,
+): Steps<Tuples> {
   const { paths, conditions } = rules;
   for (const condition of conditions) {
-    if (!meets(record, condition)) return NO_TUPLES;
+    if (!(yield* record.meets(condition))) return NO_TUPLES;
   }
   // At most one field has several values. `before` and `after` are the fields around that field.
   let before = "";
-  let elements: string[] | undefined;
+  let elements: readonly string[] | undefined;
   let arrayPath: Path | undefined;
   let after = "";
   for (let at = 0; at < paths.length; at++) {
     const path = paths[at]!;
-    const found = valuesAt(record, path, rules);
+    const scalar = record.scalarAt(path, rules);
+    const found = scalar === undefined
+      ? yield* record.valuesAt(path, rules)
+      : scalar;
     if (found === null) return notIndexable(path);
     if (typeof found === "string") {
       if (elements === undefined) before += found;
@@ -156,8 +144,8 @@ export function tuplesOf(
       const names = `${quoted(arrayPath)} and ${quoted(path)}`;
       return { reason: `the fields ${names} are both arrays` };
     }
-    if (found.size > LIMITS.indexEntriesPerRecordMax) return tooMany(path);
-    elements = [...found].sort();
+    if (found.length > LIMITS.indexEntriesPerRecordMax) return tooMany(path);
+    elements = found;
     arrayPath = path;
   }
   const tuples = elements?.map((element) => before + element + after) ??
@@ -168,9 +156,7 @@ export function tuplesOf(
   return tuples;
 }
 
-export function isUnindexable(
-  tuples: readonly Tuple[] | Unindexable,
-): tuples is Unindexable {
+export function isUnindexable(tuples: Tuples): tuples is Unindexable {
   return !Array.isArray(tuples);
 }
 
@@ -220,93 +206,13 @@ export function encodeJson(
   text: string,
   collation: Collation = {},
 ): string | null {
+  if (countParts(text) > QUERY_VALUE_PARTS_MAX) return null;
   try {
     return encodeField(parseExactly(text), collation);
   } catch (error) {
     if (error instanceof SyntaxError) return null;
     throw error;
   }
-}
-
-function encodeField(value: unknown, { ignoreCase }: Collation): string | null {
-  const folds = ignoreCase && typeof value === "string";
-  return encodeValue(folds ? foldCase(value) : value);
-}
-
-function meets(record: ParsedRecord, { path, value }: Condition): boolean {
-  for (const element of elementsAt([record], path)) {
-    if (encodeValue(element) === value) return true;
-  }
-  return false;
-}
-
-/**
- * The encoded value at a path, or a set of values if the path leads through an array. Returns null
- * if a value can't be indexed.
- */
-function valuesAt(
-  record: ParsedRecord,
-  path: Path,
-  collation: Collation,
-): string | Set<string> | null {
-  let value: unknown = record;
-  let depth = 0;
-  while (depth < path.length && !Array.isArray(value)) {
-    value = propertyOf(value, path[depth++]!);
-  }
-  if (!Array.isArray(value)) return encodeField(value, collation);
-  const found = new Set<string>();
-  for (const element of elementsAt(value, path.slice(depth))) {
-    const encoded = encodeField(element, collation);
-    if (encoded === null) return null;
-    found.add(encoded);
-    // The caller refuses this number of values.
-    if (found.size > LIMITS.indexEntriesPerRecordMax) break;
-  }
-  return found;
-}
-
-/**
- * The values at a path in all elements of an array, or one null if there are no values. It keeps
- * its own stack: with recursion, deeply nested arrays would overflow the call stack.
- */
-function* elementsAt(
-  array: readonly unknown[],
-  path: Path,
-): Generator<unknown> {
-  let isEmpty = true;
-  const arrays = [{ array, depth: 0 }];
-  for (let next = arrays.pop(); next !== undefined; next = arrays.pop()) {
-    for (let value of next.array) {
-      let { depth } = next;
-      while (depth < path.length && !Array.isArray(value)) {
-        value = propertyOf(value, path[depth++]!);
-      }
-      if (Array.isArray(value)) {
-        arrays.push({ array: value, depth });
-        continue;
-      }
-      isEmpty = false;
-      yield value;
-    }
-  }
-  if (isEmpty) yield null;
-}
-
-/** A property of an object; null if it is missing, or if the value is no object. */
-function propertyOf(value: unknown, name: string): unknown {
-  if (!isObject(value) || !Object.hasOwn(value, name)) return null;
-  // An object that encodes a number, a date or bytes has no properties, as in a view.
-  // `encodeValue` comes first, because it refuses numbers that take long to read.
-  if (
-    name.startsWith("$") && encodeValue(value) !== null &&
-    unwrap(value) !== undefined
-  ) return null;
-  return value[name];
-}
-
-function isObject(value: unknown): value is ParsedRecord {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 function notIndexable(path: Path): Unindexable {

@@ -15,13 +15,13 @@
 import { DkvError } from "../../base/errors.ts";
 import { type Key, prefixEnd } from "../../base/latin1.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import { type Meter, WORK } from "../../base/work.ts";
 import { type IndexMessage, variantOf } from "./index_definition.ts";
 import {
   encodeQueryValue,
-  type EntryRules,
   type IndexShape,
   isUnindexable,
-  parseRecord,
   positionOf,
   type PositionRange,
   rulesOf,
@@ -29,6 +29,7 @@ import {
   tuplesOf,
 } from "./index_entry.ts";
 import { textPrefixOf, typeRangeOf } from "./index_value.ts";
+import type { EntryRules } from "./record_fields.ts";
 
 /** The message `IndexRange` without its index. The values are texts in Extended JSON. */
 export interface Filter {
@@ -39,6 +40,11 @@ export interface Filter {
   readonly start?: string | undefined;
   readonly end?: string | undefined;
   readonly startsWith?: string | undefined;
+}
+
+interface StoredRecord {
+  readonly key: Key;
+  readonly value: Uint8Array;
 }
 
 /** The parameters of the hash function FNV-1a with 32 bits. */
@@ -93,16 +99,24 @@ export class IndexSelection {
   }
 
   /** All positions of a record below the index's prefix, whether or not the query selects them. */
-  positionsInIndex(key: Key, value: Uint8Array): string[] {
-    this.#rules ??= rulesOf(this.#index);
-    const tuples = tuplesOf(parseRecord(value), this.#rules);
+  *positionsInIndex(
+    { key, value }: StoredRecord,
+    meter: Meter,
+  ): Steps<string[]> {
+    const rules = [this.#rules ??= rulesOf(this.#index)];
+    const [tuples = []] = yield* tuplesOf(value, { rules, meter });
     if (isUnindexable(tuples)) return [];
     return tuples.map((tuple) => positionOf(tuple, key, this.#index.prefix));
   }
 
   /** Where the query returns a record below the index's prefix; undefined if it doesn't match. */
-  positionOfRecord(key: Key, value: Uint8Array): string | undefined {
-    const positions = this.positionsInIndex(key, value);
+  *positionOfRecord(
+    record: StoredRecord,
+    meter: Meter,
+  ): Steps<string | undefined> {
+    const positions = yield* this.positionsInIndex(record, meter);
+    const bytes = positions.reduce((sum, { length }) => sum + length, 0);
+    if (meter(positions.length * WORK.visit + bytes * WORK.readByte)) yield;
     if (this.#reverse) positions.reverse();
     return positions.find((position) => this.#includes(position));
   }
@@ -126,6 +140,9 @@ export class IndexSelection {
  * @throws {DkvError} INDEX_INVALID, RANGE_INVERTED
  */
 export function rangesOf(filter: Filter, index: IndexShape): PositionRange[] {
+  // Encoding can't pause. Twice the limit leaves room for the quotes and escapes of JSON.
+  const characters = charactersOf(filter);
+  if (characters > 2 * LIMITS.indexQueryBytesMax) throw tooLarge(characters);
   const bounds = boundsOf(filter, index);
   const alternatives = alternativesOf(filter);
   const used = filter.equals.length + (alternatives[0]?.length ?? 0) +
@@ -139,7 +156,7 @@ export function rangesOf(filter: Filter, index: IndexShape): PositionRange[] {
   const encode = (texts: readonly string[]) =>
     texts.map((text) => encodeQueryValue(text, index)).join("");
   const common = encode(filter.equals);
-  const max = LIMITS.indexQueryBytesMax;
+
   let bytes = 0;
   return [...new Set(alternatives.map(encode))].sort().map((alternative) => {
     const head = common + alternative;
@@ -147,11 +164,26 @@ export function rangesOf(filter: Filter, index: IndexShape): PositionRange[] {
       ? { start: head, end: prefixEnd(head) || "\xff" }
       : { start: head + bounds.start, end: head + bounds.end };
     bytes += Math.max(range.start.length, range.end.length);
-    if (bytes <= max) return range;
-    throw invalid(
-      `The values of the query take ${bytes} bytes or more, at most ${max}`,
-    );
+    if (bytes > LIMITS.indexQueryBytesMax) throw tooLarge(bytes);
+    return range;
   });
+}
+
+/** The length of all values of a filter. */
+export function charactersOf(filter: Filter): number {
+  const { equals, anyOf, start = "", end = "", startsWith = "" } = filter;
+  let characters = start.length + end.length + startsWith.length;
+  for (const text of equals) characters += text.length;
+  for (const alternative of anyOf?.alternatives ?? []) {
+    characters += charactersOf(alternative);
+  }
+  return characters;
+}
+
+function tooLarge(bytes: number): DkvError {
+  return invalid(
+    `The values of the query take ${bytes} bytes or more, at most ${LIMITS.indexQueryBytesMax} (indexQueryBytesMax)`,
+  );
 }
 
 /** The values of each alternative. A filter without `anyOf` has one alternative without values. */

@@ -22,7 +22,7 @@ import { isPlainObject } from "./extended_json.ts";
 import { binaryOf, decimalOf, objectIdOf, unwrap } from "./json_wrappers.ts";
 
 /** The encoding of null, and of a missing field. */
-const NULL = "N";
+export const NULL = "N";
 const BOOLEAN = "O";
 const NUMBER = "P";
 const TEXT = "Q";

@@ -55,9 +55,11 @@ import base_limits_ts from "../../base/limits.ts" with { type: "text" };
 import base_outcome_ts from "../../base/outcome.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
 import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "text" };
+import base_scheduler_ts from "../../base/scheduler.ts" with { type: "text" };
 import base_sliding_map_ts from "../../base/sliding_map.ts" with { type: "text" };
 import base_text_ts from "../../base/text.ts" with { type: "text" };
 import base_timer_ts from "../../base/timer.ts" with { type: "text" };
+import base_work_ts from "../../base/work.ts" with { type: "text" };
 import client_arguments_ts from "../../client/arguments.ts" with { type: "text" };
 import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
 import client_deletes_ts from "../../client/deletes.ts" with { type: "text" };
@@ -122,11 +124,13 @@ import proto_formats_index_selection_ts from "../../proto/formats/index_selectio
 import proto_formats_index_text_ts from "../../proto/formats/index_text.ts" with { type: "text" };
 import proto_formats_index_totals_ts from "../../proto/formats/index_totals.ts" with { type: "text" };
 import proto_formats_index_value_ts from "../../proto/formats/index_value.ts" with { type: "text" };
+import proto_formats_json_parser_ts from "../../proto/formats/json_parser.ts" with { type: "text" };
 import proto_formats_json_text_ts from "../../proto/formats/json_text.ts" with { type: "text" };
 import proto_formats_json_wrappers_ts from "../../proto/formats/json_wrappers.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
 import proto_formats_queue_totals_ts from "../../proto/formats/queue_totals.ts" with { type: "text" };
+import proto_formats_record_fields_ts from "../../proto/formats/record_fields.ts" with { type: "text" };
 import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
 import proto_formats_shard_layout_ts from "../../proto/formats/shard_layout.ts" with { type: "text" };
@@ -182,9 +186,11 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/outcome.ts": base_outcome_ts,
   "base/protobuf.ts": base_protobuf_ts,
   "base/refused_writes.ts": base_refused_writes_ts,
+  "base/scheduler.ts": base_scheduler_ts,
   "base/sliding_map.ts": base_sliding_map_ts,
   "base/text.ts": base_text_ts,
   "base/timer.ts": base_timer_ts,
+  "base/work.ts": base_work_ts,
   "client/arguments.ts": client_arguments_ts,
   "client/contenders.ts": client_contenders_ts,
   "client/deletes.ts": client_deletes_ts,
@@ -249,11 +255,13 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/index_text.ts": proto_formats_index_text_ts,
   "proto/formats/index_totals.ts": proto_formats_index_totals_ts,
   "proto/formats/index_value.ts": proto_formats_index_value_ts,
+  "proto/formats/json_parser.ts": proto_formats_json_parser_ts,
   "proto/formats/json_text.ts": proto_formats_json_text_ts,
   "proto/formats/json_wrappers.ts": proto_formats_json_wrappers_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
   "proto/formats/queue_totals.ts": proto_formats_queue_totals_ts,
+  "proto/formats/record_fields.ts": proto_formats_record_fields_ts,
   "proto/formats/revert.ts": proto_formats_revert_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,
   "proto/formats/shard_layout.ts": proto_formats_shard_layout_ts,

@@ -116,6 +116,11 @@ export interface Command {
   readonly deferReads?: boolean | undefined;
   /** The change to make. store/operations/ has a module for each. */
   readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes | { readonly type: "deleteMatches" } & imported.DeleteMatchesRequest | { readonly type: "split" } & Split | { readonly type: "trimShard" } & TrimShard | { readonly type: "revert" } & Revert | { readonly type: "eraseTenant" } & imported.EraseTenantRequest;
+  /**
+   * The total work of the store when the client's node checked the quota and the memory for this
+   * command. If absent, the store never sends the command back: see store/command_budget.ts.
+   */
+  readonly checkedAtWork?: number | undefined;
 }
 
 export function readCommand(reader: pb.Reader): Command {
@@ -125,6 +130,7 @@ export function readCommand(reader: pb.Reader): Command {
   let $caller: Command["caller"] | null = null;
   let $deferReads: Command["deferReads"];
   let $request: Command["request"] | null = null;
+  let $checkedAtWork: Command["checkedAtWork"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -149,6 +155,10 @@ export function readCommand(reader: pb.Reader): Command {
       }
       case 40: {
         $deferReads = reader.bool();
+        break;
+      }
+      case 112: {
+        $checkedAtWork = reader.int64("checkedAtWork");
         break;
       }
       case 50: {
@@ -301,12 +311,12 @@ export function readCommand(reader: pb.Reader): Command {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42, 43, 50, 51, 52, 60]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 14, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42, 43, 50, 51, 52, 60]);
     }
   }
   $caller ??= reader.absent(readCaller);
   if ($request === null) throw reader.malformed("Command is empty, or has an unknown request");
-  return { origin: $origin, id: $id, writeId: $writeId, caller: $caller, deferReads: $deferReads, request: $request };
+  return { origin: $origin, id: $id, writeId: $writeId, caller: $caller, deferReads: $deferReads, request: $request, checkedAtWork: $checkedAtWork };
 }
 
 export function writeCommand(writer: pb.Writer, message: Command): void {
@@ -480,6 +490,9 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
       writer.close(opened);
       break;
     }
+  }
+  if (message.checkedAtWork !== undefined) {
+    writer.int64(14, message.checkedAtWork);
   }
 }
 

@@ -205,7 +205,7 @@ export class KvConnect {
 
 // ------------------------------------------------------------------ the data path
 
-const DATA_HANDLERS = new Map([
+export const DATA_HANDLERS = new Map([
   ["snapshot_read", read],
   ["atomic_write", write],
   ["watch", watch],

@@ -147,8 +147,11 @@ export async function* watchMessage(
   let isOver = false;
 
   function readNews(views: Views) {
-    const found = messageWaiters.endFor(waiter) ??
-      views.queues.messageSince(queue, { id, since });
+    const end = messageWaiters.endFor(waiter);
+    if (end === undefined && views.queues.isInTransaction) {
+      return { messages: [], isEarly: true };
+    }
+    const found = end ?? views.queues.messageSince(queue, { id, since });
     isOver = found === undefined || hasEnded(found.message);
     if (found === undefined) return { messages: [] };
     const { number, message } = found;
@@ -170,9 +173,14 @@ export async function* watchMessage(
       return true;
     });
     if (!hasNews) return;
-    const { messages, progress, hasSameValue = false } = await changes.read(
-      readNews,
-    );
+    const { messages, progress, hasSameValue = false, isEarly } = await changes
+      .read(readNews);
+    if (isEarly) {
+      // The gate waits for the end of the transaction.
+      await service.admit(readQueue(queue), call);
+      changes.wake();
+      continue;
+    }
     yield { message: messages[0] ?? null, hasSameValue, progress };
   }
 }

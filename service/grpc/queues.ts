@@ -7,6 +7,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import type { Views } from "../../cluster/group/views.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
@@ -16,9 +17,10 @@ import {
   checkQueue,
   readQueue,
 } from "../../store/operations/queue.ts";
+import { isSteps, type Work } from "../../store/pace.ts";
 import { checkCount } from "../../store/validate.ts";
 import { headAtCursor } from "../../store/queues/head.ts";
-import type { Viewer } from "../../store/queues/reader.ts";
+import { ITEMS_MAX, type Viewer } from "../../store/queues/reader.ts";
 import type { Key } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
@@ -39,7 +41,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
   },
 
   ListQueues: (request, { service }, options) =>
-    service.reads.read(
+    service.reads.readQueues(
       { type: "inspectData" },
       options,
       function* (views) {
@@ -78,15 +80,19 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
     ),
 
   GetQueue: ({ queue }, { service }, options) =>
-    inspect({ service, queue, ...options }, ({ queues, timeline }) => ({
-      status: queues.status(queue, timeline.wallMs),
-      listeners: queues.listeners(queue),
-      schedules: queues.schedules(queue),
-      settings: queues.settings(queue),
-      ownDefaults: queues.ownSettings(queue).defaults ?? undefined,
-      sequence: queues.sequence,
-      backlogs: queues.backlogs(queue, timeline.wallMs),
-    })),
+    inspect({ service, queue, ...options }, function* (views) {
+      const schedules = yield* schedulesOf(queue, views);
+      const { queues, timeline } = views;
+      return {
+        status: queues.status(queue, timeline.wallMs),
+        listeners: queues.listeners(queue),
+        schedules,
+        settings: queues.settings(queue),
+        ownDefaults: queues.ownSettings(queue).defaults ?? undefined,
+        sequence: queues.sequence,
+        backlogs: queues.backlogs(queue, timeline.wallMs),
+      };
+    }),
 
   ListMessages(request, { service }, options) {
     checkCount("limit", request.limit);
@@ -131,22 +137,35 @@ function viewerOf(views: Views): Viewer {
   return { seesDeclaration: views.isAllowed(readQueue(EVERY_TENANT)) };
 }
 
-/** Reads one queue, in one step. */
-function inspect<Result>(
+/** The first schedules of a queue. It pauses only if their messages are large. */
+function* schedulesOf(queue: Key, views: Views): Steps<api.QueueSchedule[]> {
+  const all = views.queues.schedules(queue);
+  while (all.length < ITEMS_MAX) {
+    const next = views.queues.schedules(queue, all.at(-1)?.name);
+    if (next.length === 0) break;
+    all.push(...next);
+    yield;
+  }
+  return all.slice(0, ITEMS_MAX);
+}
+
+/** Reads one queue. */
+function inspect<Result extends object>(
   options: CallOptions & { service: KeyValueService; queue: Key },
-  read: (views: Views) => Result,
+  read: (views: Views) => Work<Result>,
   messagesOf: (result: Result) => readonly api.QueueMessage[] = () => [],
 ): Promise<Result> {
   const { service, queue } = options;
   checkQueue(queue);
-  return service.reads.read(
+  return service.reads.readQueues<Result>(
     readQueue(queue),
     { ...options, bytesOf: (result) => bytesOf(messagesOf(result)) },
     function* (views) {
       // The step may be long. After a yield, the read queue runs it in turn with other large reads.
       yield;
       while (isDeclaration(queue) && !views.queues.advanceGroups()) yield;
-      return read(views);
+      const work = read(views);
+      return isSteps(work) ? yield* work : work;
     },
   );
 }

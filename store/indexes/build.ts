@@ -10,10 +10,11 @@
 import { prefixEnd } from "../../base/latin1.ts";
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { WORK, workToRead } from "../../base/work.ts";
 import {
   isUnindexable,
-  parseRecord,
   type Tuple,
+  type Tuples,
 } from "../../proto/formats/index_entry.ts";
 import {
   inTenant,
@@ -21,6 +22,7 @@ import {
   tenantPrefixOf,
 } from "../../proto/formats/tenant.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
+import type { CommandBudget } from "../command_budget.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
@@ -39,7 +41,6 @@ import {
   quoteKey,
   tuplesIn,
   unindexableError,
-  VALUE_BYTES_PER_KEY,
 } from "./entries.ts";
 import { duplicateFlawKey, unindexableFlawKey } from "./flaws.ts";
 import type { IndexWriter } from "./index_writer.ts";
@@ -52,6 +53,8 @@ import { buildRange } from "./layout.ts";
 export const STEP = {
   valueBytes: 1 * MIB,
   entryBytes: 256 * KIB,
+  /** The first steps of all indexes that one command creates share this much work. */
+  work: 100_000,
 };
 /** How many refused records the error of a build names. */
 const REFUSALS_MAX = 10;
@@ -61,6 +64,10 @@ export interface BuildNeeds {
   readonly mvcc: Pick<Mvcc, "visit" | "values">;
   readonly writer: Pick<IndexWriter, "add" | "put">;
   readonly pace: Pick<Pace, "take" | "spend">;
+  readonly budget: Pick<
+    CommandBudget,
+    "meter" | "reserve" | "work" | "refusal"
+  >;
 }
 
 /**
@@ -71,7 +78,8 @@ export function* buildStep(
   revision: number,
   store: BuildNeeds,
 ): Steps<StoredIndex> {
-  const { mvcc, pace } = store;
+  const { mvcc, pace, budget } = store;
+  if (budget.work >= STEP.work) return stored;
   const index = activeIndexOf(stored);
   const { records, next } = nextRecords(stored, mvcc);
   const values = mvcc.values(records, { revision });
@@ -84,14 +92,15 @@ export function* buildStep(
       break;
     }
     while (!pace.take()) yield;
-    const added = addEntries(
-      indexForKey(index, key),
-      { key, value: values[at]!, revision },
-      store,
-    );
+    const own = indexForKey(index, key);
+    const value = values[at]!;
+    if (budget.meter(workToRead(value.length))) yield;
+    const [tuples = []] = yield* tuplesIn([own], { key, value }, budget.meter);
+    const added = addEntries(own, { key, tuples, revision }, store);
     if ("code" in added) refusals.push(added);
     else {
       entryBytes += entriesBytes(key, added);
+      budget.reserve(added.length * WORK.row);
       if (added.length > 1) stored = { ...stored, isMultikey: true };
     }
   }
@@ -154,11 +163,9 @@ function endOfGap(prefix: Key, key: Key): Key | null {
  */
 function addEntries(
   index: ActiveIndex,
-  { key, value, revision }: { key: Key; value: Uint8Array; revision: number },
-  { mvcc, writer, pace }: BuildNeeds,
+  { key, tuples, revision }: { key: Key; tuples: Tuples; revision: number },
+  { mvcc, writer }: BuildNeeds,
 ): readonly Tuple[] | ErrorResult {
-  pace.spend(value.length / VALUE_BYTES_PER_KEY);
-  const tuples = tuplesIn(index, key, parseRecord(value));
   if (isUnindexable(tuples)) {
     if (!index.tenantPrefix) return unindexableError(index, key, tuples);
     const reason = new TextEncoder().encode(tuples.reason);

@@ -138,11 +138,14 @@ export class Definitions {
     this.#remember(key, stored, revision);
   }
 
+  /** The definition of an index; for an inherited index, its declaration. */
+  storedOf(index: ActiveIndex): StoredIndex | undefined {
+    return this.get(index.tenantPrefix ? declaringIndexOf(index)! : index);
+  }
+
   /** Notes that a record has several entries in an index. */
   markMultikey(index: ActiveIndex, revision: number): void {
-    const stored = this.get(
-      index.tenantPrefix ? declaringIndexOf(index)! : index,
-    )!;
+    const stored = this.storedOf(index)!;
     if (!stored.isMultikey) {
       this.save({ ...stored, isMultikey: true }, revision);
     }

@@ -7,16 +7,18 @@
 
 import { textOfKey } from "../../base/latin1.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import type { Meter } from "../../base/work.ts";
 import {
-  type EntryRules,
   hasNull,
   isUnindexable,
-  type ParsedRecord,
   rulesOf,
   type Tuple,
+  type Tuples,
   tuplesOf,
   type Unindexable,
 } from "../../proto/formats/index_entry.ts";
+import type { EntryRules } from "../../proto/formats/record_fields.ts";
 import {
   inTenant,
   isDeclaration,
@@ -33,9 +35,6 @@ import { entryPrefixOf, type IndexPlace, prefixRange } from "./layout.ts";
 export const ENTRY_OVERHEAD_BYTES = 64;
 /** How much of a key is quoted in a message. */
 const SHOWN_KEY_BYTES = 200;
-/** Reading and parsing this many bytes of a value takes about as long as deleting a key. */
-export const VALUE_BYTES_PER_KEY = 256;
-
 /** An index whose entries the store keeps up to date: it is ready, or is being built. */
 export interface ActiveIndex extends Index, Omit<IndexPlace, "index"> {
   readonly rules: EntryRules;
@@ -65,12 +64,17 @@ export function indexForKey(index: ActiveIndex, key: Key): ActiveIndex {
 }
 
 /** Like `tuplesOf`, and also refuses a record whose long key would be copied into many entries. */
-export function tuplesIn(
-  index: ActiveIndex,
-  key: Key,
-  record: ParsedRecord | null,
-): readonly Tuple[] | Unindexable {
-  const tuples = tuplesOf(record, index.rules);
+export function* tuplesIn(
+  indexes: readonly ActiveIndex[],
+  { key, value }: { readonly key: Key; readonly value: Uint8Array },
+  meter: Meter,
+): Steps<Tuples[]> {
+  const rules = indexes.map(({ rules }) => rules);
+  const all = yield* tuplesOf(value, { rules, meter });
+  return all.map((tuples) => limitedInSize(key, tuples));
+}
+
+function limitedInSize(key: Key, tuples: Tuples): Tuples {
   if (isUnindexable(tuples)) return tuples;
   const bytes = entriesBytes(key, tuples);
   const max = LIMITS.indexBytesPerRecordMax;
@@ -84,6 +88,19 @@ export function entriesBytes(key: Key, tuples: readonly Tuple[]): number {
   let bytes = tuples.length * (key.length + ENTRY_OVERHEAD_BYTES);
   for (const tuple of tuples) bytes += tuple.length;
   return bytes;
+}
+
+/** The tuples that `others` lacks. Both lists are sorted, so one pass over each finds them. */
+export function tuplesWithout(
+  tuples: readonly Tuple[],
+  others: readonly Tuple[],
+): readonly Tuple[] {
+  if (others.length === 0) return tuples;
+  let next = 0;
+  return tuples.filter((tuple) => {
+    while (next < others.length && others[next]! < tuple) next++;
+    return others[next] !== tuple;
+  });
 }
 
 /** The key of the entry with this tuple for the record `key`. */

@@ -11,9 +11,12 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
-import { isUnindexable, parseRecord } from "../../proto/formats/index_entry.ts";
-import type { Index } from "../../proto/generated/kvstore.ts";
+import { encode, NO_BYTES } from "../../base/protobuf.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import { type Meter, stepsOf, WORK, workToRead } from "../../base/work.ts";
+import { isUnindexable } from "../../proto/formats/index_entry.ts";
+import type { StoredIndex } from "../../proto/generated/entry.ts";
+import { type Index, writeIndex } from "../../proto/generated/kvstore.ts";
 import {
   type Access,
   accessesOf,
@@ -47,41 +50,39 @@ export interface Growth {
 /** Returns the growth for each access of one footprint. */
 export type GrowthOf = (access: Access) => Growth;
 
-const NO_GROWTH: Growth = { added: 0, addedBytes: 0, net: 0 };
-const noGrowth: GrowthOf = () => NO_GROWTH;
+/** Predicts the growth for one footprint. The store may change between two steps. */
+export type Prediction = () => Steps<GrowthOf>;
 
-/**
- * A prediction can't pause, so it examines only this many entries. Otherwise, a large transaction
- * could stall the node. The remaining writes of indexed keys count with an upper bound.
- */
-const EXAMINED_MAX = 50_000;
+const NO_GROWTH: Growth = { added: 0, addedBytes: 0, net: 0 };
+export const noGrowth: GrowthOf = () => NO_GROWTH;
+
+const WORK_PER_STEP = 1000;
 /** The most that the store lets one write or transaction add. */
 const LARGEST = {
-  keys: LIMITS.indexBytesPerWriteMax / ENTRY_OVERHEAD_BYTES,
-  bytes: LIMITS.indexBytesPerWriteMax,
+  keys: LIMITS.derivedBytesMax / ENTRY_OVERHEAD_BYTES,
+  bytes: LIMITS.derivedBytesMax,
 };
-const ARRAY_START = "[".charCodeAt(0);
 
 /** What a prediction needs from the store. */
 export interface GrowthNeeds {
   readonly keys: Pick<Mvcc, "find" | "visit" | "read">;
-  readonly definitions: Pick<Definitions, "covering" | "get" | "inherited">;
+  readonly definitions: Pick<
+    Definitions,
+    "covering" | "get" | "inherited" | "storedOf"
+  >;
 }
 
-/** Predicts the growth of the indexes if a request with this footprint were applied now. */
+/** The prediction for a request with this footprint; null if the request changes no index. */
 export function predictGrowth(
   footprint: Footprint,
   store: GrowthNeeds,
-): GrowthOf {
+): Prediction | null {
   const accesses = accessesOf(footprint).filter((access) =>
     changesIndexes(access, store.definitions)
   );
-  if (accesses.length === 0) return noGrowth;
-  const prediction = new Prediction(store);
-  const growths = new Map(
-    accesses.map((access) => [access, prediction.growthOf(access)]),
-  );
-  return (access) => growths.get(access) ?? NO_GROWTH;
+  return accesses.length === 0
+    ? null
+    : () => new Predictor(store).run(accesses);
 }
 
 /**
@@ -98,110 +99,151 @@ function changesIndexes(
 }
 
 /** Computes the growth for the accesses of one request. */
-class Prediction {
+class Predictor {
   readonly #keys: GrowthNeeds["keys"];
   readonly #definitions: GrowthNeeds["definitions"];
-  /** The number of entries that were computed so far. */
-  #examined = 0;
-  /** The parts of {@linkcode LARGEST} that no write has counted yet. Each covers all writes. */
-  readonly #uncounted = { ...LARGEST };
+  readonly #isStepOver = stepsOf(WORK_PER_STEP);
+  #work = 0;
+  /** The definitions that an earlier record of the request marks as having arrays. */
+  readonly #marked = new Set<StoredIndex>();
+  readonly #meter: Meter = (work) => {
+    this.#work += work;
+    return this.#isStepOver(work);
+  };
 
   constructor({ keys, definitions }: GrowthNeeds) {
     this.#keys = keys;
     this.#definitions = definitions;
   }
 
-  growthOf(access: Access): Growth {
-    if (access.type === "changeIndex") return this.#ofCreation(access.index);
-    if (this.#examined > EXAMINED_MAX) {
-      return access.type === "store" ? this.#ofUnexamined(access) : NO_GROWTH;
+  /**
+   * Stops after as much work as a transaction may do. The next write then counts with the most that
+   * any request can add.
+   */
+  *run(accesses: readonly Access[]): Steps<GrowthOf> {
+    const growths = new Map<Access, Growth>();
+    for (const access of accesses) {
+      if (this.#work <= LIMITS.transactionWorkMax) {
+        growths.set(access, yield* this.#growthOf(access));
+      } else if (access.type !== "delete") {
+        const { keys, bytes } = LARGEST;
+        growths.set(access, { added: keys, addedBytes: bytes, net: keys });
+        break;
+      }
     }
-    if (access.type === "store") return this.#ofStore(access);
+    return (access) => growths.get(access) ?? NO_GROWTH;
+  }
+
+  *#growthOf(access: Access): Steps<Growth> {
+    if (access.type === "changeIndex") {
+      return yield* this.#ofCreation(access.index);
+    }
+    if (access.type === "store") return yield* this.#ofStore(access);
     if (access.type !== "delete") return NO_GROWTH;
-    return { ...NO_GROWTH, net: -this.#countStored(access.range.start) };
+    return {
+      ...NO_GROWTH,
+      net: -(yield* this.#countStored(access.range.start)),
+    };
   }
 
-  /** An upper bound without parsing: a value without an array has at most one entry per index. */
-  #ofUnexamined({ key, value, from }: StoreAccess): Growth {
-    const { keys, bytes: addedBytes } = this.#uncounted;
-    const isFlat = from === undefined && value?.includes(ARRAY_START) === false;
-    this.#uncounted.bytes = 0;
-    if (!isFlat) this.#uncounted.keys = 0;
-    const added = isFlat ? this.#definitions.covering(key)!.length : keys;
-    return { added, addedBytes, net: added };
-  }
-
-  #ofStore(access: StoreAccess): Growth {
+  *#ofStore(access: StoreAccess): Steps<Growth> {
     const { key, value } = access;
     // A write that keeps the value adds entries, too, if a build hasn't reached the record yet.
     const from = access.rewritesValue ? key : access.from;
     if (value === undefined && from === undefined) return NO_GROWTH;
-    const head = from === undefined ? NO_BYTES : this.#valueOf(from);
-    const indexes = this.#definitions.covering(key)!;
-    const entries = this.#entriesOf(key, joined(head, value), indexes);
-    const added = entries.filter((entry) => !this.#keys.find(entry));
-    if (added.length === 0) return NO_GROWTH;
+    const head = from === undefined ? NO_BYTES : yield* this.#valueOf(from);
+    const { added, addedBytes, stored } = yield* this.#countEntries({
+      key,
+      value: joined(head, value),
+    });
+    if (added === 0) return NO_GROWTH;
     const isRename = from !== undefined && from !== key;
-    const before = this.#countStored(key) +
-      (isRename ? this.#countStored(from) : 0);
-    return { ...growthBy(added), net: entries.length - before };
+    const before = (yield* this.#countStored(key)) +
+      (isRename ? yield* this.#countStored(from) : 0);
+    return { added, addedBytes, net: added + stored - before };
   }
 
   /** The definition of an index, and the entries that the first step of its build adds. */
-  #ofCreation(index: Index): Growth {
+  *#ofCreation(index: Index): Steps<Growth> {
     const { state } = this.#definitions.get(index) ??
       this.#definitions.inherited(index) ?? {};
     if (state === "ready" || state === "building") return NO_GROWTH;
     const stored = { index, id: 0, cursor: buildRange(index).start };
     const active = activeIndexOf(stored);
-    const added = [definitionKey(index)];
+    let added = 1;
     let bytes = 0;
-    for (const { key, position } of nextRecords(stored, this.#keys).records) {
+    for (const { key } of nextRecords(stored, this.#keys).records) {
       if (bytes >= STEP.entryBytes) break;
-      const { value } = this.#keys.read(position);
-      const indexes = [indexForKey(active, key)];
-      for (const entry of this.#entriesOf(key, value, indexes)) {
-        added.push(entry);
-        bytes += entry.length;
+      const record = { key, value: yield* this.#valueOf(key) };
+      const own = indexForKey(active, key);
+      const [tuples = []] = yield* tuplesIn([own], record, this.#meter);
+      for (const tuple of isUnindexable(tuples) ? [] : tuples) {
+        added++;
+        bytes += entryKeyOf(own, tuple, key).length;
       }
     }
-    return growthBy(added);
+    return {
+      added,
+      addedBytes: definitionBytes(index) + bytes,
+      net: added,
+    };
   }
 
   /** The number of entries that a record has now. A build may not have reached the record yet. */
-  #countStored(key: Key): number {
-    const indexes = this.#definitions.covering(key);
-    if (indexes === null) return 0;
-    return this.#entriesOf(key, this.#valueOf(key), indexes)
-      .filter((entry) => this.#keys.find(entry)).length;
+  *#countStored(key: Key): Steps<number> {
+    if (this.#definitions.covering(key) === null) return 0;
+    const value = yield* this.#valueOf(key);
+    return (yield* this.#countEntries({ key, value })).stored;
   }
 
-  /** The keys of the entries for a value. An index that refuses the value gets no entries. */
-  #entriesOf(
-    key: Key,
-    value: Uint8Array,
-    indexes: readonly ActiveIndex[],
-  ): Key[] {
-    const record = parseRecord(value);
-    const entries = indexes.flatMap((index) => {
-      const tuples = tuplesIn(index, key, record);
-      if (isUnindexable(tuples)) return [];
-      return tuples.map((tuple) => entryKeyOf(index, tuple, key));
-    });
-    this.#examined += entries.length;
-    return entries;
+  /** Counts the entries for a value: the entries that the store has, and the others. */
+  *#countEntries(record: { key: Key; value: Uint8Array }) {
+    const counts = { stored: 0, added: 0, addedBytes: 0 };
+    const indexes = this.#definitions.covering(record.key) ?? [];
+    const all = yield* tuplesIn(indexes, record, this.#meter);
+    for (const [at, tuples] of all.entries()) {
+      // An index that refuses the value gets no entries.
+      if (isUnindexable(tuples)) continue;
+      if (tuples.length > 1) {
+        counts.addedBytes += this.#bytesToMark(indexes[at]!);
+      }
+      for (const tuple of tuples) {
+        const entry = entryKeyOf(indexes[at]!, tuple, record.key);
+        if (this.#meter(WORK.lookup + entry.length * WORK.readByte)) yield;
+        if (this.#keys.find(entry)) counts.stored++;
+        else {
+          counts.added++;
+          counts.addedBytes += entry.length;
+        }
+      }
+    }
+    return counts;
+  }
+
+  /** The first record with several entries in an index has the definition written again. */
+  #bytesToMark(index: ActiveIndex): number {
+    const stored = this.#definitions.storedOf(index);
+    if (stored === undefined || stored.isMultikey || this.#marked.has(stored)) {
+      return 0;
+    }
+    this.#marked.add(stored);
+    return definitionBytes(stored.index);
   }
 
   /** Empty if the key doesn't exist. */
-  #valueOf(key: Key): Uint8Array {
+  *#valueOf(key: Key): Steps<Uint8Array> {
     const record = this.#keys.find(key);
-    return record ? this.#keys.read(record.position).value : NO_BYTES;
+    if (record === undefined) return NO_BYTES;
+    const { value } = this.#keys.read(record.position);
+    if (this.#meter(workToRead(value.length))) yield;
+    return value;
   }
 }
 
-function growthBy(keys: readonly Key[]): Growth {
-  const addedBytes = keys.reduce((sum, { length }) => sum + length, 0);
-  return { added: keys.length, addedBytes, net: keys.length };
+/** About the most that the key and the value of a definition take. */
+function definitionBytes(index: Index): number {
+  return definitionKey(index).length + encode(writeIndex, index).length +
+    ENTRY_OVERHEAD_BYTES;
 }
 
 function joined(head: Uint8Array, tail: Uint8Array = NO_BYTES): Uint8Array {

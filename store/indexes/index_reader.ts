@@ -6,6 +6,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { isSameIndex } from "../../proto/formats/index_definition.ts";
 import { INDEX_FORMAT } from "../../proto/formats/index_entry.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
@@ -158,8 +159,8 @@ export class IndexReader {
   #within(range: KeyRange, revision: number): StoredIndex[] {
     const found: StoredIndex[] = [];
     this.#mvcc.visitAt(range, revision, (record) => {
-      found.push(this.#decode(record));
-      return true;
+      // Failed indexes can be thousands, and a few are enough for an error.
+      return found.push(this.#decode(record)) < LIMITS.indexesPerKeyMax;
     });
     return found;
   }

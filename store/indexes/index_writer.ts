@@ -6,6 +6,7 @@
  */
 
 import { NO_BYTES } from "../../base/protobuf.ts";
+import { workToWrite } from "../../base/work.ts";
 import type { Digest } from "../digest.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
@@ -62,6 +63,6 @@ export class IndexWriter {
     const change = { type, key, record, value, lease: 0n, revision };
     this.#digest.number(this.#mvcc.change(change).version);
     this.#digest.text(key);
-    this.#pace.spend(1);
+    this.#pace.spend(workToWrite(key.length + value.length));
   }
 }

@@ -16,6 +16,7 @@
  * @module
  */
 
+import type { CommandBudget } from "../command_budget.ts";
 import type { Digest } from "../digest.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
@@ -27,10 +28,11 @@ import { IndexUpkeep } from "./upkeep.ts";
 
 /** Loads the indexes of a store from its keys. */
 export function loadIndexes(
-  { mvcc, digest, pace, state }: {
+  { mvcc, digest, pace, budget, state }: {
     readonly mvcc: Mvcc;
     readonly digest: Digest;
     readonly pace: Pace;
+    readonly budget: CommandBudget;
     readonly state: Pick<StoreState, "restore">;
   },
 ): {
@@ -40,7 +42,7 @@ export function loadIndexes(
 } {
   const writer = new IndexWriter({ mvcc, digest, pace });
   const definitions = new Definitions({ mvcc, writer });
-  const parts = { mvcc, pace, writer, definitions };
+  const parts = { mvcc, pace, budget, writer, definitions };
   const indexLifecycle = new IndexLifecycle(parts);
   indexLifecycle.load({ isRestoring: state.restore?.isLoading ?? false });
   return {

@@ -22,6 +22,7 @@
 
 import { KIB, LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { WORK } from "../../base/work.ts";
 import { INDEX_FORMAT } from "../../proto/formats/index_entry.ts";
 import { isDeclaration, shownPath } from "../../proto/formats/tenant.ts";
 import type {
@@ -52,6 +53,8 @@ import {
 
 /** A step deletes entries up to this size, or up to `LIMITS.indexDeleteStepEntries`. */
 const DELETE_STEP_BYTES = 256 * KIB;
+/** A creation can't count its first steps in advance, so it never passes for a small write. */
+const CREATION_WORK = LIMITS.smallWriteWorkMax + 1;
 
 /** What {@linkcode IndexLifecycle} needs from the store. */
 export interface IndexLifecycleNeeds extends BuildNeeds {
@@ -163,10 +166,15 @@ export class IndexLifecycle implements IndexWork {
     const wanted = [...distinct.values()].filter((index) =>
       this.#needsBuild(index)
     );
-    const error = wanted.length === 0 ? null : this.#checkLimits(wanted);
+    const { budget } = this.#store;
+    if (budget.meter(wanted.length && CREATION_WORK + this.#tableWork)) yield;
+    const error = wanted.length === 0
+      ? null
+      : budget.refusal ?? this.#checkLimits(wanted);
     if (error !== null) return error;
     const revision = this.#store.mvcc.revision + 1;
     for (const index of wanted) {
+      if (budget.meter(this.#definitions.size * WORK.visit)) yield;
       yield* this.#build(this.#unbuilt(index), revision);
     }
     return indexes.map((index) =>
@@ -178,6 +186,7 @@ export class IndexLifecycle implements IndexWork {
   *drop({ index, id, state }: StoredIndex): Steps<void> {
     const revision = this.#store.mvcc.revision + 1;
     this.#definitions.delete(index, revision);
+    this.#store.pace.spend(this.#tableWork);
     // The entries of a failed index were discarded when it failed. Its id may be in use again.
     if (state === "failed") return;
     const isDone = yield* this.#deleteEntries(id, revision);
@@ -237,6 +246,11 @@ export class IndexLifecycle implements IndexWork {
       const error = { code: "INDEX_NOT_READY", message } as const;
       this.#definitions.save({ ...stored, error }, revision);
     }
+  }
+
+  /** The work of sorting all definitions again, which follows when an index comes or goes. */
+  get #tableWork(): number {
+    return this.#definitions.size * WORK.lookup;
   }
 
   /** The definition of an index before the first step of its build. */

@@ -3,16 +3,21 @@
  * `Keys` calls it for every put and delete, so it covers all APIs, leases and TTLs. An entry that
  * the old and the new value both have stays as it is.
  *
+ * One record can have 64,000 entries, which takes several steps. So a change of a record is only
+ * noted at first, and {@linkcode IndexUpkeep.finish} changes its entries.
+ *
  * While an index is being built, a record may lack its entries. So this module deletes only entries
  * that exist, and adds every entry that is missing.
  *
  * @module
  */
 
+import type { Steps } from "../../base/scheduler.ts";
+import { type Meter, WORK, workToRead } from "../../base/work.ts";
 import {
   isUnindexable,
-  parseRecord,
   type Tuple,
+  type Tuples,
 } from "../../proto/formats/index_entry.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
@@ -26,8 +31,7 @@ import {
   describeIndex,
   entryKeyOf,
   tuplesIn,
-  unindexableError,
-  VALUE_BYTES_PER_KEY,
+  tuplesWithout,
 } from "./entries.ts";
 import { duplicateFlawKey, stateOf, unindexableFlawKey } from "./flaws.ts";
 import type { IndexWriter } from "./index_writer.ts";
@@ -39,6 +43,16 @@ export interface RecordEntries {
   readonly indexes: readonly ActiveIndex[];
   /** For each of `indexes`, the sorted tuples of the record's entries. */
   readonly tuples: readonly (readonly Tuple[])[];
+  /** The same for the version that the write replaces, if that version was parsed already. */
+  readonly oldTuples?: readonly Tuples[] | undefined;
+}
+
+/** A change of a record whose entries haven't followed yet. */
+interface RecordChange {
+  readonly entries: RecordEntries;
+  /** The version that the change has replaced or deleted, if any. */
+  readonly old: KeyRecord | undefined;
+  readonly revision: number;
 }
 
 /** What {@linkcode IndexUpkeep} needs from the store. */
@@ -49,7 +63,7 @@ export interface IndexUpkeepNeeds {
     "covering" | "hasActive" | "markMultikey" | "get" | "inherited"
   >;
   readonly writer: Pick<IndexWriter, "add" | "delete">;
-  readonly pace: Pick<Pace, "spend">;
+  readonly pace: Pick<Pace, "meter">;
 }
 
 export class IndexUpkeep {
@@ -57,6 +71,7 @@ export class IndexUpkeep {
   readonly #definitions: IndexUpkeepNeeds["definitions"];
   readonly #writer: IndexUpkeepNeeds["writer"];
   readonly #pace: IndexUpkeepNeeds["pace"];
+  #changes: RecordChange[] = [];
 
   constructor({ mvcc, definitions, writer, pace }: IndexUpkeepNeeds) {
     this.#mvcc = mvcc;
@@ -69,8 +84,9 @@ export class IndexUpkeep {
     return this.#definitions.hasActive;
   }
 
-  covers(key: Key): boolean {
-    return this.#definitions.covering(key) !== null;
+  /** The indexes that a change of this key must update; null if there are none. */
+  covering(key: Key): readonly ActiveIndex[] | null {
+    return this.#definitions.covering(key);
   }
 
   /**
@@ -99,76 +115,89 @@ export class IndexUpkeep {
     return stateOf(inherited, keys);
   }
 
-  /**
-   * The entries that a key would have with this value, or the error if an index refuses the value.
-   * Null if no index covers the key. It changes nothing, and doesn't look for duplicates.
-   */
-  entriesOf(key: Key, value: Uint8Array): RecordEntries | ErrorResult | null {
-    const indexes = this.#definitions.covering(key);
-    if (indexes === null) return null;
-    this.#pace.spend(value.length / VALUE_BYTES_PER_KEY);
-    const record = parseRecord(value);
-    const tuples: (readonly Tuple[])[] = [];
-    for (const index of indexes) {
-      const found = tuplesIn(index, key, record);
-      if (isUnindexable(found)) return unindexableError(index, key, found);
-      tuples.push(found);
-    }
-    return { key, indexes, tuples };
+  /** Reads a stored version of a record, and returns its tuples in each of these indexes. */
+  *storedTuples(
+    { key, position, valueBytes }: KeyRecord,
+    { indexes, meter }: { indexes: readonly ActiveIndex[]; meter: Meter },
+  ): Steps<Tuples[]> {
+    if (meter(workToRead(valueBytes))) yield;
+    const { value } = this.#mvcc.read(position);
+    return yield* tuplesIn(indexes, { key, value }, meter);
   }
 
-  /** Gives a record these entries. `old` is the version that the write replaces, if any. */
+  /** Notes that a record gets these entries. `old` is the version that it replaces, if any. */
   replace(
-    { key, indexes, tuples }: RecordEntries,
+    entries: RecordEntries,
     old: KeyRecord | undefined,
     revision: number,
   ): void {
-    if (old !== undefined) this.#deleteStale(old, indexes, tuples, revision);
-    for (let at = 0; at < indexes.length; at++) {
-      if (tuples[at]!.length > 1) {
-        this.#definitions.markMultikey(indexes[at]!, revision);
-      }
-      for (const tuple of tuples[at]!) {
-        this.#writer.add(entryKeyOf(indexes[at]!, tuple, key), revision);
-      }
+    this.#changes.push({ entries, old, revision });
+  }
+
+  /** Notes that a key loses its entries, if it has any. */
+  remove(old: KeyRecord, revision: number): void {
+    const { key } = old;
+    const indexes = this.#definitions.covering(key);
+    if (indexes !== null) {
+      this.replace({ key, indexes, tuples: [] }, old, revision);
     }
   }
 
-  /** Deletes all entries of a record that is being deleted. */
-  remove(record: KeyRecord, revision: number): void {
-    const indexes = this.#definitions.covering(record.key);
-    if (indexes !== null) this.#deleteStale(record, indexes, [], revision);
+  /** True if {@linkcode finish} has work to do. */
+  get isPending(): boolean {
+    return this.#changes.length > 0;
+  }
+
+  /** Changes the entries of all noted records. */
+  *finish(): Steps<void> {
+    const { meter } = this.#pace;
+    const changes = this.#changes;
+    this.#changes = [];
+    for (const { entries, old, revision } of changes) {
+      const { key, indexes } = entries;
+      const oldTuples = entries.oldTuples ??
+        (old && (yield* this.storedTuples(old, { indexes, meter })));
+      for (let at = 0; at < indexes.length; at++) {
+        const index = indexes[at]!;
+        const tuples = entries.tuples[at] ?? [];
+        if (meter(tuples.length * WORK.lookup)) yield;
+        if (oldTuples) {
+          this.#deleteStale(index, {
+            key,
+            old: oldTuples[at]!,
+            kept: tuples,
+            revision,
+          });
+        }
+        if (tuples.length > 1) this.#definitions.markMultikey(index, revision);
+        for (const tuple of tuples) {
+          this.#writer.add(entryKeyOf(index, tuple, key), revision);
+        }
+      }
+    }
   }
 
   /** Deletes the entries of a record's old version, except for the tuples that are `kept`. */
   #deleteStale(
-    { key, position, valueBytes }: KeyRecord,
-    indexes: readonly ActiveIndex[],
-    kept: RecordEntries["tuples"],
-    revision: number,
+    index: ActiveIndex,
+    { key, old, kept, revision }: {
+      key: Key;
+      old: Tuples;
+      kept: readonly Tuple[];
+      revision: number;
+    },
   ): void {
-    this.#pace.spend(1 + valueBytes / VALUE_BYTES_PER_KEY);
-    const record = parseRecord(this.#mvcc.read(position).value);
-    for (let at = 0; at < indexes.length; at++) {
-      const index = indexes[at]!;
-      const tuples = tuplesIn(index, key, record);
-      // Such a record is older than the index, and has no entries. A build may have noted a flaw.
-      if (isUnindexable(tuples)) {
-        if (index.tenantPrefix) {
-          this.#writer.delete(unindexableFlawKey(index, key), revision);
-        }
-        continue;
+    // Such a record is older than the index, and has no entries. A build may have noted a flaw.
+    if (isUnindexable(old)) {
+      if (index.tenantPrefix) {
+        this.#writer.delete(unindexableFlawKey(index, key), revision);
       }
-      // Both lists are sorted, so one pass over each finds the difference.
-      const staying = kept[at] ?? [];
-      let next = 0;
-      for (const tuple of tuples) {
-        while (next < staying.length && staying[next]! < tuple) next++;
-        if (staying[next] === tuple) continue;
-        this.#writer.delete(entryKeyOf(index, tuple, key), revision);
-        if (index.tenantPrefix && index.unique) {
-          this.#deleteRepairedFlaw(index, { tuple, revision });
-        }
+      return;
+    }
+    for (const tuple of tuplesWithout(old, kept)) {
+      this.#writer.delete(entryKeyOf(index, tuple, key), revision);
+      if (index.tenantPrefix && index.unique) {
+        this.#deleteRepairedFlaw(index, { tuple, revision });
       }
     }
   }

@@ -1,45 +1,66 @@
 /**
- * Checks the writes of one command against the unique indexes, before the command changes anything.
+ * Computes the entries for the writes of one command, counts them in its budget, and checks them
+ * against the unique indexes, all before the command changes anything.
+ *
  * Only the state after the whole command counts, as with a deferred constraint in SQL. So a
  * transaction may swap the values of two records, or delete a record and give its value to another.
  *
  * @module
  */
 
-import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { WORK } from "../../base/work.ts";
+import { isUnindexable, type Tuple } from "../../proto/formats/index_entry.ts";
+import type { CommandBudget } from "../command_budget.ts";
+import type { StoreLimits } from "../limits.ts";
 import type { Mvcc } from "../mvcc.ts";
 import { isOneKey, type Key, type KeyRange } from "../range.ts";
 import { RangeIndex } from "../range_index.ts";
-import { type ErrorResult, errorResult } from "../result.ts";
+import type { ErrorResult } from "../result.ts";
 import {
+  type ActiveIndex,
   duplicateError,
   entriesBytes,
   mustBeUnique,
   ownerOf,
+  tuplesIn,
+  tuplesWithout,
+  unindexableError,
 } from "./entries.ts";
-import type { RecordEntries } from "./upkeep.ts";
+import type { IndexUpkeep, RecordEntries } from "./upkeep.ts";
+
+/** What {@linkcode WriteCheck} needs from the store. */
+export interface WriteCheckNeeds {
+  readonly mvcc: Pick<Mvcc, "find" | "visit">;
+  readonly indexUpkeep: Pick<IndexUpkeep, "storedTuples">;
+  readonly budget: Pick<
+    CommandBudget,
+    "meter" | "reserve" | "reserveBytes" | "work"
+  >;
+  readonly limits: Pick<StoreLimits, "transactionWorkMax">;
+}
+
+/** The put of a key that indexes cover. */
+interface IndexedPut {
+  readonly key: Key;
+  readonly value: Uint8Array;
+  readonly indexes: readonly ActiveIndex[];
+}
 
 export class WriteCheck {
+  readonly #store: WriteCheckNeeds;
+  readonly #announced: IndexedPut[] = [];
   /** The entries of the indexed records that the command puts, by the keys of the records. */
   readonly #puts = new Map<Key, RecordEntries>();
   #deletedKeys: Set<Key> | undefined;
   #deletedRanges: RangeIndex<KeyRange> | undefined;
-  #bytes = 0;
 
-  /** Notes a put. Returns an error if the command's entries have become too large. */
-  addPut(entries: RecordEntries): ErrorResult | null {
-    const { key } = entries;
-    this.#puts.set(key, entries);
-    for (const tuples of entries.tuples) {
-      this.#bytes += entriesBytes(key, tuples);
-    }
-    const max = LIMITS.indexBytesPerWriteMax;
-    if (this.#bytes <= max) return null;
-    return errorResult(
-      "REQUEST_TOO_LARGE",
-      `The index entries of the write would take ${this.#bytes} bytes or more, at most ${max} (indexBytesPerWriteMax)`,
-    );
+  constructor(store: WriteCheckNeeds) {
+    this.#store = store;
+  }
+
+  addPut(put: IndexedPut): void {
+    this.#announced.push(put);
   }
 
   addDelete(range: KeyRange): void {
@@ -47,16 +68,58 @@ export class WriteCheck {
     else (this.#deletedRanges ??= new RangeIndex()).add(range, range);
   }
 
-  /** The entries that {@linkcode addPut} got for a key; null if no index covers the key. */
+  /** The entries that {@linkcode computeEntries} found for a key; null without indexes. */
   entriesOf(key: Key): RecordEntries | null {
     return this.#puts.get(key) ?? null;
   }
 
+  /** Call after the last put. Returns the error if an index refuses a value, or null. */
+  *computeEntries(): Steps<ErrorResult | null> {
+    const { mvcc, indexUpkeep, budget, limits } = this.#store;
+    const { meter } = budget;
+    for (const put of this.#announced) {
+      const { key, indexes } = put;
+      const tuples: (readonly Tuple[])[] = [];
+      for (const found of yield* tuplesIn(indexes, put, meter)) {
+        if (isUnindexable(found)) {
+          return unindexableError(indexes[tuples.length]!, key, found);
+        }
+        tuples.push(found);
+      }
+      // A transaction of etcd's API goes on beyond the limit. It then parses each old version when
+      // it replaces that version, so that it needn't hold the entries of all of them.
+      const old = budget.work > limits.transactionWorkMax
+        ? undefined
+        : mvcc.find(key);
+      const oldTuples = old &&
+        (yield* indexUpkeep.storedTuples(old, { indexes, meter }));
+      const entries = { key, indexes, tuples, oldTuples };
+      this.#reserve(entries);
+      this.#puts.set(key, entries);
+    }
+    return null;
+  }
+
+  /** Counts the entries that a put will add and delete. */
+  #reserve({ key, tuples, oldTuples }: RecordEntries): void {
+    const { budget } = this.#store;
+    for (const [at, after] of tuples.entries()) {
+      const old = oldTuples?.[at] ?? [];
+      const before = isUnindexable(old) ? [] : old;
+      const stale = tuplesWithout(before, after);
+      const kept = before.length - stale.length;
+      const bytes = entriesBytes(key, after);
+      budget.reserveBytes(bytes);
+      budget.reserve(
+        (stale.length + after.length - kept) * WORK.row + kept * WORK.lookup +
+          (bytes + entriesBytes(key, stale)) * WORK.writtenByte,
+      );
+    }
+  }
+
   /** The error if two records would have the same unique values after the command, or null. */
-  *findDuplicate(
-    mvcc: Pick<Mvcc, "visit">,
-    command: { mustPause(): boolean },
-  ): Steps<ErrorResult | null> {
+  *findDuplicate(): Steps<ErrorResult | null> {
+    const { mvcc, budget } = this.#store;
     /** Which of the command's records takes each unique tuple. A single put needs no such map. */
     const claims = this.#puts.size > 1 ? new Map<string, Key>() : null;
     const isIgnored = (key: Key) => this.#changes(key);
@@ -65,7 +128,7 @@ export class WriteCheck {
         const index = indexes[at]!;
         for (const tuple of tuples[at]!) {
           if (!mustBeUnique(index, tuple)) continue;
-          if (command.mustPause()) yield;
+          if (budget.meter(WORK.lookup)) yield;
           const owner = ownerOf(mvcc, index, { tuple, isIgnored });
           if (owner !== null) {
             return duplicateError(index, { key, otherKey: owner });
@@ -84,7 +147,9 @@ export class WriteCheck {
 
   /** True if the command puts or deletes a record, so that its present entries don't count. */
   #changes(key: Key): boolean {
-    return this.#puts.has(key) || this.#deletedKeys?.has(key) === true ||
-      (this.#deletedRanges?.at(key).length ?? 0) > 0;
+    if (this.#puts.has(key) || this.#deletedKeys?.has(key)) return true;
+    const ranges = this.#deletedRanges?.at(key).length ?? 0;
+    this.#store.budget.meter(ranges * WORK.visit);
+    return ranges > 0;
   }
 }

@@ -15,6 +15,9 @@
  * @module
  */
 
+import { LIMITS } from "../../base/limits.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import { WORK } from "../../base/work.ts";
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import { commitKey, entryKey } from "../../proto/formats/denokv_keys.ts";
 import {
@@ -69,6 +72,13 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
   result: "atomicWrite",
 
   check({ database, checks, mutations, enqueues = [] }, limits) {
+    const count = Math.max(checks.length, mutations.length + enqueues.length);
+    if (count > LIMITS.transactionOperationsMax) {
+      throw new DkvError(
+        "TOO_MANY_OPERATIONS",
+        `Too many checks or mutations in an atomic write: ${count}, at most ${LIMITS.transactionOperationsMax} (transactionOperationsMax)`,
+      );
+    }
     for (const message of enqueues) ENQUEUE.check(message, limits);
     const refuse = (text: string) => new DkvError("MALFORMED", text);
     if (!/^[^/]{1,255}$/.test(database)) {
@@ -103,8 +113,14 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
     ],
   }),
 
-  apply(request, { store }) {
-    const { database, checks, mutations } = request;
+  *apply(request, { store }) {
+    const { database, checks, mutations, enqueues = [] } = request;
+    const { budget, keys: { pace }, queues } = store;
+    budget.reserve(mutations.length * WORK.row);
+    for (const { queue } of enqueues) {
+      budget.reserve(queues.workToChange(queue));
+    }
+    if (budget.refusal !== null) return budget.refusal;
     const overlay: Overlay = new Map();
     const failedChecks = checks.flatMap((check, at) => {
       const key = entryKey(database, check.key);
@@ -119,10 +135,11 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
       return { type, revision: mvcc.revision, failedChecks };
     }
     for (const mutation of mutations) {
+      if (pace.meter(WORK.row)) yield;
       const error = mutate(mutation, { database, overlay, store });
       if (error !== null) return error;
     }
-    const stampCount = commit(request, { overlay, store });
+    const stampCount = yield* commit(request, { overlay, store });
     return stampCount === 0
       ? { type, revision: mvcc.revision, failedChecks }
       : { type, revision: mvcc.revision, failedChecks, stampCount };
@@ -193,23 +210,30 @@ function mutate(
  * jobs don't use up the history of the data. Other such writes, and the write that finds the
  * counter at its end, put a placeholder key.
  */
-function commit(
+function* commit(
   { database, enqueues = [] }: AtomicWrite,
   { overlay, store }: {
     overlay: Overlay;
     store: Pick<StoreParts, "mvcc" | "keys" | "queues" | "state">;
   },
-): number {
+): Steps<number> {
   const { keys, mvcc, queues, state } = store;
   const revision = mvcc.revision + 1;
   for (const [key, pending] of overlay) {
     if (pending === null) continue;
+    if (keys.pace.meter(WORK.row)) yield;
     const { value, expireAtMs } = pending;
     const lease = expireAtMs === 0 ? 0n : leaseOfDeadline(expireAtMs);
     if (value === null) keys.delete(key, revision);
     else keys.put({ key, value: encodeStoredValue(value), lease }, revision);
   }
-  for (const message of enqueues) queues.messages.enqueue(message);
+  if (enqueues.length > 0) {
+    const changes = enqueues.map((message) => ({
+      result: {},
+      change: () => queues.messages.enqueue(message),
+    }));
+    yield* queues.changeTogether(changes, revision);
+  }
   if (mvcc.revision === revision) return 0;
   if (enqueues.length > 0) {
     if (state.stampCount < STAMP_COUNT_MAX) return ++state.stampCount;

@@ -9,7 +9,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
 import type { Footprint, Selection } from "../footprint.ts";
-import type { Work } from "../pace.ts";
+import { andThen, type Work } from "../pace.ts";
 import type { StoreParts } from "../parts.ts";
 import type { ErrorResult, OperationResult, Result } from "../result.ts";
 import type { LogPosition } from "../command.ts";
@@ -107,7 +107,7 @@ export function defineRead<Request>(read: {
     footprint: (request) => ({ type: "return", selection: select(request) }),
     apply(request, execution) {
       const selected = execution.select(select(request));
-      return () => respond(selected());
+      return () => andThen(selected(), respond, null);
     },
     *query(request, query) {
       return respond(yield* query.select(select(request)));

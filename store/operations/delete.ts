@@ -8,6 +8,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import type { DeleteRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
 import { withPrevious } from "../footprint.ts";
+import { andThen, mapSteps, type Work } from "../pace.ts";
 import { isOneKey, type KeyRange, targetOf } from "../range.ts";
 import {
   type ErrorResult,
@@ -55,7 +56,7 @@ function* prepareAmongForeign(
 function changeOf(
   range: KeyRange,
   { keys, mvcc, revision }: Execution,
-  readPrevious: () => Selected,
+  readPrevious: () => Work<Selected>,
 ): PreparedChange {
   const resultOf = (
     { entries: previous, deferred }: Selected,
@@ -65,11 +66,12 @@ function changeOf(
       { type: "delete", revision: mvcc.revision, deleted, previous },
       deferred,
     );
-  if (isOneKey(range)) {
-    return () =>
-      resultOf(readPrevious(), Number(keys.delete(range.start, revision)));
-  }
-  return function* () {
-    return resultOf(readPrevious(), yield* keys.deleteRange(range, revision));
-  };
+  const deleteAfter = (previous: Selected): Work<OperationResult> =>
+    isOneKey(range)
+      ? resultOf(previous, Number(keys.delete(range.start, revision)))
+      : mapSteps(
+        keys.deleteRange(range, revision),
+        (deleted) => resultOf(previous, deleted),
+      );
+  return () => andThen(readPrevious(), deleteAfter, null);
 }

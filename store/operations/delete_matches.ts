@@ -20,6 +20,7 @@ import {
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import { type Key, keyAfter, type KeyRange } from "../range.ts";
+import { workToSelect } from "../reads/index_query.ts";
 import { refuseWriteId } from "../validate.ts";
 import { checkNames } from "./change_indexes.ts";
 import type { CommandDefinition } from "./definition.ts";
@@ -56,6 +57,7 @@ export const DELETE_MATCHES: CommandDefinition<
       const found = indexReader.findReady(range.index, mvcc.revision);
       const ranges = rangesOf(range, found.index)
         .map((positions) => entriesAt(found, positions));
+      keys.pace.spend(workToSelect(range, ranges));
       matches = recordsIn(ranges, found, mvcc);
     } catch (error) {
       return refusalOfQuery(error);
@@ -72,6 +74,7 @@ export const DELETE_MATCHES: CommandDefinition<
       if (more) break;
       bytes += record.key.length + record.valueBytes;
       keys.deleteRecord(record, revision);
+      yield* keys.finishUpkeep();
       deleted++;
       while (!keys.pace.take()) yield;
     }

@@ -104,9 +104,7 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
     if (error !== null) return error;
     const isRenewal = onlySetsExpiry(request) &&
       postpones(write, { lease: record!.lease, nowMs: keys.wallTimeMs });
-    const readPrevious = execution.selectPrevious(
-      returnPrevious && rangeOf(key),
-    );
+    const readPrevious = execution.selectReplaced(returnPrevious && key);
     return () => {
       const { entries, deferred } = readPrevious();
       const version = isRenewal ? keys.renew(write) : execution.put(write);

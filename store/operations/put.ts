@@ -30,8 +30,8 @@ export const PUT: OperationDefinition<PutRequest> = {
     const { revision } = execution;
     const error = execution.announcePut(request, request.requiredIndexes);
     if (error !== null) return error;
-    const readPrevious = execution.selectPrevious(
-      request.returnPrevious && rangeOf(request.key),
+    const readPrevious = execution.selectReplaced(
+      request.returnPrevious && request.key,
     );
     return () => {
       const { entries, deferred } = readPrevious();

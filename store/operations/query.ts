@@ -42,9 +42,9 @@ export const QUERY: OperationDefinition<QueryRequest> = {
    * It changes nothing, so the query can read in the first phase, where it may still fail.
    */
   *apply(request, execution) {
-    const { indexSource, isStepOver } = execution.indexReads();
+    const { meter } = execution.budget;
     try {
-      const result = yield* queryIndex(request, indexSource, isStepOver);
+      const result = yield* queryIndex(request, execution.indexSource(), meter);
       return execution.spend(resultBytes(result)) ?? (() => result);
     } catch (error) {
       return refusalOfQuery(error);

@@ -10,6 +10,7 @@ import { checkTimeZone, everOccurs } from "../../base/cron.ts";
 import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { TimeZones } from "../../base/time_zone.ts";
+import { WORK, workToRead, workToWrite } from "../../base/work.ts";
 import {
   denoKvDatabaseOf,
   queuePartsOf,
@@ -21,17 +22,21 @@ import {
 } from "../../proto/formats/tenant.ts";
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
+import type { Execution } from "../execution.ts";
 import { type Access, all, type Footprint } from "../footprint.ts";
+import { PAGE_MESSAGES } from "../queues/change_messages.ts";
 import {
   KEYS_PER_MESSAGE,
   MESSAGE_OVERHEAD_BYTES,
   rangeWith,
+  scheduleKey,
 } from "../queues/keys.ts";
+import { workOn } from "../queues/message_index.ts";
 import { setsAny, setsKeep, setsRateLimit } from "../queues/settings.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
-import { isSteps } from "../pace.ts";
+import { isSteps, mapSteps } from "../pace.ts";
 import { GRANT } from "./grant.ts";
 import { checkCount, checkLease, printable } from "../validate.ts";
 
@@ -203,6 +208,7 @@ function add(message: api.EnqueueRequest, moreBytes = 0): Footprint {
     queue,
     addedBytes: bytesOfMessage(message) + moreBytes,
     addedKeys: KEYS_PER_MESSAGE,
+    copies: "",
   };
   if (keysIfUndelivered.length === 0) return change;
   const database = denoKvDatabaseOf(queue) ?? "";
@@ -268,7 +274,10 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
   apply: (request, execution) =>
     execution.changeQueues(
       { type: "enqueue", id: "", isNew: false },
-      ({ messages }) => messages.enqueue(request),
+      {
+        work: execution.queues.workToChange(request.queue),
+        change: ({ messages }) => messages.enqueue(request),
+      },
     ),
 };
 
@@ -314,9 +323,21 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
   apply(request, execution) {
     const head = execution.queues.listeners.held(request);
     if (!head || head.hasSucceeded && request.goesOn) return notHeld(request);
+    let work: number = WORK.message;
+    if (request.errors.length > 0) {
+      // A failure reads the message for its backoff, and may copy it to keys of Deno KV.
+      const { keys, bytes } = execution.queues.messages.undeliveredSize(head);
+      execution.budget.reserveBytes(bytes);
+      work = workOn(head) + keys * WORK.row + bytes * WORK.writtenByte;
+    }
     return execution.changeQueues(
       { type: "finish", count: 0 },
-      ({ listeners }) => ({ count: Number(listeners.finish(request)) }),
+      {
+        work: work + head.noteBytes * WORK.writtenByte,
+        change: ({ listeners }) => ({
+          count: Number(listeners.finish(request)),
+        }),
+      },
     );
   },
 };
@@ -334,9 +355,14 @@ export const REPORT: OperationDefinition<api.ReportRequest> = {
     const { listeners } = execution.queues;
     const head = listeners.held(request);
     if (!head || head.hasSucceeded) return notHeld(request);
+    // The progress is stored together with the errors of earlier attempts.
+    execution.budget.reserveBytes(head.noteBytes);
     return execution.changeQueues(
       { type: "report", count: 0 },
-      () => ({ count: Number(listeners.report(request)) }),
+      {
+        work: WORK.message + head.noteBytes * WORK.writtenByte,
+        change: () => ({ count: Number(listeners.report(request)) }),
+      },
     );
   },
 };
@@ -375,12 +401,11 @@ export const CONFIGURE_QUEUE: OperationDefinition<api.ConfigureQueueRequest> = {
   // settings are new, so `apply` checks for room.
   footprint(request) {
     const { queue, isPaused } = request;
-    if (setsAny(request)) {
-      const keyBytes = keysAddedTo(queue) * queue.length;
-      return useAgain(queue, keyBytes + SETTINGS_BYTES_MAX);
-    }
     // Pausing and resuming in turns adds history for ever. It is enough to limit the pauses.
-    return isPaused ? useAgain(queue) : use(queue);
+    if (!setsAny(request) && !isPaused) return use(queue);
+    const optionalKeys = keysAddedTo(queue);
+    const bytes = optionalKeys * queue.length + SETTINGS_BYTES_MAX;
+    return { ...useAgain(queue, bytes), optionalKeys };
   },
 
   apply(request, execution) {
@@ -393,7 +418,10 @@ export const CONFIGURE_QUEUE: OperationDefinition<api.ConfigureQueueRequest> = {
     }
     return execution.changeQueues(
       { type: "configureQueue", count: 0 },
-      () => ({ count: Number(queues.configure(request)) }),
+      {
+        work: queues.workToChange(request.queue),
+        change: () => ({ count: Number(queues.configure(request)) }),
+      },
     );
   },
 };
@@ -410,13 +438,12 @@ export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
   footprint({ queue, action, id }) {
     if (action === "retry") return useAgain(queue);
     if (action !== "runSchedule") return use(queue);
-    // Only the store knows the size of the schedule's message, so `apply` checks for room, too.
     return {
       type: "useQueue",
       queue,
       addedBytes: queue.length + id.length + MESSAGE_OVERHEAD_BYTES,
       addedKeys: KEYS_PER_MESSAGE,
-      optionalBytes: LIMITS.messageBytesMax,
+      copies: id,
     };
   },
 
@@ -429,10 +456,30 @@ export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
     }
     return execution.changeQueues(
       { type: "changeMessages", count: 0 },
-      (queues) => queues.change(request),
+      {
+        work: reserveForChange(request, execution),
+        change: (queues) => queues.change(request),
+      },
     );
   },
 };
+
+/** Reserves the bytes that the run of a schedule copies. Returns the work of any action. */
+function reserveForChange(
+  { queue, action, id }: api.ChangeMessagesRequest,
+  { mvcc, budget }: Execution,
+): number {
+  if (action === "retry") {
+    const count = id === "" ? PAGE_MESSAGES : 1;
+    // The row of each message repeats the name of its queue.
+    budget.reserveBytes(count * queue.length);
+    return count * (WORK.message + queue.length * WORK.writtenByte);
+  }
+  if (action !== "runSchedule") return 0;
+  const bytes = mvcc.valueBytesOf(scheduleKey(queue, id));
+  budget.reserveBytes(bytes);
+  return WORK.message + workToRead(bytes) + workToWrite(bytes);
+}
 
 export const STOP_LISTENING: OperationDefinition<api.StopListeningRequest> = {
   check: ({ queue }) => checkQueue(queue),
@@ -441,7 +488,11 @@ export const STOP_LISTENING: OperationDefinition<api.StopListeningRequest> = {
   apply: (request, execution) =>
     execution.changeQueues(
       { type: "stopListening", count: 0 },
-      ({ listeners }) => ({ count: listeners.stop(request) }),
+      {
+        work: execution.queues.listeners.workToStop(request),
+        change: ({ listeners }) =>
+          mapSteps(listeners.stop(request), (count) => ({ count })),
+      },
     ),
 };
 
@@ -478,11 +529,22 @@ export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
       ? use(message.queue)
       : add(message, 4 * name.length + cron.length + timeZone.length),
 
-  apply: (request, execution) =>
-    execution.changeQueues(
-      { type: "schedule", count: 0 },
-      ({ schedules }) => ({ count: Number(schedules.declare(request)) }),
-    ),
+  apply(request, execution) {
+    const { mvcc, queues, keys: { pace } } = execution;
+    const { message: { queue }, name, everyMs, cron } = request;
+    // A new definition is compared with the stored definition.
+    const isRemoval = everyMs === 0 && cron === "";
+    const reading = isRemoval
+      ? 0
+      : workToRead(mvcc.valueBytesOf(scheduleKey(queue, name)));
+    return execution.changeQueues({ type: "schedule", count: 0 }, {
+      work: queues.workToChange(queue) + reading,
+      change({ schedules }) {
+        pace.spend(reading);
+        return { count: Number(schedules.declare(request)) };
+      },
+    });
+  },
 };
 
 /**
@@ -546,7 +608,7 @@ export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
     const renewed = isSteps(work) ? yield* work : work;
     if (renewed.type === "error") return renewed;
     queues.writer.begin();
-    queues.listeners.listen(command);
+    yield* queues.listeners.listen(command);
     return { type: "done" };
   },
 };
@@ -560,9 +622,9 @@ export const PAUSE_LISTENER: CommandDefinition<entry.PauseListener, "done"> = {
   check: ({ queue }) => checkQueue(queue),
   footprint: () => ({ type: "administer", action: "send pauseListener" }),
 
-  apply(command, { store: { queues, restore } }) {
+  *apply(command, { store: { queues, restore } }) {
     queues.writer.begin();
-    if (!restore.isLoading) queues.listeners.pause(command);
+    if (!restore.isLoading) yield* queues.listeners.pause(command);
     return { type: "done" };
   },
 };

@@ -7,6 +7,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { workToCount } from "../../base/work.ts";
 import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
 import type { TransactRequest } from "../command.ts";
 import { comparedRange, isTrueFor, isTrueOfCount } from "../compare.ts";
@@ -14,17 +15,26 @@ import { responseTooLarge, type Selected } from "../execution.ts";
 import { type Scan, scanOf, type Selection } from "../footprint.ts";
 import type { Query } from "./definition.ts";
 import { operationOf } from "./table.ts";
-import { rangeAfter, type RangeOperation, type StoredEntry } from "../range.ts";
+import {
+  isOneKey,
+  rangeAfter,
+  type RangeOperation,
+  type StoredEntry,
+} from "../range.ts";
 import { resultBytes, type ResultOf, sumBytes } from "../result.ts";
 import { isUnchanged, queryIndex } from "../reads/index_query.ts";
 import { KEYS_PER_STEP } from "../reads/range_read.ts";
 import type { View } from "../reads/view.ts";
 
 const BYTES_PER_STEP = 1024 * 1024;
+/** The least that a range counts for: finding even its first key may pass thousands of others. */
+const RANGE_WORK = 50;
 
 export interface QueryOptions {
   readonly view: View;
   readonly responseBytesMax: number;
+  /** See `LIMITS.readWorkMax`. Default: no limit. */
+  readonly workMax?: number;
   /** See `defer_reads` in `proto/entry.proto`. It applies only to range operations here. */
   readonly deferReads?: boolean;
 }
@@ -47,6 +57,8 @@ class SnapshotQuery implements Query {
   #bytesLeft: number;
   /** The share of the current step that has been used, from 0. At 1, the query yields. */
   #used = 0;
+  /** The work of all steps so far. */
+  #work = 0;
 
   constructor(options: QueryOptions) {
     this.#options = options;
@@ -65,11 +77,8 @@ class SnapshotQuery implements Query {
     const keysOnly = compare.value === undefined;
     const scan = { ...scanOf(comparedRange(compare)), keysOnly };
     if (compare.count !== undefined) {
-      let count = 0;
-      yield* this.#scan(scan, (page) => {
-        count += page.length;
-        return true;
-      });
+      const count = yield* this.#counted(this.#options.view.count(scan.range));
+      if (this.#isStepOver(RANGE_WORK + workToCount(count))) yield;
       return isTrueOfCount(compare, count);
     }
     yield* this.#scan(scan, (page) => page.every(holds));
@@ -104,14 +113,19 @@ class SnapshotQuery implements Query {
     let left = limit || Infinity;
     while (true) {
       yield* this.#pace();
-      const { entries, more } = yield* this.#options.view.page(range, {
-        limit: Math.min(left, KEYS_PER_STEP),
-        bytesMax: BYTES_PER_STEP,
-        keysOnly,
-        reverse,
-      });
+      const { entries, more } = yield* this.#counted(
+        this.#options.view.page(range, {
+          limit: Math.min(left, KEYS_PER_STEP),
+          bytesMax: BYTES_PER_STEP,
+          keysOnly,
+          reverse,
+        }),
+      );
       // The search for a missing key takes time, too.
-      this.#count(Math.max(1, entries.length), sumBytes(entries));
+      this.#count(
+        Math.max(isOneKey(range) ? 1 : RANGE_WORK, entries.length),
+        sumBytes(entries),
+      );
       left -= entries.length;
       if (!visit(entries) || !more || left === 0) return more;
       range = rangeAfter(range, { entries, reverse });
@@ -126,8 +140,10 @@ class SnapshotQuery implements Query {
       const deferred = { operation, at };
       return { entries: [], count: 0, more: false, revision, deferred };
     }
-    const { count, more, bytes, pages } = yield* view.newReader()
-      .select({ operation, at });
+    const { count, more, bytes, pages } = yield* this.#counted(
+      view.newReader().select({ operation, at }),
+    );
+    if (this.#isStepOver(RANGE_WORK + Math.min(count, KEYS_PER_STEP))) yield;
     this.#spend(bytes);
     const entries: StoredEntry[] = [];
     for (const page of pages()) {
@@ -145,8 +161,27 @@ class SnapshotQuery implements Query {
     throw new DkvError(code, message);
   }
 
+  /** Runs the steps of another reader, and counts each of them as a full step. */
+  *#counted<T>(steps: Steps<T>): Steps<T> {
+    while (true) {
+      const step = steps.next();
+      if (step.done) return step.value;
+      if (this.#isStepOver(KEYS_PER_STEP)) yield;
+    }
+  }
+
   #count(keys: number, bytes: number): void {
-    this.#used += Math.max(keys / KEYS_PER_STEP, bytes / BYTES_PER_STEP);
+    const share = Math.max(keys / KEYS_PER_STEP, bytes / BYTES_PER_STEP);
+    this.#used += share;
+    this.#work += share * KEYS_PER_STEP;
+    const { workMax = Infinity } = this.#options;
+    if (this.#work <= workMax) return;
+    throw new DkvError(
+      "REQUEST_TOO_LARGE",
+      `The transaction reads too much: ${
+        Math.ceil(this.#work)
+      } keys and KiB or more, at most ${workMax} (readWorkMax)`,
+    );
   }
 
   /** Counts the work on some keys. If it returns true, the caller must yield. */

@@ -15,13 +15,8 @@ import type { Operation } from "../../proto/generated/kvstore.ts";
 import { Execution } from "../execution.ts";
 import { findDuplicateWrite } from "../duplicate_writes.ts";
 import type { Footprint } from "../footprint.ts";
-import { andThen, isSteps, type Work } from "../pace.ts";
-import type {
-  ErrorResult,
-  OperationResult,
-  Result,
-  ResultOf,
-} from "../result.ts";
+import { isSteps, type Work } from "../pace.ts";
+import type { ErrorResult, Result, ResultOf } from "../result.ts";
 import { ATOMIC_WRITE } from "./atomic_write.ts";
 import { CHANGE_CATALOGUE } from "./change_catalogue.ts";
 import * as indexes from "./change_indexes.ts";
@@ -56,7 +51,7 @@ import { atRevision, defineTransact } from "./transact.ts";
 import { printable } from "../validate.ts";
 
 /** The operations that a transaction can contain. */
-const OPERATIONS: {
+export const OPERATIONS: {
   readonly [Kind in Operation as Kind["type"]]: OperationDefinition<Kind>;
 } = {
   changeMessages: queue.CHANGE_MESSAGES,
@@ -78,7 +73,7 @@ const OPERATIONS: {
 };
 
 /** The commands that a log entry can contain. */
-const COMMANDS = {
+export const COMMANDS = {
   advanceIndexes: indexes.ADVANCE_INDEXES,
   atomicWrite: ATOMIC_WRITE,
   changeCatalogue: CHANGE_CATALOGUE,
@@ -139,9 +134,16 @@ export function checkRequest(
   definition.check(request, limits);
   const footprint = definition.footprint(request);
   if (request.type !== "transact") return footprint;
-  if (hasQuery(request) && !onlyReads(request)) {
+  if (hasOperation(request, isQuery) && !onlyReads(request)) {
     const text =
       "A transaction with writes can't query an index: query first, and compare the queried range";
+    throw new DkvError("MALFORMED", text);
+  }
+  // The budget and the quota count a run with the message that is stored before the transaction.
+  if (
+    hasOperation(request, runsSchedule) && hasOperation(request, setsSchedule)
+  ) {
+    const text = "A transaction can't both set a schedule and run a schedule";
     throw new DkvError("MALFORMED", text);
   }
   const twice = findDuplicateWrite(footprint);
@@ -191,10 +193,27 @@ export function onlyReads(operation: Operation): boolean {
     : operationOf(operation).query !== undefined;
 }
 
-function hasQuery(operation: Operation): boolean {
-  return operation.type === "transact"
-    ? operation.then.some(hasQuery) || operation.else.some(hasQuery)
-    : operation.type === "query";
+/** True if an operation in any branch passes the test. */
+function hasOperation(
+  operation: Operation,
+  test: (operation: Operation) => boolean,
+): boolean {
+  if (operation.type !== "transact") return test(operation);
+  const passes = (inner: Operation) => hasOperation(inner, test);
+  return operation.then.some(passes) || operation.else.some(passes);
+}
+
+function isQuery({ type }: Operation): boolean {
+  return type === "query";
+}
+
+function setsSchedule({ type }: Operation): boolean {
+  return type === "schedule";
+}
+
+function runsSchedule(operation: Operation): boolean {
+  return operation.type === "changeMessages" &&
+    operation.action === "runSchedule";
 }
 
 /**
@@ -211,52 +230,43 @@ function asCommand<Type extends Operation["type"] & Result["type"]>(
     apply(request, context) {
       const { store, footprint } = context;
       const execution = new Execution(store, context);
-      const change = type === "transact"
-        ? prepareTransaction(request, execution, footprint)
-        : definition.apply(request, execution);
-      return andThen(change, makeChange, execution);
+      const error = type === "transact"
+        ? execution.checkTransaction(footprint)
+        : null;
+      const work = error ?? definition.apply(request, execution);
+      // Most puts and deletes have nothing left to check, and save the cost of a generator.
+      const isPlain = typeof work === "function" && !execution.hasChecksLeft &&
+        !execution.changesQueues;
+      return isPlain
+        ? work() as Work<Result>
+        : checkThenChange(work, execution);
     },
   };
 }
 
-function* prepareTransaction(
-  request: Operation,
-  execution: Execution,
-  footprint: Footprint,
-): Steps<ErrorResult | PreparedChange> {
-  const work = (yield* execution.checkTransaction(footprint)) ??
-    operationOf(request).apply(request, execution);
-  return isSteps(work) ? yield* work : work;
-}
+/** What the first phase of an operation returns. */
+type Preparation = Work<ErrorResult | PreparedChange>;
 
-function makeChange(
-  change: ErrorResult | PreparedChange,
+function* check(
+  work: Preparation,
   execution: Execution,
-): Work<Result> {
-  if (typeof change !== "function") return change;
-  // Most writes have nothing left to check, and save the cost of a generator.
-  const work = execution.hasChecksLeft
-    ? checkThenChange(change, execution)
-    : change();
-  return andThen(work, finish, execution);
+): Steps<ErrorResult | PreparedChange> {
+  const change = isSteps(work) ? yield* work : work;
+  if (!execution.hasChecksLeft) return change;
+  const failure = typeof change === "function" ? null : change;
+  return (yield* execution.checkAnnounced(failure)) ?? change;
 }
 
 function* checkThenChange(
-  change: PreparedChange,
+  preparation: Preparation,
   execution: Execution,
-): Steps<ErrorResult | OperationResult> {
-  const work = (yield* execution.checkAnnounced()) ?? change();
-  return isSteps(work) ? yield* work : work;
-}
-
-function finish(
-  result: ErrorResult | OperationResult,
-  execution: Execution,
-): Result {
-  if (result.type === "error") return result;
-  if (!execution.finishQueues()) return result as Result;
+): Steps<Result> {
+  const change = yield* execution.budget.guard(check(preparation, execution));
+  if (typeof change !== "function") return change;
+  const work = change();
+  const result = isSteps(work) ? yield* work : work;
+  if (!execution.changesQueues) return result as Result;
+  yield* execution.finishQueues();
   const revision = Math.min(execution.revision, execution.mvcc.revision);
-  // Most operations on queues write no key, so the result has the right revision already.
-  const isCurrent = result.type === "transact" && result.revision === revision;
-  return (isCurrent ? result : atRevision(result, revision)) as Result;
+  return atRevision(result, revision) as Result;
 }

@@ -23,9 +23,10 @@ import type { Footprint } from "../footprint.ts";
 import type { Execution } from "../execution.ts";
 import { isSteps } from "../pace.ts";
 import { isUnchanged } from "../reads/index_query.ts";
-import type { OperationResult } from "../result.ts";
+import type { ErrorResult, OperationResult } from "../result.ts";
 import type { OperationDefinition, PreparedChange } from "./definition.ts";
 import { refuseWriteId } from "../validate.ts";
+import { refusalOfQuery } from "./query.ts";
 
 /**
  * Finds the definition of an operation. It is a parameter, because the table of operations imports
@@ -72,6 +73,7 @@ export function defineTransact(
     *apply(request, execution) {
       const succeeded = request.compares.length === 0 ||
         (yield* areAllTrue(request, execution));
+      if (typeof succeeded !== "boolean") return succeeded;
       const changes: PreparedChange[] = [];
       for (const operation of succeeded ? request.then : request.else) {
         if (execution.mustPause()) yield;
@@ -97,21 +99,28 @@ export function defineTransact(
   };
 }
 
-/** Evaluates the comparisons of a transaction that the store is applying. */
+/** Evaluates the comparisons of a transaction that the store is applying.  */
 function* areAllTrue(
   { compares }: TransactRequest,
   execution: Execution,
-): Steps<boolean> {
-  const { mvcc, keys: { pace } } = execution;
+): Steps<boolean | ErrorResult> {
+  const { mvcc, budget: { meter } } = execution;
   for (const compare of compares) {
     if (execution.mustPause()) yield;
     let holds;
     if (compare.queried !== undefined) {
-      const { indexSource, isStepOver } = execution.indexReads();
-      holds = yield* isUnchanged(compare.queried, indexSource, isStepOver);
+      try {
+        holds = yield* isUnchanged(
+          compare.queried,
+          execution.indexSource(),
+          meter,
+        );
+      } catch (error) {
+        return refusalOfQuery(error);
+      }
     } else if (compare.end !== undefined) {
-      holds = yield* isTrueForAll(compare, mvcc, pace);
-    } else holds = isTrue(compare, mvcc.find(compare.key), { mvcc, pace });
+      holds = yield* isTrueForAll(compare, execution);
+    } else holds = isTrue(compare, mvcc.find(compare.key), execution);
     if (!holds) return false;
   }
   return true;
@@ -131,6 +140,7 @@ function* makeAll(
     if (execution.mustPause()) yield;
     const work = change();
     made.push(isSteps(work) ? yield* work : work);
+    if (execution.keys.hasUpkeep) yield* execution.keys.finishUpkeep();
   }
   const { revision } = execution.mvcc;
   const results = made.map((inner) => atRevision(inner, revision));
@@ -147,6 +157,8 @@ export function atRevision(
   revision: number,
 ): OperationResult {
   if (result.type === "transact") {
+    // Otherwise, each level of nested transactions would copy all results below it again.
+    if (result.revision === revision) return result;
     const results = result.results.map((inner) => atRevision(inner, revision));
     return { ...result, revision, results };
   }

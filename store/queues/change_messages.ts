@@ -5,6 +5,7 @@
  * @module
  */
 
+import { MIB } from "../../base/limits.ts";
 import type {
   ChangeMessagesRequest,
   QueueChangeResponse,
@@ -13,7 +14,9 @@ import type { Head, QueueIndex } from "./message_index.ts";
 import { isWaiting, type Messages } from "./messages.ts";
 
 /** One operation looks at this many messages at most, so that it ends soon. */
-const PAGE_MESSAGES = 256;
+export const PAGE_MESSAGES = 256;
+/** A page also ends at this size, because the disk reads a message to free its space. */
+const PAGE_BYTES = 8 * MIB;
 /**
  * The states that a cancel searches, in this order. A waiting message only moves to a later state
  * of this list, so a message that moves between two pages isn't missed.
@@ -75,6 +78,7 @@ function choosePage(
   const heads: Head[] = [];
   const firstState = Number.parseInt(start.charAt(0)) || 0;
   let left = PAGE_MESSAGES;
+  let bytes = 0;
   const isClear = action === "clear";
   const states = isClear ? EVERYTHING : action === "cancel" ? WAITING : DEAD;
   for (const [at, state] of states.entries()) {
@@ -84,7 +88,7 @@ function choosePage(
       ? queue.bareIds(cursor)
       : queue.inOrder(state, cursor);
     for (const head of candidates) {
-      if (left-- === 0) {
+      if (left-- === 0 || bytes >= PAGE_BYTES) {
         // Between two pages, a ready message may start to run, and so move to a state that was
         // searched already. A clear therefore begins again after each page that has found messages.
         const beginsAgain = isClear && heads.length > 0;
@@ -92,7 +96,9 @@ function choosePage(
       }
       // A message gets its number at the enqueue, and a dead message got its turn when it died.
       const since = state === "dead" && !isClear ? head.turn : head.number;
-      if (since <= allThrough) heads.push(head);
+      if (since > allThrough) continue;
+      heads.push(head);
+      bytes += head.bodyBytes + head.noteBytes;
     }
   }
   return { heads };

@@ -20,6 +20,7 @@
  * @module
  */
 
+import { LIMITS } from "../../base/limits.ts";
 import type { QueueSettings } from "../../proto/generated/kvstore.ts";
 import { type Backlog, QueueBacklog } from "./backlog.ts";
 import { type Head, isSuspect } from "./head.ts";
@@ -49,6 +50,11 @@ const QUICK_FOR_MS = 100;
  * quick jobs.
  */
 const QUICK_BATCHES = 2;
+/**
+ * A plan ends at this many messages, and the next log entry goes on. A hundred listeners can have
+ * room for a million messages, and planning can't pause.
+ */
+const ASSIGNMENTS_MAX = LIMITS.listenerConcurrencyMax;
 
 export interface HandOutInput {
   /**
@@ -186,6 +192,10 @@ class Plan {
       if (listener === undefined) break;
       const head = backlog.peek();
       if (head === undefined) break;
+      if (this.#assignments.length >= ASSIGNMENTS_MAX) {
+        state.wakeAtMs = nowMs;
+        break;
+      }
       if (isSuspect(head)) this.#placeSuspect(listener, head);
       else this.#assignBatch(listener, batchSize);
     }

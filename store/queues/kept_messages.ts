@@ -20,7 +20,12 @@ import { writeMessageNote } from "../../proto/generated/entry.ts";
 import type { Pace } from "../pace.ts";
 import { keptBytesOf } from "./head.ts";
 import type { QueueWriter } from "./keys.ts";
-import type { Head, MessageIndex, QueueIndex } from "./message_index.ts";
+import {
+  type Head,
+  type MessageIndex,
+  type QueueIndex,
+  workOn,
+} from "./message_index.ts";
 import type { Settings } from "./settings.ts";
 
 /** The fields of a head that must be reset whenever a delivery ends. */
@@ -95,9 +100,14 @@ export class KeptMessages {
       keptUntilMs: keep === null ? 0 : nowMs + keep.ageMs,
       keepIdMs: keep !== null && head.idFollowsKeep ? 0 : head.keepIdMs,
     } as const;
+    this.#pace.spend(workOn(head));
     if (keep === null) return index.update(head, completed, NO_PARTS);
-    const progress = index.note(head)?.progress;
-    const note = encode(writeMessageNote, { errors: [], progress, result });
+    // A job that has succeeded earlier has stored its result already.
+    const note = head.hasSucceeded ? undefined : encode(writeMessageNote, {
+      errors: [],
+      progress: index.note(head)?.progress,
+      result,
+    });
     index.update(head, completed, { note });
     // This message can never fit. `trim` would discard all older messages before reaching it.
     if (keptBytesOf(head) > keep.bytes) this.#discard(head);
@@ -105,8 +115,11 @@ export class KeptMessages {
 
   /** Ends the keeping of a completed message. Its id stays until its `keepIdMs` has passed. */
   #discard(head: Head): void {
-    if (!isWithinKeepId(head, this.#writer.nowMs)) this.#index.remove(head);
-    else this.#index.update(head, { keptUntilMs: 0 }, NO_PARTS);
+    if (!isWithinKeepId(head, this.#writer.nowMs)) {
+      return this.#index.remove(head);
+    }
+    this.#pace.spend(workOn(head));
+    this.#index.update(head, { keptUntilMs: 0 }, NO_PARTS);
   }
 
   /**

@@ -20,6 +20,7 @@
 
 import { type Key, prefixEnd } from "../../base/latin1.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
+import { WORK } from "../../base/work.ts";
 import { bookkeepingKey, pathOf } from "../../proto/formats/bookkeeping.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Keys } from "../keys.ts";
@@ -48,6 +49,11 @@ const LEASE_DIGITS = 13;
 /** The base of a queue: the prefix that all its keys in the store begin with. */
 export function baseOf(queue: Key): Key {
   return bookkeepingKey("queue", `${queue}\0`);
+}
+
+/** The key that has the definition of a schedule. */
+export function scheduleKey(queue: Key, name: string): Key {
+  return baseOf(queue) + KIND.schedule + name;
 }
 
 export function isQueueKey(key: Key): boolean {
@@ -172,6 +178,7 @@ export class QueueWriter {
   put(key: Key, value: Uint8Array = NO_BYTES, lease = 0n): void {
     if (this.mvcc.record(key)?.modRevision === this.#revision) this.begin();
     this.#keys.put({ key, value, lease }, this.#revision);
+    this.#keys.pace.spend(WORK.row);
   }
 
   /** Deletes a key. Returns false if the key doesn't exist. */

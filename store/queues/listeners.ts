@@ -10,6 +10,8 @@
  */
 
 import { encode } from "../../base/protobuf.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import { WORK } from "../../base/work.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
 import {
   type Listen,
@@ -23,6 +25,7 @@ import type {
   ReportRequest,
   StopListeningRequest,
 } from "../../proto/generated/kvstore.ts";
+import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import type { QueueChanges } from "./changes.ts";
@@ -48,6 +51,7 @@ type Delivery = Pick<FinishRequest, "queue" | "lease" | "id" | "delivery">;
 export interface ListenersNeeds {
   readonly index: MessageIndex;
   readonly writer: QueueWriter;
+  readonly keys: Pick<Keys, "pace" | "hasUpkeep" | "finishUpkeep">;
   readonly changes: Pick<QueueChanges, "open">;
   readonly declarations: Pick<Declarations, "declare" | "isForeign">;
   readonly messages: Pick<
@@ -111,6 +115,7 @@ function culpritAmong(held: ReadonlySet<Head>): Head | undefined {
 export class Listeners {
   readonly #index: MessageIndex;
   readonly #writer: QueueWriter;
+  readonly #keys: ListenersNeeds["keys"];
   readonly #changes: ListenersNeeds["changes"];
   readonly #declarations: ListenersNeeds["declarations"];
   readonly #messages: ListenersNeeds["messages"];
@@ -118,6 +123,7 @@ export class Listeners {
   constructor(parts: ListenersNeeds) {
     this.#index = parts.index;
     this.#writer = parts.writer;
+    this.#keys = parts.keys;
     this.#changes = parts.changes;
     this.#declarations = parts.declarations;
     this.#messages = parts.messages;
@@ -133,7 +139,7 @@ export class Listeners {
   }
 
   /** Adds or replaces a listener. Its lease must exist. */
-  listen({ request, stream }: Listen): void {
+  *listen({ request, stream }: Listen): Steps<void> {
     const { lease, concurrency, prefetch = 0, holder } = request;
     const since = this.#index.nextSequence();
     const stored = { concurrency, prefetch, holder, stream, since };
@@ -143,7 +149,7 @@ export class Listeners {
     this.#declarations.declare(queue);
     // A split ends all streams, and leaves the listener's messages in both halves. The copies of
     // the other half's messages must neither be sent again, nor take the listener's room.
-    this.#release(
+    yield* this.#release(
       queue,
       listenerOf(lease),
       (head) => this.#declarations.isForeign(head) && "unstarted",
@@ -155,7 +161,9 @@ export class Listeners {
    * again, and the listener gets no new messages. Does nothing if the listener already has a newer
    * stream.
    */
-  pause({ queue: queueName, lease, stream, sentThrough }: PauseListener): void {
+  *pause(
+    { queue: queueName, lease, stream, sentThrough }: PauseListener,
+  ): Steps<void> {
     const name = listenerOf(lease);
     const stored = readListener(this.#writer.mvcc, baseOf(queueName), name);
     if (stored?.stream !== stream) return;
@@ -163,7 +171,11 @@ export class Listeners {
     // Messages that were handed out before this stream began stay with the listener, because an
     // earlier stream may have sent them.
     const sent = Math.max(stored.since, sentThrough);
-    this.#release(queue, name, (head) => head.delivery > sent && "unstarted");
+    yield* this.#release(
+      queue,
+      name,
+      (head) => head.delivery > sent && "unstarted",
+    );
     this.#putStopped(queue, lease, stored);
   }
 
@@ -172,14 +184,14 @@ export class Listeners {
    * `leave`, also takes back the started messages and removes the listener. Returns how many
    * messages it has taken back.
    */
-  stop(request: StopListeningRequest): number {
+  *stop(request: StopListeningRequest): Steps<number> {
     const { lease, leave } = request;
     const name = listenerOf(lease);
     const stored = readListener(this.#writer.mvcc, baseOf(request.queue), name);
     if (stored === null) return 0;
     const queue = this.#changes.open(request.queue);
     const deliveries = new Set(request.startedDeliveries);
-    const count = this.#release(
+    const count = yield* this.#release(
       queue,
       name,
       ({ delivery }) =>
@@ -192,15 +204,14 @@ export class Listeners {
 
   /**
    * Removes a listener whose lease has ended, and makes its messages ready again. The loss counts
-   * as a crash of at most one message. Returns the number of the listener's messages.
+   * as a crash of at most one message.
    */
-  lose(queueName: Key, name: string): number {
+  *lose(queueName: Key, name: string): Steps<void> {
     const queue = this.#changes.open(queueName);
     const culprit = culpritAmong(queue.listeners.heldBy(name));
     const reasonOf = (head: Head) => head === culprit ? "crashed" : "lost";
-    const count = this.#release(queue, name, reasonOf);
+    yield* this.#release(queue, name, reasonOf);
     this.#remove(queue, name);
-    return count;
   }
 
   /** Removes all listeners of a queue. They must hold no messages. */
@@ -208,6 +219,14 @@ export class Listeners {
     for (const name of listenersOf(this.#writer.mvcc, baseOf(queue.queue))) {
       this.#remove(queue, name);
     }
+  }
+
+  /** The most work that {@linkcode stop} does. */
+  workToStop({ queue: name, lease }: StopListeningRequest): number {
+    const queue = this.#index.heads.queue(name);
+    if (queue === undefined) return 0;
+    return queue.listeners.heldBy(listenerOf(lease)).size * WORK.message +
+      this.limits(queue).length * WORK.visit;
   }
 
   /** The running message that a request names; undefined if the listener doesn't hold it. */
@@ -245,19 +264,22 @@ export class Listeners {
    * Takes back each message of a listener for which `reasonOf` returns a reason, and returns how
    * many it took back.
    */
-  #release(
+  *#release(
     queue: QueueIndex,
     name: string,
     reasonOf: (head: Head) => Release | false,
-  ): number {
+  ): Steps<number> {
     // The order of the set differs on a replica that has restarted.
     const held = [...queue.listeners.heldBy(name)]
       .sort((a, b) => a.delivery - b.delivery);
     let count = 0;
     for (const head of held) {
+      if (this.#keys.pace.meter(WORK.visit)) yield;
       const reason = reasonOf(head);
       if (!reason) continue;
       this.#messages.release(this.#changes.open(head.queue), head, reason);
+      // A message of Deno KV that dies may replace indexed records.
+      if (this.#keys.hasUpkeep) yield* this.#keys.finishUpkeep();
       count++;
     }
     return count;
@@ -277,6 +299,7 @@ export class Listeners {
     this.#writer.put(baseOf(queue.queue) + KIND.listener + name, value, lease);
     const cached = queue.cachedListeners;
     if (cached === undefined) return;
+    this.#keys.pace.spend(cached.length * WORK.visit);
     const listeners = cached.filter((listener) => listener.name !== name);
     listeners.push(limitsOf(name, stored));
     listeners.sort((a, b) => compareTexts(a.name, b.name));
@@ -285,6 +308,7 @@ export class Listeners {
 
   #remove(queue: QueueIndex, name: string): void {
     this.#writer.delete(baseOf(queue.queue) + KIND.listener + name);
+    this.#keys.pace.spend((queue.cachedListeners?.length ?? 0) * WORK.visit);
     queue.cachedListeners = queue.cachedListeners
       ?.filter((listener) => listener.name !== name);
   }

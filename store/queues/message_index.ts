@@ -14,6 +14,7 @@
 
 import { assert } from "../../base/errors.ts";
 import { encode, type Mutable, NO_BYTES } from "../../base/protobuf.ts";
+import { WORK, workToRead, workToWrite } from "../../base/work.ts";
 import {
   type MessageBody,
   type MessageNote,
@@ -23,6 +24,7 @@ import {
 } from "../../proto/generated/entry.ts";
 import { decodeRow } from "../decode_row.ts";
 import type { Digest } from "../digest.ts";
+import type { Pace } from "../pace.ts";
 import type { Key } from "../range.ts";
 import type { MessageRows, StoreState } from "../rows.ts";
 import type { Head, MessageState } from "./head.ts";
@@ -53,10 +55,16 @@ export interface UpdateOptions {
 }
 const ONLY_HEAD: UpdateOptions = {};
 
+/** The work of a change that reads or removes all parts of a message. */
+export function workOn({ bodyBytes, noteBytes }: Head): number {
+  return WORK.message + (bodyBytes + noteBytes) * WORK.readByte;
+}
+
 /** What {@linkcode MessageIndex} needs from the store. */
 export interface MessageIndexParts {
   readonly rows: { readonly messages: MessageRows };
   readonly digest: Digest;
+  readonly pace: Pick<Pace, "spend">;
   readonly state:
     & Pick<StoreState, "appliedIndex" | "revision" | "restore">
     & Mutable<Pick<StoreState, "sequence">>;
@@ -67,13 +75,20 @@ export class MessageIndex {
   readonly heads: HeadReader;
   /** Whoever moves a queue in its line must call {@linkcode saveState} in the same log entry. */
   readonly lines: TenantLines;
+  /** True while a transaction has made only a part of its changes of queues. */
+  isInTransaction = false;
+  readonly #pace: MessageIndexParts["pace"];
   readonly #rows: MessageRows;
   readonly #digest: Digest;
   readonly #state: MessageIndexParts["state"];
   readonly #heads: MessageHeads;
 
   /** `heads` is what a `KeyLoader` has loaded from the same rows. */
-  constructor({ rows, digest, state }: MessageIndexParts, heads: MessageHeads) {
+  constructor(
+    { rows, digest, state, pace }: MessageIndexParts,
+    heads: MessageHeads,
+  ) {
+    this.#pace = pace;
     this.#rows = rows.messages;
     this.#digest = digest;
     this.#state = state;
@@ -110,6 +125,7 @@ export class MessageIndex {
       "A closed queue has changed",
     );
     this.#heads.fileState(queue);
+    this.#pace.spend(workToWrite(queue.queue.length));
     this.#rows.putQueue(queue.queue, () => encode(writeQueueState, state));
     const digest = this.#digest;
     digest.tag("queueState");
@@ -183,12 +199,14 @@ export class MessageIndex {
     if (body !== undefined) this.#writePart(number, "body", body);
     if (note !== undefined) this.#writePart(number, "note", note);
     this.#rows.putHead(head);
+    this.#pace.spend(WORK.message + head.queue.length * WORK.writtenByte);
     this.#digestHead(head);
     if (isTransient !== true) this.#log(number, head, body, note);
   }
 
   #writePart(number: number, part: "body" | "note", data: Uint8Array): void {
     this.#rows.putPart(number, part, data);
+    this.#pace.spend(data.length * WORK.writtenByte);
     this.#digest.tag(part === "body" ? "messageBody" : "messageNote");
     this.#digest.bytes(data);
   }
@@ -221,6 +239,7 @@ export class MessageIndex {
   remove(head: Head): void {
     this.#heads.remove(head);
     this.#rows.remove(head);
+    this.#pace.spend(workOn(head));
     this.#digest.tag("messageRemoval");
     this.#digest.number(head.number);
     this.#log(head.number, null, undefined, undefined);
@@ -252,12 +271,14 @@ export class MessageIndex {
   /** Reads the body of a message; null if it has none. Throws `DkvError` DATA_CORRUPT. */
   body(head: Head): MessageBody | null {
     if (head.bodyBytes === 0) return null;
+    this.#pace.spend(workToRead(head.bodyBytes));
     return decodeRow(readMessageBody, this.#rows.readPart(head.number, "body"));
   }
 
   /** Reads the note of a message; null if it has none. Throws `DkvError` DATA_CORRUPT. */
   note(head: Head): MessageNote | null {
     if (head.noteBytes === 0) return null;
+    this.#pace.spend(workToRead(head.noteBytes));
     return decodeRow(readMessageNote, this.#rows.readPart(head.number, "note"));
   }
 }

@@ -467,6 +467,16 @@ export class Messages {
     this.#changes.messageEnds(head, { state: "dead", dueAtMs, errors });
   }
 
+  /** What a message writes to its `keysIfUndelivered` if it dies. It may read the disk. */
+  undeliveredSize(head: Head): { keys: number; bytes: number } {
+    const body = denoKvDatabaseOf(head.queue) === null
+      ? null
+      : this.#index.body(head);
+    if (body === null) return { keys: 0, bytes: 0 };
+    const keys = body.keysIfUndelivered.length;
+    return { keys, bytes: keys && head.bodyBytes + keys * body.value.length };
+  }
+
   /**
    * Writes the value of a message of Deno KV to its `keysIfUndelivered`. Returns false if it has no
    * such keys, or if it has several and there is no room to multiply the value.

@@ -12,6 +12,7 @@
 
 import { MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { WORK } from "../../base/work.ts";
 import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
 import type {
   ChangeMessagesRequest,
@@ -21,9 +22,10 @@ import type {
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
+import { isSteps, type Work } from "../pace.ts";
 import type { Key } from "../range.ts";
 import type { StoreState } from "../rows.ts";
-import { changeMessages } from "./change_messages.ts";
+import { changeMessages, PAGE_MESSAGES } from "./change_messages.ts";
 import { type MessageObserver, QueueChanges } from "./changes.ts";
 import { Declarations } from "./declarations.ts";
 import { type Assignment, type HandOutInput, planHandOut } from "./hand_out.ts";
@@ -57,6 +59,15 @@ const TIMERS_PER_ENTRY_MAX = 5000;
  * tenants are often due at the same moment.
  */
 const OCCURRENCES_PER_ENTRY_MAX = { count: 250, bytes: 4 * MIB } as const;
+
+/** The price of opening a queue, mostly for the memory of its index. */
+const NEW_QUEUE_WORK = 12;
+
+/** One operation of a transaction. What `change` returns is copied into `result`. */
+export interface QueueChange {
+  readonly result: object;
+  readonly change: (queues: Queues) => Work<object>;
+}
 
 /** What {@linkcode Queues} needs from the store. */
 export interface QueuesNeeds {
@@ -98,11 +109,37 @@ export class Queues {
     const declarations = this.#declarations = new Declarations(parts);
     this.listeners = new Listeners({
       ...parts,
+      keys: store.keys,
       changes,
       messages,
       declarations,
     });
     this.schedules = new Schedules({ ...parts, changes, messages });
+  }
+
+  /**
+   * Makes the changes of one transaction, whose keys get `revision`. Messages have no history in
+   * which readers could skip these changes during a pause, so readers wait for the last change.
+   */
+  *changeTogether(
+    changes: readonly QueueChange[],
+    revision: number,
+  ): Steps<void> {
+    const keys = this.#keys;
+    this.writer.begin(revision);
+    this.#index.isInTransaction = true;
+    for (const { result, change } of changes) {
+      if (keys.pace.meter(WORK.lookup)) yield;
+      const work = change(this);
+      Object.assign(result, isSteps(work) ? yield* work : work);
+      if (keys.hasUpkeep) yield* keys.finishUpkeep();
+    }
+    this.#index.isInTransaction = false;
+  }
+
+  /** The work of adding a message, a schedule or a setting to a queue. */
+  workToChange(queue: Key): number {
+    return this.#index.heads.queue(queue) ? WORK.message : NEW_QUEUE_WORK;
   }
 
   /** True if a full disk or quota must refuse a request for {@linkcode configure}. */
@@ -121,6 +158,7 @@ export class Queues {
     const queue = this.#index.heads.queue(request.queue);
     if (queue === undefined) return { count: 0 };
     if (request.action !== "runSchedule") {
+      if (request.id === "") this.#keys.pace.spend(PAGE_MESSAGES * WORK.visit);
       return changeMessages(request, queue, this.messages);
     }
     return { count: Number(this.schedules.runNow(queue.queue, request.id)) };
@@ -189,7 +227,7 @@ export class Queues {
       const kind = key[base.length];
       if (kind === KIND.listener) {
         const name = key.slice(base.length + 1);
-        this.#keys.pace.spend(this.listeners.lose(queueOf(base), name));
+        yield* this.listeners.lose(queueOf(base), name);
       }
     }
   }
@@ -281,7 +319,7 @@ export class Queues {
       }
       while (!this.#keys.pace.take()) yield;
       if (this.#kept.trimAtMs(queue) <= nowMs) yield* this.#kept.trim(queue);
-      if (queue !== declaration) this.#serve(queue, entry);
+      if (queue !== declaration) yield* this.#serve(queue, entry);
     }
     // Declarations come last, when all their tenants have lined up.
     for (const declaration of declarations ?? []) {
@@ -291,11 +329,11 @@ export class Queues {
   }
 
   /** Hands messages to the queue's own listeners, and leaves the rest to its declaration. */
-  #serve(queue: QueueIndex, entry: Entry): void {
+  *#serve(queue: QueueIndex, entry: Entry): Steps<void> {
     const input = this.#inputOf(queue, entry);
     const hasLostLimit = !input.settings.rateLimit && queue.state.term !== 0;
     if (hasLostLimit) clearWindow(queue.state);
-    this.#deliver(queue, planHandOut(queue, input));
+    yield* this.#deliver(queue, planHandOut(queue, input));
     this.#declarations.lineUp(queue, entry.term);
     this.#saveOrClose(queue);
   }
@@ -306,7 +344,7 @@ export class Queues {
     yield* this.#serveEach(swept, entry);
     const { assignments, visited } = this.#declarations
       .planHandOut(declaration, this.#inputOf(declaration, entry));
-    this.#deliver(declaration, assignments);
+    yield* this.#deliver(declaration, assignments);
     yield* this.#serveEach(visited, entry);
     this.#saveOrClose(declaration);
   }
@@ -323,7 +361,7 @@ export class Queues {
   *#serveEach(queues: Iterable<QueueIndex>, entry: Entry): Steps<void> {
     for (const queue of queues) {
       while (!this.#keys.pace.take()) yield;
-      this.#serve(queue, entry);
+      yield* this.#serve(queue, entry);
     }
   }
 
@@ -353,9 +391,13 @@ export class Queues {
   }
 
   /** Carries out the assignments to the listeners of a queue or a declaration. */
-  #deliver(queue: QueueIndex, assignments: readonly Assignment[]): void {
+  *#deliver(
+    queue: QueueIndex,
+    assignments: readonly Assignment[],
+  ): Steps<void> {
     let signalled = "";
     for (const assignment of assignments) {
+      if (this.#keys.pace.isOverdrawn) yield;
       this.messages.deliver(queue, assignment);
       if (assignment.holder === signalled) continue;
       signalled = assignment.holder;

@@ -4,7 +4,8 @@
  *
  * While a long log entry is paused, `keys` hides its unfinished command, and the index of messages
  * doesn't. The index is consistent anyway, because no step ends in the middle of a message's
- * change. But a running message may then name a listener whose key is gone.
+ * change. But a running message may then name a listener whose key is gone. A reader that must not
+ * see a part of a transaction waits while {@linkcode QueueReader.isInTransaction}.
  *
  * @module
  */
@@ -25,7 +26,7 @@ import {
 import type * as api from "../../proto/generated/kvstore.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
-import type { Key } from "../range.ts";
+import { type Key, keyAfter } from "../range.ts";
 import type { Head } from "./head.ts";
 import {
   baseOf,
@@ -36,6 +37,7 @@ import {
   queueOf,
   rangeWith,
   readStored,
+  scheduleKey,
 } from "./keys.ts";
 import type { MessageIndex } from "./message_index.ts";
 import { countsOf, type QueueGroups } from "./queue_groups.ts";
@@ -44,7 +46,7 @@ import { inherit, readOwnSettings, readSettings } from "./settings.ts";
 import { type NumberedMessage, readMessage } from "./whole_message.ts";
 
 /** The most messages in a page, and the most listeners and schedules in a list. */
-const ITEMS_MAX = 1000;
+export const ITEMS_MAX = 1000;
 /** A declaration names this many tenants with dead letters, and as many with a backlog. */
 const BACKLOGS_MAX = 50;
 /** The most bytes that the numbers and the tags of a QueueMessage take in a response. */
@@ -58,7 +60,7 @@ export interface QueueReaderParts {
   readonly ownership: Pick<Ownership, "shard" | "currentFilter">;
   readonly index: Pick<
     MessageIndex,
-    "body" | "heads" | "note" | "sequence"
+    "body" | "heads" | "note" | "sequence" | "isInTransaction"
   >;
 }
 
@@ -77,6 +79,20 @@ export class QueueReader {
     this.#ownership = ownership;
     this.#keys = keys;
     this.#index = index;
+  }
+
+  /** True while a transaction has paused between its changes of queues. */
+  get isInTransaction(): boolean {
+    return this.#index.isInTransaction;
+  }
+
+  /** The most that a new message copies from stored keys: see `copies` in `store/footprint.ts`. */
+  copiedBytes(queue: Key, schedule: string): number {
+    const bytesOf = (key: Key) => this.#keys.find(key)?.valueBytes ?? 0;
+    const declaration = declarationOf(queue);
+    return bytesOf(scheduleKey(queue, schedule)) +
+      bytesOf(baseOf(queue) + KIND.settings) +
+      (declaration === null ? 0 : bytesOf(baseOf(declaration) + KIND.settings));
   }
 
   /** Marks the present moment, for the `all_through` of a later request. */
@@ -196,18 +212,28 @@ export class QueueReader {
     });
   }
 
-  schedules(queue: Key): api.QueueSchedule[] {
+  /**
+   * The first schedules whose names sort after `after`. Each is stored with its message, so one
+   * call reads only a part of them. The result is empty after the last schedule.
+   */
+  schedules(queue: Key, after = ""): api.QueueSchedule[] {
     const keys = this.#keys;
     const base = baseOf(queue);
     const timers = rangeWith(base + KIND.timer);
-    return firstKeys(keys, timers, ITEMS_MAX).map(({ key, lease }) => {
+    const rest = { ...timers, start: keyAfter(timers.start + after) };
+    const schedules: api.QueueSchedule[] = [];
+    let bytes = 0;
+    for (const { key, lease } of firstKeys(keys, rest, ITEMS_MAX)) {
+      if (bytes >= LIMITS.queuePageBytesMax) break;
       const name = key.slice(timers.start.length);
+      bytes += keys.find(scheduleKey(queue, name))!.valueBytes;
       const { everyMs, cron, timeZone } = readSchedule(keys, base, name)!;
       const nextAtMs = lease === 0n
         ? readStored(keys, key, readScheduleTimer)!.overdueMs
         : deadlineOf(lease);
-      return { name, everyMs, cron, timeZone, nextAtMs };
-    });
+      schedules.push({ name, everyMs, cron, timeZone, nextAtMs });
+    }
+    return schedules;
   }
 
   /**

@@ -1,7 +1,7 @@
 /**
  * Reads ranges of a secondary index (`store/indexes/`) in steps. The entries of an index are
  * keys without values, so a query searches only the key index in memory, and reads nothing from the
- * disk but the records that it returns. Only an index of arrays can need more: see `#isFirstEntry`.
+ * disk but the records that it returns. Only an index of arrays can need more: see `#hasSeenAll`.
  *
  * ```text
  *   values of the query ─▶ ranges of entries ─▶ keys of their records ─▶ values of the records
@@ -15,7 +15,13 @@
 import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { IndexSelection } from "../../proto/formats/index_selection.ts";
+import { type Meter, WORK, workToCount, workToRead } from "../../base/work.ts";
+import {
+  charactersOf,
+  type Filter,
+  IndexSelection,
+  rangesOf,
+} from "../../proto/formats/index_selection.ts";
 import type {
   Index,
   QueriedRange,
@@ -30,7 +36,6 @@ import {
   type ReadPoint,
 } from "../range.ts";
 import { ENTRY_OVERHEAD_BYTES, type ResultOf } from "../result.ts";
-import { VALUE_BYTES_PER_KEY } from "../indexes/entries.ts";
 import type { FoundIndex } from "../indexes/inheritance.ts";
 import {
   entriesAt,
@@ -51,9 +56,6 @@ export interface IndexSource
   readyIndex(index: Index): FoundIndex;
 }
 
-/** Is told how many entries a read is about to visit. If it returns true, the read pauses first. */
-export type StepCounter = (entries: number) => boolean;
-
 /** A read visits entries in parts. The first part is small, because most queries want few. */
 const PART_ENTRIES = { first: 32, max: 256 };
 
@@ -64,15 +66,16 @@ export function recordsAccess(
   return { type: "read", range: prefixRange(prefix) };
 }
 
-/** Ends each step before it would visit more than `entriesMax` entries. */
-export function stepsOf(entriesMax: number): StepCounter {
-  let visited = 0;
-  return (entries) => {
-    visited += entries;
-    if (visited <= entriesMax) return false;
-    visited = entries;
-    return true;
-  };
+/** The work of turning a filter into these ranges of entries, and of finding them. */
+export function workToSelect(
+  filter: Filter,
+  ranges: readonly KeyRange[],
+): number {
+  let work = charactersOf(filter) * WORK.encodedByte;
+  for (const { start, end } of ranges) {
+    work += WORK.row + (start.length + (end?.length ?? 0)) * WORK.parsedByte;
+  }
+  return work;
 }
 
 /**
@@ -85,11 +88,12 @@ export function stepsOf(entriesMax: number): StepCounter {
 export function* queryIndex(
   request: QueryRequest,
   source: IndexSource,
-  isStepOver: StepCounter,
+  meter: Meter,
 ): Steps<ResultOf<"query">> {
   const { point, hiddenUntilMs } = source;
   const stored = source.readyIndex(request.range.index);
   const walk = new EntryWalk(source, stored, request);
+  if (meter(workToSelect(request.range, walk.selection.ranges))) yield;
   const limit = Math.min(request.limit || Infinity, LIMITS.listPageEntries);
   const records: EntryMeta[] = [];
   const positions: string[] = [];
@@ -105,8 +109,8 @@ export function* queryIndex(
     positions.push(walk.selection.cursorOf(position));
     return true;
   };
-  const count = request.countOnly ? yield* walk.count(isStepOver) : 0;
-  if (!request.countOnly) yield* walk.visit(add, isStepOver);
+  const count = request.countOnly ? yield* walk.count(meter) : 0;
+  if (!request.countOnly) yield* walk.visit(add, meter);
   const values = source.values(records, point);
   return {
     type: "query",
@@ -124,15 +128,23 @@ export function* queryIndex(
  *
  * An entry only changes together with its record. So if no record in the range has changed, the
  * range has gained no record, and if it also has as many records as before, it has lost none.
+ *
+ * @throws {DkvError} INDEX_INVALID, RANGE_INVERTED if no state could make the query valid
  */
 export function* isUnchanged(
   queried: QueriedRange,
   source: IndexSource,
-  isStepOver: StepCounter,
+  meter: Meter,
 ): Steps<boolean> {
   const walk = walkAgain(queried, source);
+  // Without fields, only the state tells which values are valid. Others then compare as false.
+  const { range } = queried;
+  const ranges = walk?.selection.ranges ??
+    (range.index.fields.length > 0 ? rangesOf(range, range.index) : []);
+  if (meter(workToSelect(range, ranges))) yield;
   if (walk === null) return false;
   const { knownCount } = walk;
+  if (meter(workToCount(knownCount ?? 0))) yield;
   if (knownCount !== null) {
     if (knownCount !== queried.count) return false;
     // No record can be newer, so the writes behind this comparison needn't wait for a walk.
@@ -141,7 +153,7 @@ export function* isUnchanged(
   let left = queried.count;
   const isComplete = yield* walk.visit(
     ({ modRevision }) => modRevision <= queried.revision && left-- > 0,
-    isStepOver,
+    meter,
   );
   return isComplete && left === 0;
 }
@@ -181,10 +193,8 @@ class EntryWalk {
   readonly #ranges: KeyRange[] = [];
   /** The row positions of records that the walk has met; null if no record can come twice. */
   readonly #seen: Set<number> | null;
-  /** True while `#seen` has the record of every earlier entry of the query. */
+  /** True while `#seen` has the record of every earlier entry of the query, or is null. */
   #hasSeenAll: boolean;
-  /** The work that the walk has done to read records, and not yet reported; in entries. */
-  #readCost = 0;
 
   constructor(source: IndexSource, stored: FoundIndex, bounds: Bounds) {
     const { reverse } = bounds;
@@ -206,7 +216,7 @@ class EntryWalk {
     this.#place = stored;
     this.#reverse = reverse;
     this.#seen = stored.isMultikey && !selection.isOneTuple ? new Set() : null;
-    this.#hasSeenAll = cursor === "";
+    this.#hasSeenAll = this.#seen === null || cursor === "";
   }
 
   /** The number of records, if the key index can tell it without visiting them; otherwise null. */
@@ -222,29 +232,32 @@ class EntryWalk {
     return sum;
   }
 
-  *count(isStepOver: StepCounter): Steps<number> {
+  *count(meter: Meter): Steps<number> {
     const known = this.knownCount;
+    if (meter(workToCount(known ?? 0))) yield;
     if (known !== null) return known;
     let count = 0;
-    yield* this.visit(() => ++count > 0, isStepOver);
+    yield* this.visit(() => ++count > 0, meter);
     return count;
   }
 
   /** Visits each record. Returns false if the visitor has ended the walk. */
-  *visit(visit: Visitor, isStepOver: StepCounter): Steps<boolean> {
+  *visit(visit: Visitor, meter: Meter): Steps<boolean> {
     const at = this.#source.point;
     const reverse = this.#reverse;
     for (const range of this.#ranges) {
       let keysMax = PART_ENTRIES.first;
       for (let rest: KeyRange | null = range; rest !== null;) {
-        if (isStepOver(keysMax)) yield;
+        if (meter(keysMax * WORK.visit)) yield;
         const part = this.#source.scan(rest, { at, keysMax, reverse });
         for (const { key } of part.metas) {
-          if (this.#readCost > 0 && isStepOver(this.#readCost)) yield;
-          this.#readCost = 0;
+          if (meter(workToRead(key.length))) yield;
           const record = this.#recordOf(key);
+          if (!record || !this.#isUnseen(record)) continue;
           const position = positionOfEntry(key, this.#place);
-          if (!record || !this.#isFirstEntry(record, position)) continue;
+          const isFirst = this.#hasSeenAll ||
+            position === (yield* this.#firstPositionOf(record, meter));
+          if (!isFirst) continue;
           if (!visit(record, position)) return false;
         }
         rest = part.rest;
@@ -254,11 +267,8 @@ class EntryWalk {
     return true;
   }
 
-  /**
-   * True unless the query has an earlier entry of the record. If the walk began at a cursor, or has
-   * forgotten records, only the value of the record can tell.
-   */
-  #isFirstEntry(record: EntryMeta, position: string): boolean {
+  /** False if the walk remembers an earlier entry of the record. */
+  #isUnseen(record: EntryMeta): boolean {
     const seen = this.#seen;
     if (seen === null) return true;
     if (seen.has(record.position)) return false;
@@ -267,10 +277,23 @@ class EntryWalk {
       this.#hasSeenAll = false;
     }
     seen.add(record.position);
-    if (this.#hasSeenAll) return true;
+    return true;
+  }
+
+  /**
+   * The first entry of a record in the query. If the walk began at a cursor, or has forgotten
+   * records, only the value of the record can tell.
+   */
+  *#firstPositionOf(
+    record: EntryMeta,
+    meter: Meter,
+  ): Steps<string | undefined> {
+    if (meter(workToRead(record.valueBytes))) yield;
     const [value] = this.#source.values([record], this.#source.point);
-    this.#readCost = 1 + Math.ceil(record.valueBytes / VALUE_BYTES_PER_KEY);
-    return this.selection.positionOfRecord(record.key, value!) === position;
+    return yield* this.selection.positionOfRecord({
+      key: record.key,
+      value: value!,
+    }, meter);
   }
 
   /** Undefined if the record has expired and is hidden. */

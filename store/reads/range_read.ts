@@ -13,6 +13,7 @@
  * @module
  */
 import type { Steps } from "../../base/scheduler.ts";
+import { workToCount } from "../../base/work.ts";
 import type { Mvcc } from "../mvcc.ts";
 import {
   type EntryMeta,
@@ -139,7 +140,11 @@ export class RangeReader {
 
   *#count({ operation: { range }, at }: RangeQuery): Steps<number> {
     const known = this.#source().countIfCurrent(range, at);
-    if (known !== null) return known;
+    if (known !== null) {
+      if (this.#isStepOver()) yield;
+      this.#visited += Math.floor(workToCount(known));
+      return known;
+    }
     let count = 0;
     const keysMax = this.#keysPerStep;
     for (let rest: KeyRange | null = range; rest !== null;) {

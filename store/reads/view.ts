@@ -133,18 +133,14 @@ export class View implements RangeSource, IndexSource {
   /**
    * The first entries of a range. A page may be shorter than its limits allow, but it is empty only
    * if the range is. The next page begins after the last entry: see {@linkcode rangeAfter}. It
-   * takes more than one step only to skip a long run of foreign keys.
+   * takes more than one step only to skip a long run of keys that the view lacks.
    */
   *page(range: KeyRange, options: PageOptions): Steps<ListPage> {
     const { limit, keysOnly, reverse, bytesMax } = options;
     const { revision } = this;
     const filter = this.#filterIn(range);
     const hidesKeys = this.#expired !== null || filter !== null;
-    const shown = hidesKeys
-      ? yield* this.#fromFirstShown(range, reverse)
-      : range;
-    if (shown === null) return { entries: [], more: false, revision };
-    const page = this.#source().ranges.list(shown, {
+    const listing = {
       revision,
       limit,
       keysOnly,
@@ -152,8 +148,12 @@ export class View implements RangeSource, IndexSource {
       bytesMax,
       isPinned: true,
       filter,
-    });
-    if (!hidesKeys) return page;
+    };
+    const plain = hidesKeys ? null : this.#source().ranges.list(range, listing);
+    if (plain !== null && !plain.isCutShort) return plain;
+    const shown = yield* this.#fromFirstShown(range, reverse);
+    if (shown === null) return { entries: [], more: false, revision };
+    const page = this.#source().ranges.list(shown, listing);
     const entries = page.entries.filter((entry) => !this.#isHidden(entry));
     const rest = rangeAfter(shown, { entries: page.entries, reverse });
     const more = page.more &&
@@ -161,13 +161,13 @@ export class View implements RangeSource, IndexSource {
     return { entries, more, revision };
   }
 
-  /** Cuts expired and foreign keys off the beginning of a range. Null if no other key is left. */
+  /** Cuts the keys that the view lacks off the beginning of a range. Null if no key is left. */
   *#fromFirstShown(range: KeyRange, reverse: boolean): Steps<KeyRange | null> {
     const filter = this.#filterIn(range);
     let keysMax = 1;
     let skipped = 0;
     for (let rest: KeyRange | null = range; rest !== null;) {
-      if (filter !== null && keysMax === KEYS_PER_STEP) yield;
+      if (keysMax === KEYS_PER_STEP) yield;
       const options = { at: this.point, keysMax, reverse, filter };
       const part: ScanPart = this.#source().ranges.scan(rest, options);
       const first = part.metas.find((meta) => !this.#isHidden(meta));
@@ -175,8 +175,7 @@ export class View implements RangeSource, IndexSource {
         const { start, end } = rangeOf(first.key);
         return reverse ? { start: rest.start, end } : { start, end: rest.end };
       }
-      // Expired keys are skipped in one step. Only a client that makes up `untilMs` can exceed the
-      // limit.
+      // Only a client that makes up `untilMs` can exceed this limit.
       skipped += part.count;
       if (skipped > LIMITS.expiredKeysSkippedMax) throw tooManyHidden();
       rest = part.rest;

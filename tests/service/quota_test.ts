@@ -15,6 +15,7 @@ import {
   del,
   enqueue,
   outcome,
+  predicted,
   put as putText,
   transact,
 } from "../store/requests.ts";
@@ -58,7 +59,8 @@ class Fixture {
           quotaKeys: this.keys,
           has: (key) => key === "old",
           valueBytesOf: () => 0,
-          indexGrowth: () => () => ({ added: 0, addedBytes: 0, net: 0 }),
+          indexGrowth: () => null,
+          queues: { copiedBytes: () => 0 },
         }),
       bytes: () => {
         this.measured++;
@@ -76,9 +78,9 @@ class Fixture {
   }
 
   write(request: Request): string {
-    return outcomeOf(() =>
-      this.check.checkWrite(commandOf(request).footprint(request))?.()
-    );
+    const footprint = commandOf(request).footprint(request);
+    const growthOf = predicted(this.check.predictionOf(footprint));
+    return outcomeOf(() => this.check.checkWrite(footprint, { growthOf })?.());
   }
 
   read(): string {

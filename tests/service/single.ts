@@ -4,6 +4,7 @@
  * @module
  */
 
+import type { GroupOutputs } from "../../cluster/group/group_options.ts";
 import { TestStorage } from "../cluster/disk/storage.ts";
 import { assert } from "@std/assert";
 import { BUILT_IN_ZONES } from "../../base/built_in_zones.ts";
@@ -24,7 +25,12 @@ import { runCycle } from "../cluster/group/cycle.ts";
 import { TestClock, testOutputs } from "../cluster/group/outputs.ts";
 
 /** `nowMs` is the clock of the quota. */
-type SingleOptions = Partial<AdminServiceOptions> & { nowMs?: () => number };
+type SingleOptions =
+  & Partial<AdminServiceOptions>
+  & { nowMs?: () => number }
+  & JobOptions;
+/** By default, a job runs all its steps at once. */
+type JobOptions = { runJob?: GroupOutputs["runJob"] | undefined };
 
 /** The services for a replica of `default` on the node n1. */
 export function servicesOf(
@@ -67,9 +73,9 @@ export function servicesOf(
 export function singleGroup(
   wake: () => void = () => {},
   budgets?: GroupBudgets,
-  wallMsOf?: () => number,
+  outputs: JobOptions & { wallMsOf?: (() => number) | undefined } = {},
 ): Group {
-  const group = newReplica(["n1"], { wake, budgets, wallMsOf });
+  const group = newReplica(["n1"], { wake, budgets, ...outputs });
   for (let at = 0; group.core.role !== "leader"; at++) {
     assert(at < 100, "it is not elected");
     group.tick();
@@ -81,7 +87,7 @@ export function singleGroup(
 /** Creates the empty replica n1 of a group with these voters. Its messages get lost. */
 export function newReplica(
   voters: string[],
-  { wake = () => {}, budgets, wallMsOf, initialShard }: {
+  { wake = () => {}, budgets, wallMsOf, initialShard, runJob }: JobOptions & {
     wake?: () => void;
     wallMsOf?: (() => number) | undefined;
     budgets?: GroupBudgets | undefined;
@@ -107,6 +113,7 @@ export function newReplica(
       ...testOutputs(new TestClock(), simpleConfiguration(voters)),
       wake,
       ...wallMsOf && { wallMsOf },
+      ...runJob && { runJob },
     },
   });
 }
@@ -128,7 +135,7 @@ export function startSingle(
       });
     },
     budgets,
-    wallMsOf,
+    { wallMsOf, runJob: options.runJob },
   );
   return servicesOf(group, options);
 }

@@ -57,6 +57,7 @@ import {
   indexQuery,
   list,
   outcome,
+  predicted,
   put as putRequest,
   transact,
 } from "./requests.ts";
@@ -527,7 +528,7 @@ class WeighedStore {
       (access) => this.#allowedBytes(access, isFull),
     );
     const leasesBefore = this.store.metrics.leases;
-    const growthOf = this.store.indexGrowth(footprint);
+    const growthOf = predicted(this.store.indexGrowth(footprint));
     const { versions: all } = this.apply([request], isFull);
     const ofIndexes = all.filter(({ key }) => isIndexKey(key));
     if (request.type === "advanceIndexes") checkIndexStep(ofIndexes, isFull);
@@ -565,7 +566,12 @@ class WeighedStore {
 
   #allowedBytes(access: Access, isFull: boolean): number {
     if (access.type === "useQueue") {
-      return access.addedBytes + (isFull ? 0 : access.optionalBytes ?? 0);
+      const { queue, copies } = access;
+      const copied = copies === undefined
+        ? 0
+        : this.store.queues.copiedBytes(queue, copies);
+      return access.addedBytes + copied +
+        (isFull ? 0 : access.optionalBytes ?? 0);
     }
     if (access.type !== "store") return 0;
     const from = access.rewritesValue ? access.key : access.from;

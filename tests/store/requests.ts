@@ -4,6 +4,7 @@
  * @module
  */
 
+import { allSteps } from "../../base/scheduler.ts";
 import type {
   EnqueueRequest,
   Index,
@@ -14,6 +15,11 @@ import type {
 } from "../../proto/generated/kvstore.ts";
 import type { BackupVersion } from "../../cluster/backup/backup.ts";
 import { pack } from "../../cluster/backup/prepare.ts";
+import {
+  type GrowthOf,
+  noGrowth,
+  type Prediction,
+} from "../../store/indexes/growth.ts";
 import { encodeBlocks } from "../../store/restore_block.ts";
 import type { Applied, Result, Store } from "../../store.ts";
 import { ANONYMOUS, type Caller } from "../../store/caller.ts";
@@ -181,6 +187,11 @@ export function applyEntry(
 /** Applies a log entry with one request, and returns its result. */
 export function applyOne(store: Store, request: Request): Result {
   return applyEntry(store, [request]).results[0]!.result;
+}
+
+/** Runs a prediction of the growth of indexes to its end. */
+export function predicted(prediction: Prediction | null): GrowthOf {
+  return prediction === null ? noGrowth : allSteps(prediction());
 }
 
 /** Returns "ok" or the error code. */

@@ -395,7 +395,7 @@ Deno.test("store: the digest depends on the type and the content of every change
   const all = new TestStore();
   all.apply(...base, ...last.filter((request) => request !== null));
   all.apply([write("c", 1), put("b")]);
-  assertEquals(all.store.state.hash, 7956201231509065);
+  assertEquals(all.store.state.hash, 2861271352041242);
 });
 
 Deno.test("store: remembers the hashes after the last entries", () => {
@@ -770,7 +770,7 @@ Deno.test("store: log entries must be applied in order", () => {
 });
 
 Deno.test("store: a transaction can't compare the values of very many keys", () => {
-  const test = new TestStore();
+  const test = new TestStore({ transactionWorkMax: 10_000 });
   for (let i = 0; i <= 10_000; i++) test.do(put(`k${i}`, "v"));
   const compare = (key: string) =>
     test.do({
@@ -785,5 +785,5 @@ Deno.test("store: a transaction can't compare the values of very many keys", () 
       else: [],
     });
   assertEquals(outcome(compare("k")), "REQUEST_TOO_LARGE");
-  assertEquals(outcome(compare("k1")), "ok");
+  assertEquals(outcome(compare("k2")), "ok");
 });

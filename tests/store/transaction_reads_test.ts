@@ -1,6 +1,7 @@
 /** How much the ranges of one transaction may read, since every node reads them in one step. */
 
 import { DkvError } from "../../base/errors.ts";
+import { KIB } from "../../base/limits.ts";
 import { query } from "../../store/operations/read_only_transaction.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import type { TransactRequest } from "../../store/command.ts";
@@ -150,8 +151,8 @@ Deno.test("transaction reads: a query goes on after its revision is compacted", 
 });
 
 Deno.test("transaction reads: the values that a write compares are limited in bytes", () => {
-  const { store } = emptyStore({ comparedValueBytesMax: 250 });
-  for (const key of "abc") applyOne(store, put(key, "x".repeat(100)));
+  const { store } = emptyStore({ transactionWorkMax: 250 });
+  for (const key of "abc") applyOne(store, put(key, "x".repeat(100 * KIB)));
   const value = new Uint8Array(1);
   const outcomes = [[{ end: "c" }], [{ end: "d" }], [{}, {}, {}]].map(
     (ends) => {

@@ -28,6 +28,7 @@ class Fixture {
 
   constructor(options: Partial<ProposalsOptions> = {}) {
     this.proposals = new Proposals({
+      msUntil: () => 0,
       origin: 7,
       ...limited({}),
       commandBytesMax: 1000,

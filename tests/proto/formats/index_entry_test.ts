@@ -4,14 +4,16 @@ import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
+import { allSteps } from "../../../base/scheduler.ts";
+import { UNMETERED } from "../../../base/work.ts";
 import {
   encodeQueryValue,
   hasNull,
   isUnindexable,
-  parseRecord,
   positionOf,
   recordKeyOf,
   rulesOf,
+  type Tuples,
   tuplesOf,
 } from "../../../proto/formats/index_entry.ts";
 import { rangesOf } from "../../../proto/formats/index_selection.ts";
@@ -75,12 +77,16 @@ const ASCENDING = [
 ];
 
 /** The tuples of a JSON text, or why it is refused. */
+function tuplesOfValue(value: Uint8Array, fields: string[]): Tuples {
+  const rules = [rulesOf({ fields })];
+  return allSteps(tuplesOf(value, { rules, meter: UNMETERED }))[0]!;
+}
+
 function tuplesIn(
   json: string,
   ...fields: string[]
 ): readonly string[] | string {
-  const record = parseRecord(new TextEncoder().encode(json));
-  const tuples = tuplesOf(record, rulesOf({ fields }));
+  const tuples = tuplesOfValue(new TextEncoder().encode(json), fields);
   return isUnindexable(tuples) ? tuples.reason : tuples;
 }
 
@@ -122,7 +128,7 @@ Deno.test("index entries: missing fields, arrays, and values that aren't JSON ob
   for (const json of ["{}", '{"a":null}', '{"a":[]}']) {
     assertEquals(tuplesIn(json, "a"), [tuple(null)], json);
   }
-  assertEquals(parseRecord(Uint8Array.of(0x7b, 0xff)), null);
+  assertEquals(tuplesOfValue(Uint8Array.of(0x7b, 0xff), ["a"]), []);
   assertEquals(tuplesIn('{"a":"text"}', "a.length"), [tuple(null)]);
   assertEquals(tuplesIn("{}", "constructor"), [tuple(null)]);
   assertEquals(tuplesIn('{"a":{"$bigint":"1"}}', "a.$bigint"), [tuple(null)]);
@@ -190,7 +196,7 @@ Deno.test("index entries: a record with too many parts is refused, but text has 
   const isRefused = (other: unknown) => {
     const value = new TextEncoder().encode(JSON.stringify({ a: 1, other }));
     return isUnindexable(
-      tuplesOf(parseRecord(value), rulesOf({ fields: ["a"] })),
+      tuplesOfValue(value, ["a"]),
     );
   };
   assertEquals([[{}], [{}, 1], '",,,{{{[[['].map(isRefused), [

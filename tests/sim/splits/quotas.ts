@@ -11,7 +11,7 @@ import type { Quota } from "../../../proto/generated/kvstore.ts";
 import { QuotaCheck } from "../../../service/quota.ts";
 import { UNLIMITED } from "../../../store/catalogue.ts";
 import { commandOf } from "../../../store/operations/table.ts";
-import type { PutOperation } from "../../store/requests.ts";
+import { predicted, type PutOperation } from "../../store/requests.ts";
 import type { Cluster } from "../cluster.ts";
 import { SPLIT_DATABASE } from "../plan.ts";
 import type { Random } from "../random.ts";
@@ -73,7 +73,9 @@ export class Quotas {
   #decide(request: PutOperation, replica: SimReplica): boolean {
     const check = this.#checks.get(replica.group!) ?? this.#addCheck(replica);
     try {
-      check.checkWrite(commandOf(request).footprint(request))?.();
+      const footprint = commandOf(request).footprint(request);
+      const growthOf = predicted(check.predictionOf(footprint));
+      check.checkWrite(footprint, { growthOf })?.();
       return true;
     } catch (error) {
       if (hasCode(error, "QUOTA_EXCEEDED")) return false;

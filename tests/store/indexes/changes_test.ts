@@ -23,6 +23,7 @@ import {
   recordKeyOfEntry,
 } from "../../../store/indexes/layout.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
+import { smallerLimits } from "../../harness/limits.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
 import {
   ALL,
@@ -34,6 +35,7 @@ import {
   grant,
   LIST,
   outcome,
+  predicted,
   put,
   transact,
 } from "../requests.ts";
@@ -299,10 +301,14 @@ Deno.test("indexes: puts with many entries and deletes of large values pause", (
   assertLess(0, pausesOf(delRange(ALL)));
   // This transaction changes nothing, so only its search for duplicates can pause.
   applyOne(store, create({ ...UNIQUE, name: "unique" }));
-  assertLess(0, pausesOf(transact(...puts("ab"))));
+  const distinct = [..."cdefghijk"].map((name) =>
+    record(name, elements.map((at) => name + at))
+  );
+  assertLess(0, pausesOf(transact(...distinct, ...puts("ab"))));
 });
 
-Deno.test("indexes: a quota counts the writes that it can't examine only once", () => {
+Deno.test("indexes: a quota counts the writes beyond a transaction's work only once", () => {
+  using _limits = smallerLimits({ transactionWorkMax: 10_000 });
   const { store } = emptyStore();
   applyOne(store, create(PLAIN));
   const elements = Array.from({ length: 1000 }, (_, at) => at);
@@ -311,10 +317,10 @@ Deno.test("indexes: a quota counts the writes that it can't examine only once", 
     record("flat", 1),
   );
   const footprint = commandOf(request).footprint(request);
-  const growthOf = store.indexGrowth(footprint);
+  const growthOf = predicted(store.indexGrowth(footprint));
   const bytes = largestSum(footprint, (access) => growthOf(access).addedBytes);
-  assertEquals(Math.floor(bytes / LIMITS.indexBytesPerWriteMax), 1);
-  assertEquals(growthOf(accessesOf(footprint)[60]!).net, 1);
+  assertEquals(Math.floor(bytes / LIMITS.derivedBytesMax), 1);
+  assertEquals(growthOf(accessesOf(footprint)[0]!).net, elements.length);
 });
 
 Deno.test("indexes: their number, and the size of their entries, are limited", () => {

@@ -8,6 +8,7 @@
 import { NO_BYTES } from "../../../base/protobuf.ts";
 import { Digest } from "../../../store/digest.ts";
 import { KeyLoader } from "../../../store/key_loader.ts";
+import { Pace } from "../../../store/pace.ts";
 import { EMPTY_HEAD, type Head } from "../../../store/queues/head.ts";
 import { MessageIndex } from "../../../store/queues/message_index.ts";
 import { EMPTY_STATE } from "../../../store/rows.ts";
@@ -29,7 +30,7 @@ export class IndexedQueues {
     const loader = new KeyLoader();
     while (loader.step(rows));
     return new MessageIndex(
-      { rows, digest, state: this.#state },
+      { rows, digest, state: this.#state, pace: new Pace() },
       loader.messages,
     );
   }

@@ -11,6 +11,7 @@ import fc from "fast-check";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { allSteps, type Steps } from "../../../base/scheduler.ts";
+import { stepsOf } from "../../../base/work.ts";
 import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
 import { IndexSelection } from "../../../proto/formats/index_selection.ts";
 import type {
@@ -26,10 +27,11 @@ import type { Footprint } from "../../../store/footprint.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
 import { STEP_LIMITS } from "../../../store/pace.ts";
 import { listIndexes } from "../../../store/reads/index_list.ts";
-import { queryIndex, stepsOf } from "../../../store/reads/index_query.ts";
+import { queryIndex } from "../../../store/reads/index_query.ts";
 import { query } from "../../../store/operations/read_only_transaction.ts";
 import { View } from "../../../store/reads/view.ts";
 import { definitionKey, entriesRange } from "../../../store/indexes/layout.ts";
+import { smallerLimits } from "../../harness/limits.ts";
 import { runs } from "../arbitrary.ts";
 import { FakeRows } from "../fake_rows.ts";
 import {
@@ -227,7 +229,7 @@ Deno.test("index queries: results and comparisons agree with a scan of the recor
 // ---------------------------------------------------------------- limits
 
 Deno.test("index queries: large ranges are read, counted and compared in steps", () => {
-  const count = 4000;
+  const count = 24_000;
   const store = filledStore(count);
   const all = indexQuery(INDEX);
   const page = read(store, all);
@@ -264,9 +266,9 @@ Deno.test("index queries: large ranges are read, counted and compared in steps",
     countSteps(applyPausing(store, comparing(queried), keysPerStep)),
     3,
   );
-  const tooMany = { ...queried, count: LIMITS.comparedKeysMax + 1 };
+  using _limits = smallerLimits({ transactionWorkMax: count });
   assertEquals(
-    outcome(applyOne(store, comparing(tooMany))),
+    outcome(applyOne(store, comparing(queried))),
     "REQUEST_TOO_LARGE",
   );
 });
@@ -347,13 +349,22 @@ Deno.test("index queries: invalid transactions are refused before the log", () =
       "must not set key",
     ],
     [comparing({ ...queried, count: -1 }), "The count must be"],
-    [
-      comparing({ ...queried, range: { index: INDEX, equals: ["{}"] } }),
-      "A value of a query",
-    ],
   ];
   for (const [request, text] of invalid) {
     assertThrows(() => checkRequest(request, REQUEST_LIMITS), DkvError, text);
+  }
+});
+
+Deno.test("index queries: a comparison with an invalid value is refused, with or without its index", () => {
+  const all = indexQuery(INDEX, { equals: ["{}"] });
+  const request = comparing({ ...all, last: "", count: 0, revision: 2 });
+  for (const store of [storeWith(), storeWith(INDEX)]) {
+    assertEquals(outcome(applyOne(store, request)), "INDEX_INVALID");
+    assertThrows(
+      () => allSteps(inView(store, request)),
+      DkvError,
+      "A value of a query",
+    );
   }
 });
 

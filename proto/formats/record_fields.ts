@@ -1,0 +1,316 @@
+/**
+ * Finds the values of a record that its indexes ask for, in steps.
+ *
+ * The indexes of one record can name two thousand fields and conditions, all of which may lead
+ * through the same long array. So the values below an array are collected once, in a "column", and
+ * the work grows with the size of the record, however many indexes it has:
+ *
+ * ```text
+ *   {"items": [{"n": 1}, {"n": [2, 3]}, 7]}     items     {"n": 1}  {"n": [2, 3]}  7
+ *                                               items.n   1  2  3, and a null for the 7
+ * ```
+ *
+ * @module
+ */
+
+import { LIMITS } from "../../base/limits.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import { type Meter, WORK } from "../../base/work.ts";
+import { foldCase } from "./case_folding.ts";
+import { encodeValue, NULL } from "./index_value.ts";
+import { parseInSteps } from "./json_parser.ts";
+import {
+  type Container,
+  countParts,
+  isContainer,
+  MAY_HAVE_LONG_INTEGER,
+} from "./json_text.ts";
+import { unwrap } from "./json_wrappers.ts";
+
+/** The field of an index as the names of nested properties: `["profile", "city"]`. */
+export type Path = readonly string[];
+
+/** What one index asks of a record. */
+export interface EntryRules {
+  readonly paths: readonly Path[];
+  readonly ignoreCase: boolean;
+  readonly conditions: readonly Condition[];
+}
+
+/** A condition of a partial index: a field, and the encoded value that the field must have. */
+interface Condition {
+  readonly path: Path;
+  readonly value: string;
+}
+
+export interface Collation {
+  readonly ignoreCase?: boolean | undefined;
+}
+
+/**
+ * The encoded value at a path, or the sorted and distinct values if the path leads through an
+ * array. Null if a value can't be indexed.
+ */
+type FieldValues = string | readonly string[] | null;
+
+/** All values at one path, and what has been computed from them so far. */
+interface Column {
+  /** Has the elements of arrays instead of the arrays. */
+  readonly values: readonly unknown[];
+  /** True if an element on the way lacks the next field of the path, which counts as null. */
+  readonly hasMissing: boolean;
+  readonly isInArray: boolean;
+  /** The contents of the objects among `values`, by the name of the field. */
+  fields?: Map<string, { contents: unknown[]; column?: Column }>;
+  encoded?: FieldValues;
+  folded?: FieldValues;
+  /** The encoded values that a condition asks for. */
+  matches?: Set<string>;
+}
+
+/** `JSON.parse` is faster than the parser that can pause, and gets the texts with fewer parts. */
+const PARTS_AT_ONCE_MAX = 10_000;
+/** An object with more fields isn't a wrapper of Extended JSON, whatever these fields are. */
+const WRAPPER_FIELDS_MAX = 2;
+/** What a JSON object can begin with: a brace, white space, or the byte order mark of an editor. */
+const FIRST_BYTES: readonly number[] = [0x7b, 0x20, 0x09, 0x0a, 0x0d, 0xef];
+
+const decoder = new TextDecoder("utf-8", { fatal: true });
+
+/** False if the first byte of a stored value shows that the value isn't a JSON object. */
+export function mayBeRecord(value: Uint8Array): boolean {
+  return FIRST_BYTES.includes(value[0] ?? 0);
+}
+
+/** Encodes a value of a record or of a query. Returns null if no index can have the value. */
+export function encodeField(
+  value: unknown,
+  { ignoreCase }: Collation,
+): string | null {
+  const folds = ignoreCase && typeof value === "string";
+  return encodeValue(folds ? foldCase(value) : value);
+}
+
+/** The fields of one record. It answers only for the paths and conditions of its `rules`. */
+export class RecordFields {
+  readonly #rules: readonly EntryRules[];
+  readonly #meter: Meter;
+  #record: unknown = null;
+  /** The column that begins at each array or object. Most records need none. */
+  #columns: Map<unknown, Column> | undefined;
+  #asked: { names: Set<string>; values: Set<string> } | undefined;
+  /** The work since the last call of {@linkcode isStepOver}. */
+  #work = 0;
+
+  constructor(rules: readonly EntryRules[], meter: Meter) {
+    this.#rules = rules;
+    this.#meter = meter;
+  }
+
+  /** Reports the work so far. The caller must yield if it returns true. */
+  isStepOver(moreWork = 0): boolean {
+    const work = this.#work + moreWork;
+    this.#work = 0;
+    return this.#meter(work);
+  }
+
+  /** Parses a stored value. Call it once, and the other methods only if it returns "record". */
+  *parse(value: Uint8Array): Steps<"record" | "other" | "tooManyParts"> {
+    // Most other values are recognized by their first byte, which saves the cost of an exception.
+    if (!mayBeRecord(value)) return "other";
+    if (this.isStepOver(value.length * WORK.parsedByte)) yield;
+    try {
+      const text = decoder.decode(value);
+      const parts = countParts(text);
+      if (parts > LIMITS.indexedJsonPartsMax) return "tooManyParts";
+      if (parts > PARTS_AT_ONCE_MAX || MAY_HAVE_LONG_INTEGER.test(text)) {
+        const { names } = this.#askedFor();
+        // Listing a million fields of one object couldn't pause, so objects lose unused fields.
+        const keeps = (name: string, size: number) =>
+          size <= WRAPPER_FIELDS_MAX || names.has(name);
+        this.#record = yield* parseInSteps(text, { meter: this.#meter, keeps });
+      } else {
+        if (this.isStepOver(parts * WORK.jsonPart)) yield;
+        this.#record = JSON.parse(text);
+      }
+    } catch (error) {
+      if (error instanceof SyntaxError || error instanceof TypeError) {
+        return "other";
+      }
+      throw error;
+    }
+    return isObject(this.#record) ? "record" : "other";
+  }
+
+  /**
+   * Like {@linkcode valuesAt}, without the cost of a generator. Returns undefined unless plain
+   * objects lead to a single number, text, boolean or null.
+   */
+  scalarAt(path: Path, collation: Collation): string | null | undefined {
+    const { value } = this.#follow(path);
+    return isContainer(value) ? undefined : this.#encode(value, collation);
+  }
+
+  /** The result stops at the first value that is too large, or one too many, for an index. */
+  *valuesAt(path: Path, collation: Collation): Steps<FieldValues> {
+    const column = yield* this.#columnAt(path);
+    const form = collation.ignoreCase ? "folded" : "encoded";
+    if (column[form] !== undefined) return column[form];
+    const found = new Set(hasImpliedNull(column) ? [NULL] : []);
+    for (const value of column.values) {
+      const encoded = this.#encode(value, collation);
+      if (this.isStepOver()) yield;
+      if (encoded === null) return column[form] = null;
+      found.add(encoded);
+      if (
+        found.size > LIMITS.indexEntriesPerRecordMax ||
+        encoded.length > LIMITS.indexTupleBytesMax
+      ) break;
+    }
+    const sorted = [...found].sort();
+    return column[form] = column.isInArray ? sorted : sorted[0]!;
+  }
+
+  /** True if the field of a condition has its value, or is an array with such an element. */
+  *meets({ path, value: wanted }: Condition): Steps<boolean> {
+    const scalar = this.scalarAt(path, {});
+    if (scalar !== undefined) return scalar === wanted;
+    const column = yield* this.#columnAt(path);
+    if (column.matches === undefined) {
+      const asked = this.#askedFor().values;
+      column.matches = new Set(hasImpliedNull(column) ? [NULL] : []);
+      for (const value of column.values) {
+        const encoded = this.#encode(value, {});
+        if (this.isStepOver()) yield;
+        if (encoded !== null && asked.has(encoded)) column.matches.add(encoded);
+      }
+    }
+    return column.matches.has(wanted);
+  }
+
+  /** Follows a path up to an array, or up to a name that could belong to a wrapper. */
+  #follow(path: Path): { value: unknown; depth: number } {
+    let value = this.#record;
+    let depth = 0;
+    for (; depth < path.length; depth++) {
+      const name = path[depth]!;
+      if (!isContainer(value)) return { value: null, depth: path.length };
+      if (Array.isArray(value) || name[0] === "$") break;
+      value = Object.hasOwn(value, name) ? value[name] : null;
+      this.#work += WORK.visit;
+    }
+    return { value, depth };
+  }
+
+  *#columnAt(path: Path): Steps<Column> {
+    const { value, depth } = this.#follow(path);
+    this.#columns ??= new Map();
+    let column = this.#columns.get(value) ??
+      (yield* this.#columnOf([value], { hasMissing: false, isInArray: false }));
+    this.#columns.set(value, column);
+    for (const name of path.slice(depth)) {
+      const { values, isInArray } = column;
+      column.fields ??= yield* this.#fieldsOf(values);
+      const field = column.fields.get(name);
+      if (field === undefined) {
+        return { values: [], hasMissing: true, isInArray };
+      }
+      const hasMissing = column.hasMissing ||
+        field.contents.length < values.length;
+      column = field.column ??= yield* this.#columnOf(field.contents, {
+        hasMissing,
+        isInArray,
+      });
+      this.#work += WORK.visit;
+    }
+    return column;
+  }
+
+  /** It keeps its own stack: with recursion, deeply nested arrays would overflow the call stack. */
+  *#columnOf(
+    contents: readonly unknown[],
+    { hasMissing, isInArray }: Pick<Column, "hasMissing" | "isInArray">,
+  ): Steps<Column> {
+    const values: unknown[] = [];
+    const arrays = [contents];
+    this.#work += WORK.lookup;
+    while (arrays.length > 0) {
+      for (const value of arrays.pop()!) {
+        if (this.isStepOver(WORK.visit)) yield;
+        if (Array.isArray(value)) {
+          arrays.push(value);
+          isInArray = true;
+        } else values.push(value);
+      }
+    }
+    return { values, hasMissing, isInArray };
+  }
+
+  *#fieldsOf(values: readonly unknown[]): Steps<NonNullable<Column["fields"]>> {
+    const asked = this.#askedFor().names;
+    const fields = new Map<string, { contents: unknown[] }>();
+    for (const value of values) {
+      if (this.isStepOver(WORK.visit)) yield;
+      if (!isObject(value)) continue;
+      const names = Object.keys(value);
+      this.#work += names.length * WORK.jsonPart;
+      for (const name of names) {
+        if (!asked.has(name)) continue;
+        // An object that encodes a number, a date or bytes has no fields, as in a view.
+        if (names.length === 1 && name[0] === "$" && this.#isWrapper(value)) {
+          break;
+        }
+        if (!fields.has(name)) fields.set(name, { contents: [] });
+        fields.get(name)!.contents.push(value[name]);
+      }
+    }
+    return fields;
+  }
+
+  /** Encoding comes first, because it refuses numbers that take long to read. */
+  #isWrapper(object: Container): boolean {
+    return this.#encode(object, {}) !== null && unwrap(object) !== undefined;
+  }
+
+  #encode(value: unknown, collation: Collation): string | null {
+    this.#work += isContainer(value) ? WORK.row : WORK.encodedValue;
+    // Such a text stands for its encoding, which would take long and be too large all the same.
+    const oversized = oversizedTextOf(value);
+    if (oversized !== null) return oversized;
+    const encoded = encodeField(value, collation);
+    this.#work += (encoded?.length ?? 0) * WORK.encodedByte;
+    return encoded;
+  }
+
+  /** The names in all paths, and the values of all conditions. */
+  #askedFor(): { names: Set<string>; values: Set<string> } {
+    if (this.#asked !== undefined) return this.#asked;
+    const conditions = this.#rules.flatMap(({ conditions }) => conditions);
+    const names = [
+      ...this.#rules.flatMap(({ paths }) => paths),
+      ...conditions.map(({ path }) => path),
+    ].flat();
+    this.#work += names.length * WORK.jsonPart;
+    const values = new Set(conditions.map(({ value }) => value));
+    return this.#asked = { names: new Set(names), values };
+  }
+}
+
+/** A missing field and an empty array count as null. */
+function hasImpliedNull({ hasMissing, values }: Column): boolean {
+  return hasMissing || values.length === 0;
+}
+
+/** A text, or the Base64 of bytes, that is far too long for an entry; null for any other value. */
+function oversizedTextOf(value: unknown): string | null {
+  const text = isObject(value) && isObject(value.$binary)
+    ? value.$binary.base64
+    : value;
+  return typeof text === "string" && text.length > 2 * LIMITS.indexTupleBytesMax
+    ? text
+    : null;
+}
+
+function isObject(value: unknown): value is Container {
+  return isContainer(value) && !Array.isArray(value);
+}

@@ -1,0 +1,288 @@
+/**
+ * Takes the valid and permitted writes of one replica to its log. Most writes go there at once.
+ * The others wait here, because the store applies many writes at a time and can't wait:
+ *
+ * ```text
+ *   earlier writes ─▶ prediction of ─▶ quota and ─▶ memory for ─▶ log ─▶ result
+ *   of the client     index entries    memory       the result     │
+ *         ▲────────────────────────────────────────────────────────┘ sent back
+ * ```
+ *
+ * The store sends a large write back if its check is outdated (`store/command_budget.ts`). The
+ * client only notices that the write takes longer.
+ *
+ * @module
+ */
+
+import { DkvError, hasClass, hasCode } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import type { Recheck, WriteWaiter } from "../cluster/group/proposals.ts";
+import type { Result, Store } from "../store.ts";
+import type { Request } from "../store/command.ts";
+import { type Access, type Footprint, largestSum } from "../store/footprint.ts";
+import type { GrowthOf } from "../store/indexes/growth.ts";
+import { commandOf } from "../store/operations/table.ts";
+import { isOneKey } from "../store/range.ts";
+import type { Admission } from "./admission.ts";
+import type { QuotaCheck } from "./quota.ts";
+import type { ReadQueue } from "./read_queue.ts";
+import { ENTRY_BYTES, returnedBytes } from "./read_service.ts";
+
+/** What the queue needs from its replica. `Group` explains each member. */
+export interface WrittenReplica {
+  readonly store: Pick<Store, "sessions" | "valueBytesOf" | "ownership">;
+  readonly divergence: DkvError | null;
+  readonly requests: {
+    /** Copies the values of the request before it returns. */
+    propose(request: Request, waiter: WriteWaiter, recheck?: Recheck): void;
+  };
+}
+
+export interface WriteQueueOptions {
+  readonly admission: Pick<Admission, "check" | "timeoutOf">;
+  readonly quota: Pick<QuotaCheck, "predictionOf" | "checkWrite">;
+  readonly readQueue: Pick<ReadQueue, "reserve" | "resources" | "runSteps">;
+}
+
+/** A write that waits, or holds something until it ends. */
+interface Write {
+  readonly request: Request;
+  readonly footprint: Footprint;
+  readonly waiter: WriteWaiter;
+  /** The deadline, by `performance.now()`. */
+  readonly endMs: number;
+  /** True if the store has sent the write back. */
+  readonly isRepeated: boolean;
+}
+
+const NO_CHANGE: Footprint = { type: "inspectData" };
+
+export class WriteQueue {
+  readonly #group: WrittenReplica;
+  readonly #options: WriteQueueOptions;
+  /**
+   * For each client whose writes wait, resolves when the last of them has been proposed. A later
+   * write that depends on them waits, too: if it reached the log first, the store would refuse it
+   * with OUT_OF_ORDER.
+   */
+  readonly #waiting = new Map<string, Promise<void>>();
+  /**
+   * True while a repeated write is in flight that the store can't send back again. Without one such
+   * write at a time, the writes of a node that is closer to the leader could always get ahead.
+   */
+  #hasFinalAttempt = false;
+
+  constructor(group: WrittenReplica, options: WriteQueueOptions) {
+    this.#group = group;
+    this.#options = options;
+  }
+
+  /**
+   * Proposes a write, now or later. Returns false if the write waits, and still needs its request.
+   *
+   * @throws {DkvError} QUOTA_EXCEEDED, OVERLOADED, and other refusals that need no waiting
+   */
+  add(request: Request, footprint: Footprint, waiter: WriteWaiter): boolean {
+    const { admission, quota } = this.#options;
+    const counted = this.#countedPart(footprint, waiter);
+    const waits = this.#aheadOf(waiter) !== undefined ||
+      quota.predictionOf(counted) !== null;
+    const releaseQuota = waits ? null : quota.checkWrite(counted);
+    if (
+      !waits && releaseQuota === null &&
+      this.#resultBytes(footprint, waiter) === 0
+    ) {
+      this.#group.requests.propose(request, waiter, this.#recheck);
+      return true;
+    }
+    const endMs = performance.now() + admission.timeoutOf(waiter);
+    const write = { request, footprint, waiter, endMs, isRepeated: false };
+    const proposed = waits
+      ? this.#checkInTurn(write)
+      : this.#reserve(write, releaseQuota);
+    if (proposed !== null) this.#track(proposed, waiter);
+    return proposed === null;
+  }
+
+  /**
+   * Call when a write is refused. If it is the retry of a write that was applied, this returns the
+   * result of that first attempt. The refusal would wrongly tell the client that nothing was
+   * changed: the first attempt may itself have filled the quota, or its permission may have been
+   * revoked since.
+   *
+   * @throws the refusal, if there is no such result
+   */
+  earlierResult({ writeId }: WriteWaiter, refusal: unknown): Result {
+    const mayBeRetry = writeId !== null && this.#group.divergence === null &&
+      (hasClass(refusal, "full") ||
+        hasCode(refusal, "PERMISSION_DENIED"));
+    const result = mayBeRetry && this.#group.store.sessions.resultOf(writeId);
+    if (result) return result;
+    throw refusal;
+  }
+
+  readonly #recheck: Recheck = (request, { waiter, timeoutMs }) => {
+    const footprint = commandOf(request).footprint(request);
+    const endMs = performance.now() + timeoutMs;
+    this.#track(
+      this.#checkInTurn({
+        request,
+        footprint,
+        waiter,
+        endMs,
+        isRepeated: true,
+      }),
+      waiter,
+    );
+  };
+
+  /**
+   * The write of a client that has missed a split needs no room: the store will refuse it. If a
+   * full quota refused it first, the client would never learn of the split.
+   */
+  #countedPart(footprint: Footprint, { caller }: WriteWaiter): Footprint {
+    return this.#group.store.ownership.isStale(caller) ? NO_CHANGE : footprint;
+  }
+
+  #aheadOf({ writeId }: WriteWaiter): Promise<void> | undefined {
+    return writeId?.after ? this.#waiting.get(writeId.client) : undefined;
+  }
+
+  /** Notes that a write waits until `proposed` resolves, and settles the write if that rejects. */
+  #track(proposed: Promise<void>, waiter: WriteWaiter): void {
+    const client = waiter.writeId?.client ?? "";
+    const ended: Promise<void> = proposed
+      .catch((error) => waiter.settle(this.earlierResult(waiter, error)))
+      .catch((error) => waiter.settle(error))
+      .then(() => {
+        if (this.#waiting.get(client) === ended) this.#waiting.delete(client);
+      });
+    this.#waiting.set(client, ended);
+  }
+
+  async #checkInTurn(write: Write): Promise<void> {
+    const { admission, quota } = this.#options;
+    const { waiter, isRepeated } = write;
+    await this.#aheadOf(waiter);
+    admission.check(write.footprint, waiter.caller);
+    const footprint = this.#countedPart(write.footprint, waiter);
+    const growthOf = await this.#predict({ ...write, footprint });
+    await this.#reserve(
+      write,
+      quota.checkWrite(footprint, { growthOf, isRepeated }),
+    );
+  }
+
+  /** A prediction parses records, so it takes its time and memory like a read. */
+  #predict(write: Write): Promise<GrowthOf> | undefined {
+    const { admission, quota, readQueue } = this.#options;
+    const { caller, reader } = write.waiter;
+    const prediction = quota.predictionOf(write.footprint);
+    if (prediction === null) return undefined;
+    const { store } = this.#group;
+    const check = () => {
+      admission.check(NO_CHANGE, caller);
+      if (this.#group.store === store) return;
+      throw new DkvError(
+        "OVERLOADED",
+        "The node has fallen behind, and has received a snapshot",
+      );
+    };
+    return readQueue.runSteps(prediction, {
+      reader,
+      timeoutMs: leftMsOf(write),
+      check,
+    });
+  }
+
+  /** Proposes a write as soon as its result has memory. Returns null if that was at once. */
+  #reserve(
+    write: Write,
+    releaseQuota: (() => void) | null,
+  ): Promise<void> | null {
+    const { readQueue } = this.#options;
+    const bytes = this.#resultBytes(write.footprint, write.waiter);
+    const propose = () =>
+      this.#propose(write, () => {
+        releaseQuota?.();
+        readQueue.resources.unsentRangeBytes.release(bytes);
+      });
+    const waiting = bytes > 0 ? readQueue.reserve(bytes, write.waiter) : null;
+    if (waiting === null) {
+      propose();
+      return null;
+    }
+    return waiting.then(propose, (error) => {
+      releaseQuota?.();
+      throw error;
+    });
+  }
+
+  /** Calls `release` when this attempt ends, in whatever way. */
+  #propose(write: Write, release: () => void): void {
+    const { waiter, waiter: { writeId, caller, deferReads } } = write;
+    const isFinal = write.isRepeated && !this.#hasFinalAttempt;
+    if (isFinal) this.#hasFinalAttempt = true;
+    const settle = (outcome: Result | Error) => {
+      if (isFinal) this.#hasFinalAttempt = false;
+      release();
+      waiter.settle(outcome);
+    };
+    const recheck: Recheck = (request, { timeoutMs }) => {
+      release();
+      this.#recheck(request, { waiter, timeoutMs });
+    };
+    try {
+      const attempt = {
+        writeId,
+        caller,
+        timeoutMs: leftMsOf(write),
+        deferReads,
+        settle,
+      };
+      this.#group.requests.propose(
+        write.request,
+        attempt,
+        isFinal ? undefined : recheck,
+      );
+    } catch (error) {
+      settle(error as Error);
+    }
+  }
+
+  #resultBytes(footprint: Footprint, { deferReads }: WriteWaiter): number {
+    if (deferReads) return 0;
+    return Math.min(
+      largestSum(footprint, this.#reservedBytes),
+      LIMITS.responseBytesMax,
+    );
+  }
+
+  /** The memory for the entries that a write returns, and for the values that it copies. */
+  readonly #reservedBytes = (access: Access): number => {
+    const { store } = this.#group;
+    if (access.type === "store" && access.from !== undefined) {
+      const isAppend = access.from === access.key;
+      return store.valueBytesOf(access.from) + (isAppend ? ENTRY_BYTES : 0);
+    }
+    if (access.type !== "return") return 0;
+    const { range, keysOnly } = access.selection;
+    const knownBytes = !keysOnly && isOneKey(range)
+      ? store.valueBytesOf(range.start)
+      : 0;
+    return Math.max(knownBytes, returnedBytes(access));
+  };
+}
+
+/** @throws {DkvError} DEADLINE_EXCEEDED or CANCELLED if nobody waits for the write any more */
+function leftMsOf({ endMs, waiter, isRepeated }: Write): number {
+  if (isRepeated && waiter.reader?.cancelled) {
+    throw new DkvError("CANCELLED", "The client has cancelled the call");
+  }
+  const leftMs = endMs - performance.now();
+  if (leftMs > 0) return leftMs;
+  throw new DkvError(
+    "DEADLINE_EXCEEDED",
+    "The write was still waiting for other writes at its deadline",
+  );
+}

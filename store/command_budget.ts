@@ -1,0 +1,133 @@
+/**
+ * Counts what a command causes, in units of work (`base/work.ts`) and in bytes. The size of a
+ * request says little about that: a put of 4 KiB can add 32,000 entries to indexes.
+ *
+ * A command counts all its work before its first change, while it can still be stopped:
+ *
+ * - It is *refused* if it exceeds `transactionWorkMax` or `derivedBytesMax`.
+ * - It is *sent back* to its node, unless it is small, if other commands have done more than
+ *   `uncheckedWorkMax` since that node checked the quota and the memory. The node checks it again,
+ *   and proposes it again (`service/write_queue.ts`). Otherwise, thousands of commands could pass
+ *   the same check, and each use a whole budget while all other writes wait.
+ *
+ * Removals aren't counted, so that they are always possible. Like all work, they pause (`pace.ts`).
+ * Unlike a pause, a count decides results: count only what is the same on all replicas.
+ *
+ * @see docs/decisions.md#each-command-has-a-budget
+ * @module
+ */
+
+import type { Mutable } from "../base/protobuf.ts";
+import type { Steps } from "../base/scheduler.ts";
+import type { Meter } from "../base/work.ts";
+import type { Command } from "../proto/generated/entry.ts";
+import type { StoreLimits } from "./limits.ts";
+import type { Pace } from "./pace.ts";
+import { type ErrorResult, errorResult } from "./result.ts";
+import type { StoreState } from "./rows.ts";
+
+/** The result of a command that its node must check again. No session keeps this result. */
+export const SENT_BACK: ErrorResult = errorResult(
+  "OVERLOADED",
+  "Other writes have done too much work since the node has checked this write (uncheckedWorkMax)",
+);
+
+/** What {@linkcode CommandBudget} needs from the store. */
+export interface CommandBudgetNeeds {
+  readonly limits: Pick<
+    StoreLimits,
+    | "transactionWorkMax"
+    | "derivedBytesMax"
+    | "uncheckedWorkMax"
+    | "smallWriteWorkMax"
+  >;
+  readonly state: Mutable<Pick<StoreState, "work">>;
+  readonly pace: Pick<Pace, "meter">;
+}
+
+/** The budget of the command that the store is applying. */
+export class CommandBudget {
+  readonly #store: CommandBudgetNeeds;
+  #work = 0;
+  #derivedBytes = 0;
+  #isLimited = false;
+  #isCheckOutdated = false;
+  /** Counting ends once this is set, because replicas notice it at different pauses. */
+  #refusal: ErrorResult | null = null;
+
+  constructor(store: CommandBudgetNeeds) {
+    this.#store = store;
+  }
+
+  begin({ request: { type }, deferReads, checkedAtWork }: Command): void {
+    const { state, limits } = this.#store;
+    this.#work = this.#derivedBytes = 0;
+    this.#refusal = null;
+    // Only etcd's API defers reads. The limits of sizes bound all commands but transactions.
+    this.#isLimited = (type === "transact" || type === "revert") && !deferReads;
+    this.#isCheckOutdated = checkedAtWork !== undefined &&
+      state.work - checkedAtWork > limits.uncheckedWorkMax;
+  }
+
+  /** Adds the work of the command to the store's total. */
+  end(): void {
+    if (this.#refusal === SENT_BACK) return;
+    const { state, limits } = this.#store;
+    state.work += Math.floor(Math.min(this.#work, limits.transactionWorkMax));
+  }
+
+  /** The work that the command has done or reserved. */
+  get work(): number {
+    return this.#work;
+  }
+
+  /** The result of the command if it must make no change; otherwise null. */
+  get refusal(): ErrorResult | null {
+    return this.#refusal;
+  }
+
+  /** Counts work that the command does now. Also true if the command must stop. */
+  readonly meter: Meter = (work) => {
+    this.reserve(work);
+    return this.#store.pace.meter(work) || this.#refusal !== null;
+  };
+
+  /** Counts work that the command will do later. */
+  reserve(work: number): void {
+    if (this.#refusal !== null) return;
+    const { transactionWorkMax: max, smallWriteWorkMax } = this.#store.limits;
+    this.#work += work;
+    if (this.#isCheckOutdated && this.#work > smallWriteWorkMax) {
+      this.#refusal = SENT_BACK;
+    } else if (this.#isLimited && this.#work > max) {
+      const units = Math.ceil(this.#work);
+      this.#refusal = errorResult(
+        "REQUEST_TOO_LARGE",
+        "The transaction reads or changes too many keys, entries of indexes, messages or bytes: " +
+          `${units} units of work or more, at most ${max} (transactionWorkMax)`,
+      );
+    }
+  }
+
+  /** Counts bytes that the command will store although they aren't in its request. */
+  reserveBytes(bytes: number): void {
+    const max = this.#store.limits.derivedBytesMax;
+    this.#derivedBytes += bytes;
+    if (this.#derivedBytes <= max) return;
+    this.#refusal ??= errorResult(
+      "REQUEST_TOO_LARGE",
+      "The index entries and the copied messages of the write would take " +
+        `${this.#derivedBytes} bytes or more, at most ${max} (derivedBytesMax)`,
+    );
+  }
+
+  /** Runs steps that change nothing, and abandons them as soon as the command must stop. */
+  *guard<T>(steps: Steps<T>): Steps<T | ErrorResult> {
+    while (true) {
+      const step = steps.next();
+      if (this.#refusal !== null) return this.#refusal;
+      if (step.done) return step.value;
+      yield;
+    }
+  }
+}

@@ -1,0 +1,150 @@
+import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { Command } from "../../proto/generated/entry.ts";
+import type { Result, Store } from "../../store.ts";
+import { ANONYMOUS } from "../../store/caller.ts";
+import type { Request } from "../../store/command.ts";
+import { SENT_BACK } from "../../store/command_budget.ts";
+import { checkRequest } from "../../store/operations/table.ts";
+import { emptyStore } from "./fake_rows.ts";
+import {
+  applyEntry,
+  del,
+  enqueue,
+  indexQuery,
+  outcome,
+  put,
+  transact,
+} from "./requests.ts";
+
+const INDEX = { prefix: "r/", name: "list", fields: ["list"], unique: false };
+const KEYS = Array.from({ length: 20 }, (_, at) => `r/${at}`);
+const RECORD = JSON.stringify({
+  list: Array.from({ length: 100 }, (_, at) => at),
+});
+const queue = "queue:q/";
+const SCHEDULE = {
+  type: "schedule",
+  name: "s",
+  message: enqueue(queue, { value: new Uint8Array(100_000) }),
+  everyMs: 1e9,
+  cron: "",
+  timeZone: "",
+  pileUp: true,
+} as const;
+const RUN = {
+  type: "changeMessages",
+  queue,
+  action: "runSchedule",
+  id: "s",
+  allThrough: 0,
+} as const;
+
+/** A store whose records have twice as many entries as a transaction may change. */
+function filledStore(): Store {
+  const { store } = emptyStore({
+    transactionWorkMax: 1000,
+    derivedBytesMax: 250_000,
+    uncheckedWorkMax: 500,
+  });
+  applyEntry(store, [
+    { type: "createIndexes", indexes: [INDEX] },
+    ...KEYS.map((key) => put(key, RECORD)),
+    transact(SCHEDULE),
+  ]);
+  return store;
+}
+
+function apply(
+  store: Store,
+  request: Request,
+  { stepWork = 500, ...fields }: Partial<Command> & { stepWork?: number } = {},
+): Result {
+  const command = {
+    origin: 1,
+    id: 1,
+    caller: ANONYMOUS,
+    writeId: null,
+    request,
+    ...fields,
+  };
+  const steps = store.applyInSteps({
+    index: store.appliedIndex + 1,
+    term: 1,
+    batch: { timeMs: 0, commands: [command] },
+  });
+  while (true) {
+    store.pace.beginStep(stepWork);
+    const { value } = steps.next();
+    if (value) return value[0]!.result;
+  }
+}
+
+const OVERWRITES = transact(...KEYS.map((key) => put(key)));
+const queried = {
+  ...indexQuery(INDEX),
+  last: "",
+  count: KEYS.length,
+  revision: 1000,
+};
+const REFUSED: Record<string, [Request, RegExp]> = {
+  "new entries": [
+    transact(...KEYS.slice(12).map((key) => put(`${key}/new`, RECORD))),
+    /transactionWorkMax/,
+  ],
+  "replaced entries": [OVERWRITES, /transactionWorkMax/],
+  "compared entries": [{
+    ...transact(put("a")),
+    compares: [{ key: "", relation: "equal", queried }],
+  }, /transactionWorkMax/],
+  "runs of a schedule": [transact(put("a"), RUN, RUN, RUN), /derivedBytesMax/],
+};
+
+for (const [name, [request, limit]] of Object.entries(REFUSED)) {
+  Deno.test(`command budget: too many ${name} are refused alike on all replicas, without a change`, () => {
+    const [first, second] = [1, Infinity].map((stepWork) => {
+      const store = filledStore();
+      const before = [store.revision, store.quotaKeys];
+      const result = apply(store, request, { stepWork });
+      assert(result.type === "error");
+      assertMatch(result.message, limit);
+      assertEquals([store.revision, store.quotaKeys], before);
+      return [result, store.state];
+    });
+    assertEquals(first, second);
+  });
+}
+
+Deno.test("command budget: deletes, and the transactions of etcd, are never refused for their work", () => {
+  const [removing, ofEtcd] = [filledStore(), filledStore()];
+  assertEquals(outcome(apply(removing, transact(...KEYS.map(del)))), "ok");
+  assertEquals(outcome(apply(ofEtcd, OVERWRITES, { deferReads: true })), "ok");
+  for (const store of [removing, ofEtcd]) {
+    assertEquals(store.contents.indexes?.entries, 0);
+  }
+});
+
+Deno.test("command budget: after an outdated check, only a large write is sent back, and it can be repeated", () => {
+  const store = filledStore();
+  const large = put("r/new", RECORD);
+  const writeId = { client: "c", sequence: 1, doneBelow: 1 };
+  assertEquals(apply(store, large, { writeId, checkedAtWork: 0 }), SENT_BACK);
+  assertEquals(store.has(large.key), false);
+  assertEquals(
+    outcome(apply(store, put("r/small", '{"list":1}'), { checkedAtWork: 0 })),
+    "ok",
+  );
+  assertEquals(
+    outcome(apply(store, large, { writeId, checkedAtWork: store.work })),
+    "ok",
+  );
+});
+
+Deno.test("command budget: a transaction can't run a schedule whose size it changes", () => {
+  const { code } = assertThrows(
+    () => checkRequest(transact(SCHEDULE, transact(RUN)), LIMITS),
+    DkvError,
+  );
+  assertEquals(code, "MALFORMED");
+});
