@@ -14,7 +14,11 @@ import { freeAddresses } from "../harness/ports.ts";
 import { filesIn, unpackDirectory } from "./frozen.ts";
 
 /** By the folder with a packed directory: whether its backup must pass through another commit. */
-const NEEDS_CONVERSION = { "0.2.0": true, "0.3.0-preview": false };
+const NEEDS_CONVERSION = {
+  "0.2.0": true,
+  "0.3.0-preview": false,
+  b19c75b2: false,
+};
 
 for (const [folder, needsConversion] of Object.entries(NEEDS_CONVERSION)) {
   needs(
