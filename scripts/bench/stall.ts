@@ -15,17 +15,18 @@ import { openLoop } from "./open_loop.ts";
 import { eventually, TestCluster } from "../../tests/harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
 import { peakGrowthOf } from "../../tests/harness/memory.ts";
-import { outcomeOf } from "../../tests/harness/outcome.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { rotated } from "./compare.ts";
 import { connectTo, deployDkv } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
 import { LARGE_WRITES } from "./large_writes.ts";
 import type { Benchmark, Options } from "./options.ts";
+import { runProgram } from "./program.ts";
 import * as report from "./report.ts";
 import type { EtcdApi } from "./system.ts";
 import { rangeOf } from "./unary.ts";
 import { fill, keyOf, VALUE, valueOf } from "./workloads.ts";
+import { worst } from "./worst.ts";
 
 const READS = 10;
 const PROBES_PER_SECOND = 100;
@@ -48,14 +49,18 @@ interface Series {
 
 export const stall: Benchmark = {
   usage:
-    `elections and waits of small requests during long work (about 8 minutes)
+    `elections and waits of small requests during long work (about 20 minutes)
   --parts A,B      reads: ten large reads from the leader, next to etcd;
                    open: a restarted node opens a large database;
                    steps: a large delete, and the end of a large lease;
                    writes: the largest transactions and puts;
+                   worst: the most expensive requests, on nodes with 512 MiB;
                    memory: what one range adds to a node, next to etcd (all)
   --megabytes N    size of each read (60; for memory, 500)
   --keys N         keys of the database (1000000)
+  --seconds N      duration of the part worst (600)
+  --scenario NAME  only this scenario of tests/costs/ (all)
+  --against DIR    the checkout whose large writes that part compares with
   --rounds N       number of rounds (3)`,
   async run(options, cleanup) {
     const all: Series[] = [];
@@ -65,11 +70,13 @@ export const stall: Benchmark = {
         open,
         steps,
         writes,
+        worst,
         memory,
       ])
     ) {
       all.push(...await cleanup.within((inner) => part(options, inner)));
     }
+    if (all.length === 0) return;
     const title =
       "Small puts and gets: median (minimum to maximum) of all rounds";
     report.printTables({ [title]: all.map((one) => cellsOf(one, all)) });
@@ -160,14 +167,6 @@ async function readElsewhere(
   },
 ): Promise<void> {
   await runProgram(import.meta.url, [JSON.stringify(load)]);
-}
-
-async function runProgram(url: string, args: readonly string[]): Promise<void> {
-  const { success, stderr } = await outcomeOf([
-    ...["run", "-q", "--lock", "--frozen", "-P=test", url],
-    ...args,
-  ]);
-  assert(success, stderr);
 }
 
 /** Only the first read counts: a later one could reuse the memory that it has added. */

@@ -58,17 +58,22 @@ if (resets) Deno.writeTextFileSync("/proc/" + pid + "/clear_refs", "5");
 console.log(/VmHWM:\\s+(\\d+)/.exec(Deno.readTextFileSync("/proc/" + pid + "/status"))[1]);
 `;
 
+/** The most resident memory that a process has had; NaN without `/proc`. */
+export async function peakBytesOf(
+  pid: number,
+  ...reset: ["reset"] | []
+): Promise<number> {
+  const args = ["eval", "--quiet", "--no-config", PEAK_SAMPLER, String(pid)];
+  return 1024 * parseInt((await outcomeOf([...args, ...reset])).stdout);
+}
+
 /**
  * By how much the resident memory of a process grows at most while `run` runs; NaN without `/proc`.
  */
 export async function peakGrowthOf<T>(pid: number, run: () => Promise<T>) {
-  const peakBytes = async (...more: string[]) => {
-    const args = ["eval", "--quiet", "--no-config", PEAK_SAMPLER, String(pid)];
-    return 1024 * parseInt((await outcomeOf([...args, ...more])).stdout);
-  };
-  const before = await peakBytes("reset");
+  const before = await peakBytesOf(pid, "reset");
   const result = await run();
-  return { result, addedBytes: await peakBytes() - before };
+  return { result, addedBytes: await peakBytesOf(pid) - before };
 }
 
 /** Prints `id nanoseconds` for each thread of the processes. Fails if a process doesn't exist. */
