@@ -12,6 +12,7 @@ import type { Store } from "../../store.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { RowRemoval } from "./compaction.ts";
 import type { GroupClock } from "./group_clock.ts";
+import type { GroupOutputs } from "./group_options.ts";
 import type { LogClock } from "./log_clock.ts";
 
 export interface BackgroundLagOptions {
@@ -29,6 +30,7 @@ export interface BackgroundLagOptions {
   readonly disk: Pick<ReplicaStorage, "rows">;
   readonly clock: Pick<GroupClock, "wallMs">;
   readonly logClock: Pick<LogClock, "timeMs">;
+  readonly outputs: Pick<GroupOutputs, "now">;
   readonly rowRemoval: Pick<RowRemoval, "isRunning">;
   /** True while this replica leads, and reviews its schedules or has overdue schedules. */
   readonly isReviewingSchedules: () => boolean;
@@ -36,7 +38,10 @@ export interface BackgroundLagOptions {
 
 export class BackgroundLag {
   readonly #options: BackgroundLagOptions;
-  /** For each unfinished work without deadlines, the log time at which it was first seen. */
+  /**
+   * For each unfinished work without deadlines, the monotonic time at which it was first seen. Log
+   * time would stand still during long entries.
+   */
   readonly #sinceMs = new Map<string, number>();
 
   constructor(options: BackgroundLagOptions) {
@@ -45,9 +50,9 @@ export class BackgroundLag {
 
   /** Notes which work is unfinished. Call it about once a second. */
   sample(): void {
-    const { timeMs } = this.#options.logClock;
+    const { nowMs } = this.#options.outputs.now();
     for (const [work, isUnfinished] of Object.entries(this.#unfinished)) {
-      if (isUnfinished) this.#sinceMs.getOrInsert(work, timeMs);
+      if (isUnfinished) this.#sinceMs.getOrInsert(work, nowMs);
       else this.#sinceMs.delete(work);
     }
   }
@@ -69,8 +74,9 @@ export class BackgroundLag {
       schedule_planning: Math.max(0, wallMs - (unplanned?.afterMs ?? wallMs)),
       sessions: store.sessions.expiryLagMs,
     };
+    const { nowMs } = this.#options.outputs.now();
     for (const work of Object.keys(this.#unfinished)) {
-      lagsMs[work] = Math.max(0, timeMs - (this.#sinceMs.get(work) ?? timeMs));
+      lagsMs[work] = nowMs - (this.#sinceMs.get(work) ?? nowMs);
     }
     return lagsMs;
   }

@@ -1024,7 +1024,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a damaged replica is never copied again",
     file: "cluster/replicas.ts",
     find: "this.#leave(id);",
-    replace: "",
+    replace: "continue;",
   },
   {
     name: "lost-file-starts-empty",
