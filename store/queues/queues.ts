@@ -58,7 +58,7 @@ const TIMERS_PER_ENTRY_MAX = 5000;
  * The same for the occurrences of schedules, and the size of their messages. The schedules of all
  * tenants are often due at the same moment.
  */
-const OCCURRENCES_PER_ENTRY_MAX = { count: 250, bytes: 4 * MIB } as const;
+const OCCURRENCES_PER_ENTRY_MAX = { count: 100, bytes: 4 * MIB } as const;
 
 /** The price of opening a queue, mostly for the memory of its index. */
 const NEW_QUEUE_WORK = 12;

@@ -345,15 +345,15 @@ Deno.test("schedule planner: one tick plans 3,001 tenants, in bounded steps that
 Deno.test("schedules: one log entry lets only some schedules occur, the longest due first", () => {
   const leader = new Leader(release("2026a", 0));
   const queues = declareTenants(leader, {
-    count: 600,
-    cronOf: (at) => at < 350 ? "0 9 * * *" : "0 8 * * *",
+    count: 250,
+    cronOf: (at) => at < 150 ? "0 9 * * *" : "0 8 * * *",
   });
   leader.settleAt(0);
   const served = () =>
     queues.filter((queue) => leader.store.queues.status(queue, 0).ready === 1);
   const nowMs = START_MS + 10 * HOUR_MS;
   applyEntry(leader.store, [], nowMs);
-  assertEquals(served(), queues.slice(350));
+  assertEquals(served(), queues.slice(150));
   assertEquals(leader.store.dueWallMs, START_MS + 9 * HOUR_MS);
   leader.reload();
   leader.settleAt(10);
