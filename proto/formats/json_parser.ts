@@ -13,7 +13,7 @@ import { type Meter, WORK } from "../../base/work.ts";
 
 export interface ParseOptions {
   readonly meter: Meter;
-  /** Whether an object that has `size` fields so far gets another field. Default: always. */
+  /** False if an object that has `size` fields so far may lose this field. Default: true. */
   readonly keeps?: (name: string, size: number) => boolean;
 }
 
@@ -22,6 +22,9 @@ const SPACE = /[ \t\n\r]*/y;
 /** Has an upper limit, because converting millions of digits would stall a node. */
 const LONG_INTEGER = /^-?\d{16,10000}$/;
 const LITERALS = [["true", true], ["false", false], ["null", null]] as const;
+const PLAIN_FIELDS_MAX = 16;
+/** Names that an assignment wouldn't add as ordinary properties. */
+const SPECIAL_NAME = /^(\d|__proto__$)/;
 
 /**
  * Like `JSON.parse`, but an integer from ±2^53 on becomes a bigint, if it is written without a
@@ -55,12 +58,28 @@ export function* parseInSteps(
       const bracket = ends.pop()!;
       tokens.expect(bracket);
       const own = members.splice(starts.pop()!);
-      members.push(bracket === "]" ? own : yield* objectOf(own, options));
+      members.push(
+        bracket === "]"
+          ? own
+          : plainObjectOf(own) ?? (yield* objectOf(own, options)),
+      );
     }
     if (ends.length === 0) break;
   }
   tokens.expect("");
   return members[0];
+}
+
+/** Like {@linkcode objectOf}, but much faster. Null unless the fields are few and ordinary. */
+function plainObjectOf(members: readonly unknown[]): object | null {
+  if (members.length > 2 * PLAIN_FIELDS_MAX) return null;
+  const object: Record<string, unknown> = {};
+  for (let at = 0; at < members.length; at += 2) {
+    const name = members[at] as string;
+    if (SPECIAL_NAME.test(name)) return null;
+    object[name] = members[at + 1];
+  }
+  return object;
 }
 
 /** Makes an object from alternating names and values. The last field with a name counts. */
@@ -76,8 +95,8 @@ function* objectOf(
       fields.set(name, members[at + 1]);
     }
   }
-  // `JSON.parse` lays the object out. An object that grew field by field would take more memory,
-  // and would treat the name `__proto__` specially.
+  if (meter(WORK.lookup)) yield;
+  // `JSON.parse` lays the object out, compactly and also with special names.
   const layout = [...fields.keys()].map((name) =>
     `${JSON.stringify(name)}:null`
   );
@@ -148,6 +167,7 @@ class Tokens {
   }
 
   #string(): string {
+    this.#work += WORK.jsonPart;
     return JSON.parse(this.#takeUntil(closingQuote(this.#text, this.#at) + 1));
   }
 
