@@ -14,7 +14,12 @@
  * @module
  */
 
-import { DkvError, hasClass, hasCode } from "../base/errors.ts";
+import {
+  DkvError,
+  hasClass,
+  hasCode,
+  NOTHING_CHANGED,
+} from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { Recheck, WriteWaiter } from "../cluster/group/proposals.ts";
 import type { Result, Store } from "../store.ts";
@@ -153,7 +158,11 @@ export class WriteQueue {
     const client = waiter.writeId?.client ?? "";
     const ended: Promise<void> = proposed
       .catch((error) => waiter.settle(this.earlierResult(waiter, error)))
-      .catch((error) => waiter.settle(error))
+      .catch((error) =>
+        waiter.settle(
+          hasCode(error, "DEADLINE_EXCEEDED") ? stillWaiting() : error,
+        )
+      )
       .then(() => {
         if (this.#waiting.get(client) === ended) this.#waiting.delete(client);
       });
@@ -274,15 +283,19 @@ export class WriteQueue {
   };
 }
 
-/** @throws {DkvError} DEADLINE_EXCEEDED or CANCELLED if nobody waits for the write any more */
+/** @throws {DkvError} OVERLOADED or CANCELLED if nobody waits for the write any more */
 function leftMsOf({ endMs, waiter, isRepeated }: Write): number {
   if (isRepeated && waiter.reader?.cancelled) {
     throw new DkvError("CANCELLED", "The client has cancelled the call");
   }
   const leftMs = endMs - performance.now();
   if (leftMs > 0) return leftMs;
-  throw new DkvError(
-    "DEADLINE_EXCEEDED",
-    "The write was still waiting for other writes at its deadline",
-  );
+  throw stillWaiting();
+}
+
+/** The deadline may end only one attempt, so this is an error after which clients try again. */
+function stillWaiting(): DkvError {
+  const text =
+    `At its deadline, the write was still waiting for other requests. ${NOTHING_CHANGED}`;
+  return new DkvError("OVERLOADED", text);
 }

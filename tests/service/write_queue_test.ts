@@ -1,6 +1,8 @@
-import { assertEquals, assertLess } from "@std/assert";
+import { assertEquals, assertLess, assertRejects } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
 import type { Step } from "../../base/scheduler.ts";
+import { isTransient } from "../../client/transport/retry.ts";
 import type { Quota } from "../../proto/generated/kvstore.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
@@ -58,6 +60,15 @@ Deno.test("write queue: writes can't slip past the quota while their index is on
   assertEquals(new Set(outcomes), new Set(["ok", "QUOTA_EXCEEDED"]));
   assertLess(store.quotaKeys, 1000);
   assertEquals(service.quota.reserved, { keys: 0, bytes: 0 });
+});
+
+Deno.test("write queue: a write that still waits at its deadline may be retried", async () => {
+  const { service, write, limit } = start();
+  await Promise.all([write(CREATE), limit({ keys: 1e6 })]);
+  service.readQueue.resources.collectingReads.charge(1);
+  const waiting = service.write(transact(...PUTS), { ...CALL, timeoutMs: 1 });
+  const error = await assertRejects(() => waiting, DkvError);
+  assertEquals([isTransient(error), error.noEffect], [true, true]);
 });
 
 Deno.test("write queue: the quota counts the message of a schedule for each run", async () => {
