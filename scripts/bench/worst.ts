@@ -14,7 +14,7 @@ import { type Client, connect } from "../../client/client.ts";
 import { sendChecked } from "../../tests/costs/scenario.ts";
 import { SCENARIOS } from "../../tests/costs/scenarios.ts";
 import { addUser, ROOT, User } from "../../tests/costs/user.ts";
-import { TestCluster } from "../../tests/harness/cluster.ts";
+import { TestCluster, withOutput } from "../../tests/harness/cluster.ts";
 import { peakBytesOf } from "../../tests/harness/memory.ts";
 import { LARGE_WRITES } from "./large_writes.ts";
 import { openLoop } from "./open_loop.ts";
@@ -65,7 +65,9 @@ export async function worst(options: Options): Promise<never[]> {
   const waits = await waitsDuring(
     { tenant, other },
     async () => JSON.parse(await runProgram(import.meta.url, [plan])),
-  );
+  ).catch((error) => {
+    throw withOutput(error, cluster);
+  });
   const peaks = await Promise.all(
     cluster.ids.map((id) => peakBytesOf(cluster.node(id).pid)),
   );

@@ -151,7 +151,7 @@ async function* manyEntries(user: User): AsyncGenerator<WorstRequest, void> {
   const puts = (count: number) =>
     times(count, (at) => putJson(`app/${at}`, record));
   const fromRevision = await user.revision();
-  const count = user.scaled(14);
+  const count = user.scaled(13);
   yield {
     name: "too many entries",
     covers: "put",

@@ -170,9 +170,9 @@ export const MUTANTS: readonly Mutant[] = [
     what:
       "a shard that has split refuses the retry of a write that it has applied",
     file: "store.ts",
-    find: "const earlier = writeId === null ? null",
+    find: "const earlier = writeId &&",
     replace:
-      "const earlier = writeId === null || this.ownership.isStale(command.caller) ? null",
+      "const earlier = this.ownership.isStale(command.caller) ? null : writeId &&",
   },
   {
     name: "delete-takes-foreign-keys",
