@@ -125,18 +125,21 @@ export class DefaultGroup {
   // ---------------------------------------------------------------- requests
 
   /**
-   * Makes a linearizable read: calls `done(null)` when this node has applied every write that was
-   * acknowledged before the call.
+   * Calls `done(null)` when this node has applied every change of the users and the catalogue that
+   * was acknowledged before the call.
    *
    * @throws {DkvError} OVERLOADED, SHUTTING_DOWN; NO_LEADER if this replica has wrong data
    */
   read(done: ReadCallback, timeoutMs: number): void {
-    this.#group.requests.read(done, timeoutMs);
+    this.#group.requests.read(done, timeoutMs, { skipsData: true });
   }
 
-  /** Like {@linkcode read}, but the log never reports this read as a slow request. */
-  probe(done: ReadCallback, timeoutMs: number): void {
-    this.#group.requests.read(done, timeoutMs, { isProbe: true });
+  /** A linearizable read that the log never reports as a slow request. See `Requests.read`. */
+  probe(
+    done: ReadCallback,
+    { timeoutMs, skipsData }: { timeoutMs: number; skipsData: boolean },
+  ): void {
+    this.#group.requests.read(done, timeoutMs, { isProbe: true, skipsData });
   }
 
   /**

@@ -64,7 +64,10 @@ export interface ProbedGroup {
   readonly restoring: readonly string[];
   readonly stateCheck: DataComparison;
   /** Makes a linearizable read. Throws a {@linkcode DkvError} if the read can't begin. */
-  probe(done: ReadCallback, timeoutMs: number): void;
+  probe(
+    done: ReadCallback,
+    options: { timeoutMs: number; skipsData: boolean },
+  ): void;
 }
 
 /** The state of all replicas on this node. */
@@ -212,8 +215,12 @@ export class NodeHealth {
 
   /** Call on each tick of the node. */
   tick(): void {
-    const { commitIndex, pendingWrites } = this.#options.main;
-    if (pendingWrites === 0 || commitIndex !== this.#commit) {
+    const { commitIndex, appliedIndex, pendingWrites } = this.#options.main;
+    // While the node is applying entries, its pending writes may be committed already.
+    if (
+      pendingWrites === 0 || appliedIndex < commitIndex ||
+      commitIndex !== this.#commit
+    ) {
       this.#progressMs = this.#nowMs;
       this.#commit = commitIndex;
     }
@@ -309,6 +316,12 @@ export class NodeHealth {
 
   #read(): void {
     const beganMs = this.#nowMs;
+    // All nodes apply a long command at the same time, so no other node could serve better. But a
+    // node that has just started must catch up with everything.
+    const options = {
+      timeoutMs: this.#readValidMs,
+      skipsData: this.#isComplete,
+    };
     try {
       this.#options.main.probe((error) => {
         this.#isReading = false;
@@ -317,7 +330,7 @@ export class NodeHealth {
         this.conflict = null;
         this.#checkReplicas();
         this.#report();
-      }, this.#readValidMs);
+      }, options);
       this.#isReading = true;
     } catch (error) {
       // The node has too many reads, or is closing.

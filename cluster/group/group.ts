@@ -58,6 +58,9 @@ import type { Quiescence } from "./quiescence.ts";
 import type { SnapshotRequests } from "./snapshot_requests.ts";
 import type { StateCheck } from "./state_check.ts";
 
+/** After this many ticks, a read that needs no keys passes a long command. */
+const LOOKAHEAD_TICKS = 4;
+
 /** Every this many ticks, a replica drops old log entries and rows, and a leader compacts. */
 const HOUSEKEEPING_TICKS = 10;
 const DIVERGED = "The replica on this node has other data than the others";
@@ -434,10 +437,19 @@ export class Group {
     if (this.#disk.isCommitOverdue) this.#disk.commit({ inBackground: true });
     applier.apply();
     reads.applied(this.store.appliedIndex);
+    if (applier.isPaused) this.#passLongCommand();
     applier.deliverHistory();
     const isMore = syncs.isDue || applier.needsCycle || requests.mayForward ||
       this.#inbox.length > 0;
     if (isMore) this.#out.wake();
+  }
+
+  /** Looking ahead decodes entries a second time, so reads first wait for a few ticks. */
+  #passLongCommand(): void {
+    const { clock, lookahead, reads } = this.#parts;
+    if (reads.hasSkippingBefore(clock.ticks - LOOKAHEAD_TICKS)) {
+      reads.appliedExceptData(lookahead.advance());
+    }
   }
 
   /**

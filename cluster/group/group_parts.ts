@@ -47,6 +47,7 @@ import { IndexSteps, type IndexStepsOptions } from "./index_steps.ts";
 import { LeaderDuties, type LeaderDutiesOptions } from "./leader_duties.ts";
 import { Leadership } from "./leadership.ts";
 import { LogClock, newestTimeMs } from "./log_clock.ts";
+import { Lookahead } from "./lookahead.ts";
 import { type ChangeInput, MembershipChanges } from "./membership_changes.ts";
 import { Pacing } from "./pacing.ts";
 import { PendingReads } from "./pending_reads.ts";
@@ -153,6 +154,7 @@ export function createParts(
     housekeeping,
     snapshots: new SnapshotRequests({ ...shared, applier, housekeeping }),
     lag: new BackgroundLag({ ...shared, rowRemoval: housekeeping.rowRemoval }),
+    lookahead: new Lookahead(shared),
     quiescence: new Quiescence(shared),
     /** Call when the replica has become the leader. */
     createLeaderParts: () =>

@@ -29,6 +29,8 @@ export type ReadCallback = (error: DkvError | null) => void;
 interface Read {
   readonly done: ReadCallback;
   readonly deadlineTick: number;
+  /** True if the read needs the users, the catalogue and the members, but no keys. */
+  skipsData: boolean;
   /** Reports the times of the read when it ends; null unless `RequestTimer` has chosen the read. */
   onEnd: (() => void) | null;
 }
@@ -73,7 +75,7 @@ export class PendingReads {
     this.#budget.check(1, "reads are pending on this node");
     this.#size++;
     this.#budget.charge(1);
-    const read = { done, deadlineTick, onEnd: null };
+    const read = { done, deadlineTick, skipsData: false, onEnd: null };
     this.#dueTick = Math.min(this.#dueTick, deadlineTick);
     this.#waiting.push(read);
     return read;
@@ -119,6 +121,22 @@ export class PendingReads {
     if (this.#rounds.length === 0) return;
     for (const { reads } of this.#take((round) => round.index <= index)) {
       for (const read of reads) this.#end(read, null);
+    }
+  }
+
+  /** True if a round that began before `tick` has a read that skips data. */
+  hasSkippingBefore(tick: number): boolean {
+    return this.#rounds.some(({ startedTick, reads }) =>
+      startedTick < tick && reads.some(({ skipsData }) => skipsData)
+    );
+  }
+
+  /** Like {@linkcode applied}, if the entries that are missing up to `index` change only data. */
+  appliedExceptData(index: Index): void {
+    for (const round of this.#rounds.filter((round) => round.index <= index)) {
+      const { reads } = round;
+      round.reads = reads.filter(({ skipsData }) => !skipsData);
+      for (const read of reads) if (read.skipsData) this.#end(read, null);
     }
   }
 

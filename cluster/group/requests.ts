@@ -133,14 +133,20 @@ export class Requests {
   /**
    * Calls `done(null)` when this replica has applied every write that any node acknowledged before
    * this call. Read the store inside the callback. `isProbe` is for the node's own health checks,
-   * which are never logged as slow requests.
+   * which are never logged as slow requests. With `skipsData`, writes of keys and
+   * queues may be missing: see `lookahead.ts`.
    *
    * @throws {DkvError} OVERLOADED, SHUTTING_DOWN; NO_LEADER with wrong data
    */
-  read(done: ReadCallback, timeoutMs: number, { isProbe = false } = {}): void {
+  read(
+    done: ReadCallback,
+    timeoutMs: number,
+    { isProbe = false, skipsData = false } = {},
+  ): void {
     const { admit, clock, outputs, reads } = this.#options;
     admit();
     const read = reads.add(done, clock.deadlineTick(timeoutMs));
+    read.skipsData = skipsData;
     const stop = isProbe ? null : this.#readTimer.start();
     if (stop !== null) read.onEnd = () => outputs.timed("read", stop());
     outputs.wake();
