@@ -12,6 +12,7 @@ import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { TokenBucket } from "../base/token_bucket.ts";
+import type { IndexWork } from "../store/indexes/lifecycle.ts";
 import type {
   ReplicaStorage,
   ReplicaStorageOptions,
@@ -307,8 +308,8 @@ export class HostedReplica {
     return this.group.store.indexBytes;
   }
 
-  get hasIndexWork(): boolean {
-    return this.group.store.indexWork.isUnfinished;
+  get indexWork(): IndexWork {
+    return this.group.store.indexWork;
   }
 
   /** About how many bytes a delete of all keys would write. */

@@ -12,6 +12,7 @@
 import type { Settings } from "../base/config.ts";
 import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
+import type { IndexWork } from "../store/indexes/lifecycle.ts";
 import type { DormantTotals } from "./dormancy.ts";
 
 /**
@@ -82,8 +83,8 @@ export interface ProcessMemory {
 export interface IndexedReplica {
   /** About how much memory the keys and their history take. */
   readonly indexBytes: number;
-  /** True while the replica builds or drops a secondary index. */
-  readonly hasIndexWork: boolean;
+  /** The builds and drops of secondary indexes. */
+  readonly indexWork: Pick<IndexWork, "isUnfinished" | "dropBytes">;
   /** Makes the replica remove compacted versions as soon as it has this many for each key. */
   removeRowsFrom(rowsPerKey: number): void;
 }
@@ -198,11 +199,21 @@ export class NodeMemory {
   hasHeadroom(replicas: readonly IndexedReplica[]): boolean {
     const { part, stepBytes, partMax } = HEADROOM;
     const bytesMax = this.indexBytesMax;
-    const steps = replicas.filter(({ hasIndexWork }) => hasIndexWork).length;
-    const stepsBytes = Math.min(steps * stepBytes, partMax * bytesMax);
+    const unfinished = replicas.map(({ indexWork }) => indexWork).filter((
+      { isUnfinished },
+    ) => isUnfinished);
+    // An index that doesn't fit will be dropped, and a deleted entry first takes more memory.
+    const dropBytes = unfinished.reduce(
+      (sum, { dropBytes }) => sum + dropBytes,
+      0,
+    );
+    const stepsBytes = Math.min(
+      unfinished.length * stepBytes,
+      partMax * bytesMax,
+    );
     const headroomBytes = Math.max(part * bytesMax, stepsBytes);
     return this.refusal === null &&
-      this.#indexBytesWith(replicas) + headroomBytes < bytesMax;
+      this.#indexBytesWith(replicas) + dropBytes + headroomBytes < bytesMax;
   }
 
   #indexBytesWith(awake: readonly IndexedReplica[]): number {

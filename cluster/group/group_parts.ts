@@ -163,7 +163,6 @@ export function createParts(
         requests,
         syncs,
         leadership,
-        rowRemoval: housekeeping.rowRemoval,
       }),
   };
 }

@@ -2,10 +2,9 @@
  * The leader's work for secondary indexes: it proposes the steps that build an index, and that
  * delete the entries of a dropped index (`store/indexes/lifecycle.ts`).
  *
- * Both take memory and disk space, and must leave each node its headroom, or the node would refuse
- * the writes of all its databases. Without headroom, a build pauses. A drop must go on, but a
- * deleted entry takes more room than before until the history is compacted. So the leader compacts
- * between the steps of such a drop.
+ * A build must leave each node its headroom, or the node would refuse the writes of all its
+ * databases. Without headroom, it pauses. A drop always goes on: its build has left the room that
+ * the deletes take until the history is compacted.
  *
  * @see docs/decisions.md#bulk-work-stops-at-the-headroom
  * @module
@@ -13,8 +12,6 @@
 
 import type { Store } from "../../store.ts";
 import type { Request } from "../../store/command.ts";
-import type { RowRemoval } from "./compaction.ts";
-import type { GroupOutputs } from "./group_options.ts";
 import type { Leadership } from "./leadership.ts";
 import { StepSeries, type StepSeriesOptions } from "./step_series.ts";
 
@@ -22,10 +19,8 @@ const NO_DISK = "it would fill the disk of a node";
 const NO_MEMORY = "it would fill a node's memory for keys (indexBytesMax)";
 
 export interface IndexStepsOptions extends StepSeriesOptions {
-  readonly store: () => Pick<Store, "indexWork" | "state">;
+  readonly store: () => Pick<Store, "indexWork">;
   readonly leadership: Pick<Leadership, "headroomRefusal">;
-  readonly rowRemoval: Pick<RowRemoval, "force" | "areAllRowsPinned">;
-  readonly outputs: Pick<GroupOutputs, "log">;
   /** True while the quota or the disks have no room for more entries. */
   readonly isFull: () => boolean;
 }
@@ -34,10 +29,6 @@ export interface IndexStepsOptions extends StepSeriesOptions {
 export class IndexSteps {
   readonly #options: IndexStepsOptions;
   readonly #series: StepSeries;
-  /** What the last step of the current drop has done; null between drops. */
-  #lastDropStep: "delete" | "compact" | null = null;
-  /** True once the current drop has needed a compaction. It then also ends with a compaction. */
-  #isDropTight = false;
 
   constructor(options: IndexStepsOptions) {
     this.#options = options;
@@ -60,56 +51,10 @@ export class IndexSteps {
   #takeStep(): Request | null {
     const { store, leadership, isFull } = this.#options;
     const { indexWork } = store();
-    if (indexWork.hasDiscarded) return this.#takeDropStep();
-    const wasDropTight = this.#isDropTight;
-    this.#lastDropStep = null;
-    this.#isDropTight = false;
-    // The newest revision is left out. An operator may compact to that revision after the drop, and
-    // would otherwise get an error.
-    if (wasDropTight) return this.#compaction(store().state.revision - 1);
-    if (!indexWork.hasBuilds) return null;
+    if (!indexWork.isUnfinished) return null;
     const refusal = leadership.headroomRefusal;
     const hasEffect = refusal === null ? !isFull() : indexWork.hasRunningBuilds;
-    return hasEffect ? advance(refusal) : null;
-  }
-
-  #takeDropStep(): Request | null {
-    const { leadership: { headroomRefusal: refusal }, outputs } = this.#options;
-    if (refusal !== null && this.#lastDropStep === "delete") {
-      if (!this.#isDropTight) {
-        outputs.log(
-          "warn",
-          "compacting the history, because a node lacks the room to drop an index",
-        );
-      }
-      this.#isDropTight = true;
-      this.#lastDropStep = "compact";
-      return this.#compaction(this.#options.store().state.revision);
-    }
-    const mustWait = refusal !== null && this.#lastDropStep === "compact" &&
-      !this.#removeCompacted();
-    if (mustWait) return null;
-    this.#lastDropStep = "delete";
-    return advance(refusal);
-  }
-
-  /** The command that compacts the history up to a revision; null if that is done already. */
-  #compaction(revision: number): Request | null {
-    if (revision <= this.#options.store().state.compactRevision) return null;
-    return { type: "compact", revision, raise: false, isAutomatic: true };
-  }
-
-  /** Has this replica remove its compacted versions now. Returns true once they are gone. */
-  #removeCompacted(): boolean {
-    const { store, rowRemoval } = this.#options;
-    const { compactRevision, physicalRevision, physicalPosition } =
-      store().state;
-    if (physicalRevision === compactRevision && physicalPosition === 0) {
-      return true;
-    }
-    // A forced removal would make a full backup start over.
-    if (!rowRemoval.areAllRowsPinned) rowRemoval.force();
-    return false;
+    return hasEffect || indexWork.hasDiscarded ? advance(refusal) : null;
   }
 }
 

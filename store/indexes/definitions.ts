@@ -72,8 +72,15 @@ export class Definitions {
    * replicas.
    */
   runningBuilds(): StoredIndex[] {
-    return [...this.#building.keys()].map((key) => this.#stored.get(key)!)
-      .filter(({ error }) => error === undefined).sort((a, b) => a.id - b.id);
+    return this.builds().filter(({ error }) => error === undefined).sort((
+      a,
+      b,
+    ) => a.id - b.id);
+  }
+
+  /** The indexes that are being built, in no order. */
+  builds(): StoredIndex[] {
+    return [...this.#building.keys()].map((key) => this.#stored.get(key)!);
   }
 
   get(index: Index): StoredIndex | undefined {

@@ -30,6 +30,7 @@ import type {
   StoredIndex,
 } from "../../proto/generated/entry.ts";
 import type { Index, IndexCounts } from "../../proto/generated/kvstore.ts";
+import { OLDER_VERSION_BYTES } from "../key_index/older_versions.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
@@ -75,6 +76,8 @@ export interface IndexWork {
   readonly hasDiscarded: boolean;
   /** True if there are builds or discarded entries. */
   readonly isUnfinished: boolean;
+  /** The memory that the history would gain from deleting the entries of these indexes. */
+  readonly dropBytes: number;
 }
 
 export class IndexLifecycle implements IndexWork {
@@ -98,6 +101,19 @@ export class IndexLifecycle implements IndexWork {
 
   get isUnfinished(): boolean {
     return this.hasBuilds || this.hasDiscarded;
+  }
+
+  get dropBytes(): number {
+    let entries = 0;
+    for (
+      const id of [
+        ...this.#definitions.builds().map(({ id }) => id),
+        ...this.#discarded.keys(),
+      ]
+    ) {
+      entries += this.#store.mvcc.count(entriesRange(id), 0);
+    }
+    return entries * OLDER_VERSION_BYTES;
   }
 
   get hasDiscarded(): boolean {

@@ -54,6 +54,8 @@ const JUMP = 4;
 const REPLACED_AT = 5;
 const DELETED_ID = 6;
 const COLUMNS = 7;
+/** The memory that a key takes more after each change, until a compaction. */
+export const OLDER_VERSION_BYTES = COLUMNS * Uint32Array.BYTES_PER_ELEMENT;
 
 export class OlderVersions {
   readonly #table = new NumberTable(COLUMNS);

@@ -100,21 +100,25 @@ Deno.test("node memory: listeners have a margin beyond the limit of the indexes"
   const memory = memoryOf(new FakeProcess());
   const isUsedUpBy = (excessBytes: number) => {
     const indexBytes = memory.indexBytesMax + excessBytes;
-    memory.measure([{ indexBytes, hasIndexWork: false, removeRowsFrom() {} }]);
+    memory.measure([{
+      indexBytes,
+      indexWork: { isUnfinished: false, dropBytes: 0 },
+      removeRowsFrom() {},
+    }]);
     return memory.isMarginUsedUp;
   };
   const margin = LIMITS.listenerMarginBytes;
   assertEquals([margin - 1, margin, -1].map(isUsedUpBy), [false, true, false]);
 });
 
-Deno.test("node memory: the headroom has room for a step of each replica that builds an index", () => {
+Deno.test("node memory: the headroom has room for a step of each replica that builds an index, and for its drop", () => {
   const memory = memoryOf(new FakeProcess());
   assertEquals(memory.indexBytesMax, 80 * MIB);
   const hasHeadroom = (builds: number, mib: number) =>
     memory.hasHeadroom(
       Array(builds).fill({
-        indexBytes: mib * MIB / builds,
-        hasIndexWork: true,
+        indexBytes: 0.75 * mib * MIB / builds,
+        indexWork: { isUnfinished: true, dropBytes: 0.25 * mib * MIB / builds },
       }),
     );
   for (const [builds, mib] of [[1, 72], [16, 64], [256, 40]] as const) {

@@ -148,6 +148,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "filter ?",
   },
   {
+    name: "lookahead-passes-users",
+    test: "tests/cluster/group/lookahead_test.ts",
+    what: "behind a long command, a node takes outdated users for current",
+    file: "cluster/group/lookahead.ts",
+    find: '"changeUsers",',
+    replace: "",
+  },
+  {
     name: "erase-passes-its-tenant",
     test: "tests/store/erasing_test.ts",
     what: "an erase also empties the queues of the following tenants",
@@ -1525,12 +1533,12 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "0",
   },
   {
-    name: "drop-frees-nothing",
+    name: "no-room-for-drop",
     test: "tests/cluster/group/group_test.ts",
-    what: "without headroom, a drop only adds its deletes to the history",
-    file: "cluster/group/index_steps.ts",
-    find: 'refusal !== null && this.#lastDropStep === "delete"',
-    replace: "false",
+    what: "a build leaves no room for the deletes of its drop",
+    file: "store/indexes/lifecycle.ts",
+    find: "entries * OLDER_VERSION_BYTES",
+    replace: "0",
   },
   {
     name: "dormant-replica-ticks",

@@ -127,7 +127,8 @@ class World {
           headroomRefusal: () => {
             if (this.withoutHeadroom.has(member)) return "noDiskHeadroom";
             const endBytes = this.headroomEndBytes.get(member) ?? Infinity;
-            return this.group(member).store.indexBytes < endBytes
+            const { indexBytes, indexWork } = this.group(member).store;
+            return indexBytes + indexWork.dropBytes < endBytes
               ? null
               : "noMemoryHeadroom";
           },
@@ -660,7 +661,7 @@ Deno.test("group: a build waits while any replica lacks headroom, and says why",
   );
 });
 
-Deno.test("group: a build stops at the headroom of memory, and its drop frees that memory", () => {
+Deno.test("group: a build stops at the headroom of memory, with room for a drop that keeps the history", () => {
   const { world, leader, index, create, drop } = withTaggedRecords(20_000);
   const beforeBytes = leader.store.indexBytes;
   const addedBytes = () => leader.store.indexBytes - beforeBytes;
@@ -675,7 +676,7 @@ Deno.test("group: a build stops at the headroom of memory, and its drop frees th
     world.tick();
   }
   assert(!leader.store.indexWork.isUnfinished);
-  assertLess(addedBytes(), 2.5 * stepBytes);
+  assertEquals(leader.store.compactRevision, 0);
 });
 
 Deno.test("group: the lag shows leases, keys and schedules that wait for their turn", () => {

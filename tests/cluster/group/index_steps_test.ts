@@ -2,7 +2,6 @@
 
 import { assertEquals } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
-import { RowRemoval } from "../../../cluster/group/compaction.ts";
 import { IndexSteps } from "../../../cluster/group/index_steps.ts";
 import type { Result } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
@@ -22,8 +21,6 @@ Deno.test("index steps: one is in flight at a time, and a tick resumes them afte
   let isFull = true;
   const steps = new IndexSteps({
     leadership: { headroomRefusal: null },
-    rowRemoval: new RowRemoval(),
-    outputs: { log() {} },
     core: { canPropose: true },
     store: () => store,
     isFull: () => isFull,
