@@ -29,6 +29,7 @@ import {
   scanOf,
   type Selection,
 } from "./footprint.ts";
+import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Keys, KeyWrite } from "./keys.ts";
 import type { ListPage, Mvcc, ScanPart } from "./mvcc.ts";
 import type { StoreLimits } from "./limits.ts";
@@ -190,6 +191,12 @@ export class Execution {
       countIfCurrent: (range, at) => mvcc.countIfCurrent(range, at),
       values: (metas, at) => mvcc.values(metas, at),
     };
+  }
+
+  /** Reads the value of a key in the first phase, unless the budget has no room for that. */
+  readValue({ position, valueBytes }: KeyRecord): Uint8Array | ErrorResult {
+    this.budget.meter(workToRead(valueBytes));
+    return this.budget.refusal ?? this.mvcc.read(position).value;
   }
 
   /** Counts the current keys of a range, in the first phase. */

@@ -15,7 +15,7 @@
  * @module
  */
 
-import { LIMITS } from "../../base/limits.ts";
+import { KIB, LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { WORK } from "../../base/work.ts";
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
@@ -60,6 +60,8 @@ type Overlay = Map<Key, PendingValue | null>;
  * encode a longer bigint.
  */
 const SUM_BYTES_MAX = 1024;
+/** A larger value isn't even decoded to see whether it is a number. Deno KV has no such values. */
+const DECODED_BYTES_MAX = 64 * KIB;
 /** The highest number that fits into the two bytes of a versionstamp that follow the revision. */
 const STAMP_COUNT_MAX = 0xffff;
 /**
@@ -115,7 +117,7 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
 
   *apply(request, { store }) {
     const { database, checks, mutations, enqueues = [] } = request;
-    const { budget, keys: { pace }, queues } = store;
+    const { budget, queues } = store;
     budget.reserve(mutations.length * WORK.row);
     for (const { queue } of enqueues) {
       budget.reserve(queues.workToChange(queue));
@@ -135,8 +137,9 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
       return { type, revision: mvcc.revision, failedChecks };
     }
     for (const mutation of mutations) {
-      if (pace.meter(WORK.row)) yield;
-      const error = mutate(mutation, { database, overlay, store });
+      if (budget.meter(workToCompute(mutation, { database, mvcc }))) yield;
+      const error = budget.refusal ??
+        mutate(mutation, { database, overlay, store });
       if (error !== null) return error;
     }
     const stampCount = yield* commit(request, { overlay, store });
@@ -163,6 +166,20 @@ function accessOf(mutation: Mutation, database: string): Access {
     lease: 0n,
     rewritesValue: !("expireAtMs" in mutation),
   };
+}
+
+/** The work of reading and decoding the numbers of a mutation. */
+function workToCompute(
+  mutation: Mutation,
+  { database, mvcc }: { database: string; mvcc: StoreParts["mvcc"] },
+): number {
+  if (mutation.type === "delete" || "expireAtMs" in mutation) return 0;
+  const storedBytes = mvcc.valueBytesOf(entryKey(database, mutation.key));
+  const boundBytes = mutation.type === "sum"
+    ? mutation.min.length + mutation.max.length
+    : 0;
+  return WORK.row +
+    (storedBytes + mutation.value.data.length + boundBytes) * WORK.encodedByte;
 }
 
 function mutate(
@@ -285,10 +302,10 @@ function computeU64(
 ): DenoKvValue | ErrorResult {
   const refuse = (what: string) =>
     invalid(`Failed to perform '${type}' mutation on a non-U64 ${what}`);
-  const operand = toDenoKvNumber(value);
+  const operand = value.encoding === "u64" ? toDenoKvNumber(value) : null;
   if (operand?.type !== "u64") return refuse("operand");
   if (current === null) return value;
-  const present = toDenoKvNumber(current);
+  const present = current.encoding === "u64" ? toDenoKvNumber(current) : null;
   if (present?.type !== "u64") return refuse("value in the database");
   const result = U64_FUNCTIONS[type](present.value, operand.value);
   return fromDenoKvNumber({ type: "u64", value: result });
@@ -300,6 +317,13 @@ function sum(
 ): DenoKvValue | ErrorResult {
   const { value, clamp } = mutation;
   if (value.encoding === "u64") return computeU64(current, mutation);
+  const bytes = Math.max(current?.data.length ?? 0, value.data.length);
+  const largestBytes = Math.max(
+    bytes,
+    mutation.min.length,
+    mutation.max.length,
+  );
+  if (largestBytes > DECODED_BYTES_MAX) return tooLargeForSum(largestBytes);
   const operand = toDenoKvNumber(value);
   const min = toLimit(mutation.min);
   const max = toLimit(mutation.max);
@@ -316,12 +340,7 @@ function sum(
   if (current === null) return fromDenoKvNumber(operand);
   const present = toDenoKvNumber(current);
   if (present === null) return invalid("unsupported value type");
-  const bytes = Math.max(current.data.length, value.data.length);
-  if (bytes > SUM_BYTES_MAX) {
-    return invalid(
-      `A number of ${bytes} bytes is too large for sum: at most ${SUM_BYTES_MAX}`,
-    );
-  }
+  if (bytes > SUM_BYTES_MAX) return tooLargeForSum(bytes);
   const isBounded = min !== undefined || max !== undefined || clamp;
   const total = add(present, { operand, isBounded });
   if ("code" in total) return total;
@@ -331,6 +350,12 @@ function sum(
   return bounded === total || clamp
     ? fromDenoKvNumber(bounded)
     : invalid("The result of a Sum operation would exceed its range limit");
+}
+
+function tooLargeForSum(bytes: number): ErrorResult {
+  return invalid(
+    `A number of ${bytes} bytes is too large for sum: at most ${SUM_BYTES_MAX}`,
+  );
 }
 
 /**

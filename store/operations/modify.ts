@@ -86,10 +86,11 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
     // `set` needs to know only that the key exists.
     const isRead = record && request.function !== "set";
     const current = isRead
-      ? mvcc.read(record.position).value
+      ? execution.readValue(record)
       : record
       ? NO_BYTES
       : null;
+    if (current !== null && "code" in current) return current;
     const value = modifiedValue(request, { current, valueBytesMax });
     if ("code" in value) return value;
     const lease = request.lease ?? record?.lease ?? 0n;

@@ -31,7 +31,8 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     if (record === undefined) {
       return errorResult("KEY_NOT_FOUND", `Key not found: ${printable(from)}`);
     }
-    const { value } = mvcc.read(record.position);
+    const value = execution.readValue(record);
+    if ("code" in value) return value;
     const write = { key: to, value, lease: record.lease };
     // `spend` counts the copied value against the transaction's limit of bytes. Without it, one
     // small transaction could make every replica copy hundreds of large values.
