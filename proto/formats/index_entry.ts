@@ -208,7 +208,12 @@ export function encodeJson(
 ): string | null {
   if (countParts(text) > QUERY_VALUE_PARTS_MAX) return null;
   try {
-    return encodeField(parseExactly(text), collation);
+    const value = parseExactly(text);
+    // No entry has so long a text, so the rest can't change how the text compares with entries.
+    const cut = typeof value === "string"
+      ? value.slice(0, 2 * LIMITS.indexTupleBytesMax)
+      : value;
+    return encodeField(cut, collation);
   } catch (error) {
     if (error instanceof SyntaxError) return null;
     throw error;

@@ -153,8 +153,13 @@ export function rangesOf(filter: Filter, index: IndexShape): PositionRange[] {
       `The query has values for ${used} fields, but the index has only ${length}: ${names}`,
     );
   }
-  const encode = (texts: readonly string[]) =>
-    texts.map((text) => encodeQueryValue(text, index)).join("");
+  let encodedBytes = 0;
+  const encode = (texts: readonly string[]) => {
+    const encoded = texts.map((text) => encodeQueryValue(text, index)).join("");
+    encodedBytes += encoded.length;
+    if (encodedBytes > LIMITS.indexQueryBytesMax) throw tooLarge(encodedBytes);
+    return encoded;
+  };
   const common = encode(filter.equals);
 
   let bytes = 0;

@@ -118,7 +118,7 @@ function doubleOf(content: unknown): number | undefined {
 }
 
 function int64Of(content: unknown): bigint | undefined {
-  if (!matches(content, /^-?0*\d{1,19}$/)) return undefined;
+  if (!matches(content, /^-?0*(?:[1-9]\d{0,18}|0)$/)) return undefined;
   const value = BigInt(content);
   return BigInt.asIntN(64, value) === value ? value : undefined;
 }

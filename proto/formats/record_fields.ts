@@ -278,7 +278,11 @@ export class RecordFields {
     const oversized = oversizedTextOf(value);
     if (oversized !== null) return oversized;
     const encoded = encodeField(value, collation);
-    this.#work += (encoded?.length ?? 0) * WORK.encodedByte;
+    // The encoding of a large round number is short, but takes as long as all of its digits.
+    const length = typeof value === "bigint"
+      ? value.toString(16).length
+      : encoded?.length ?? 0;
+    this.#work += length * WORK.encodedByte;
     return encoded;
   }
 

@@ -20,7 +20,7 @@ import {
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import { type Key, keyAfter, type KeyRange } from "../range.ts";
-import { workToSelect } from "../reads/index_query.ts";
+import { workToEncode, workToFind } from "../reads/index_query.ts";
 import { refuseWriteId } from "../validate.ts";
 import { checkNames } from "./change_indexes.ts";
 import type { CommandDefinition } from "./definition.ts";
@@ -52,12 +52,13 @@ export const DELETE_MATCHES: CommandDefinition<
   },
 
   *apply({ range }, { store: { mvcc, keys, indexReader } }) {
+    keys.pace.spend(workToEncode(range));
     let matches;
     try {
       const found = indexReader.findReady(range.index, mvcc.revision);
       const ranges = rangesOf(range, found.index)
         .map((positions) => entriesAt(found, positions));
-      keys.pace.spend(workToSelect(range, ranges));
+      keys.pace.spend(workToFind(ranges));
       matches = recordsIn(ranges, found, mvcc);
     } catch (error) {
       return refusalOfQuery(error);

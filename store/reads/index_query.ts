@@ -66,12 +66,14 @@ export function recordsAccess(
   return { type: "read", range: prefixRange(prefix) };
 }
 
-/** The work of turning a filter into these ranges of entries, and of finding them. */
-export function workToSelect(
-  filter: Filter,
-  ranges: readonly KeyRange[],
-): number {
-  let work = charactersOf(filter) * WORK.encodedByte;
+/** The work of encoding a filter. Count it first, because the filter may be invalid. */
+export function workToEncode(filter: Filter): number {
+  return charactersOf(filter) * WORK.encodedByte;
+}
+
+/** The work of making these ranges of entries, and of finding them. */
+export function workToFind(ranges: readonly KeyRange[]): number {
+  let work = 0;
   for (const { start, end } of ranges) {
     work += WORK.row + (start.length + (end?.length ?? 0)) * WORK.parsedByte;
   }
@@ -91,9 +93,10 @@ export function* queryIndex(
   meter: Meter,
 ): Steps<ResultOf<"query">> {
   const { point, hiddenUntilMs } = source;
+  if (meter(workToEncode(request.range))) yield;
   const stored = source.readyIndex(request.range.index);
   const walk = new EntryWalk(source, stored, request);
-  if (meter(workToSelect(request.range, walk.selection.ranges))) yield;
+  if (meter(workToFind(walk.selection.ranges))) yield;
   const limit = Math.min(request.limit || Infinity, LIMITS.listPageEntries);
   const records: EntryMeta[] = [];
   const positions: string[] = [];
@@ -136,12 +139,13 @@ export function* isUnchanged(
   source: IndexSource,
   meter: Meter,
 ): Steps<boolean> {
+  if (meter(workToEncode(queried.range))) yield;
   const walk = walkAgain(queried, source);
   // Without fields, only the state tells which values are valid. Others then compare as false.
   const { range } = queried;
   const ranges = walk?.selection.ranges ??
     (range.index.fields.length > 0 ? rangesOf(range, range.index) : []);
-  if (meter(workToSelect(range, ranges))) yield;
+  if (meter(workToFind(ranges))) yield;
   if (walk === null) return false;
   const { knownCount } = walk;
   if (meter(workToCount(knownCount ?? 0))) yield;

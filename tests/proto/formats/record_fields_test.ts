@@ -70,3 +70,14 @@ Deno.test("record fields: the entries in an index depend neither on other indexe
     { numRuns: 300 },
   );
 });
+
+Deno.test("record fields: a large round number counts with all of its digits", () => {
+  const workOn = (digit: string) => {
+    let total = 0;
+    const value = new TextEncoder().encode(`{"n":1${digit.repeat(3000)}}`);
+    const rules = new Array(32).fill(rulesOf({ fields: ["n"] }));
+    allSteps(tuplesOf(value, { rules, meter: (work) => (total += work) < 0 }));
+    return total;
+  };
+  assertLess(workOn("7"), 1.1 * workOn("0"));
+});
