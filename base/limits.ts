@@ -54,12 +54,12 @@ export const LIMITS = {
   /**
    * The work of a transaction with writes, for which later writes to its database or shard wait.
    * One unit is about the write of one key or entry of an index. Deletes don't count, and the
-   * transactions of etcd's API have no such limit.
+   * transactions of etcd's API have no such limit unless they are nested.
    */
-  transactionWorkMax: 750_000,
+  transactionWorkMax: 1_000_000,
   /**
    * The keys, entries of indexes and KiB that a transaction without writes compares or passes,
-   * except in etcd's API. Other long reads of the node wait for it.
+   * except for flat transactions of etcd. Other long reads of the node wait for it.
    */
   readWorkMax: 5_000_000,
   /**

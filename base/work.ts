@@ -16,6 +16,8 @@ export const WORK = {
   lookup: 1 / 2,
   /** Passing a key in a range. */
   visit: 1 / 32,
+  /** Comparing the version or the lease of a key in a range. */
+  comparedKey: 3 / 64,
   /** Counting a key of a range. The key index adds up hundreds of keys at once. */
   countedKey: 1 / 2 ** 16,
   /** Adding, changing or removing a message of a queue. */

@@ -33,6 +33,7 @@ import type { QueryRequest } from "../proto/generated/kvstore.ts";
 import type { ListPage } from "../store.ts";
 import type { Caller } from "../store/caller.ts";
 import type { Request, TransactRequest } from "../store/command.ts";
+import { isNested } from "../store/command_budget.ts";
 import {
   type Access,
   all,
@@ -419,8 +420,14 @@ export class ReadService {
     const end = this.#sample("read", footprint);
     const views = await this.#open(footprint, options);
     const { responseBytesMax } = LIMITS;
+    const workMax = isNested(request) ? LIMITS.readWorkMax : Infinity;
     const begin = () =>
-      query(request, { view: views.keys, responseBytesMax, deferReads: true });
+      query(request, {
+        view: views.keys,
+        responseBytesMax,
+        workMax,
+        deferReads: true,
+      });
     const call = { ...options, check: () => views.check(footprint) };
     let result;
     try {

@@ -21,6 +21,7 @@ import type { Mutable } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Meter } from "../base/work.ts";
 import type { Command } from "../proto/generated/entry.ts";
+import type { TransactRequest } from "../proto/generated/kvstore.ts";
 import type { StoreLimits } from "./limits.ts";
 import type { Pace } from "./pace.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
@@ -45,6 +46,14 @@ export interface CommandBudgetNeeds {
   readonly pace: Pick<Pace, "meter">;
 }
 
+/**
+ * A transaction of etcd has no limit of work, unless it contains transactions: these multiply
+ * etcd's own limit of 128 comparisons, and could keep a shard busy for hours.
+ */
+export function isNested({ then, else: otherwise }: TransactRequest): boolean {
+  return [...then, ...otherwise].some(({ type }) => type === "transact");
+}
+
 /** The budget of the command that the store is applying. */
 export class CommandBudget {
   readonly #store: CommandBudgetNeeds;
@@ -59,12 +68,13 @@ export class CommandBudget {
     this.#store = store;
   }
 
-  begin({ request: { type }, deferReads, checkedAtWork }: Command): void {
+  begin({ request, deferReads, checkedAtWork }: Command): void {
     const { state, limits } = this.#store;
     this.#work = this.#derivedBytes = 0;
     this.#refusal = null;
     // Only etcd's API defers reads. The limits of sizes bound all commands but transactions.
-    this.#isLimited = (type === "transact" || type === "revert") && !deferReads;
+    this.#isLimited = request.type === "revert" ||
+      request.type === "transact" && (!deferReads || isNested(request));
     this.#isCheckOutdated = checkedAtWork !== undefined &&
       state.work - checkedAtWork > limits.uncheckedWorkMax;
   }
@@ -103,8 +113,8 @@ export class CommandBudget {
       const units = Math.ceil(this.#work);
       this.#refusal = errorResult(
         "REQUEST_TOO_LARGE",
-        "The transaction reads or changes too many keys, entries of indexes, messages or bytes: " +
-          `${units} units of work or more, at most ${max} (transactionWorkMax)`,
+        `The transaction was stopped after ${units} units of work, at most ${max} ` +
+          "(transactionWorkMax). Change fewer records or messages, or narrow its queries and counts",
       );
     }
   }

@@ -103,7 +103,7 @@ export function* isTrueForAll(
   }
   let result = isTrueFor(compare);
   yield* command.mvcc.visitUnnamed(range, command.keys.pace, (record) => {
-    command.budget.reserve(WORK.visit);
+    command.budget.reserve(WORK.comparedKey);
     return result = isTrue(compare, record, command);
   });
   return result;

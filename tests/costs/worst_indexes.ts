@@ -116,7 +116,7 @@ async function* largeRecords(user: User): AsyncGenerator<WorstRequest, void> {
     rest: times(4000, () => ({})),
     text: "x".repeat(64 * KIB),
   };
-  const keys = times(user.scaled(1200), (at) => `app/${at}`);
+  const keys = times(user.scaled(1500), (at) => `app/${at}`);
   await user.fill(keys.map((key) => putJson(key, record)), 50);
   const range = { index: onWire(INDEX) };
   const { positions: [cursor] } = await user.call<{ positions: Buffer[] }>(

@@ -5,6 +5,8 @@
  */
 
 import { Buffer } from "node:buffer";
+import { assertRejects } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import { encode } from "../../base/protobuf.ts";
 import { writeSnapshotRead } from "../../proto/generated/kvconnect.ts";
@@ -32,6 +34,7 @@ export const KEY_SCENARIOS: readonly Scenario[] = [
 ];
 
 const range = APP_RANGE;
+const ETCD_WRITE = { request_put: { key: Buffer.from(A_WRITE.key) } };
 
 /** Many small keys of one lease. */
 async function* manyKeys(user: User): AsyncGenerator<WorstRequest, void> {
@@ -198,7 +201,7 @@ function* etcdOnManyKeys(user: User): Generator<WorstRequest> {
     send: () =>
       user.callEtcd("KV.Txn", {
         compare,
-        success: [{ request_put: { key: Buffer.from(A_WRITE.key) } }],
+        success: [ETCD_WRITE],
       }),
   };
   yield {
@@ -246,6 +249,45 @@ async function* largeValues(user: User): AsyncGenerator<WorstRequest, void> {
     send: () =>
       user.transact(
         keys.map((from) => ({ type: "rename", from, to: `${from}/new` })),
+      ),
+  };
+  yield {
+    name: "increments of large values, all at once",
+    covers: "modify",
+    exemption: "series",
+    send: () =>
+      Promise.all(
+        times(20, (at) =>
+          assertRejects(
+            () => user.kv.increment(keys[at % keys.length]!),
+            DkvError,
+            "decimal",
+          )),
+      ),
+  };
+  const compare = times(
+    60,
+    () => ({
+      ...APP_IN_ETCD,
+      result: "NOT_EQUAL",
+      target: "VALUE",
+      value: Buffer.from("a"),
+    }),
+  );
+  yield {
+    name: "nested comparisons of large values in etcd",
+    covers: "KV.Txn",
+    send: () =>
+      assertRejects(
+        () =>
+          user.callEtcd("KV.Txn", {
+            success: [
+              ...times(60, () => ({ request_txn: { compare } })),
+              ETCD_WRITE,
+            ],
+          }),
+        Error,
+        "too large",
       ),
   };
   yield {
@@ -315,6 +357,21 @@ async function* denoKv(user: User): AsyncGenerator<WorstRequest, void> {
       user.callKvConnect(
         "snapshot_read",
         encode(writeSnapshotRead, { ranges }),
+      ),
+  };
+  await user.denoKv.set(["large"], 1n << BigInt(8 * 7 * MIB));
+  yield {
+    name: "sums with a huge number, all at once",
+    covers: "atomicWrite",
+    exemption: "series",
+    send: () =>
+      Promise.all(
+        times(6, () =>
+          assertRejects(
+            () => user.denoKv.atomic().sum(["large"], 1n).commit(),
+            Error,
+            "sum",
+          )),
       ),
   };
 }

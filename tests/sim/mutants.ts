@@ -56,8 +56,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/command_budget_test.ts",
     what: "a transaction of etcd is refused for its work",
     file: "store/command_budget.ts",
-    find: " && !deferReads",
-    replace: "",
+    find: "!deferReads || isNested(request)",
+    replace: "true",
   },
   {
     name: "deletes-refused-for-work",

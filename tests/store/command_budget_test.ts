@@ -148,3 +148,26 @@ Deno.test("command budget: a transaction can't run a schedule whose size it chan
   );
   assertEquals(code, "MALFORMED");
 });
+
+Deno.test("command budget: a hundredth of it is enough to change 100 records in 20 unique indexes", () => {
+  const { store } = emptyStore({
+    transactionWorkMax: LIMITS.transactionWorkMax / 100,
+  });
+  const names = Array.from({ length: 20 }, (_, at) => `field${at}`);
+  apply(store, {
+    type: "createIndexes",
+    indexes: names.map((name) => ({
+      prefix: "r/",
+      name,
+      fields: [name],
+      unique: true,
+    })),
+  });
+  for (const filler of "ab") {
+    const puts = Array.from({ length: 100 }, (_, at) => {
+      const fields = names.map((name) => [name, `${at}`.padEnd(24, filler)]);
+      return put(`r/article/${at}`, JSON.stringify(Object.fromEntries(fields)));
+    });
+    assertEquals(outcome(apply(store, transact(...puts))), "ok");
+  }
+});
