@@ -147,11 +147,12 @@ export class ReadQueue {
    * Like `run`, for a read that may need many steps, and up to `responseBytesMax` of memory. A read
    * that ends in its first step is done. Any other is dropped, waits for its turn among the large
    * reads, and then begins again, so that it holds no memory while it waits. The same happens once
-   * more if a short turn isn't enough. `check` is called before each step.
+   * more if a short turn isn't enough. `check` is called before each step. With a `slot`, the
+   * read waits only for the other reads of that slot.
    */
   async runSteps<T>(
     begin: () => Steps<T>,
-    call: CallLimits & { readonly check?: () => void },
+    call: CallLimits & { readonly check?: () => void; readonly slot?: Budget },
     bytesOf: (result: T) => number = () => 0,
   ): Promise<T> {
     const { reader, timeoutMs, check } = call;
@@ -191,8 +192,10 @@ export class ReadQueue {
         this.#releaseSoon(slot, 1);
       }
     };
-    const last = await takeTurn(collectingReads, SHORT_TURN_MS) ??
-      await takeTurn(longReads, Infinity);
+    const last = call.slot
+      ? await takeTurn(call.slot, Infinity)
+      : await takeTurn(collectingReads, SHORT_TURN_MS) ??
+        await takeTurn(longReads, Infinity);
     return last!.value;
   }
 

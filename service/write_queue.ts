@@ -14,6 +14,7 @@
  * @module
  */
 
+import { Budget } from "../base/budget.ts";
 import {
   DkvError,
   hasClass,
@@ -76,6 +77,8 @@ export class WriteQueue {
    * write at a time, the writes of a node that is closer to the leader could always get ahead.
    */
   #hasFinalAttempt = false;
+  /** Long predictions take turns, but wait neither for reads nor for other databases. */
+  readonly #predictions = new Budget(1);
 
   constructor(group: WrittenReplica, options: WriteQueueOptions) {
     this.#group = group;
@@ -201,6 +204,7 @@ export class WriteQueue {
       reader,
       timeoutMs: leftMsOf(write),
       check,
+      slot: this.#predictions,
     });
   }
 

@@ -62,10 +62,18 @@ Deno.test("write queue: writes can't slip past the quota while their index is on
   assertEquals(service.quota.reserved, { keys: 0, bytes: 0 });
 });
 
-Deno.test("write queue: a write that still waits at its deadline may be retried", async () => {
+Deno.test("write queue: a long prediction doesn't wait for the reads of the node", async () => {
   const { service, write, limit } = start();
   await Promise.all([write(CREATE), limit({ keys: 1e6 })]);
   service.readQueue.resources.collectingReads.charge(1);
+  assertEquals(await write(transact(...PUTS)), "ok");
+});
+
+Deno.test("write queue: a write that still waits at its deadline may be retried", async () => {
+  const { service, write, limit } = start();
+  await Promise.all([write(CREATE), limit({ keys: 1e6 })]);
+  const { unsentRangeBytes } = service.readQueue.resources;
+  unsentRangeBytes.charge(unsentRangeBytes.limit + 1);
   const waiting = service.write(transact(...PUTS), { ...CALL, timeoutMs: 1 });
   const error = await assertRejects(() => waiting, DkvError);
   assertEquals([isTransient(error), error.noEffect], [true, true]);
