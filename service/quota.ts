@@ -26,13 +26,14 @@ import {
   type StoreAccess,
 } from "../store/footprint.ts";
 import { KEYS_PER_MESSAGE } from "../store/queues/keys.ts";
-import { isOneKey } from "../store/range.ts";
+import { isOneKey, type Key } from "../store/range.ts";
 import {
   type GrowthOf,
   noGrowth,
   type Prediction,
 } from "../store/indexes/growth.ts";
 import type { Store } from "../store.ts";
+import { PendingValues } from "./pending_values.ts";
 import { RequestBuckets } from "./request_buckets.ts";
 
 /** How often the size on disk is measured at most. */
@@ -49,7 +50,7 @@ export interface QuotaCheckOptions {
       Store,
       "has" | "valueBytesOf" | "quotaKeys" | "indexGrowth"
     >
-    & { readonly queues: Pick<Store["queues"], "copiedBytes"> };
+    & { readonly queues: Pick<Store["queues"], "settingsBytes"> };
   /** The size of the data on disk. */
   readonly bytes: () => number;
   /** Whether the node has memory for more keys and versions. Default: it always has. */
@@ -85,6 +86,9 @@ export class QuotaCheck {
   /** The keys and the bytes that the writes in flight may add, which the store doesn't have yet. */
   #pendingKeys = 0;
   #pendingBytes = 0;
+  readonly #values = new PendingValues((key) =>
+    this.#options.store().valueBytesOf(key)
+  );
   #measuredMs = -Infinity;
   /** Has a token for each request that may run now. Null if the rate of requests is not limited. */
   #requests: TokenBucket | null = null;
@@ -170,7 +174,11 @@ export class QuotaCheck {
     const newBytes = bytes && this.#checkBytes(needed, growthOf);
     this.#pendingKeys += newKeys;
     this.#pendingBytes += newBytes;
+    const forgetValues = bytes > 0
+      ? this.#values.add(this.#newValuesOf(footprint))
+      : null;
     return () => {
+      forgetValues?.();
       this.#pendingKeys -= newKeys;
       this.#pendingBytes -= newBytes;
       this.#bytes += newBytes; // Until the next measurement.
@@ -263,16 +271,17 @@ export class QuotaCheck {
     let added = largestSum(footprint, (access) => growthOf(access).addedBytes);
     for (const access of accessesOf(footprint)) {
       if (access.type === "useQueue") {
-        const { queue, addedBytes, copies } = access;
+        const { queue, addedBytes, addsMessage, runsSchedule } = access;
         added += addedBytes;
-        if (copies !== undefined) {
-          added += store.queues.copiedBytes(queue, copies);
+        if (addsMessage) added += store.queues.settingsBytes(queue);
+        if (runsSchedule !== undefined) {
+          added += this.#values.bytesOf(runsSchedule);
         }
       }
       if (access.type !== "store") continue;
       const { key, valueBytes, rewritesValue } = access;
       const from = rewritesValue ? key : access.from;
-      const kept = from === undefined ? 0 : store.valueBytesOf(from);
+      const kept = from === undefined ? 0 : this.#values.bytesOf(from);
       added += key.length + valueBytes + kept;
     }
     const bytes = this.#measuredBytes() + this.#pendingBytes;
@@ -281,6 +290,23 @@ export class QuotaCheck {
     // A write without keys, such as the grant of a lease, needs room although `added` is 0.
     const more = added === 0 ? "more bytes" : counted(added, "more byte");
     throw this.#noRoom(more, limit);
+  }
+
+  /** The keys that a write may give a value, each with the size of that value. */
+  *#newValuesOf(footprint: Footprint): Generator<[Key, number]> {
+    for (const access of accessesOf(footprint)) {
+      if (access.type === "store") {
+        const { key, valueBytes, from } = access;
+        yield [
+          key,
+          valueBytes + (from === undefined ? 0 : this.#values.bytesOf(from)),
+        ];
+      } else if (
+        access.type === "useQueue" && access.setsSchedule !== undefined
+      ) {
+        yield [access.setsSchedule, access.addedBytes];
+      }
+    }
   }
 
   /** The error for an exceeded limit of keys or bytes. */

@@ -45,16 +45,16 @@ export type Access =
     /**
      * The most that a new message, schedule, listener, result or progress writes; 0 if the
      * request adds none. Besides that, a change writes only small records: for its queue, for its
-     * listener, and for each message that it moves. A new message also gets what it `copies`.
+     * listener, and for each message that it moves. Copies of stored keys come on top.
      */
     readonly addedBytes: number;
     /** What the addition counts as in a quota of keys; absent for nothing. */
     readonly addedKeys?: number;
-    /**
-     * Set for a new message, which may copy the default backoff of its queue. Unless it is empty,
-     * it names the schedule whose stored message is copied, too.
-     */
-    readonly copies?: string;
+    /** True for a new message, which may also get the default backoff of its queue. */
+    readonly addsMessage?: boolean;
+    /** The key of the schedule that the request stores, and of the schedule that it runs. */
+    readonly setsSchedule?: Key | undefined;
+    readonly runsSchedule?: Key;
     /** What the request writes only if the disk and the quota have room, such as whole errors. */
     readonly optionalBytes?: number;
     /** Like `optionalBytes`, for the keys of new settings. */

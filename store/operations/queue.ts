@@ -200,15 +200,19 @@ function bytesOfMessage(request: api.EnqueueRequest): number {
   return bytes;
 }
 
-/** The footprint of adding a message, and `moreBytes` with it. */
-function add(message: api.EnqueueRequest, moreBytes = 0): Footprint {
+/** The footprint of adding a message, or a schedule that has `bytes` besides its message. */
+function add(
+  message: api.EnqueueRequest,
+  schedule?: { key: Key; bytes: number },
+): Footprint {
   const { queue, keysIfUndelivered } = message;
   const change: QueueAccess = {
     type: "useQueue",
     queue,
-    addedBytes: bytesOfMessage(message) + moreBytes,
+    addedBytes: bytesOfMessage(message) + (schedule?.bytes ?? 0),
     addedKeys: KEYS_PER_MESSAGE,
-    copies: "",
+    addsMessage: true,
+    setsSchedule: schedule?.key,
   };
   if (keysIfUndelivered.length === 0) return change;
   const database = denoKvDatabaseOf(queue) ?? "";
@@ -443,7 +447,8 @@ export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
       queue,
       addedBytes: queue.length + id.length + MESSAGE_OVERHEAD_BYTES,
       addedKeys: KEYS_PER_MESSAGE,
-      copies: id,
+      addsMessage: true,
+      runsSchedule: scheduleKey(queue, id),
     };
   },
 
@@ -525,9 +530,10 @@ export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
 
   // The name is in three keys and in the stored request.
   footprint: ({ message, name, everyMs, cron, timeZone }) =>
-    everyMs === 0 && cron === ""
-      ? use(message.queue)
-      : add(message, 4 * name.length + cron.length + timeZone.length),
+    everyMs === 0 && cron === "" ? use(message.queue) : add(message, {
+      key: scheduleKey(message.queue, name),
+      bytes: 4 * name.length + cron.length + timeZone.length,
+    }),
 
   apply(request, execution) {
     const { mvcc, queues, keys: { pace } } = execution;

@@ -86,12 +86,11 @@ export class QueueReader {
     return this.#index.isInTransaction;
   }
 
-  /** The most that a new message copies from stored keys: see `copies` in `store/footprint.ts`. */
-  copiedBytes(queue: Key, schedule: string): number {
+  /** The most that a new message copies from the settings of its queue. */
+  settingsBytes(queue: Key): number {
     const bytesOf = (key: Key) => this.#keys.find(key)?.valueBytes ?? 0;
     const declaration = declarationOf(queue);
-    return bytesOf(scheduleKey(queue, schedule)) +
-      bytesOf(baseOf(queue) + KIND.settings) +
+    return bytesOf(baseOf(queue) + KIND.settings) +
       (declaration === null ? 0 : bytesOf(baseOf(declaration) + KIND.settings));
   }
 

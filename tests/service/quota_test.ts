@@ -60,7 +60,7 @@ class Fixture {
           has: (key) => key === "old",
           valueBytesOf: () => 0,
           indexGrowth: () => null,
-          queues: { copiedBytes: () => 0 },
+          queues: { settingsBytes: () => 0 },
         }),
       bytes: () => {
         this.measured++;

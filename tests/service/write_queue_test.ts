@@ -79,6 +79,18 @@ Deno.test("write queue: a write that still waits at its deadline may be retried"
   assertEquals([isTransient(error), error.noEffect], [true, true]);
 });
 
+Deno.test("write queue: the quota counts the copies of a value that is still on its way", async () => {
+  const { write, limit } = start();
+  await limit({ bytes: 35_000 });
+  const renames = [0, 1, 2].map((at) =>
+    transact({ type: "rename", from: `${at}`, to: `${at + 1}` })
+  );
+  const outcomes = await Promise.all(
+    [put("0", "x".repeat(10_000)), ...renames].map(write),
+  );
+  assertEquals(outcomes, ["ok", "ok", "ok", "QUOTA_EXCEEDED"]);
+});
+
 Deno.test("write queue: the quota counts the message of a schedule for each run", async () => {
   const { write, limit } = start();
   const message = enqueue(queue, { value: new Uint8Array(MIB / 4) });

@@ -104,7 +104,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/service/write_queue_test.ts",
     what: "the quota ignores the message that a run of a schedule copies",
     file: "store/operations/queue.ts",
-    find: "copies: id,",
+    find: "runsSchedule: scheduleKey(queue, id),",
     replace: "",
   },
   {

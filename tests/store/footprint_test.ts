@@ -566,10 +566,9 @@ class WeighedStore {
 
   #allowedBytes(access: Access, isFull: boolean): number {
     if (access.type === "useQueue") {
-      const { queue, copies } = access;
-      const copied = copies === undefined
-        ? 0
-        : this.store.queues.copiedBytes(queue, copies);
+      const { queue, addsMessage, runsSchedule = "" } = access;
+      const copied = this.store.valueBytesOf(runsSchedule) +
+        (addsMessage ? this.store.queues.settingsBytes(queue) : 0);
       return access.addedBytes + copied +
         (isFull ? 0 : access.optionalBytes ?? 0);
     }
