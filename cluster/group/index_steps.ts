@@ -17,6 +17,8 @@ import { StepSeries, type StepSeriesOptions } from "./step_series.ts";
 
 const NO_DISK = "it would fill the disk of a node";
 const NO_MEMORY = "it would fill a node's memory for keys (indexBytesMax)";
+/** A build's own commit takes disk space for a moment. Users only learn of a longer pause. */
+const BRIEF_PAUSE_TICKS = 100;
 
 export interface IndexStepsOptions extends StepSeriesOptions {
   readonly store: () => Pick<Store, "indexWork">;
@@ -29,6 +31,8 @@ export interface IndexStepsOptions extends StepSeriesOptions {
 export class IndexSteps {
   readonly #options: IndexStepsOptions;
   readonly #series: StepSeries;
+  /** For how many ticks in a row a disk has had no headroom. */
+  #tightTicks = 0;
 
   constructor(options: IndexStepsOptions) {
     this.#options = options;
@@ -53,7 +57,12 @@ export class IndexSteps {
     const { indexWork } = store();
     if (!indexWork.isUnfinished) return null;
     const refusal = leadership.headroomRefusal;
-    const hasEffect = refusal === null ? !isFull() : indexWork.hasRunningBuilds;
+    this.#tightTicks = refusal === "noDiskHeadroom" ? this.#tightTicks + 1 : 0;
+    const isBrief = this.#tightTicks > 0 &&
+      this.#tightTicks < BRIEF_PAUSE_TICKS;
+    const hasEffect = refusal === null
+      ? !isFull()
+      : indexWork.hasRunningBuilds && !isBrief;
     return hasEffect || indexWork.hasDiscarded ? advance(refusal) : null;
   }
 }

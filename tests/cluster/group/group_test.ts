@@ -641,6 +641,8 @@ Deno.test("group: a build waits while any replica lacks headroom, and says why",
   world.withoutHeadroom.add(leader.member).add(world.followers[0]!.member);
   create();
   world.tick(10);
+  assertEquals(index().error, undefined, "a brief pause isn't reported");
+  world.tick(100);
   const { revision } = leader.store;
   world.withoutHeadroom.delete(leader.member);
   world.tick(100);
