@@ -61,6 +61,7 @@ import {
 import { SnapshotRequests } from "./snapshot_requests.ts";
 import { StateCheck } from "./state_check.ts";
 import { Syncs } from "./syncs.ts";
+import { timerSteps, type TimerStepsOptions } from "./timer_steps.ts";
 import { trimSteps, type TrimStepsOptions } from "./trim_steps.ts";
 
 /** What waits in the inbox: an input of the core, a membership change, or forwarded proposals. */
@@ -171,7 +172,10 @@ export function createParts(
 type LeaderNeeds =
   & BatcherOptions
   & Omit<
-    SchedulePlannerOptions & IndexStepsOptions & TrimStepsOptions,
+    & SchedulePlannerOptions
+    & IndexStepsOptions
+    & TrimStepsOptions
+    & TimerStepsOptions,
     "propose" | "isFull"
   >
   & Omit<
@@ -195,7 +199,7 @@ function createLeaderParts(parts: LeaderNeeds): LeaderParts {
     batcher,
     timeline: (isReached) => disk.rows.searchTimeline(isReached),
     planner,
-    series: [new IndexSteps(options), trimSteps(options)],
+    series: [new IndexSteps(options), trimSteps(options), timerSteps(options)],
   });
   return { batcher, duties, planner };
 }

@@ -57,7 +57,7 @@ export interface LeaderDutiesOptions {
   readonly batcher: Pick<Batcher, "appendStamp" | "isVersionOutdated">;
   readonly proposals: Pick<Proposals, "queued">;
   readonly planner: Pick<SchedulePlanner, "tick" | "isBusy" | "isReviewing">;
-  /** The long work that goes through the log in steps: for indexes, and after a split. */
+  /** The long work that goes through the log in steps: for indexes, timers, and after a split. */
   readonly series: readonly Pick<StepSeries, "tick" | "isDue">[];
   /** Proposes a command in the name of this node, and logs a failure. */
   readonly propose: (request: Request) => void;

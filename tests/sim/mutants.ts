@@ -156,6 +156,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
+    name: "timers-wait-for-ticks",
+    test: "tests/cluster/group/timer_steps_test.ts",
+    what: "only a fixed number of schedules occur in each tick",
+    file: "cluster/group/timer_steps.ts",
+    find: "dueWallMs <= wallTimeMs",
+    replace: "false",
+  },
+  {
     name: "erase-passes-its-tenant",
     test: "tests/store/erasing_test.ts",
     what: "an erase also empties the queues of the following tenants",
