@@ -226,6 +226,41 @@ async function* largeValues(user: User): AsyncGenerator<WorstRequest, void> {
   await user.fill(keys.map((key) => ({ ...put(key), value })), 1);
   const key = keys[0]!;
   const touch = atomic(key, "", { function: "touch" });
+  yield* refusalsOnLargeValues(user, keys);
+  yield {
+    name: "rewrites of a large value, all at once",
+    covers: "modify",
+    exemption: "series",
+    send: () => Promise.all(keys.map(() => user.transact([touch]))),
+  };
+  yield {
+    name: "the versions of a large value",
+    covers: "History.Versions",
+    send: () => user.call("History.Versions", { key: Buffer.from(key) }),
+  };
+  yield {
+    name: "a watch that leaves out large values",
+    covers: "KeyValue.WatchKeys KeyValue.Watch Watch.Watch watch",
+    send: () =>
+      user.receive<{ events?: object }>("KeyValue.WatchKeys", {
+        request: { range, fromRevision, keysOnly: true, withPrevious: true },
+        isEnough: ({ events }) => Boolean(events),
+      }),
+  };
+  yield {
+    name: "a delete that returns large values",
+    covers: "KV.DeleteRange",
+    exemption: "rangeDelete",
+    send: () =>
+      user.callEtcd("KV.DeleteRange", { ...APP_IN_ETCD, prev_kv: true }),
+  };
+}
+
+function* refusalsOnLargeValues(
+  user: User,
+  keys: readonly string[],
+): Generator<WorstRequest> {
+  const key = keys[0]!;
   yield {
     name: "comparisons of a large value",
     covers: "transact",
@@ -289,33 +324,6 @@ async function* largeValues(user: User): AsyncGenerator<WorstRequest, void> {
         Error,
         "too large",
       ),
-  };
-  yield {
-    name: "rewrites of a large value, all at once",
-    covers: "modify",
-    exemption: "series",
-    send: () => Promise.all(keys.map(() => user.transact([touch]))),
-  };
-  yield {
-    name: "the versions of a large value",
-    covers: "History.Versions",
-    send: () => user.call("History.Versions", { key: Buffer.from(key) }),
-  };
-  yield {
-    name: "a watch that leaves out large values",
-    covers: "KeyValue.WatchKeys KeyValue.Watch Watch.Watch watch",
-    send: () =>
-      user.receive<{ events?: object }>("KeyValue.WatchKeys", {
-        request: { range, fromRevision, keysOnly: true, withPrevious: true },
-        isEnough: ({ events }) => Boolean(events),
-      }),
-  };
-  yield {
-    name: "a delete that returns large values",
-    covers: "KV.DeleteRange",
-    exemption: "rangeDelete",
-    send: () =>
-      user.callEtcd("KV.DeleteRange", { ...APP_IN_ETCD, prev_kv: true }),
   };
 }
 

@@ -23,6 +23,7 @@ export const QUEUE_SCENARIOS: readonly Scenario[] = [
   largeSchedules,
   largeMessages,
   manyMessages,
+  manyTenants,
 ];
 
 const queue = "app/queue:jobs/";
@@ -210,5 +211,32 @@ async function* manyMessages(user: User): AsyncGenerator<WorstRequest, void> {
     covers: "changeMessages",
     exemption: "removal",
     send: () => user.transact(repeated(changeAll("cancel"))),
+  };
+}
+
+/** Many other tenants, each with a job. Only root can make such a state. */
+async function* manyTenants(user: User): AsyncGenerator<WorstRequest, void> {
+  const jobs = user.root.tenants.queue("sync");
+  const names = times(user.scaled(10_000), (at) => `tenant${at}`);
+  await Promise.all(names.map((name) => jobs.of(name).enqueue("")));
+  await user.transact([enqueue(queue)]);
+  yield {
+    name: "a list that skips the queues of other tenants",
+    covers: "Queues.ListQueues",
+    exemption: "read",
+    send: () => user.call("Queues.ListQueues", {}),
+  };
+  yield {
+    name: "a listener for all tenants",
+    covers: "listen finish",
+    exemption: "series",
+    async send() {
+      const { promise, resolve } = Promise.withResolvers<void>();
+      let left = names.length;
+      await using _listener = await jobs.listen(() => {
+        if (--left === 0) resolve();
+      }, { concurrency: 1000 });
+      await promise;
+    },
   };
 }
