@@ -158,12 +158,13 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
   },
 
   ListLeases: (_request, { service }, options) =>
-    service.reads.readNow(
+    service.reads.read(
       { type: "read", range: rangeBelow("") },
       options,
-      ({ leases }) => ({
-        leases: leases.idsWithoutListeners().map((lease) => ({ lease })),
-      }),
+      function* ({ leases }) {
+        const ids = yield* leases.idsWithoutListeners();
+        return { leases: ids.map((lease) => ({ lease })) };
+      },
     ),
 
   Compact: (request, { service }, options) =>

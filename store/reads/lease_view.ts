@@ -7,6 +7,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { stepsOf } from "../../base/work.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import type { LeaseInfo, Store } from "../../store.ts";
 import type { Access } from "../footprint.ts";
@@ -105,9 +106,14 @@ export class LeaseView {
    * @throws {DkvError} PERMISSION_DENIED unless the caller may read the keys of all leases
    */
   *ids(): Steps<bigint[]> {
-    const ids = this.#ownedIds();
-    const keys = ids.values().flatMap((lease) => this.#ownedKeys(lease));
-    yield* this.#checkReadable(keys);
+    const ids: bigint[] = [];
+    const isStepOver = stepsOf(KEYS_PER_STEP);
+    for (const lease of this.#ownedIds()) {
+      const keys = this.#ownedKeys(lease);
+      yield* this.#checkReadable(keys);
+      ids.push(lease);
+      if (isStepOver(1 + keys.length)) yield;
+    }
     return ids;
   }
 
@@ -115,18 +121,23 @@ export class LeaseView {
    * The ids of the leases that no listener of a queue has, the next one to expire first. It checks
    * no permissions, so the caller must be allowed to read all keys.
    */
-  idsWithoutListeners(): bigint[] {
-    const store = this.#source();
-    return this.#ownedIds().filter((lease) =>
-      !store.leaseKeys(lease).some(isQueueKey)
-    );
+  *idsWithoutListeners(): Steps<bigint[]> {
+    const ids: bigint[] = [];
+    const isStepOver = stepsOf(KEYS_PER_STEP);
+    for (const lease of this.#ownedIds()) {
+      const keys = this.#source().leaseKeys(lease);
+      if (!keys.some(isQueueKey)) ids.push(lease);
+      if (isStepOver(1 + keys.length)) yield;
+    }
+    return ids;
   }
 
-  #ownedIds(): bigint[] {
-    const store = this.#source();
-    return store.leases.ids().filter((lease) =>
-      store.ownership.ownsLease(lease)
-    );
+  /** The leases that exist when the iteration begins, however long the iteration pauses. */
+  *#ownedIds(): Iterable<bigint> {
+    const { leases, ownership } = this.#source();
+    for (const { lease } of leases.rows()) {
+      if (ownership.ownsLease(lease)) yield lease;
+    }
   }
 
   /** A lease from an old backup may have keys of several shard keys, and so of another shard. */
