@@ -40,7 +40,12 @@ async function renewals(dkv: CommandLine, address: string): Promise<void> {
   const [{ lease }] = await dkv.json("lease grant 6s");
   const options = `--timeout 30s --endpoints ${proxy.address}`;
   const keeping = dkv.start(`lease keep-alive ${lease} ${options}`);
-  await keeping.out.until(/expires in 6000 ms\n/);
+  const renewed = keeping.out.until(/expires in 6000 ms\n/).then(() => true);
+  // Without these renewals, the lease could end before a busy machine has started the process.
+  await eventually("the first renewal of the process", async () => {
+    await dkv.prints(`lease keep-alive ${lease} --once`);
+    return await Promise.race([renewed, false]);
+  });
   proxy.pause();
   // By then a renewal is overdue and waits for its response.
   await eventually(
