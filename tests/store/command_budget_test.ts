@@ -93,7 +93,11 @@ const REFUSED: Record<string, [Request, RegExp]> = {
     transact(...KEYS.slice(12).map((key) => put(`${key}/new`, RECORD))),
     /transactionWorkMax/,
   ],
-  "replaced entries": [OVERWRITES, /transactionWorkMax/],
+  // So few records that parsing them doesn't exceed the budget by itself.
+  "replaced entries": [
+    transact(...KEYS.slice(12).map((key) => put(key))),
+    /transactionWorkMax/,
+  ],
   "compared entries": [{
     ...transact(put("a")),
     compares: [{ key: "", relation: "equal", queried }],
