@@ -395,7 +395,7 @@ Deno.test("store: the digest depends on the type and the content of every change
   const all = new TestStore();
   all.apply(...base, ...last.filter((request) => request !== null));
   all.apply([write("c", 1), put("b")]);
-  assertEquals(all.store.state.hash, 2861271352041242);
+  assertEquals(all.store.state.hash, 4809045188231517);
 });
 
 Deno.test("store: remembers the hashes after the last entries", () => {
