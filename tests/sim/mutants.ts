@@ -1537,7 +1537,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/cluster/node_memory_test.ts",
     what: "the steps of many builds together jump over the headroom",
     file: "cluster/node_memory.ts",
-    find: "steps * stepBytes",
+    find: "unfinished.length * stepBytes",
     replace: "0",
   },
   {
