@@ -158,7 +158,7 @@ export class Store {
   >;
   /** Tells the leader whether indexes need more steps. */
   readonly indexWork: IndexWork;
-  readonly leases: Pick<Leases, "ids" | "rows">;
+  readonly leases: Pick<Leases, "rows">;
   readonly schedules: Pick<Queues["schedules"], "overdueRevision">;
   readonly compactor: Pick<Compactor, "removeCompacted">;
   /** The {@linkcode StoreState.hash} after each of the latest log entries, to compare replicas. */

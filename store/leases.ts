@@ -173,11 +173,6 @@ export class Leases {
     return this.#index.byDeadline.clone().keys();
   }
 
-  /** All lease ids, in the order of their deadlines. */
-  ids(): bigint[] {
-    return this.#index.byDeadline.keysArray().map(({ lease }) => lease);
-  }
-
   /** The keys that are attached to a lease, sorted. Empty if the lease doesn't exist. */
   keys(lease: bigint): KeySet {
     return this.#index.byId.get(lease)?.keys ?? newKeySet();

@@ -415,7 +415,7 @@ class Pair {
       );
     }
     assertEquals(store.metrics.leases, model.leases.size);
-    assertEquals(store.leases.ids().length, model.leases.size);
+    assertEquals([...store.leases.rows()].length, model.leases.size);
     const deadlines = [...model.leases.values()].map((one) => one.deadlineMs);
     assertEquals(
       store.nextLeaseDeadlineMs,
@@ -597,7 +597,7 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
     while (store.compactor.removeCompacted(3));
     store.assertInvariants();
     const { now, leases } = pair.model;
-    assertEquals([rows.size, store.leases.ids().length], [
+    assertEquals([rows.size, [...store.leases.rows()].length], [
       now.size,
       leases.size,
     ]);

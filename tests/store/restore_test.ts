@@ -191,7 +191,7 @@ Deno.test("restore: commits only with all blocks, leases and databases", () => {
   assertEquals(outcomeOf(store, put("j")), "DATABASE_RESTORING");
   run(store, { type: "cancel" });
   assertEquals(
-    [store.has("k"), store.leases.ids(), outcomeOf(store, put("j"))],
+    [store.has("k"), [...store.leases.rows()], outcomeOf(store, put("j"))],
     [
       false,
       [],
@@ -223,7 +223,7 @@ Deno.test("restore: the ids of leases don't recur", () => {
     const { store } = emptyStore();
     run(store, { ...BEGIN, revision }, COMMIT);
     outcomeOf(store, grant(0n, 9));
-    return store.leases.ids();
+    return Array.from(store.leases.rows(), ({ lease }) => lease);
   });
   assertNotEquals(first, second);
 });

@@ -81,10 +81,11 @@ needs(
           const since = store.state;
           for (const requests of entries) {
             for (const replica of [one, other]) replica.apply(requests);
-            const leases = store.leases.ids().map((id) =>
-              `${id} ${store.leaseInfo(id)!.remainingMs}`
-            );
-            if (round > 0) moments.push({ ...store.state, leases });
+            const leases = Array.from(store.leases.rows(), ({ lease: id }) =>
+              `${id} ${store.leaseInfo(id)!.remainingMs}`);
+            if (round > 0) {
+              moments.push({ ...store.state, leases });
+            }
           }
           if (round === 0) {
             baseRevision = store.revision;
@@ -105,7 +106,9 @@ needs(
           assertEquals(group.newestRevision, store.revision);
           const saved = (await Array.fromAsync(group.leases())).flat().map((
             { lease, remainingMs },
-          ) => `${lease} ${remainingMs}`);
+          ) =>
+            `${lease} ${remainingMs}`
+          );
           assertEquals(saved.sort(), leases.sort());
         }
         for (let at = baseRevision; at <= store.revision; at++) {
