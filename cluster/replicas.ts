@@ -130,7 +130,7 @@ export class Replicas {
   readonly list: ReplicaList;
   /** Divides the running replicas into awake and dormant replicas. */
   readonly dormancy: Dormancy<HostedReplica>;
-  /** The last result of {@linkcode watchedIds}, and what it was computed from. */
+  /** Caches {@linkcode watchedIds} until the catalogue or the set of dormant replicas changes. */
   #watched = { ids: [DEFAULT], epoch: -1, changes: 0 };
   readonly #options: ReplicasOptions;
   /** This node's member id in `default`. */

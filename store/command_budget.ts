@@ -11,7 +11,7 @@
  *   the same check, and each use a whole budget while all other writes wait.
  *
  * Removals aren't counted, so that they are always possible. Like all work, they pause (`pace.ts`).
- * Unlike a pause, a count decides results: count only what is the same on all replicas.
+ * The counts decide whether a command is refused, so all replicas must count the same work.
  *
  * @see docs/decisions.md#each-command-has-a-budget
  * @module

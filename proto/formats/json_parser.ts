@@ -125,7 +125,7 @@ class Tokens {
     return this.#meter(work);
   }
 
-  /** Moves past a character if it comes next. The empty string stands for the end of the text. */
+  /** Skips `character` and returns true if it is next. Pass "" to test for the end of the text. */
   skip(character: string): boolean {
     if (this.#peek() !== character) return false;
     this.#at++;

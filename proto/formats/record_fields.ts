@@ -53,7 +53,7 @@ export interface Collation {
  */
 type FieldValues = string | readonly string[] | null;
 
-/** All values at one path, and what has been computed from them so far. */
+/** The values at one path of a record, with cached results that all indexes share. */
 interface Column {
   /** Has the elements of arrays instead of the arrays. */
   readonly values: readonly unknown[];
@@ -274,7 +274,7 @@ export class RecordFields {
 
   #encode(value: unknown, collation: Collation): string | null {
     this.#work += isContainer(value) ? WORK.row : WORK.encodedValue;
-    // Such a text stands for its encoding, which would take long and be too large all the same.
+    // An oversized text is returned unencoded: encoding is slow, and no entry could hold the text.
     const oversized = oversizedTextOf(value);
     if (oversized !== null) return oversized;
     const encoded = encodeField(value, collation);

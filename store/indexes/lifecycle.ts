@@ -54,7 +54,7 @@ import {
 
 /** A step deletes entries up to this size, or up to `LIMITS.indexDeleteStepEntries`. */
 const DELETE_STEP_BYTES = 256 * KIB;
-/** A creation can't count its first steps in advance, so it never passes for a small write. */
+/** The work of creating an index is unknown in advance, so it always counts as a large write. */
 const CREATION_WORK = LIMITS.smallWriteWorkMax + 1;
 
 /** What {@linkcode IndexLifecycle} needs from the store. */
