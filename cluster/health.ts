@@ -40,6 +40,8 @@ import {
  */
 const READ_VALID_MS_MIN = 2000;
 const ELECTIONS = 4;
+/** A node that knows a leader keeps its clients this many times as long as it stays ready. */
+const SLOW_NODE_PATIENCE = 5;
 /** A reason for not being ready is logged once it has lasted this long. */
 const LOG_AFTER_MS = 2000;
 /**
@@ -164,7 +166,7 @@ export class NodeHealth {
       isStopping: this.#isStopping,
       obstacle: this.obstacle,
       data: main.stateCheck,
-      cutOff: this.isCutOff
+      cutOff: this.#readAgeMs > this.#readValidMs
         ? this.conflict ?? cutOffReason(this.#contact)
         : null,
       isJoining: !this.#isComplete && this.#awaitsVote || !this.#isMember,
@@ -203,9 +205,14 @@ export class NodeHealth {
     return voters.includes(member) || learners.includes(member);
   }
 
-  /** True if no linearizable read has succeeded for longer than an election takes. */
+  /**
+   * True if the clients should try another node, because no linearizable read has succeeded for too
+   * long. A node that still knows a leader may only be slow, like the other nodes that apply the
+   * same writes. Closing its connections would then fail calls for no gain.
+   */
   get isCutOff(): boolean {
-    return this.#readAgeMs > this.#readValidMs;
+    const factor = this.#options.main.leader === null ? 1 : SLOW_NODE_PATIENCE;
+    return this.#readAgeMs > factor * this.#readValidMs;
   }
 
   /** The readiness that was last reported. A node that isn't ready checks in every tick. */

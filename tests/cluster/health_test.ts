@@ -47,8 +47,8 @@ function groupIn(condition: NodeCondition): Omit<ProbedGroup, "probe"> {
   };
 }
 
-/** The readiness of a node that has been in a condition for a minute. */
-function readinessOf(condition: NodeCondition) {
+/** A node that has been in a condition for a minute, and then stalls for `stallMs`. */
+function healthIn(condition: NodeCondition, stallMs = 0): NodeHealth {
   const { unreachableVoters, silentVoters, refusal } = condition;
   const reads: ReadCallback[] = [];
   let nowMs = 0;
@@ -80,7 +80,12 @@ function readinessOf(condition: NodeCondition) {
   health.obstacle = condition.obstacle;
   health.conflict = condition.conflict;
   if (condition.isStopping) health.stop();
-  return health.readiness;
+  nowMs += stallMs;
+  return health;
+}
+
+function readinessOf(condition: NodeCondition) {
+  return healthIn(condition).readiness;
 }
 
 const CASES: readonly [string, Partial<NodeCondition>][] = [
@@ -154,6 +159,13 @@ Deno.test("readiness: only a node with other data than the majority isn't ready"
   assertStringIncludes(undecided.reason, "different data");
   const lost = { hasRead: false, stateVerdict: "undecided" } as const;
   assertEquals(readinessOf({ ...READY, ...lost }).isReady, false);
+});
+
+Deno.test("readiness: a slow node keeps its clients longer than a node without a leader", () => {
+  assertEquals(healthIn(READY, 3000).readiness.isReady, false);
+  assertEquals(healthIn(READY, 3000).isCutOff, false);
+  assertEquals(healthIn({ ...READY, hasLeader: false }, 3000).isCutOff, true);
+  assertEquals(healthIn(READY, 11_000).isCutOff, true);
 });
 
 Deno.test("readiness: a node is ready if it can read, write and vote", () => {
