@@ -29,7 +29,7 @@ import { PagePacker } from "./page_packer.ts";
 import type { Statements } from "./schema.ts";
 import type { CachedValues, ValueCache } from "./value_cache.ts";
 
-/** The buffer is flushed when it holds this many versions, or this many bytes of values. */
+/** The buffer is flushed when it holds this many versions, or this many bytes. */
 const BUFFER_VERSIONS_MAX = 256;
 const BUFFER_BYTES_MAX = 1024 * 1024;
 /**
@@ -47,8 +47,8 @@ const PREVIOUS_BYTES_MAX = 16 * 1024;
  */
 const SCATTERED_BLOCKS = { min: 4, max: 50 } as const;
 /**
- * One call of `remove` ends after it has read this many bytes of values. Removing a version reads
- * its whole block, so large values would otherwise block the node.
+ * One call of `remove` ends after it has read this many bytes. Removing a version reads its whole
+ * block, so large keys or values would otherwise block the node.
  */
 const REMOVAL_BYTES_MAX = 1024 * 1024;
 
@@ -80,6 +80,8 @@ export class VersionTable {
   #buffer: VersionRow[] = [];
   /** Size of the values in `#buffer`. */
   #bufferBytes = 0;
+  /** Size of the keys in `#buffer`. A delete of long keys has no values, but much to write. */
+  #bufferKeyBytes = 0;
   /** The block that was read last. Most reads go through versions in order. */
   #block: Block | null = null;
   /**
@@ -112,6 +114,7 @@ export class VersionTable {
     }
     this.#buffer.push(row);
     this.#bufferBytes += row.value.length;
+    this.#bufferKeyBytes += row.key.length;
   }
 
   /** Writes blocks to the table, after all other versions. */
@@ -127,7 +130,7 @@ export class VersionTable {
   /** True if the buffer has reached its limit. */
   get mustFlush(): boolean {
     return this.#buffer.length >= BUFFER_VERSIONS_MAX ||
-      this.#bufferBytes >= BUFFER_BYTES_MAX;
+      this.#bufferKeyBytes + this.#bufferBytes >= BUFFER_BYTES_MAX;
   }
 
   /** True if the buffer fills a block, so that a flush is worthwhile. */
@@ -143,7 +146,7 @@ export class VersionTable {
       this.#sql.eventInsert.run(...columns);
     }
     this.#buffer = [];
-    this.#bufferBytes = 0;
+    this.#bufferBytes = this.#bufferKeyBytes = 0;
   }
 
   /** @throws {DkvError} DATA_CORRUPT if the version is missing or fails its checksum */
@@ -244,7 +247,7 @@ export class VersionTable {
       const gone = new Set<number>();
       while (positions[at]! <= block.last) gone.add(positions[at++]!);
       const freedBytes = this.#shrink(block, gone);
-      bytes += block.values.length;
+      bytes += block.meta.length + block.values.length;
       this.#packer.noteRemoval(block, freedBytes);
     }
     return at;
