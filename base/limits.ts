@@ -54,17 +54,18 @@ export const LIMITS = {
   /**
    * The work of a transaction with writes, for which later writes to its database or shard wait.
    * One unit is about the write of one key or entry of an index. Deletes don't count, and the
-   * transactions of etcd's API have no such limit unless they are nested.
+   * transactions of etcd's API have no such limit .
    */
   transactionWorkMax: 1_000_000,
   /**
    * The keys, entries of indexes and KiB that a transaction without writes compares or passes,
-   * except for flat transactions of etcd. Other long reads of the node wait for it.
+   * except for the transactions of etcd. Other long reads of the node wait for it.
    */
   readWorkMax: 5_000_000,
   /**
    * What one write or transaction stores besides its request: the entries of indexes, counted as
-   * for `indexBytesPerRecordMax`, and the copies of messages, as for the runs of a schedule.
+   * for `indexBytesPerRecordMax`, and three times the copies of messages, as for the runs of a
+   * schedule.
    */
   derivedBytesMax: 32 * MIB,
   /**

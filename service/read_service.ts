@@ -33,7 +33,6 @@ import type { QueryRequest } from "../proto/generated/kvstore.ts";
 import type { ListPage } from "../store.ts";
 import type { Caller } from "../store/caller.ts";
 import type { Request, TransactRequest } from "../store/command.ts";
-import { isNested } from "../store/command_budget.ts";
 import {
   type Access,
   all,
@@ -420,12 +419,12 @@ export class ReadService {
     const end = this.#sample("read", footprint);
     const views = await this.#open(footprint, options);
     const { responseBytesMax } = LIMITS;
-    const workMax = isNested(request) ? LIMITS.readWorkMax : Infinity;
+
     const begin = () =>
       query(request, {
         view: views.keys,
         responseBytesMax,
-        workMax,
+        workMax: Infinity, // What etcd accepts is never refused for its work.
         deferReads: true,
       });
     const call = { ...options, check: () => views.check(footprint) };

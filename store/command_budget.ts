@@ -21,7 +21,6 @@ import type { Mutable } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Meter } from "../base/work.ts";
 import type { Command } from "../proto/generated/entry.ts";
-import type { TransactRequest } from "../proto/generated/kvstore.ts";
 import type { StoreLimits } from "./limits.ts";
 import type { Pace } from "./pace.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
@@ -47,12 +46,10 @@ export interface CommandBudgetNeeds {
 }
 
 /**
- * A transaction of etcd has no limit of work, unless it contains transactions: these multiply
- * etcd's own limit of 128 comparisons, and could keep a shard busy for hours.
+ * A copied message is written to its table and to the log for backups, each in one piece. With
+ * this weight, the copies of a command block a node about as long as the largest put does.
  */
-export function isNested({ then, else: otherwise }: TransactRequest): boolean {
-  return [...then, ...otherwise].some(({ type }) => type === "transact");
-}
+const COPY_WEIGHT = 3;
 
 /** The budget of the command that the store is applying. */
 export class CommandBudget {
@@ -74,7 +71,7 @@ export class CommandBudget {
     this.#refusal = null;
     // Only etcd's API defers reads. The limits of sizes bound all commands but transactions.
     this.#isLimited = request.type === "revert" ||
-      request.type === "transact" && (!deferReads || isNested(request));
+      request.type === "transact" && !deferReads;
     this.#isCheckOutdated = checkedAtWork !== undefined &&
       state.work - checkedAtWork > limits.uncheckedWorkMax;
   }
@@ -126,9 +123,14 @@ export class CommandBudget {
     if (this.#derivedBytes <= max) return;
     this.#refusal ??= errorResult(
       "REQUEST_TOO_LARGE",
-      "The index entries and the copied messages of the write would take " +
+      "The index entries and the copied messages of the write count as " +
         `${this.#derivedBytes} bytes or more, at most ${max} (derivedBytesMax)`,
     );
+  }
+
+  /** Counts bytes of stored messages that the command will write again. */
+  reserveCopy(bytes: number): void {
+    this.reserveBytes(COPY_WEIGHT * bytes);
   }
 
   /** Runs steps that change nothing, and abandons them as soon as the command must stop. */

@@ -331,7 +331,7 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
     if (request.errors.length > 0) {
       // A failure reads the message for its backoff, and may copy it to keys of Deno KV.
       const { keys, bytes } = execution.queues.messages.undeliveredSize(head);
-      execution.budget.reserveBytes(bytes);
+      execution.budget.reserveCopy(bytes);
       work = workOn(head) + keys * WORK.row + bytes * WORK.writtenByte;
     }
     return execution.changeQueues(
@@ -360,7 +360,7 @@ export const REPORT: OperationDefinition<api.ReportRequest> = {
     const head = listeners.held(request);
     if (!head || head.hasSucceeded) return notHeld(request);
     // The progress is stored together with the errors of earlier attempts.
-    execution.budget.reserveBytes(head.noteBytes);
+    execution.budget.reserveCopy(head.noteBytes);
     return execution.changeQueues(
       { type: "report", count: 0 },
       {
@@ -477,12 +477,12 @@ function reserveForChange(
   if (action === "retry") {
     const count = id === "" ? PAGE_MESSAGES : 1;
     // The row of each message repeats the name of its queue.
-    budget.reserveBytes(count * queue.length);
+    budget.reserveCopy(count * queue.length);
     return count * (WORK.message + queue.length * WORK.writtenByte);
   }
   if (action !== "runSchedule") return 0;
   const bytes = mvcc.valueBytesOf(scheduleKey(queue, id));
-  budget.reserveBytes(bytes);
+  budget.reserveCopy(bytes);
   return WORK.message + workToRead(bytes) + workToWrite(bytes);
 }
 

@@ -227,6 +227,7 @@ async function* largeValues(user: User): AsyncGenerator<WorstRequest, void> {
   const key = keys[0]!;
   const touch = atomic(key, "", { function: "touch" });
   yield* refusalsOnLargeValues(user, keys);
+  yield nestedComparisons(user, keys[0]!);
   yield {
     name: "rewrites of a large value, all at once",
     covers: "modify",
@@ -300,30 +301,25 @@ function* refusalsOnLargeValues(
           )),
       ),
   };
-  const compare = times(
-    60,
-    () => ({
-      ...APP_IN_ETCD,
-      result: "NOT_EQUAL",
-      target: "VALUE",
-      value: Buffer.from("a"),
-    }),
-  );
-  yield {
+}
+
+/**
+ * etcd accepts thousands of such comparisons, and their shard waits for all of them. So this is
+ * not the most expensive request, but one that exceeds the budget of dkv's own transactions.
+ */
+function nestedComparisons(user: User, key: string): WorstRequest {
+  const compare = times(60, () => ({
+    key: Buffer.from(key),
+    result: "NOT_EQUAL",
+    target: "VALUE",
+    value: Buffer.from("a"),
+  }));
+  const nested = times(3, () => ({ request_txn: { compare } }));
+  return {
     name: "nested comparisons of large values in etcd",
     covers: "KV.Txn",
-    send: () =>
-      assertRejects(
-        () =>
-          user.callEtcd("KV.Txn", {
-            success: [
-              ...times(60, () => ({ request_txn: { compare } })),
-              ETCD_WRITE,
-            ],
-          }),
-        Error,
-        "too large",
-      ),
+    exemption: "etcd",
+    send: () => user.callEtcd("KV.Txn", { success: [...nested, ETCD_WRITE] }),
   };
 }
 

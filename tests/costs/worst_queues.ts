@@ -117,7 +117,7 @@ async function* largeSchedules(user: User): AsyncGenerator<WorstRequest, void> {
   yield {
     name: "the most runs of a schedule",
     covers: "changeMessages",
-    send: () => user.transact(times(user.scaled(31), () => run)),
+    send: () => user.transact(times(user.scaled(10), () => run)),
   };
   yield {
     name: "a list of large schedules",

@@ -56,7 +56,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/command_budget_test.ts",
     what: "a transaction of etcd is refused for its work",
     file: "store/command_budget.ts",
-    find: "!deferReads || isNested(request)",
+    find: "!deferReads",
     replace: "true",
   },
   {

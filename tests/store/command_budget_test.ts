@@ -45,7 +45,7 @@ const RUN = {
 function filledStore(): Store {
   const { store } = emptyStore({
     transactionWorkMax: 1000,
-    derivedBytesMax: 250_000,
+    derivedBytesMax: 750_000,
     uncheckedWorkMax: 500,
   });
   applyEntry(store, [
