@@ -139,7 +139,7 @@ export type {
   MessageState,
   QueueMessage,
   QueueTarget,
-} from "./queues/queue_message.ts";
+} from "./queue_message.ts";
 export type { ListQueuesOptions } from "./queues/queue_list.ts";
 export type { ResultOptions } from "./queues/queue_result.ts";
 export type {

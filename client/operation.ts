@@ -49,7 +49,7 @@ import {
   MESSAGE_OPTIONS,
   type MessageOptions,
   type QueueTarget,
-} from "./queues/queue_message.ts";
+} from "./queue_message.ts";
 import { REQUIRED_INDEXES, type RequiredIndexes } from "./required_indexes.ts";
 import type { Entry } from "./result.ts";
 

@@ -46,7 +46,7 @@ import {
   checkQueueName,
   type MessageOptions,
   type QueueTarget,
-} from "./queues/queue_message.ts";
+} from "./queue_message.ts";
 import type { Requests } from "./requests.ts";
 import type { ViewIndexes } from "./required_indexes.ts";
 import type { Entry } from "./result.ts";

@@ -32,7 +32,7 @@ import { runIsolated } from "./isolation.ts";
 import { type Finish, Finishes } from "./listener_finishes.ts";
 import type { ListenerLease } from "./listener_lease.ts";
 import type { ListenerRoute, MessageSource } from "./listener_route.ts";
-import { failuresOf, QueueMessage } from "./queue_message.ts";
+import { failuresOf, QueueMessage } from "../queue_message.ts";
 import { StartsByTenant } from "./recent_starts.ts";
 import {
   type FailureKind,

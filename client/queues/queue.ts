@@ -40,7 +40,7 @@ import {
   missingPart,
   QueueMessage,
   type QueueTarget,
-} from "./queue_message.ts";
+} from "../queue_message.ts";
 import { awaitResult, type ResultOptions } from "./queue_result.ts";
 import { bindHandler, toJson } from "./queue_schemas.ts";
 import {

@@ -46,8 +46,8 @@ import {
 } from "./listener_lease.ts";
 import type { ListenerRoute } from "./listener_route.ts";
 import { ListenerSession, type SessionOptions } from "./listener_session.ts";
-import { checkBetween } from "./queue_limits.ts";
-import type { QueueMessage } from "./queue_message.ts";
+import { checkBetween } from "../queue_limits.ts";
+import type { QueueMessage } from "../queue_message.ts";
 import type { PlainResults, ResultTypes } from "./result_types.ts";
 import { RunningHandlers } from "./running_handlers.ts";
 

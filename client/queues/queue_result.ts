@@ -16,7 +16,7 @@ import { forwardAbort } from "../signals.ts";
 import { cannotReach } from "../transport/channel.ts";
 import type { Endpoint } from "../transport/endpoints.ts";
 import { responseReader } from "../transport/messages.ts";
-import { QueueMessage } from "./queue_message.ts";
+import { QueueMessage } from "../queue_message.ts";
 
 /** Options of {@linkcode Queue.result}. */
 export interface ResultOptions extends CallOptions {

@@ -13,7 +13,7 @@ import {
 } from "../views/json_schema.ts";
 import type { RunContext } from "./handler_run.ts";
 import type { SessionOptions } from "./listener_session.ts";
-import { checkQueueName, type QueueMessage } from "./queue_message.ts";
+import { checkQueueName, type QueueMessage } from "../queue_message.ts";
 
 /** @internal */
 export interface QueueSchemas<Input, Output> {

@@ -12,8 +12,8 @@ import {
   type Kinds,
   type OptionKinds,
 } from "../arguments.ts";
-import { toDurationMs, toPriority } from "./queue_limits.ts";
-import { backoffOf, type MessageOptions } from "./queue_message.ts";
+import { toDurationMs, toPriority } from "../queue_limits.ts";
+import { backoffOf, type MessageOptions } from "../queue_message.ts";
 
 /**
  * At most `count` handlers of a queue, retries included, start in any period of `perMs`. A start

@@ -5,7 +5,7 @@
  */
 
 import type { Value } from "../keys.ts";
-import type { QueueMessage } from "./queue_message.ts";
+import type { QueueMessage } from "../queue_message.ts";
 
 /** The types that a queue's results have on their way. `Client.queue` chooses them. */
 export interface ResultTypes {

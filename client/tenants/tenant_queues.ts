@@ -33,7 +33,7 @@ import {
   type ListenOptions,
   QueueListener,
 } from "../queues/queue_listener.ts";
-import type { QueueMessage } from "../queues/queue_message.ts";
+import type { QueueMessage } from "../queue_message.ts";
 import { bindHandler, type QueueSchemas } from "../queues/queue_schemas.ts";
 import {
   changesOf,

@@ -4,11 +4,11 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
-import type * as api from "../../proto/generated/kvstore_client.ts";
-import { checkArgument, type OptionKinds } from "../arguments.ts";
-import type { Key, Value } from "../keys.ts";
-import { inspect } from "../transport/runtime.ts";
+import { DkvError } from "../base/errors.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import { checkArgument, type OptionKinds } from "./arguments.ts";
+import type { Key, Value } from "./keys.ts";
+import { inspect } from "./transport/runtime.ts";
 import { toDurationMs, toPriority } from "./queue_limits.ts";
 
 const DECODER = new TextDecoder("utf-8", { ignoreBOM: true });

@@ -6,8 +6,8 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { DkvError } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
 
 /** @throws {DkvError} MALFORMED, as the store would, if the option is outside of its bounds. */
 export function checkBetween(
