@@ -304,10 +304,10 @@ export const LIMITS = {
    * The memory of the requests of all open calls on a node. Above it, the node closes the
    * connection whose requests take the most, apart from the requests within `uploadBytesMax`.
    */
-  requestBytesMax: 128 * MIB,
+  requestMemoryBytesMax: 128 * MIB,
   /**
    * The streams and waits for locks on a node that get a discount: their first 4 KiB don't count
-   * for `requestBytesMax`. One connection may have a quarter of them.
+   * for `requestMemoryBytesMax`. One connection may have a quarter of them.
    */
   longLivedCallsMax: 250_000,
   /** Compressed requests of all clients of a node, after decompression. */

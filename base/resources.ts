@@ -107,7 +107,7 @@ export class NodeResources {
     const budget = (limit: number) => new Budget(Math.floor(share * limit));
     this.#share = share;
     this.idleConnectionsMax = Math.floor(share * LIMITS.idleConnectionsMax);
-    this.requestBytes = budget(LIMITS.requestBytesMax);
+    this.requestBytes = budget(LIMITS.requestMemoryBytesMax);
     this.longLivedCalls = budget(LIMITS.longLivedCallsMax);
     this.uploadBytes = budget(LIMITS.uploadBytesMax);
     this.proxiedUploadBytes = budget(LIMITS.uploadBytesMax / 2);

@@ -105,7 +105,7 @@ const HTTP_HEADERS: readonly string[] = [
  */
 const UNVERIFIED_MAX = 100;
 /** The most bytes that all calls together may have waiting for other nodes. */
-const QUEUED_BYTES_MAX = LIMITS.requestBytesMax / 2;
+const QUEUED_BYTES_MAX = LIMITS.requestMemoryBytesMax / 2;
 /**
  * A Deno KV response is held back until it is complete or has this size. The small response to a
  * write is thus passed on either whole or not at all.

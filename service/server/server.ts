@@ -384,7 +384,7 @@ export function connectionToClose<
   T extends Pick<ServerConnection, "unreservedBytes" | "client">,
 >(
   connections: ReadonlySet<T>,
-  bytesMax: number = LIMITS.requestBytesMax,
+  bytesMax: number = LIMITS.requestMemoryBytesMax,
 ): T | undefined {
   let unauthenticatedBytes = 0;
   let peerBytes = 0;

@@ -18,7 +18,7 @@ import { LIMITS } from "../../base/limits.ts";
 /**
  * How long a request keeps its reservation of memory, in ticks of about a second. A slower request
  * goes on without the reservation, so that it can't block other uploads. Its bytes still count for
- * `LIMITS.requestBytesMax`.
+ * `LIMITS.requestMemoryBytesMax`.
  */
 const RESERVED_TICKS = 5;
 /**

@@ -427,7 +427,7 @@ test("a connection of Raft isn't closed for the memory of clients", async () => 
   const client = { isUnauthenticated: false, isPeer: true };
   const closesPeer = (unreservedBytes: number) =>
     connectionToClose(new Set([user, { client, unreservedBytes }])) !== user;
-  assertEquals([12 * MIB, LIMITS.requestBytesMax].map(closesPeer), [
+  assertEquals([12 * MIB, LIMITS.requestMemoryBytesMax].map(closesPeer), [
     false,
     true,
   ]);
