@@ -75,7 +75,7 @@ export const LIMITS = {
   responseBytesMax: COMMAND_BYTES,
   /**
    * The keys that have expired but aren't deleted yet, because there is no leader, and that a
-   * serializable read of a range must therefore hide. With more, the read fails.
+   * stale read of a range must therefore hide. With more, the read fails.
    */
   expiredKeysSkippedMax: 20_000,
   /** The id that a client sends so that its retried writes are recognized. */

@@ -218,7 +218,7 @@ export async function* fetchBackup(
 ): AsyncGenerator<Uint8Array> {
   // A full backup is routed like a read, so that a follower can take the load off the leader.
   // Incremental backups keep to the same node, because that node holds back compaction for them.
-  const read = request.cursors.size === 0 ? { serializable: false } : undefined;
+  const read = request.cursors.size === 0 ? { allowStale: false } : undefined;
   const responses = await client.retry(
     (endpoint, limits) => startCall(endpoint, { request, ...limits }),
     { signal, read, firstAttemptMs: Infinity },

@@ -39,7 +39,7 @@ interface Reading {
    * because the clock of this machine may be wrong.
    */
   readonly originMs: number;
-  readonly isSerializable: boolean;
+  readonly allowStale: boolean;
 }
 
 export class Exporter implements AsyncDisposable {
@@ -69,7 +69,7 @@ export class Exporter implements AsyncDisposable {
     const reading = {
       status,
       originMs: status.timeMs - performance.now(),
-      isSerializable: options.serializable ?? false,
+      allowStale: options.allowStale ?? false,
     };
     const recordOf = async (entry: Entry) => {
       const expiresAtMs = await this.#expiryOf(entry, reading);
@@ -129,7 +129,7 @@ export class Exporter implements AsyncDisposable {
    */
   async #readExpiry(
     { key, lease }: { key: Uint8Array; lease: bigint },
-    { status, originMs, isSerializable }: Reading,
+    { status, originMs, allowStale }: Reading,
   ): Promise<number | undefined> {
     if (!this.#hasMajority) return undefined;
     const nowMs = () => Math.round(originMs + performance.now());
@@ -140,13 +140,13 @@ export class Exporter implements AsyncDisposable {
           client.request(
             KEY_VALUE_METHODS.TimeToLive,
             { lease, withKeys: false, key: NO_BYTES },
-            isSerializable ? BRIEFLY : {},
+            allowStale ? BRIEFLY : {},
           ),
       );
       return nowMs() + remainingMs;
     } catch (error) {
       if (hasCode(error, "LEASE_NOT_FOUND")) return nowMs();
-      if (!isSerializable) throw error;
+      if (!allowStale) throw error;
       if (this.#hasMajority) note(LEASES_LEFT_OUT);
       this.#hasMajority = false;
     }

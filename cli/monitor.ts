@@ -88,7 +88,7 @@ export function majorityText(rows: readonly Row[]): string | null {
   if (running >= majority) return null;
   const verb = running === 1 ? "is" : "are";
   return `Only ${running} of ${voters.length} nodes ${verb} running, and ${majority} are needed to read and ` +
-    "write. Start another one; until then, only reads with --serializable work";
+    "write. Start another one; until then, only reads with --allow-stale work";
 }
 
 /**

@@ -32,7 +32,7 @@ export const KEYS_FLAGS = {
 export const STATE_FLAGS = {
   at: moment("a past moment: 2026-12-25T10:15:00Z, or 10m (ago)"),
   revision: number("read the store as it was at revision N"),
-  serializable: toggle("allow stale reads; works without a majority"),
+  "allow-stale": toggle("read from one node; works without a majority"),
 };
 
 /** The flags that select what `dkv restore` loads. */

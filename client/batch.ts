@@ -105,7 +105,7 @@ export async function getMany(
   const deadline = requests.deadline(options);
   await Promise.all(groups.map(async (group) => {
     let read = options;
-    if (!options.serializable && !options.revision && group.length > 1) {
+    if (!options.allowStale && !options.revision && group.length > 1) {
       // Finds a revision at which to read all keys. Each transaction names its keys in comparisons
       // whose results don't matter: that puts it behind this client's earlier writes of the keys,
       // so that the revision includes these writes.

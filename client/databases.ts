@@ -327,7 +327,7 @@ export class Databases {
   async #awaitLeader(database: string, deadline: Deadline): Promise<void> {
     const endpoints = new Endpoints(this.#endpoints.connections, database);
     const range = toRange({ prefix: "" });
-    const all = { range, revision: 0, serializable: false };
+    const all = { range, revision: 0, allowStale: false };
     try {
       await endpoints.call(KEY_VALUE_COUNT, all, deadline.left());
     } finally {

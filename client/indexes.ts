@@ -115,7 +115,7 @@ const QUERY_OPTIONS = {
 
 const LIST_OPTIONS = {
   ...CALL_OPTIONS,
-  serializable: "boolean",
+  allowStale: "boolean",
   prefix: "bytes",
   name: "name",
 } as const satisfies OptionKinds<ListIndexesOptions>;
@@ -407,12 +407,12 @@ async function listShard(
   { endpoints }: Shard,
   options: ListIndexesOptions & { prefix: Key; hasTurn: boolean },
 ): Promise<api.IndexInfo[]> {
-  const { prefix, name, serializable = false } = options;
-  const call = { ...options, read: { serializable } };
+  const { prefix, name, allowStale = false } = options;
+  const call = { ...options, read: { allowStale } };
   const all: api.IndexInfo[] = [];
   let cursor: Uint8Array = NO_BYTES;
   do {
-    const request = { prefix, name, serializable, cursor };
+    const request = { prefix, name, allowStale, cursor };
     const page: api.ListIndexesResponse = await endpoints.call(
       INDEXES_LIST_INDEXES,
       request,

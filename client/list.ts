@@ -101,7 +101,7 @@ export async function* list(
     instead?(error: unknown): Promise<AsyncIterable<Entry>>;
   },
 ): AsyncGenerator<Entry, void, undefined> {
-  const { reverse = false, keysOnly = false, serializable = false } = options;
+  const { reverse = false, keysOnly = false, allowStale = false } = options;
   let { range, revision = 0, limit: left = Infinity } = options;
   let entriesMax = Math.min(
     Math.ceil(options.expected || Infinity),
@@ -116,7 +116,7 @@ export async function* list(
       limit,
       keysOnly,
       reverse,
-      serializable,
+      allowStale,
       hiddenUntilMs,
     });
     const fetched = await endpoints.traced(
@@ -124,9 +124,9 @@ export async function* list(
       () =>
         endpoints.retry(
           (endpoint, attempt) => fetch(endpoint, { request, ...attempt }),
-          // All calls of a serializable list go to the same node, because another node may not have
+          // All calls of a stale list go to the same node, because another node may not have
           // reached the revision of the first page.
-          { ...options, read: { serializable } },
+          { ...options, read: { allowStale } },
         ),
     ).catch(instead);
     if (!("pages" in fetched)) return yield* fetched;

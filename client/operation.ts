@@ -104,7 +104,7 @@ export interface GetOptions extends CallOptions {
    * Read the state of any single node, which may be stale; consecutive reads may even go back in
    * time. Works without a majority. Default: false, so that reads are linearizable.
    */
-  readonly serializable?: boolean;
+  readonly allowStale?: boolean;
 }
 
 /** Options of {@linkcode Client.delete}. */
@@ -135,7 +135,7 @@ export const INCREMENT = {
 export const GET_OPTIONS = {
   ...CALL_OPTIONS,
   revision: "integer",
-  serializable: "boolean",
+  allowStale: "boolean",
 } as const satisfies OptionKinds<GetOptions>;
 
 export const LISTING = { keysOnly: "boolean", reverse: "boolean" } as const;
@@ -383,7 +383,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
       type: "get",
       key: prefix.key(get.key),
       revision: get.revision ?? 0,
-      serializable: get.serializable === true,
+      allowStale: get.allowStale === true,
     }),
     targets: ({ key }) => [key],
     result: ({ entry }, prefix) => ({ entry: entry && prefix.entry(entry) }),
@@ -418,7 +418,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
       limit: list.limit ?? 0,
       keysOnly: list.keysOnly === true,
       reverse: list.reverse === true,
-      serializable: false,
+      allowStale: false,
     }),
     targets: ({ range }) => [range],
     result: ({ entries, more }, prefix) => ({
@@ -447,7 +447,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
       cursor: query.after ?? "",
       countOnly: query.countOnly === true,
       revision: query.revision ?? 0,
-      serializable: query.serializable === true,
+      allowStale: query.allowStale === true,
       hiddenUntilMs: query.hiddenUntilMs,
     }),
     targets: ({ range }) => [recordsOf(range.index)],
@@ -537,7 +537,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
 
 /** Which state a query outside of a transaction reads. @internal */
 export type QueryConsistency =
-  & Pick<GetOptions, "revision" | "serializable">
+  & Pick<GetOptions, "revision" | "allowStale">
   & Pick<QueryResult, "hiddenUntilMs">;
 
 /** The keys that an index covers. */

@@ -204,9 +204,9 @@ export class Requests {
     const options = {
       write: definition.writes,
       shardHash: this.#homeHash ?? this.shards.hashOf(targets[0]),
-      // No other call can change what an earlier revision has, and a serializable read may be stale
+      // No other call can change what an earlier revision has, and a stale read may be outdated
       // anyway.
-      targets: operation.revision || operation.serializable ? [] : targets,
+      targets: operation.revision || operation.allowStale ? [] : targets,
       convert: this.#convert,
       timeoutMs: operation.timeoutMs,
       signal: operation.signal,
@@ -260,7 +260,7 @@ export class Requests {
     let left = query.limit ?? Infinity;
     for (let rest = query; left > 0; expected = Infinity) {
       const limit = toInteger(Math.max(1, Math.min(left, expected)));
-      const page = await (query.serializable
+      const page = await (query.stale
         ? this.#queryCurrentNode({ ...rest, limit })
         : this.query({ ...rest, limit }));
       yield page;
@@ -274,7 +274,7 @@ export class Requests {
   }
 
   /**
-   * Reads a page of a serializable query. The pipeline would send each page to another node, which
+   * Reads a page of a stale query. The pipeline would send each page to another node, which
    * may not have reached the revision of the first page.
    */
   async #queryCurrentNode(
@@ -283,7 +283,7 @@ export class Requests {
     const request = definitionOf(query).request(query, this.prefix);
     const owner = this.ownerOfIndex(request.range.index);
     const { timeoutMs, signal } = query;
-    const call = { timeoutMs, signal, read: { serializable: true } };
+    const call = { timeoutMs, signal, read: { allowStale: true } };
     const response = await owner.call(INDEXES_QUERY, request, call);
     return this.#convertQuery({ type: "query", ...response });
   }
@@ -329,7 +329,7 @@ export class Requests {
    * reads.
    */
   async pin(options: ScanOptions): Promise<GetOptions> {
-    if (options.revision || options.serializable) return {};
+    if (options.revision || options.allowStale) return {};
     const keys = listedKeys(options);
     const then = [{ type: "list", ...keys, limit: 1, keysOnly: true }] as const;
     const request = { then, isSnapshot: true };
@@ -435,10 +435,10 @@ export class Requests {
   }
 
   async count(options: ScanOptions): Promise<number> {
-    const { revision = 0, serializable = false } = options;
+    const { revision = 0, allowStale = false } = options;
     const range = this.prefix.range(listedKeys(options));
-    const request = { range, revision, serializable };
-    const read = { serializable };
+    const request = { range, revision, allowStale };
+    const read = { allowStale };
     const responses = await this.across(
       range,
       options,

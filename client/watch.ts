@@ -663,7 +663,7 @@ export class ShardWatch {
     const { signal } = this;
     let failures = 0;
     while (!signal.aborted) {
-      const endpoint = this.#endpoints.nextReader({ serializable: true }) ??
+      const endpoint = this.#endpoints.nextReader({ allowStale: true }) ??
         await this.#endpoints.find();
       if (signal.aborted) return;
       const before = this.#next;

@@ -193,7 +193,7 @@ export class AdminService {
 
   /**
    * Waits at the gate of `default`, and then throws unless the caller may do this. With
-   * `serializable`, a caller whose permission is already known needs no majority.
+   * `allowStale`, a caller whose permission is already known needs no majority.
    */
   async admit(access: Footprint, options: WaitingReader): Promise<void> {
     await waitAt(this.#gate, access, options);
@@ -284,7 +284,7 @@ export class AdminService {
   authorize(action: string, options: CallOptions): Promise<void> {
     return this.admit({ type: "administer", action }, {
       ...options,
-      serializable: true,
+      allowStale: true,
     });
   }
 
@@ -322,7 +322,7 @@ export class AdminService {
   async #write(request: Request, options: CallOptions): Promise<void> {
     const timeoutMs = this.admission.timeoutOf(options);
     const footprint = commandOf(request).footprint(request);
-    await this.admit(footprint, { ...options, serializable: true });
+    await this.admit(footprint, { ...options, allowStale: true });
     const { promise, resolve } = Promise.withResolvers<Result | Error>();
     this.#group.requests.propose(request, {
       ...options,

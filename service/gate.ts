@@ -50,7 +50,7 @@ export function gateOf(
 }
 
 /**
- * Makes the gate's `isBehindSplit`. Every serializable read calls it, so it works out the shard's
+ * Makes the gate's `isBehindSplit`. Every stale read calls it, so it works out the shard's
  * range only when the catalogue has replaced the record of the database.
  */
 function splitCheckOf(

@@ -383,7 +383,7 @@ export class KeyValueService {
 
   /**
    * Like {@linkcode write}, with a response of any size. The result that `layout` gets may have
-   * `deferred` reads. `serializable` counts only for a transaction that only reads.
+   * `deferred` reads. `allowStale` counts only for a transaction that only reads.
    */
   async execute(
     request: Request & { type: "transact" | "delete" },

@@ -92,7 +92,7 @@ export function enterRequest(
   { value, ifFree = false }: EnterOptions,
 ): TransactRequest {
   const { start, end } = rangeWith(prefix);
-  const get = { type: "get", key, revision: 0, serializable: false } as const;
+  const get = { type: "get", key, revision: 0, allowStale: false } as const;
   return {
     type: "transact",
     compares: [ifFree ? { ...createdAt(start, 0), end } : createdAt(key, 0)],

@@ -173,10 +173,10 @@ export class ReadService {
     options: CallOptions,
   ): Promise<ResultOf<"query">> {
     checkQuery(request);
-    const { serializable, revision } = request;
+    const { allowStale, revision } = request;
     const arrivedMs = performance.now();
     const access = recordsAccess(request.range.index);
-    await waitAt(this.#gate, access, { ...options, serializable, revision });
+    await waitAt(this.#gate, access, { ...options, allowStale, revision });
     const views = this.#openForQuery(request, options.caller);
     return await this.#queryInSteps(request, views, { ...options, arrivedMs });
   }
@@ -205,8 +205,8 @@ export class ReadService {
   }
 
   #openForQuery(request: QueryRequest, caller: Caller): Views {
-    const { range, revision, serializable, hiddenUntilMs } = request;
-    const reader = { caller, revision, serializable, hiddenUntilMs };
+    const { range, revision, allowStale, hiddenUntilMs } = request;
+    const reader = { caller, revision, allowStale, hiddenUntilMs };
     return this.#gate.open(recordsAccess(range.index), reader);
   }
 
@@ -360,14 +360,14 @@ export class ReadService {
     options: ResponseOptions<ReadPoint>,
   ): Promise<Encoded> {
     operations.forEach(checkRangeOperation);
-    const { reader, timeoutMs, caller, serializable } = options;
+    const { reader, timeoutMs, caller, allowStale } = options;
     const access = all(
       { type: "look" },
       ...operations.map(({ range }): Access => ({ type: "read", range })),
     );
     const end = this.#sample("range", access);
     const revision = operations[0]?.revision;
-    const read = { caller, timeoutMs, serializable, revision };
+    const read = { caller, timeoutMs, allowStale, revision };
     await waitAt(this.#gate, access, read);
     const views = this.#gate.open(access, read);
     const ranges = views.keys.newReader();

@@ -104,9 +104,9 @@ export class ReplicaMaintenance {
   async #transfer(nodeId: string, options: CallOptions): Promise<string> {
     const action = "transfer the leadership";
     const access = { type: "administer", action } as const;
-    // Serializable: without a majority, the error should be about the transfer, not about a read.
+    // Stale: without a majority, the error should be about the transfer, not about a read.
     const { gate, admission } = this.#options;
-    await waitAt(gate, access, { ...options, serializable: true });
+    await waitAt(gate, access, { ...options, allowStale: true });
     admission.check(access, options.caller);
     const { configuration, term: before } = this.#group.core;
     const target = nodeId === ""

@@ -157,16 +157,16 @@ export function refuseWriteId(
 }
 
 /**
- * Refuses `revision` and `serializable` on a read inside a transaction. Such a read always sees the
+ * Refuses `revision` and `allowStale` on a read inside a transaction. Such a read always sees the
  * state of its transaction, so the options would be silently ignored.
  */
 export function refuseReadOptions(
-  { revision, serializable }: { revision: number; serializable: boolean },
+  { revision, allowStale }: { revision: number; allowStale: boolean },
 ): void {
-  if (revision === 0 && !serializable) return;
+  if (revision === 0 && !allowStale) return;
   throw new DkvError(
     "MALFORMED",
-    "A read inside a transaction must not set revision or serializable",
+    "A read inside a transaction must not set revision or allowStale",
   );
 }
 

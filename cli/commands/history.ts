@@ -391,7 +391,7 @@ async function keyInOneShard(
 }
 
 /**
- * Converts `--at`, `--revision` and `--serializable` to the options of a read of `target`. With
+ * Converts `--at`, `--revision` and `--allow-stale` to the options of a read of `target`. With
  * `--at`, it asks the shard that has the keys, because a time corresponds to a different revision
  * in each shard.
  */
@@ -399,8 +399,8 @@ export async function stateOf(
   cli: Invocation<typeof STATE_FLAGS>,
   { client, target }: { client: Client; target: Target },
 ) {
-  const { at, revision, serializable } = cli.flags;
-  if (at === undefined) return defined({ revision, serializable });
+  const { at, revision, "allow-stale": allowStale } = cli.flags;
+  if (at === undefined) return defined({ revision, allowStale });
   if (revision !== undefined) {
     throw new UsageError("--at and --revision exclude each other");
   }
@@ -410,7 +410,7 @@ export async function stateOf(
     client,
     key,
   });
-  return defined({ revision: located, serializable });
+  return defined({ revision: located, allowStale });
 }
 
 async function locate(client: Client, timeMs: number): Promise<number> {

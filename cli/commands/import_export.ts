@@ -67,17 +67,18 @@ export const exporting = command({
     file: text("FILE", "file to write; - is standard output"),
     ...KEYS_FLAGS,
     revision: STATE_FLAGS.revision,
-    serializable: STATE_FLAGS.serializable,
+    "allow-stale": STATE_FLAGS["allow-stale"],
     ...EXPORT_FLAGS,
   },
   async run(cli) {
-    const { out, flags: { file: path, revision, serializable } } = cli;
+    const { out, flags: { file: path, revision, "allow-stale": allowStale } } =
+      cli;
     const keys = listedKeys(cli);
     const range = toRange(keys);
     await using client = await connect(cli, PATIENT);
     const stores = await mapShards(cli, async (shard) => {
       const status = await shard.status();
-      if (serializable) return status;
+      if (allowStale) return status;
       // Take the revision from an empty transaction. The node that has sent the status may be
       // behind, or have no replica.
       return { ...status, revision: (await shard.transact({})).revision };
@@ -93,7 +94,7 @@ export const exporting = command({
     );
     let records = 0;
     await writeTo(path, out, async (target) => {
-      const listed = { ...keys, ...defined({ revision, serializable }) };
+      const listed = { ...keys, ...defined({ revision, allowStale }) };
       const checksum = new ExportChecksum();
       const write = (line: string) => {
         checksum.add(line);

@@ -93,7 +93,7 @@ const FLAGS = {
   count: toggle("query: print only the number of results"),
   "keys-only": toggle("query: omit values"),
   revision: number("query: read the index as it was at revision N"),
-  serializable: STATE_FLAGS.serializable,
+  "allow-stale": STATE_FLAGS["allow-stale"],
   ...DATABASE_FLAGS,
 };
 
@@ -208,10 +208,10 @@ function valueOf(word: string, flag: string): FieldValue {
 }
 
 async function list(cli: Cli) {
-  const { serializable } = cli.flags;
+  const { "allow-stale": allowStale } = cli.flags;
   const prefix = prefixOf(cli.flags);
   await using client = await connect(cli);
-  const indexes = await client.indexes.list({ prefix, serializable });
+  const indexes = await client.indexes.list({ prefix, allowStale });
   if (indexes.length === 0) return notFound("There are no indexes");
   if (cli.isJson) {
     for (const info of indexes) await cli.print(jsonOf(info), "");
@@ -247,7 +247,7 @@ function fieldsText(
 }
 
 async function create(cli: Cli, name: string) {
-  cli.refuse(["serializable"], "requires list or query");
+  cli.refuse(["allow-stale"], "requires list or query");
   const definition = indexOf(cli, name);
   await using client = await connect(cli);
   let info = await client.indexes.create(definition, { wait: false });
@@ -290,9 +290,9 @@ async function followBuild(
 }
 
 async function query(cli: Cli, name: string) {
-  const { reverse, limit, revision, serializable } = cli.flags;
+  const { reverse, limit, revision, "allow-stale": allowStale } = cli.flags;
   const definition = indexOf(cli, name);
-  const filter = { ...filterOf(cli), ...defined({ revision, serializable }) };
+  const filter = { ...filterOf(cli), ...defined({ revision, allowStale }) };
   if (cli.flags.count) {
     cli.refuse(["limit", "reverse", "keys-only"], "has no effect on --count");
   }
@@ -309,7 +309,7 @@ async function query(cli: Cli, name: string) {
 }
 
 async function del(cli: Cli, name: string) {
-  cli.refuse(["serializable"], "requires list or query");
+  cli.refuse(["allow-stale"], "requires list or query");
   if (cli.flags.all) cli.refuse(FILTER_FLAGS, "can't be combined with --all");
   else if (!FILTER_FLAGS.some((flag) => cli.given.has(flag))) {
     throw new UsageError(
@@ -325,7 +325,7 @@ async function del(cli: Cli, name: string) {
 }
 
 async function drop(cli: Cli, name: string) {
-  cli.refuse(["serializable"], "requires list or query");
+  cli.refuse(["allow-stale"], "requires list or query");
   const definition = indexOf(cli, name);
   await using client = await connect(cli);
   await client.indexes.drop(definition);

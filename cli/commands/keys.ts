@@ -271,7 +271,7 @@ function keysText(count: number): string {
 /** Mentions `--prefix` if a key doesn't exist, but looks like the prefix of other keys. */
 async function suggestPrefix(client: Client, key: Key): Promise<void> {
   if (typeof key !== "string") return;
-  const options = { prefix: key, limit: 1, keysOnly: true, serializable: true };
+  const options = { prefix: key, limit: 1, keysOnly: true, allowStale: true };
   const page = await client.page(options).catch((error) => {
     // The hint isn't worth failing the command.
     if (!(error instanceof DkvError)) throw error;
@@ -394,14 +394,14 @@ export const browse = command({
   examples: ["dkv browse", "dkv browse --search eet"],
   flags: {
     search: text("TEXT", "print the keys at any depth that contain TEXT"),
-    serializable: STATE_FLAGS.serializable,
+    "allow-stale": STATE_FLAGS["allow-stale"],
     ...DATABASE_FLAGS,
   },
   async run(cli) {
     const query = {
       prefix: prefixOf(cli),
       search: Buffer.from(cli.flags.search ?? ""),
-      serializable: cli.flags.serializable,
+      allowStale: cli.flags["allow-stale"],
     };
     let count = 0;
     // Keys are assigned to shards by their part up to the first `/`. So a folder without a `/`,

@@ -79,7 +79,7 @@ export async function crash(cluster: DemoCluster): Promise<void> {
   }
   await checkWatch(watch, load.writes);
   await restart(cluster, killed.id);
-  const local = killed.client.list({ prefix, serializable: true });
+  const local = killed.client.list({ prefix, allowStale: true });
   const claim = `${killed.id} has all acknowledged writes too`;
   verify(await hasAll(load.writes, local), claim, "some are missing");
 }

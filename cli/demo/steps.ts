@@ -76,10 +76,10 @@ export async function deleteAndRead(cluster: DemoCluster): Promise<MadeChange> {
   const key = `${cluster.prefix}planet/${DELETED}`;
   printStep(`Delete planet/${DELETED} through ${id}`);
   const { revision, deleted } = await client.delete(key);
-  const read = (options: { serializable?: true; revision?: number }) =>
+  const read = (options: { allowStale?: true; revision?: number }) =>
     cluster.onAll(async (client) => (await client.get(key, options))?.text());
   const now = await read({});
-  const local = await read({ serializable: true });
+  const local = await read({ allowStale: true });
   const before = await read({ revision: revision - 1 });
   const then = `at revision ${revision - 1}`;
   printTable(["READ", ...cluster.nodes.map(({ id }) => id)], [

@@ -269,7 +269,7 @@ export class Mirror implements Disposable {
       // for it while holding the turn of the key (`turns.ts`), so waiting for that turn would be a
       // deadlock.
       const entry = await shards.at(shardHash).pipeline.submit(
-        { type: "get", key, revision: 0, serializable: false },
+        { type: "get", key, revision: 0, allowStale: false },
         {
           write: false,
           shardHash,

@@ -112,7 +112,7 @@ export interface RetryOptions extends CallOptions {
   /** True if the call changes something, so that a lost response leaves its outcome unknown. */
   readonly write?: boolean;
   /** Set it for a read. A read may go to any serving node, and not only to the current node. */
-  readonly read?: { readonly serializable: boolean } | undefined;
+  readonly read?: { readonly allowStale: boolean } | undefined;
   /** Replaces the timeout of the first attempt, for calls that are expensive to repeat. */
   readonly firstAttemptMs?: number | undefined;
   /** True for a step of a write that has its turn (`turns.ts`). A closing client still sends it. */
@@ -318,11 +318,11 @@ export class Endpoints {
    * other node.
    *
    * For a linearizable read, a follower has to ask the leader, so a far follower would only add a
-   * detour: the follower must be near the client. A serializable read needs no other node, so any
+   * detour: the follower must be near the client. A stale read needs no other node, so any
    * node will do that is about as near as the nearest node.
    */
-  nextReader({ serializable = false } = {}): Endpoint | null {
-    const limitMs = NEAR_MS + (serializable ? this.#nearestMs : 0);
+  nextReader({ allowStale = false } = {}): Endpoint | null {
+    const limitMs = NEAR_MS + (allowStale ? this.#nearestMs : 0);
     for (let tries = 0; tries < this.all.length; tries++) {
       this.#readerAt = (this.#readerAt + 1) % this.all.length;
       const endpoint = this.all[this.#readerAt] as Endpoint;
@@ -369,11 +369,11 @@ export class Endpoints {
 
   /**
    * The node for a read outside of the pipeline, such as a list or a count; null for the current
-   * node. A serializable read stays at the current node, unless another node is much nearer.
+   * node. A stale read stays at the current node, unless another node is much nearer.
    */
-  #readerOf(read: { serializable: boolean }): Endpoint | null {
+  #readerOf(read: { allowStale: boolean }): Endpoint | null {
     const currentMs = this.#current?.connection.roundTripMs ?? 0;
-    const stays = read.serializable && currentMs <= this.#nearestMs + NEAR_MS;
+    const stays = read.allowStale && currentMs <= this.#nearestMs + NEAR_MS;
     return stays ? null : this.nextReader(read);
   }
 

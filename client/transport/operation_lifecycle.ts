@@ -132,8 +132,8 @@ export class OperationLifecycle {
         reject,
       });
       pending.isGet = operation.type === "get" || operation.type === "query";
-      pending.isSerializable = "serializable" in operation &&
-        operation.serializable;
+      pending.allowStale = "allowStale" in operation &&
+        operation.allowStale;
       this.#add(pending);
     });
   }

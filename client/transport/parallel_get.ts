@@ -23,7 +23,7 @@ import type * as api from "../../proto/generated/kvstore_client.ts";
 export interface Get {
   /** True for a get, and for the query of an index, which gets records by their fields. */
   readonly isGet: boolean;
-  readonly isSerializable: boolean;
+  readonly allowStale: boolean;
   /** How often the operation was sent. */
   readonly attempts: number;
   readonly settled: boolean;
@@ -35,8 +35,8 @@ export interface Get {
  */
 export function isLoneGet(batch: readonly Get[], inFlight: number): boolean {
   if (batch.length !== 1 || inFlight > 0) return false;
-  const { isGet, isSerializable, attempts } = batch[0]!;
-  return isGet && !isSerializable && attempts === 0;
+  const { isGet, allowStale, attempts } = batch[0]!;
+  return isGet && !allowStale && attempts === 0;
 }
 
 /** Collects the responses of the leader and the witness, which arrive in any order. */

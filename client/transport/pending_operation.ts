@@ -100,7 +100,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   parked: PendingOperation[] | null = null;
   isInFlight = false;
   isGet = false;
-  isSerializable = false;
+  allowStale = false;
   readonly timeoutMs: number;
   /** Turns the node's response into the caller's result. */
   readonly convert: (response: unknown) => unknown;
@@ -189,7 +189,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
       timeoutMs: Math.min(this.timeoutMs, this.deadlineMs - performance.now()),
     });
     copy.isGet = this.isGet;
-    copy.isSerializable = this.isSerializable;
+    copy.allowStale = this.allowStale;
     return copy;
   }
 

@@ -376,8 +376,8 @@ export class Pipeline {
    * Sends reads to the next follower, or a lone get to the leader with that follower as witness.
    */
   #sendReads(batch: readonly PendingOperation[], leader: Endpoint): void {
-    const serializable = batch.every(({ isSerializable }) => isSerializable);
-    const reader = this.#endpoints.nextReader({ serializable }) ?? leader;
+    const allowStale = batch.every(({ allowStale }) => allowStale);
+    const reader = this.#endpoints.nextReader({ allowStale }) ?? leader;
     const isParallel = isLoneGet(batch, this.#inFlight) &&
       this.#parallelGet?.operation.settled !== false &&
       this.#endpoints.prefersParallel(reader);
@@ -468,7 +468,7 @@ export class Pipeline {
       return this.#lose(stream, error);
     }
     // Leave a node that has asked for a new connection. No error would do that: even a node that is
-    // cut off from its cluster answers serializable reads. But stay while writes are unsettled,
+    // cut off from its cluster answers stale reads. But stay while writes are unsettled,
     // because later writes on a new stream could overtake them.
     if (
       stream.call.isGoingAway && this.#session.unsettled.size === 0 &&

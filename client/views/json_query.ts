@@ -64,7 +64,7 @@ const BOUNDS = { start: "any", end: "any" } as const;
 export function queryOf(index: Declaration, options: UncheckedQuery): Query {
   const { anyOf, range, startsWith, reverse, cursor, timeoutMs, signal } =
     options;
-  const { revision = 0, serializable = false } = options;
+  const { revision = 0, allowStale = false } = options;
   const refuse = (text: string) =>
     new TypeError(`A query of the index ${describe(index.name)} ${text}`);
   checkDefined(options);
@@ -96,7 +96,7 @@ export function queryOf(index: Declaration, options: UncheckedQuery): Query {
     reverse,
     after: cursor ? positionOf(cursor) : undefined,
     revision,
-    serializable,
+    allowStale,
     timeoutMs,
     signal,
   };

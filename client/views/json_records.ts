@@ -108,7 +108,7 @@ export interface JsonIndex<
    * transaction, each record is one of its writes; await the call before you use these records.
    */
   delete(
-    options: IndexRange<Values> & Omit<Read, "revision" | "serializable">,
+    options: IndexRange<Values> & Omit<Read, "revision" | "allowStale">,
   ): Promise<QueryDeleteResult>;
 }
 

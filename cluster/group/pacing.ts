@@ -20,7 +20,7 @@
  * heartbeat, and the follower that answers then takes its place. Nothing waits while a follower has
  * clients that need it, and the core limits how many entries wait (`WITHHELD_ENTRIES_MAX`).
  *
- * The price is that the serializable reads of followers are up to one heartbeat older.
+ * The price is that the stale reads of followers are up to one heartbeat older.
  *
  * @module
  */

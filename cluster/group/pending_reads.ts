@@ -18,7 +18,7 @@ import type { Index } from "../../replicate/message.ts";
 
 const NOT_CONFIRMED =
   "The read was not confirmed before its deadline: this node cannot reach a leader. " +
-  "Serializable reads work without one";
+  "Stale reads work without one";
 const NOT_APPLIED =
   "The leader has confirmed the read, but this node didn't apply the earlier writes before the " +
   "deadline: it is catching up, or busy with a large delete. Retry with a longer timeout";

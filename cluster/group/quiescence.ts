@@ -109,7 +109,7 @@ export class Quiescence {
   }
 
   /**
-   * Call before a use that leaves the group quiescent, but needs its clocks, such as a serializable
+   * Call before a use that leaves the group quiescent, but needs its clocks, such as a stale
    * read.
    */
   noteUse(): void {

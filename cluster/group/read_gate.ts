@@ -9,7 +9,7 @@
  *    their rows until they are closed.
  *
  * No read sees a key after its TTL. A linearizable read waits until the log has deleted the key, so
- * the key can't come back for a later read. A serializable read must work without a majority, so
+ * the key can't come back for a later read. A stale read must work without a majority, so
  * the gate hides the key instead.
  *
  * @module
@@ -83,7 +83,7 @@ export interface ReadGateOptions {
 /** How current the result of a read must be. By default, the read is linearizable. */
 export interface Consistency {
   /** Read what this node has applied, which may be stale, and needs no majority. */
-  readonly serializable?: boolean | undefined;
+  readonly allowStale?: boolean | undefined;
   /**
    * Wait for the deletion of all expired keys, not only of the keys that the read names. The client
    * sets it if it will read other keys at the same revision.
@@ -128,7 +128,7 @@ export function keyAccess(key: Key): KeyAccess {
 export interface BatchedRead {
   /** The key of a get, or all records of an index. */
   readonly target: Key | KeyRange;
-  readonly request: Pick<Consistency, "serializable" | "revision">;
+  readonly request: Pick<Consistency, "allowStale" | "revision">;
   readonly timeoutMs: number | null;
 }
 
@@ -155,7 +155,7 @@ export class ReadGate {
     if (!this.#admission.isAllowed(access, reader.caller)) {
       return this.#waitForPermission(access, reader, done);
     }
-    if (reader.serializable) return this.#waitIfUnfit(access, reader, done);
+    if (reader.allowStale) return this.#waitIfUnfit(access, reader, done);
     const targets = reader.isSnapshot ? undefined : targetsOf(access);
     this.#catchUp(targets, reader, done);
   }
@@ -173,16 +173,16 @@ export class ReadGate {
     const byTimeout = new Map<number | null, Read[]>();
     for (const batched of reads) {
       const { timeoutMs, target } = batched;
-      const { serializable, revision } = batched.request;
+      const { allowStale, revision } = batched.request;
       const access = readAccess(target);
-      const mayBeUnfit = serializable &&
+      const mayBeUnfit = allowStale &&
         (!this.#replica.isFilled || this.#options.isBehindSplit() ||
           this.#lacksRevision(revision) ||
           typeof target !== "string" && this.#replica.clock.hasExpired());
       if (mayBeUnfit || !this.#admission.isAllowed(access, caller)) {
-        const reader = { caller, timeoutMs, serializable, revision };
+        const reader = { caller, timeoutMs, allowStale, revision };
         this.wait(access, reader, (error) => done([batched], error));
-      } else if (serializable) ready.push(batched);
+      } else if (allowStale) ready.push(batched);
       else {
         const others = byTimeout.get(timeoutMs);
         if (others === undefined) byTimeout.set(timeoutMs, [batched]);
@@ -239,7 +239,7 @@ export class ReadGate {
   }
 
   /**
-   * A serializable read waits in only four cases. A new replica would report that the database is
+   * A stale read waits in only four cases. A new replica would report that the database is
    * empty. A replica that has missed a split would show keys that the new shard shows, too. A
    * follower would refuse the revision of a write that the leader has just acknowledged. And if
    * more keys have expired than the gate can hide, a leader can delete them.
@@ -385,12 +385,12 @@ export class ReadGate {
 
   /** The expired keys that a read could meet in the store; null if there are none. */
   #expiredFor(access: Footprint, reader: Reader): Expired | "tooMany" | null {
-    const { serializable, revision, hiddenUntilMs } = reader;
+    const { allowStale, revision, hiddenUntilMs } = reader;
     if (revision) {
       return hiddenUntilMs ? { untilMs: hiddenUntilMs, keys: null } : null;
     }
     const replica = this.#replica;
-    if (!serializable || !replica.clock.hasExpired()) return null;
+    if (!allowStale || !replica.clock.hasExpired()) return null;
     const untilMs = Math.floor(replica.clock.wallMs);
     const targets = targetsOf(access);
     if (targets?.every((target) => typeof target === "string")) {

@@ -607,7 +607,7 @@ export interface GetRequest {
   /** The revision to read; 0 for the current one. */
   readonly revision?: number | undefined;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable?: boolean | undefined;
+  readonly allowStale?: boolean | undefined;
 }
 
 export function writeGetRequest(writer: pb.Writer, message: GetRequest): void {
@@ -617,8 +617,8 @@ export function writeGetRequest(writer: pb.Writer, message: GetRequest): void {
   if (message.revision !== undefined) {
     writer.int64(2, message.revision);
   }
-  if (message.serializable !== undefined) {
-    writer.boolean(3, message.serializable);
+  if (message.allowStale !== undefined) {
+    writer.boolean(3, message.allowStale);
   }
 }
 
@@ -734,7 +734,7 @@ export interface ListRequest {
   /** Return entries in descending key order. */
   readonly reverse?: boolean | undefined;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable?: boolean | undefined;
+  readonly allowStale?: boolean | undefined;
   /**
    * For a call that continues a list at its `revision`: the `hidden_until_ms` of the list's pages.
    */
@@ -759,8 +759,8 @@ export function writeListRequest(writer: pb.Writer, message: ListRequest): void 
   if (message.reverse !== undefined) {
     writer.boolean(5, message.reverse);
   }
-  if (message.serializable !== undefined) {
-    writer.boolean(6, message.serializable);
+  if (message.allowStale !== undefined) {
+    writer.boolean(6, message.allowStale);
   }
   if (message.hiddenUntilMs !== undefined) {
     writer.int64(7, message.hiddenUntilMs);
@@ -776,8 +776,8 @@ export interface ListResponse {
   /** Only on the last page: true if keys were left out because of `limit`. */
   readonly more: boolean;
   /**
-   * Set if a serializable list leaves out keys that `revision` still has, because their TTL had
-   * ended by this Unix time. A call that continues the list must pass it on, or it returns them.
+   * Set if a stale list leaves out keys that `revision` still has, because their TTL had ended by
+   * this Unix time. A call that continues the list must pass it on, or it returns them.
    */
   readonly hiddenUntilMs?: number | undefined;
 }
@@ -826,7 +826,7 @@ export interface CountRequest {
   /** The revision to read; 0 for the current one. */
   readonly revision?: number | undefined;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable?: boolean | undefined;
+  readonly allowStale?: boolean | undefined;
 }
 
 export function writeCountRequest(writer: pb.Writer, message: CountRequest): void {
@@ -838,8 +838,8 @@ export function writeCountRequest(writer: pb.Writer, message: CountRequest): voi
   if (message.revision !== undefined) {
     writer.int64(2, message.revision);
   }
-  if (message.serializable !== undefined) {
-    writer.boolean(3, message.serializable);
+  if (message.allowStale !== undefined) {
+    writer.boolean(3, message.allowStale);
   }
 }
 
@@ -2371,7 +2371,7 @@ export interface BrowseRequest {
    */
   readonly search?: string | undefined;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable?: boolean | undefined;
+  readonly allowStale?: boolean | undefined;
 }
 
 export function writeBrowseRequest(writer: pb.Writer, message: BrowseRequest): void {
@@ -2384,8 +2384,8 @@ export function writeBrowseRequest(writer: pb.Writer, message: BrowseRequest): v
   if (message.search !== undefined) {
     writer.latin1(3, message.search);
   }
-  if (message.serializable !== undefined) {
-    writer.boolean(4, message.serializable);
+  if (message.allowStale !== undefined) {
+    writer.boolean(4, message.allowStale);
   }
 }
 
@@ -2987,7 +2987,7 @@ export interface QueryRequest {
   /** The revision to read; 0 for the current one. */
   readonly revision?: number | undefined;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable?: boolean | undefined;
+  readonly allowStale?: boolean | undefined;
   /** Return no records, but the number of records after `cursor`, regardless of `limit`. */
   readonly countOnly?: boolean | undefined;
   /**
@@ -3014,8 +3014,8 @@ export function writeQueryRequest(writer: pb.Writer, message: QueryRequest): voi
   if (message.revision !== undefined) {
     writer.int64(5, message.revision);
   }
-  if (message.serializable !== undefined) {
-    writer.boolean(6, message.serializable);
+  if (message.allowStale !== undefined) {
+    writer.boolean(6, message.allowStale);
   }
   if (message.countOnly !== undefined) {
     writer.boolean(7, message.countOnly);
@@ -3149,7 +3149,7 @@ export interface ListIndexesRequest {
   /** The `cursor` of the previous page; empty for the first page. */
   readonly cursor?: string | undefined;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable?: boolean | undefined;
+  readonly allowStale?: boolean | undefined;
 }
 
 export function writeListIndexesRequest(writer: pb.Writer, message: ListIndexesRequest): void {
@@ -3162,8 +3162,8 @@ export function writeListIndexesRequest(writer: pb.Writer, message: ListIndexesR
   if (message.cursor !== undefined) {
     writer.latin1(3, message.cursor);
   }
-  if (message.serializable !== undefined) {
-    writer.boolean(4, message.serializable);
+  if (message.allowStale !== undefined) {
+    writer.boolean(4, message.allowStale);
   }
 }
 

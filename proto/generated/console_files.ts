@@ -72,8 +72,8 @@ import client_operation_ts from "../../client/operation.ts" with { type: "text" 
 import client_owner_ts from "../../client/owner.ts" with { type: "text" };
 import client_prefix_ts from "../../client/prefix.ts" with { type: "text" };
 import client_query_delete_ts from "../../client/query_delete.ts" with { type: "text" };
-import client_queues_queue_limits_ts from "../../client/queue_limits.ts" with { type: "text" };
-import client_queues_queue_message_ts from "../../client/queue_message.ts" with { type: "text" };
+import client_queue_limits_ts from "../../client/queue_limits.ts" with { type: "text" };
+import client_queue_message_ts from "../../client/queue_message.ts" with { type: "text" };
 import client_requests_ts from "../../client/requests.ts" with { type: "text" };
 import client_required_indexes_ts from "../../client/required_indexes.ts" with { type: "text" };
 import client_rerouting_ts from "../../client/rerouting.ts" with { type: "text" };
@@ -203,8 +203,8 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/owner.ts": client_owner_ts,
   "client/prefix.ts": client_prefix_ts,
   "client/query_delete.ts": client_query_delete_ts,
-  "client/queue_limits.ts": client_queues_queue_limits_ts,
-  "client/queue_message.ts": client_queues_queue_message_ts,
+  "client/queue_limits.ts": client_queue_limits_ts,
+  "client/queue_message.ts": client_queue_message_ts,
   "client/requests.ts": client_requests_ts,
   "client/required_indexes.ts": client_required_indexes_ts,
   "client/rerouting.ts": client_rerouting_ts,

@@ -1351,13 +1351,13 @@ export interface GetRequest {
   /** The revision to read; 0 for the current one. */
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable: boolean;
+  readonly allowStale: boolean;
 }
 
 export function readGetRequest(reader: pb.Reader): GetRequest {
   let $key: GetRequest["key"] = "";
   let $revision: GetRequest["revision"] = 0;
-  let $serializable: GetRequest["serializable"] = false;
+  let $allowStale: GetRequest["allowStale"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1369,13 +1369,13 @@ export function readGetRequest(reader: pb.Reader): GetRequest {
         break;
       }
       case 24: {
-        $serializable = reader.bool();
+        $allowStale = reader.bool();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { key: $key, revision: $revision, serializable: $serializable };
+  return { key: $key, revision: $revision, allowStale: $allowStale };
 }
 
 export function writeGetRequest(writer: pb.Writer, message: GetRequest): void {
@@ -1385,8 +1385,8 @@ export function writeGetRequest(writer: pb.Writer, message: GetRequest): void {
   if (message.revision !== 0) {
     writer.int64(2, message.revision);
   }
-  if (message.serializable !== false) {
-    writer.boolean(3, message.serializable);
+  if (message.allowStale !== false) {
+    writer.boolean(3, message.allowStale);
   }
 }
 
@@ -1569,7 +1569,7 @@ export interface ListRequest {
   /** Return entries in descending key order. */
   readonly reverse: boolean;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable: boolean;
+  readonly allowStale: boolean;
   /**
    * For a call that continues a list at its `revision`: the `hidden_until_ms` of the list's pages.
    */
@@ -1582,7 +1582,7 @@ export function readListRequest(reader: pb.Reader): ListRequest {
   let $limit: ListRequest["limit"] = 0;
   let $keysOnly: ListRequest["keysOnly"] = false;
   let $reverse: ListRequest["reverse"] = false;
-  let $serializable: ListRequest["serializable"] = false;
+  let $allowStale: ListRequest["allowStale"] = false;
   let $hiddenUntilMs: ListRequest["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -1609,7 +1609,7 @@ export function readListRequest(reader: pb.Reader): ListRequest {
         break;
       }
       case 48: {
-        $serializable = reader.bool();
+        $allowStale = reader.bool();
         break;
       }
       case 56: {
@@ -1620,7 +1620,7 @@ export function readListRequest(reader: pb.Reader): ListRequest {
     }
   }
   $range ??= reader.absent(readRange);
-  return { range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, serializable: $serializable, hiddenUntilMs: $hiddenUntilMs };
+  return { range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, allowStale: $allowStale, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export function writeListRequest(writer: pb.Writer, message: ListRequest): void {
@@ -1641,8 +1641,8 @@ export function writeListRequest(writer: pb.Writer, message: ListRequest): void 
   if (message.reverse !== false) {
     writer.boolean(5, message.reverse);
   }
-  if (message.serializable !== false) {
-    writer.boolean(6, message.serializable);
+  if (message.allowStale !== false) {
+    writer.boolean(6, message.allowStale);
   }
   if (message.hiddenUntilMs !== undefined) {
     writer.int64(7, message.hiddenUntilMs);
@@ -1658,8 +1658,8 @@ export interface ListResponse {
   /** Only on the last page: true if keys were left out because of `limit`. */
   readonly more: boolean;
   /**
-   * Set if a serializable list leaves out keys that `revision` still has, because their TTL had
-   * ended by this Unix time. A call that continues the list must pass it on, or it returns them.
+   * Set if a stale list leaves out keys that `revision` still has, because their TTL had ended by
+   * this Unix time. A call that continues the list must pass it on, or it returns them.
    */
   readonly hiddenUntilMs?: number | undefined;
 }
@@ -1730,13 +1730,13 @@ export interface CountRequest {
   /** The revision to read; 0 for the current one. */
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable: boolean;
+  readonly allowStale: boolean;
 }
 
 export function readCountRequest(reader: pb.Reader): CountRequest {
   let $range: CountRequest["range"] | null = null;
   let $revision: CountRequest["revision"] = 0;
-  let $serializable: CountRequest["serializable"] = false;
+  let $allowStale: CountRequest["allowStale"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1750,14 +1750,14 @@ export function readCountRequest(reader: pb.Reader): CountRequest {
         break;
       }
       case 24: {
-        $serializable = reader.bool();
+        $allowStale = reader.bool();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
   $range ??= reader.absent(readRange);
-  return { range: $range, revision: $revision, serializable: $serializable };
+  return { range: $range, revision: $revision, allowStale: $allowStale };
 }
 
 export function writeCountRequest(writer: pb.Writer, message: CountRequest): void {
@@ -1769,8 +1769,8 @@ export function writeCountRequest(writer: pb.Writer, message: CountRequest): voi
   if (message.revision !== 0) {
     writer.int64(2, message.revision);
   }
-  if (message.serializable !== false) {
-    writer.boolean(3, message.serializable);
+  if (message.allowStale !== false) {
+    writer.boolean(3, message.allowStale);
   }
 }
 
@@ -2840,7 +2840,7 @@ function readOperation_put(reader: pb.Reader) {
 function readOperation_get(reader: pb.Reader) {
   let $key: GetRequest["key"] = "";
   let $revision: GetRequest["revision"] = 0;
-  let $serializable: GetRequest["serializable"] = false;
+  let $allowStale: GetRequest["allowStale"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2852,13 +2852,13 @@ function readOperation_get(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $serializable = reader.bool();
+        $allowStale = reader.bool();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "get" as const, key: $key, revision: $revision, serializable: $serializable };
+  return { type: "get" as const, key: $key, revision: $revision, allowStale: $allowStale };
 }
 
 function readOperation_delete(reader: pb.Reader) {
@@ -2902,7 +2902,7 @@ function readOperation_list(reader: pb.Reader) {
   let $limit: ListRequest["limit"] = 0;
   let $keysOnly: ListRequest["keysOnly"] = false;
   let $reverse: ListRequest["reverse"] = false;
-  let $serializable: ListRequest["serializable"] = false;
+  let $allowStale: ListRequest["allowStale"] = false;
   let $hiddenUntilMs: ListRequest["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -2929,7 +2929,7 @@ function readOperation_list(reader: pb.Reader) {
         break;
       }
       case 48: {
-        $serializable = reader.bool();
+        $allowStale = reader.bool();
         break;
       }
       case 56: {
@@ -2940,7 +2940,7 @@ function readOperation_list(reader: pb.Reader) {
     }
   }
   $range ??= reader.absent(readRange);
-  return { type: "list" as const, range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, serializable: $serializable, hiddenUntilMs: $hiddenUntilMs };
+  return { type: "list" as const, range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, allowStale: $allowStale, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function readOperation_modify(reader: pb.Reader) {
@@ -3391,7 +3391,7 @@ function readOperation_query(reader: pb.Reader) {
   let $reverse: QueryRequest["reverse"] = false;
   let $cursor: QueryRequest["cursor"] = "";
   let $revision: QueryRequest["revision"] = 0;
-  let $serializable: QueryRequest["serializable"] = false;
+  let $allowStale: QueryRequest["allowStale"] = false;
   let $countOnly: QueryRequest["countOnly"] = false;
   let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -3419,7 +3419,7 @@ function readOperation_query(reader: pb.Reader) {
         break;
       }
       case 48: {
-        $serializable = reader.bool();
+        $allowStale = reader.bool();
         break;
       }
       case 56: {
@@ -3434,7 +3434,7 @@ function readOperation_query(reader: pb.Reader) {
     }
   }
   $range ??= reader.absent(readIndexRange);
-  return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, serializable: $serializable, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
+  return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function readOperation_report(reader: pb.Reader) {
@@ -5427,7 +5427,7 @@ function readPipelineOperation_put(reader: pb.Reader) {
 function readPipelineOperation_get(reader: pb.Reader) {
   let $key: GetRequest["key"] = "";
   let $revision: GetRequest["revision"] = 0;
-  let $serializable: GetRequest["serializable"] = false;
+  let $allowStale: GetRequest["allowStale"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5439,13 +5439,13 @@ function readPipelineOperation_get(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $serializable = reader.bool();
+        $allowStale = reader.bool();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "get" as const, key: $key, revision: $revision, serializable: $serializable };
+  return { type: "get" as const, key: $key, revision: $revision, allowStale: $allowStale };
 }
 
 function readPipelineOperation_delete(reader: pb.Reader) {
@@ -5572,7 +5572,7 @@ function readPipelineOperation_query(reader: pb.Reader) {
   let $reverse: QueryRequest["reverse"] = false;
   let $cursor: QueryRequest["cursor"] = "";
   let $revision: QueryRequest["revision"] = 0;
-  let $serializable: QueryRequest["serializable"] = false;
+  let $allowStale: QueryRequest["allowStale"] = false;
   let $countOnly: QueryRequest["countOnly"] = false;
   let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -5600,7 +5600,7 @@ function readPipelineOperation_query(reader: pb.Reader) {
         break;
       }
       case 48: {
-        $serializable = reader.bool();
+        $allowStale = reader.bool();
         break;
       }
       case 56: {
@@ -5615,7 +5615,7 @@ function readPipelineOperation_query(reader: pb.Reader) {
     }
   }
   $range ??= reader.absent(readIndexRange);
-  return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, serializable: $serializable, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
+  return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function readPipelineOperation_enqueue(reader: pb.Reader) {
@@ -7032,14 +7032,14 @@ export interface BrowseRequest {
    */
   readonly search: string;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable: boolean;
+  readonly allowStale: boolean;
 }
 
 export function readBrowseRequest(reader: pb.Reader): BrowseRequest {
   let $prefix: BrowseRequest["prefix"] = "";
   let $start: BrowseRequest["start"] = "";
   let $search: BrowseRequest["search"] = "";
-  let $serializable: BrowseRequest["serializable"] = false;
+  let $allowStale: BrowseRequest["allowStale"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -7055,13 +7055,13 @@ export function readBrowseRequest(reader: pb.Reader): BrowseRequest {
         break;
       }
       case 32: {
-        $serializable = reader.bool();
+        $allowStale = reader.bool();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { prefix: $prefix, start: $start, search: $search, serializable: $serializable };
+  return { prefix: $prefix, start: $start, search: $search, allowStale: $allowStale };
 }
 
 export function writeBrowseRequest(writer: pb.Writer, message: BrowseRequest): void {
@@ -7074,8 +7074,8 @@ export function writeBrowseRequest(writer: pb.Writer, message: BrowseRequest): v
   if (message.search !== "") {
     writer.latin1(3, message.search);
   }
-  if (message.serializable !== false) {
-    writer.boolean(4, message.serializable);
+  if (message.allowStale !== false) {
+    writer.boolean(4, message.allowStale);
   }
 }
 
@@ -8279,7 +8279,7 @@ export interface QueryRequest {
   /** The revision to read; 0 for the current one. */
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable: boolean;
+  readonly allowStale: boolean;
   /** Return no records, but the number of records after `cursor`, regardless of `limit`. */
   readonly countOnly: boolean;
   /**
@@ -8294,7 +8294,7 @@ export function readQueryRequest(reader: pb.Reader): QueryRequest {
   let $reverse: QueryRequest["reverse"] = false;
   let $cursor: QueryRequest["cursor"] = "";
   let $revision: QueryRequest["revision"] = 0;
-  let $serializable: QueryRequest["serializable"] = false;
+  let $allowStale: QueryRequest["allowStale"] = false;
   let $countOnly: QueryRequest["countOnly"] = false;
   let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -8322,7 +8322,7 @@ export function readQueryRequest(reader: pb.Reader): QueryRequest {
         break;
       }
       case 48: {
-        $serializable = reader.bool();
+        $allowStale = reader.bool();
         break;
       }
       case 56: {
@@ -8337,7 +8337,7 @@ export function readQueryRequest(reader: pb.Reader): QueryRequest {
     }
   }
   $range ??= reader.absent(readIndexRange);
-  return { range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, serializable: $serializable, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
+  return { range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export function writeQueryRequest(writer: pb.Writer, message: QueryRequest): void {
@@ -8358,8 +8358,8 @@ export function writeQueryRequest(writer: pb.Writer, message: QueryRequest): voi
   if (message.revision !== 0) {
     writer.int64(5, message.revision);
   }
-  if (message.serializable !== false) {
-    writer.boolean(6, message.serializable);
+  if (message.allowStale !== false) {
+    writer.boolean(6, message.allowStale);
   }
   if (message.countOnly !== false) {
     writer.boolean(7, message.countOnly);
@@ -8563,14 +8563,14 @@ export interface ListIndexesRequest {
   /** The `cursor` of the previous page; empty for the first page. */
   readonly cursor: string;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly serializable: boolean;
+  readonly allowStale: boolean;
 }
 
 export function readListIndexesRequest(reader: pb.Reader): ListIndexesRequest {
   let $prefix: ListIndexesRequest["prefix"] = "";
   let $name: ListIndexesRequest["name"];
   let $cursor: ListIndexesRequest["cursor"] = "";
-  let $serializable: ListIndexesRequest["serializable"] = false;
+  let $allowStale: ListIndexesRequest["allowStale"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8586,13 +8586,13 @@ export function readListIndexesRequest(reader: pb.Reader): ListIndexesRequest {
         break;
       }
       case 32: {
-        $serializable = reader.bool();
+        $allowStale = reader.bool();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { prefix: $prefix, name: $name, cursor: $cursor, serializable: $serializable };
+  return { prefix: $prefix, name: $name, cursor: $cursor, allowStale: $allowStale };
 }
 
 export function writeListIndexesRequest(writer: pb.Writer, message: ListIndexesRequest): void {
@@ -8605,8 +8605,8 @@ export function writeListIndexesRequest(writer: pb.Writer, message: ListIndexesR
   if (message.cursor !== "") {
     writer.latin1(3, message.cursor);
   }
-  if (message.serializable !== false) {
-    writer.boolean(4, message.serializable);
+  if (message.allowStale !== false) {
+    writer.boolean(4, message.allowStale);
   }
 }
 

@@ -52,7 +52,7 @@ export function librarySystem(kv: Client, name: SystemName = "dkv") {
     name,
     put: (key, value) => kv.put(key, value),
     get: (key) => kv.get(key),
-    getSerializable: (key) => kv.get(key, { serializable: true }),
+    getStale: (key) => kv.get(key, { allowStale: true }),
     update: (key, value) => kv.update(key, () => value),
     cache() {
       const cache = kv.cache("");

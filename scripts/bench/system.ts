@@ -53,7 +53,7 @@ export interface System {
   /** Linearizable, except in Valkey. */
   get?(key: string): Promise<unknown>;
   /** Reads from any node. The value may be stale. */
-  getSerializable?(key: string): Promise<unknown>;
+  getStale?(key: string): Promise<unknown>;
   /** Reads a key and replaces the value that was read. Retries until no other write intervened. */
   update?(key: string, value: Uint8Array): Promise<unknown>;
   /** Like `update`, through one of {@linkcode CLIENTS} clients with their own connections. */

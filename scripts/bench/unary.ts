@@ -36,7 +36,7 @@ export interface Dialect {
 }
 
 /**
- * Calls the leader, and all nodes in turn for serializable reads.
+ * Calls the leader, and all nodes in turn for stale reads.
  *
  * @param nodes `findLeader` returns the position of the leader in `all`.
  */
@@ -60,9 +60,11 @@ export function unarySystem(
     put: (key, value) =>
       leader.unary(methods.put, { key: Buffer.from(key), value }),
     get: (key) => dialect.get(leader, { key: Buffer.from(key) }),
-    getSerializable(key) {
+    getStale(key) {
       const node = nodes.all[next++ % nodes.all.length]!;
-      return dialect.get(node, { key: Buffer.from(key), serializable: true });
+      // Each API ignores the other's name for this option.
+      const stale = { serializable: true, allow_stale: true };
+      return dialect.get(node, { key: Buffer.from(key), ...stale });
     },
     async update(text, value) {
       const key = Buffer.from(text);

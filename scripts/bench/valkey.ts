@@ -80,7 +80,7 @@ function plainSystem(
     name: "valkey",
     put: (key, value) => primary.set(key, toBuffer(value)),
     get: (key) => primary.getBuffer(key),
-    getSerializable: (key) => all[next++ % all.length]!.getBuffer(key),
+    getStale: (key) => all[next++ % all.length]!.getBuffer(key),
     update: (key, value) => updateFrom(0, key, value),
     updateFrom,
     cache: () => ({

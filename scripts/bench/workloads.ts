@@ -78,7 +78,7 @@ const hits: Operation = (system) => {
 };
 
 const staleGets: Operation = (system, { keys }) => (n) =>
-  system.getSerializable(scattered(n, keys));
+  system.getStale(scattered(n, keys));
 
 const statuses: Operation = (system) => () => system.status();
 
@@ -120,7 +120,7 @@ const largePuts = (kib: number): Operation => (system) => {
 export const WORKLOADS: readonly Workload[] = [
   ...[1, 64, 256, 1024].map(closed("put", { run: puts })),
   ...[1, 64, 256, 1024].map(closed("get", { run: gets, needs: "get" })),
-  closed("get serializable", { run: staleGets, needs: "getSerializable" })(256),
+  closed("get stale", { run: staleGets, needs: "getStale" })(256),
   ...[1, 64].map(closed("status", { run: statuses, needs: "status" })),
   closed("zipf 95/5", { run: mixed, needs: "get" })(256),
   cached("cached get", hits),

@@ -80,14 +80,14 @@ function queryHref(index?: Bytes): string {
 
 /** The indexes whose prefix begins with `prefix`, from all shards. */
 async function listIndexes(
-  { database, prefix, isStale: serializable }: IndexesProps,
+  { database, prefix, isStale: allowStale }: IndexesProps,
   signal: AbortSignal,
 ): Promise<IndexInfo[]> {
   const lists = shardsWith(database, prefix).map(async (database) => {
     const found: IndexInfo[] = [];
     let cursor = "";
     do {
-      const request = { prefix, cursor, serializable };
+      const request = { prefix, cursor, allowStale };
       const page = await inTurn(() =>
         call(ListIndexes, request, { database, signal })
       );

@@ -106,7 +106,7 @@ async function browse(
     shardsOf(database, folderRange(query.prefix)).map(async (database) => {
       let page = { nodes: [] as readonly TreeNode[], next: query.start ?? "" };
       do {
-        const request = { ...query, start: page.next, serializable: isStale };
+        const request = { ...query, start: page.next, allowStale: isStale };
         page = await inTurn(() => call(Browse, request, { database, signal }));
       } while (page.nodes.length === 0 && page.next !== "");
       return page;
@@ -271,18 +271,18 @@ function reveal(row: HTMLElement | null): void {
  */
 function useEntry(
   key: Bytes,
-  { database, serializable }: { database: string; serializable: boolean },
+  { database, allowStale }: { database: string; allowStale: boolean },
 ): Loaded<Entry | null> {
   const last = useRef<Entry | null>(null);
   const load = async (signal: AbortSignal) => {
     const options = { database, signal };
     if (last.current !== null) {
       const { value, modRevision } = last.current;
-      const list = { range: keyRange(key), keysOnly: true, serializable };
+      const list = { range: keyRange(key), keysOnly: true, allowStale };
       const [now] = (await call(List, list, options)).entries;
       if (now?.modRevision === modRevision) return { ...now, value };
     }
-    const get = { key, serializable };
+    const get = { key, allowStale };
     const { entry } = await call(Get, get, options);
     return last.current = entry;
   };
@@ -298,7 +298,7 @@ function KeyPanel(
    */
   const [edited, edit] = useState<Entry | false | null>(null);
   const [shard = ""] = shardsOf(database, keyRange(key));
-  const loaded = useEntry(key, { database: shard, serializable: isStale });
+  const loaded = useEntry(key, { database: shard, allowStale: isStale });
   const entry = loaded.data;
   const isLarge = (entry?.value.length ?? 0) > EDITED_BYTES_MAX;
   const ref = edited === false ? focus : null;
@@ -337,11 +337,11 @@ function KeyPanel(
 
 async function countKeys(
   range: Range,
-  { serializable = false, ...options }: ShardOptions & {
-    serializable?: boolean;
+  { allowStale = false, ...options }: ShardOptions & {
+    allowStale?: boolean;
   },
 ): Promise<number> {
-  const request = { range, serializable };
+  const request = { range, allowStale };
   const counts = await callAcross(Count, request, { ...options, range });
   return counts.reduce((sum, { count }) => sum + count, 0);
 }
@@ -366,7 +366,7 @@ async function folderRows(
       return [{ kind: "key", key, content: `Value of ${sizeText(bytes)}` }];
     }
     const [database = ""] = shardsOf(props.database, keyRange(key));
-    const get = { key, serializable: props.isStale };
+    const get = { key, allowStale: props.isStale };
     const { entry } = await inTurn(() => call(Get, get, { database, signal }));
     return entry === null ? [] : [entryRow(entry)];
   };
@@ -383,7 +383,7 @@ function FolderPanel(props: PageProps & { selected: Bytes }): VNode {
   const range = folderRange(prefix);
   const shards = shardsOf(database, range);
   const load = (signal: AbortSignal) =>
-    countKeys(range, { shards, serializable: isStale, signal });
+    countKeys(range, { shards, allowStale: isStale, signal });
   const loaded = useLoad(load, [prefix, isStale], POLL);
   const { data: keys = 0 } = loaded;
   const tools = [

@@ -115,7 +115,7 @@ export function QueryCard(props: QueryProps): VNode {
     const query = { ...filterOf(props), index: definitionOf(index) };
     return {
       range: toIndexRange(query, new Prefix("")),
-      serializable: isStale,
+      allowStale: isStale,
     };
   };
   const page = useLoad(async (signal) => {

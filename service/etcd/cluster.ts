@@ -18,7 +18,7 @@ import type { CallOptions } from "../admission.ts";
 
 export const CLUSTER: EtcdHandlers<typeof CLUSTER_METHODS> = {
   async MemberList({ linearizable }, context, options) {
-    const read = { ...options, serializable: !linearizable };
+    const read = { ...options, allowStale: !linearizable };
     return { members: toMembers(context, await context.admin.members(read)) };
   },
 

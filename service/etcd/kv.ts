@@ -87,10 +87,10 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
   Txn(request, context, options) {
     const { etcdOperationsMax } = context.config.settings;
     const transact = toTransact(request, etcdOperationsMax);
-    const serializable = [...request.success, ...request.failure].every(
+    const allowStale = [...request.success, ...request.failure].every(
       ({ request }) => request?.type === "requestRange" && request.serializable,
     );
-    return execute(transact, context, { ...options, serializable });
+    return execute(transact, context, { ...options, allowStale });
   },
 
   async Compact({ revision, physical }, { service, admin }, options) {
@@ -110,13 +110,13 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
  * Reads a single key. This most frequent read skips the steps of a range, which double its cost.
  */
 function readKey(
-  { key, serializable }: RangeRequest,
+  { key, serializable: allowStale }: RangeRequest,
   context: EtcdContext,
   { caller, timeoutMs, reader }: CallOptions,
 ): Promise<EncodedResponse> {
   return context.service.reads.getAs(
     key,
-    { caller, timeoutMs, reader, serializable },
+    { caller, timeoutMs, reader, allowStale },
     (entry) => ({ encoded: encodeKeyResponse(context.header(), entry) }),
   );
 }
@@ -131,7 +131,7 @@ function readRange(
   const operation = asked.revision < 0 ? { ...asked, revision: 0 } : asked;
   return context.service.reads.respond([operation], {
     ...options,
-    serializable: request.serializable,
+    allowStale: request.serializable,
     layout: (at, ranges) =>
       rangeLayout({ operation, at }, {
         ranges,

@@ -36,7 +36,7 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
     if (TTL * SECOND_MS > LIMITS.leaseTtlMsMax) {
       await service.admit({ type: "inspect" }, {
         ...options,
-        serializable: true,
+        allowStale: true,
       });
       // As in etcd, an alarm is reported before a TTL that is too large.
       const hasAlarm = admin.catalogue.alarms().length > 0;
@@ -159,7 +159,7 @@ function nullIfMissing(service: KeyValueService, options: CallOptions) {
     if (hasCode(error, "LEASE_INVALID")) {
       await service.admit({ type: "inspect" }, {
         ...options,
-        serializable: true,
+        allowStale: true,
       });
     } else if (!hasCode(error, "LEASE_NOT_FOUND")) throw error;
     return null;

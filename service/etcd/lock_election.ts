@@ -76,7 +76,7 @@ export const LOCK: EtcdHandlers<typeof etcd.LOCK_METHODS> = {
     await service.admit(checkRequest(remove, service.settings), options);
     // The caller may delete the key, and needs no permission to read or compare it.
     const write = { caller: TRUSTED, timeoutMs: options.timeoutMs };
-    const held = await service.reads.get(key, { ...write, serializable: true });
+    const held = await service.reads.get(key, { ...write, allowStale: true });
     if (options.reader.cancelled) throw new EtcdError("watchCanceled");
     if (held !== null) {
       const grantedMs = grantedMsOf(service, held.createRevision);

@@ -26,7 +26,7 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
    */
   async Status(_request, context, options) {
     const { service, admin, memberId, space } = context;
-    await admin.admit({ type: "look" }, { ...options, serializable: true });
+    await admin.admit({ type: "look" }, { ...options, allowStale: true });
     const { commitIndex, appliedIndex, isLearner } = service.status;
     const { bytes, usedBytes } = space.sizeOf(service.replica.id);
     const errors = alarmsOf(context).map(({ memberID, alarm, cause }) => {
@@ -125,7 +125,7 @@ export const ON_A_REPLICA: EtcdHandlers<Pick<Methods, ReplicaMethod>> = {
     const pages = service.reads.list({
       ...options,
       ...all,
-      serializable: true,
+      allowStale: true,
     });
     for await (const { entries } of pages) {
       for (const { key, value, ...numbers } of entries) {

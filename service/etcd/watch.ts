@@ -187,7 +187,7 @@ class EtcdWatchStream {
     const { service } = this.#context;
     const access = { type: "read", range } as const;
     const call = { caller: this.#caller, timeoutMs: null };
-    await service.admit(access, { ...call, serializable: true });
+    await service.admit(access, { ...call, allowStale: true });
     if (range.end !== null && range.end <= range.start) {
       return this.#refuse(EMPTY_RANGE);
     }
@@ -195,9 +195,9 @@ class EtcdWatchStream {
     // if the node just did: etcd's client for Go may open thousands of watches, one after the
     // other, and each would wait for a round trip.
     const nowMs = performance.now();
-    const serializable = nowMs - this.#readyMs < READY_MS;
-    await service.admit(access, { ...call, serializable });
-    if (!serializable) this.#readyMs = nowMs;
+    const allowStale = nowMs - this.#readyMs < READY_MS;
+    await service.admit(access, { ...call, allowStale });
+    if (!allowStale) this.#readyMs = nowMs;
     if (this.#isStopped) return;
     const watchId = this.#chooseId(request.watchId);
     if (watchId === null) return this.#refuse(DUPLICATE_ID);

@@ -108,7 +108,7 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
   async Top({ onlyThisNode }, context, options) {
     const { admin, service, sampler, nodeId } = context;
     const { caller } = options;
-    const members = await admin.members({ ...options, serializable: true });
+    const members = await admin.members({ ...options, allowStale: true });
     const steps = () => sampler.top((use) => admin.mayRead(caller, use));
     const own = await service.readQueue.runSteps(steps, options);
     if (onlyThisNode) return { ...own, missingNodes: [] };

@@ -338,7 +338,7 @@ async function previewUndo(
   options: CallOptions,
 ): Promise<UndoCounts> {
   const footprint = checkRequest(undoing(wanted), service.settings);
-  await service.admit(footprint, { ...options, serializable: true });
+  await service.admit(footprint, { ...options, allowStale: true });
   return await service.reads.read(
     { type: "read", range },
     options,

@@ -23,7 +23,7 @@ export const INDEXES: HandlersOf<typeof api.INDEXES_METHODS, Context> = {
   ListIndexes: (request, { service }, options) =>
     service.reads.read(
       { type: "inspectData" },
-      { ...options, serializable: request.serializable },
+      { ...options, allowStale: request.allowStale },
       (views) => listIndexes(request, { view: views.keys, permissions: views }),
     ),
 

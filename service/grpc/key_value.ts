@@ -84,10 +84,10 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
     return { count: await service.reads.count(range, { ...options, ...read }) };
   },
 
-  Browse: ({ serializable, ...query }, { service }, options) =>
+  Browse: ({ allowStale, ...query }, { service }, options) =>
     service.reads.read(
       { type: "read", range: rangeBelow(query.prefix) },
-      { ...options, serializable },
+      { ...options, allowStale },
       ({ keys }) => browse(keys, query),
     ),
 

@@ -442,8 +442,8 @@ class PipelineStream {
    * be missing merely because this replica is stale.
    */
   #runParallel(read: PendingRead): boolean {
-    const { revision, serializable } = read.request;
-    if (revision !== 0 || serializable || !this.#writer.hasRoom) return false;
+    const { revision, allowStale } = read.request;
+    if (revision !== 0 || allowStale || !this.#writer.hasRoom) return false;
     const statements = this.#context.service.gate
       .confirmingStatements(readAccess(read.target), this.caller);
     if (statements.length === 0) return false;
@@ -502,7 +502,7 @@ class PipelineStream {
     }
     const entry = this.#context.service.reads.getAfterWait(request.key, {
       revision: request.revision,
-      serializable: request.serializable,
+      allowStale: request.allowStale,
       caller: this.caller,
       arrivedMs: read.startedMs,
     });

@@ -97,7 +97,7 @@ async function inChromium(
     const request = encode(KEY_VALUE_GET.writeRequest, {
       key,
       revision: 0,
-      serializable: false,
+      allowStale: false,
     });
     const url = `http://${
       cluster.address(cluster.running()[0]!)

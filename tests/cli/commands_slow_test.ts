@@ -33,7 +33,7 @@ async function reads(dkv: CommandLine): Promise<void> {
   await dkv.prints("get user/1", "ann");
   // `deno task dkv -- get …` passes on the first `--`. The value 5 stays a string.
   await dkv.prints("-- get user/2 --json", /^{"key":"user\/2","value":"5",/);
-  const past = `--revision ${revision - 1} --serializable`;
+  const past = `--revision ${revision - 1} --allow-stale`;
   await dkv.prints(`get user/1 ${past}`, "ann");
   await dkv.exits(`get user/2 ${past}`, 1, "dkv: Key not found: user/2\n");
   await dkv.exits("get k --revision 999999", 4, /\(REVISION_FUTURE\)\n$/);

@@ -259,6 +259,6 @@ async function checkFormatting(cluster: TestCluster): Promise<void> {
   const script = `eval "$(dkv completions bash)"
     COMP_WORDS=(dkv lease gr) COMP_CWORD=2; _dkv; echo "\${COMPREPLY[*]}"
     COMP_WORDS=(dkv st) COMP_CWORD=1; _dkv; echo "\${COMPREPLY[*]}"
-    COMP_WORDS=(dkv get --se) COMP_CWORD=2; _dkv; echo "\${COMPREPLY[*]}"`;
-  assertEquals((await show(script)).screen, "grant\nstatus\n--serializable\n");
+    COMP_WORDS=(dkv get --al) COMP_CWORD=2; _dkv; echo "\${COMPREPLY[*]}"`;
+  assertEquals((await show(script)).screen, "grant\nstatus\n--allow-stale\n");
 }

@@ -200,7 +200,7 @@ clientSteps("client", {
     for (
       const isSeen of [
         async () => await kv.get(key) !== null,
-        async () => await kv.get(key, { serializable: true }) !== null,
+        async () => await kv.get(key, { allowStale: true }) !== null,
         async () => await kv.count({ prefix: "code/" }) > 0,
         async () => (await keysOf(kv, "code/")).length > 0,
         async () => await kv.expire(key, HOUR_MS),
@@ -392,7 +392,7 @@ clientSteps("client", {
       );
       await rejectsWith("NO_LEADER", single.put("a", "3", { timeoutMs: 400 }));
     }
-    const stale = await kv.get("a", { serializable: true });
+    const stale = await kv.get("a", { allowStale: true });
     assertEquals(stale?.text(), "1");
 
     await cluster.killAll();

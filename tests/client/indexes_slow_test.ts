@@ -82,14 +82,14 @@ clientSteps("indexes", {
       timeoutMs: 60_000,
     });
     for (
-      const [client, serializable] of [[kv, false], [web, false], [
+      const [client, allowStale] of [[kv, false], [web, false], [
         web,
         true,
       ]] as const
     ) {
       await kv.put("o/2099", json(records.at(-1)));
       const found = [];
-      for await (const entry of client.indexes.query(index, { serializable })) {
+      for await (const entry of client.indexes.query(index, { allowStale })) {
         if (found.push(entry.json()) === 1) await kv.delete("o/2099");
       }
       assertEquals(found, records);

@@ -96,7 +96,7 @@ clientSteps("keyspace", {
 
     const old = await kv.get("greeting", { revision: first.revision });
     assertEquals(old?.text(), "hello");
-    const stale = await kv.get("greeting", { serializable: true });
+    const stale = await kv.get("greeting", { allowStale: true });
     assertEquals(stale?.text(), "hi");
 
     const bytes = new Uint8Array([0, 255, 10]);
@@ -146,7 +146,7 @@ clientSteps("keyspace", {
       assertEquals(await list({ reverse: true }), keys.toReversed());
       assertEquals(await list({ limit: 1234 }), keys.slice(0, 1234));
       assertEquals(
-        await list({ serializable: true, limit: 2 }),
+        await list({ allowStale: true, limit: 2 }),
         keys.slice(0, 2),
       );
       const range = { start: keys[5] ?? "", end: keys[2000] ?? "" };
@@ -493,7 +493,7 @@ clientSteps("keyspace", {
     assertEquals(await kv.count({ range: { start: "p3" } }), 3);
     const { revision } = await kv.delete({ prefix: "p" });
     assertEquals(await kv.count({ revision: revision - 1 }), 7);
-    assertEquals(await kv.count({ prefix: "p", serializable: true }), 0);
+    assertEquals(await kv.count({ prefix: "p", allowStale: true }), 0);
   },
 
   "the stack of an error contains the caller": async (kv) => {

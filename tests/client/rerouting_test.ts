@@ -23,7 +23,7 @@ Deno.test("rerouting: held calls fail with an unexpected error from the search f
   pipeline.isSuspended = true;
   const key = new Uint8Array(1);
   const call = pipeline.submit(
-    { type: "get", key, revision: 0, serializable: false },
+    { type: "get", key, revision: 0, allowStale: false },
     { write: false, targets: [key], shardHash: 0, convert: () => {} },
   );
   assertStrictEquals(await assertRejects(() => call), bug);

@@ -259,7 +259,7 @@ clientSteps("split", {
     }
     await admin.databases.split("shown", { shards: 2 });
     assertEquals(await keysOf(kv, {}), KEYS);
-    assertEquals(await keysOf(kv, { serializable: true }), KEYS);
+    assertEquals(await keysOf(kv, { allowStale: true }), KEYS);
     assertEquals(await kv.count(), KEYS.length);
     for (const shard of [0, 1]) {
       const database = `shown#${shard}/2/1`;

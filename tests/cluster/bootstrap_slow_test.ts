@@ -78,10 +78,10 @@ clusterTest(
     for (const name of ["dkv_ready", "etcd_server_has_leader"]) {
       assertEquals(await cluster.metric("node2", name), 0, name);
     }
-    // The remaining node still serves serializable reads.
+    // The remaining node still serves stale reads.
     const addresses = [cluster.address("node1")];
     const saved = await run(
-      ["export", "--serializable", "--endpoints", addresses[0]!],
+      ["export", "--allow-stale", "--endpoints", addresses[0]!],
       { net: addresses },
     );
     assertStringIncludes(saved.out, '"key":"a"', saved.err);

@@ -131,12 +131,12 @@ Deno.test("dormancy: the history grows old without log entries, and is then remo
   assertEquals(store.state.physicalRevision, store.revision);
 });
 
-Deno.test("dormancy: a serializable read rouses only its replica, with the right log time", () => {
+Deno.test("dormancy: a stale read rouses only its replica, with the right log time", () => {
   using idle = dormantCluster({});
   const { gate, group } = idle.leaders[0]!;
   const beforeMs = group!.logTimeMs;
   idle.runFor(10_000);
-  gate!.open(keyAccess("a"), { caller: TRUSTED, serializable: true }).close();
+  gate!.open(keyAccess("a"), { caller: TRUSTED, allowStale: true }).close();
   assertEquals(idle.dormant(), [DATABASES - 1]);
   assertGreater(group!.logTimeMs - beforeMs, 10_000);
   assertLess(group!.logTimeMs - beforeMs, 15_000);

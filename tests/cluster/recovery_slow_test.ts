@@ -162,7 +162,7 @@ clusterTest(
     };
     const asking = [
       () => cluster.status("node1"),
-      () => get("node1", "a", { serializable: true }),
+      () => get("node1", "a", { allowStale: true }),
       () => get("node1", "a"),
       () => put("node1", "a", "c"),
     ].flatMap((what) => [ask(what), ask(what), ask(what), ask(what)]);

@@ -59,7 +59,7 @@ async function putsAndGets(kv: Client): Promise<void> {
   deepEqual((await kv.get(key))?.json(), { planets: 8 });
   const large = new Uint8Array(1_000_000).fill(7);
   await kv.put(key, large);
-  deepEqual((await kv.get(key, { serializable: false }))?.value, large);
+  deepEqual((await kv.get(key, { allowStale: false }))?.value, large);
 }
 
 async function listsAndBatches(kv: Client): Promise<void> {

@@ -58,9 +58,9 @@ Deno.test("admin_service: a database is placed again if a removal overtakes its 
       return { timeMs: 0, nodes: [{ ...node, ...location }], groups: [] };
     },
   });
-  await admin.members({ ...CALL, serializable: false });
+  await admin.members({ ...CALL, allowStale: false });
   group.membership.request({ addLearners: ["n2"] });
-  await admin.members({ ...CALL, serializable: false });
+  await admin.members({ ...CALL, allowStale: false });
   assertEquals(group.configuration.learners, ["n2"]);
   const quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
   await admin.changeDatabases({
@@ -86,7 +86,7 @@ Deno.test("admin_service: the reason for giving up a split goes away after an ho
         settle,
       })
     );
-  await admin.members({ ...CALL, serializable: false });
+  await admin.members({ ...CALL, allowStale: false });
   await change({
     type: "createDatabase",
     name: "events",

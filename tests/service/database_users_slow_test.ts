@@ -126,7 +126,7 @@ clusterTest(
       database: "orders",
     });
     const read = (client: typeof ann) =>
-      outcomeOf(() => client.get("a", { serializable: true, timeoutMs: 5000 }));
+      outcomeOf(() => client.get("a", { allowStale: true, timeoutMs: 5000 }));
     assertEquals(await read(ann), "ok");
     cluster.isolate("node1");
     const startMs = performance.now();

@@ -64,13 +64,13 @@ function startShard() {
   };
 }
 
-Deno.test("gate: a serializable read waits while the replica lacks a listed split", () => {
+Deno.test("gate: a stale read waits while the replica lacks a listed split", () => {
   const { gate, listSplit, split } = startShard();
   /** Whether a single read and a read of a batch pass the gate without a cycle of the replica. */
   const passAtOnce = () => {
     const passed: string[] = [];
     const limits = { timeoutMs: null };
-    const reader = { caller: CURRENT, serializable: true, ...limits };
+    const reader = { caller: CURRENT, allowStale: true, ...limits };
     gate.wait(readAccess(ALL), reader, () => passed.push("single"));
     const batched = { target: OWN_KEYS[0]!, request: reader, ...limits };
     gate.waitForBatch([batched], CURRENT, () => passed.push("batch"));
@@ -83,12 +83,12 @@ Deno.test("gate: a serializable read waits while the replica lacks a listed spli
   assertEquals(passAtOnce(), ["single", "batch"]);
 });
 
-Deno.test("gate: a serializable read catches up only for a revision that the replica lacks", () => {
+Deno.test("gate: a stale read catches up only for a revision that the replica lacks", () => {
   const { group, gate, write } = startShard();
   const passed: number[] = [];
   for (const ahead of [1, 0]) {
     const revision = group.store.revision + ahead;
-    const request = { serializable: true, revision };
+    const request = { allowStale: true, revision };
     const read = { ...request, caller: TRUSTED, timeoutMs: null };
     const pass = () => passed.push(ahead);
     gate.wait(readAccess(ALL), read, pass);

@@ -97,7 +97,7 @@ async function checkTree(
     kv.request(KEY_VALUE_METHODS.Browse, {
       ...request,
       start,
-      serializable: false,
+      allowStale: false,
     })
   );
   assertEquals(
@@ -565,7 +565,7 @@ clusterTest(
       prefix: NONE,
       start: NONE,
       search: bytes("a".repeat(3000)),
-      serializable: false,
+      allowStale: false,
     });
     assertEquals([next, nodes], [NONE, []]);
     await kv.delete({ prefix: "ka" });

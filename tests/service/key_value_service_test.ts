@@ -30,7 +30,7 @@ const NOW = {
   caller: ANONYMOUS,
   timeoutMs: null,
   revision: 0,
-  serializable: false,
+  allowStale: false,
 };
 const WRITE = { caller: ANONYMOUS, timeoutMs: null, writeId: null };
 const INSPECT = { type: "inspectData" } as const;
@@ -371,9 +371,9 @@ Deno.test("service: more shards don't let more callers without a permission wait
   assertEquals(await waitingIn(shards), inOne);
 });
 
-Deno.test("service: a replica that never got the data refuses serializable reads", async () => {
+Deno.test("service: a replica that never got the data refuses stale reads", async () => {
   const { service, group } = servicesOf(newReplica(["n1", "n2", "n3"]));
-  const stale = { ...NOW, serializable: true, timeoutMs: 100 };
+  const stale = { ...NOW, allowStale: true, timeoutMs: 100 };
   const pages = service.reads.list({
     ...stale,
     range: ALL,

@@ -60,8 +60,8 @@ interface Session {
 
 interface Read {
   /** Resolves with true if the response shows that `CODE` exists; undefined if it never would. */
-  run(session: Session, serializable: boolean): Promise<boolean | undefined>;
-  readonly hasSerializable?: true;
+  run(session: Session, allowStale: boolean): Promise<boolean | undefined>;
+  readonly mayBeStale?: true;
 }
 
 /** True if a response has the key `CODE` or its value. */
@@ -74,24 +74,36 @@ function hasCode(response: unknown): boolean {
     Object.values(response).some(hasCode);
 }
 
-/** A read whose request has the option `serializable`. */
+/** A read whose request has the option `allowStale`, which etcd calls `serializable`. */
 function either<Response>(
   method: string,
   request: object,
   showsCode: (response: Response) => boolean = hasCode,
 ): Read {
   return {
-    hasSerializable: true,
-    run: async ({ call }, serializable) =>
-      showsCode(await call<Response>(method, { ...request, serializable })),
+    mayBeStale: true,
+    run: async ({ call }, allowStale) =>
+      showsCode(
+        await call<Response>(method, {
+          ...request,
+          allowStale,
+          serializable: allowStale,
+        }),
+      ),
   };
 }
 
 function streamed(method: string, request: object): Read {
   return {
-    hasSerializable: true,
-    run: async ({ stream }, serializable) =>
-      hasCode(await stream(method, { ...request, serializable })),
+    mayBeStale: true,
+    run: async ({ stream }, allowStale) =>
+      hasCode(
+        await stream(method, {
+          ...request,
+          allowStale,
+          serializable: allowStale,
+        }),
+      ),
   };
 }
 
@@ -108,9 +120,11 @@ function etcdTxn<Response>(
   showsCode: (response: Response) => boolean,
 ): Read {
   return {
-    hasSerializable: true,
-    async run({ call }, serializable) {
-      const success = [{ request_range: { ...etcdRange, serializable } }];
+    mayBeStale: true,
+    async run({ call }, allowStale) {
+      const success = [{
+        request_range: { ...etcdRange, serializable: allowStale },
+      }];
       return showsCode(await call("KV.Txn", { compare, success }));
     },
   };
@@ -122,9 +136,9 @@ const succeeded = (response: { succeeded: boolean }) => response.succeeded;
 const READS: Record<string, Read> = {
   "get": either("KeyValue.Get", { key }),
   "get in a pipeline": {
-    hasSerializable: true,
-    run: async ({ pipeline }, serializable) =>
-      hasCode(await pipeline({ get: { key, serializable } })),
+    mayBeStale: true,
+    run: async ({ pipeline }, allowStale) =>
+      hasCode(await pipeline({ get: { key, allowStale } })),
   },
   "list": streamed("KeyValue.List", { range }),
   "list backwards": streamed("KeyValue.List", {
@@ -149,9 +163,9 @@ const READS: Record<string, Read> = {
     ({ count }: { count: string }) => count === "1",
   ),
   "query in a pipeline": {
-    hasSerializable: true,
-    run: async ({ pipeline }, serializable) =>
-      hasCode(await pipeline({ query: { range: indexRange, serializable } })),
+    mayBeStale: true,
+    run: async ({ pipeline }, allowStale) =>
+      hasCode(await pipeline({ query: { range: indexRange, allowStale } })),
   },
   "query in a transaction": linearizable("KeyValue.Transact", {
     then: [{ query: { range: indexRange } }],
@@ -249,16 +263,16 @@ async function forEachRead(
   test: (
     read: {
       name: string;
-      serializable: boolean;
+      allowStale: boolean;
       run: (session: Session) => Promise<boolean | undefined>;
     },
   ) => Promise<void>,
 ): Promise<void> {
   for (const [kind, read] of Object.entries(READS)) {
-    for (const serializable of read.hasSerializable ? [true, false] : [false]) {
-      const name = serializable ? `${kind}, serializable` : kind;
-      const run = (session: Session) => read.run(session, serializable);
-      await test({ name, serializable, run });
+    for (const allowStale of read.mayBeStale ? [true, false] : [false]) {
+      const name = allowStale ? `${kind}, allowStale` : kind;
+      const run = (session: Session) => read.run(session, allowStale);
+      await test({ name, allowStale, run });
     }
   }
 }
@@ -329,7 +343,7 @@ needs(NODE_NEEDS, "reads: every kind passes the gate", async (t) => {
   await t.step(
     "none sees an expired key",
     () =>
-      forEachRead(async ({ name, serializable, run }) => {
+      forEachRead(async ({ name, allowStale, run }) => {
         const { revision } = await putCode();
         const before = await run(reader);
         if (before === undefined) return;
@@ -338,7 +352,7 @@ needs(NODE_NEEDS, "reads: every kind passes the gate", async (t) => {
         const wasDeleted = service.replica.store.revision > revision;
         assertEquals(
           wasDeleted,
-          !serializable,
+          !allowStale,
           `${name}: the log deletes the key`,
         );
       }),
@@ -418,9 +432,9 @@ function numbered(prefix: string, count: number): string[] {
   return Array.from({ length: count }, (_, at) => `${prefix}${100_000 + at}`);
 }
 
-const STALE = { ...CALL, serializable: true };
+const STALE = { ...CALL, allowStale: true };
 
-Deno.test("reads: a serializable list hides a key that is deleted between its pages", async () => {
+Deno.test("reads: a stale list hides a key that is deleted between its pages", async () => {
   const kept = numbered("a", LIMITS.listPageEntries + 1);
   const { service } = await startExpired({ kept, expired: ["z"] });
   const pages = service.reads.list({ ...STALE, range: ALL });
@@ -447,7 +461,7 @@ needs(
     const { connect } = await import("../../mod.ts");
     await using kv = await connect(server.address);
     for (const isDeletedMeanwhile of [false, true]) {
-      const entries = kv.list({ serializable: true });
+      const entries = kv.list({ allowStale: true });
       await entries.next();
       // The write deletes the expired keys, and replaces the version of `c` that was renewed.
       if (isDeletedMeanwhile) await services.service.write(put("c"), CALL);
@@ -492,7 +506,7 @@ Deno.test("reads: a named revision keeps a key that has expired since", async ()
   assertEquals(await service.reads.count(ALL, options), 2);
 });
 
-Deno.test("reads: with too many expired keys, a serializable range waits for their deletion", async () => {
+Deno.test("reads: with too many expired keys, a stale range waits for their deletion", async () => {
   const expired = numbered("k", LIMITS.expiredKeysSkippedMax + 1);
   const { service } = await startExpired({ kept: ["kept"], expired });
   const { revision } = service.replica.store;

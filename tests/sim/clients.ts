@@ -616,10 +616,10 @@ export class Client {
     const query = operation.query!;
     const { range, revision, isLinearizable } = query;
     const { timeoutMs } = this.#plan;
-    const serializable = !isLinearizable;
+    const allowStale = !isLinearizable;
     // The guest is often refused, which would leave too few linearizable reads to check.
-    const caller = serializable && this.#caller === GUEST ? GUEST : TRUSTED;
-    const reader = { caller, timeoutMs, serializable, revision };
+    const caller = allowStale && this.#caller === GUEST ? GUEST : TRUSTED;
+    const reader = { caller, timeoutMs, allowStale, revision };
     const access = { type: "read", range } as const;
     const statements = isLinearizable && revision === 0
       ? gate.confirmingStatements(access, caller)
@@ -645,7 +645,7 @@ export class Client {
       }
     };
     if (!isOneKey(range)) return gate.wait(access, reader, read);
-    const get = { target: range.start, request: { serializable }, timeoutMs };
+    const get = { target: range.start, request: { allowStale }, timeoutMs };
     gate.waitForBatch([get], caller, (_, error) => read(error));
   }
 }
@@ -662,7 +662,7 @@ function readAfterWait(
   reader: Reader,
 ): QueryResponse {
   const { store: { revision }, clock: { wallMs } } = group!;
-  const hidesExpired = reader.serializable && !reader.revision;
+  const hidesExpired = reader.allowStale && !reader.revision;
   const state = { revision, hiddenUntilMs: hidesExpired ? wallMs : 0 };
   const access = { type: "read", range } as const;
   if (isOneKey(range)) {

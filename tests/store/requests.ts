@@ -48,7 +48,7 @@ export const LIST = {
 };
 
 /** The options of a read inside a transaction. */
-export const CURRENT = { revision: 0, serializable: false } as const;
+export const CURRENT = { revision: 0, allowStale: false } as const;
 
 export function bytes(text: string): Uint8Array {
   return Uint8Array.from(text, (character) => character.charCodeAt(0));

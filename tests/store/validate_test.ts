@@ -62,7 +62,7 @@ Deno.test("validate: options that a transaction would ignore are refused", () =>
   const writeId = { client: "c", sequence: 1, doneBelow: 0 };
   const invalid: Operation[] = [
     { ...get("a"), revision: 1 },
-    { ...get("a"), serializable: true },
+    { ...get("a"), allowStale: true },
     { ...put("a"), writeId },
     { type: "delete", returnPrevious: false },
     { ...nested(1, 0), writeId },

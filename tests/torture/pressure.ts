@@ -106,7 +106,7 @@ clusterSteps("pressure", {}, {
         id: at + 1,
         get: {
           key: bytes(`warm/${at % COUNTS.warm}`),
-          serializable: at % 2 === 0,
+          allowStale: at % 2 === 0,
         },
       })),
     });

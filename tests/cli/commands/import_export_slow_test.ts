@@ -120,7 +120,7 @@ async function sharded(dkv: CommandLine, cluster: TestCluster) {
   await dkv.prints("database create orders");
   const input = `{"revision":5000000000}\n${lines[0]}\n`;
   await orders.with({ input }).prints("import -");
-  for (const line of ["export", "export --serializable"]) {
+  for (const line of ["export", "export --allow-stale"]) {
     assertMatch((await orders.run(line)).out, /^{"revision":6000000001,/);
   }
 

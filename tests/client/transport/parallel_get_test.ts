@@ -8,7 +8,7 @@ import type * as api from "../../../proto/generated/kvstore_client.ts";
 
 const NEW: Get = {
   isGet: true,
-  isSerializable: false,
+  allowStale: false,
   attempts: 0,
   settled: false,
 };
@@ -25,7 +25,7 @@ Deno.test("parallel get: only the first attempt of a linearizable get of an idle
   assertEquals(isLoneGet([NEW, NEW], 0), false);
   assertEquals(isLoneGet([SENT], 0), false);
   assertEquals(isLoneGet([{ ...NEW, isGet: false }], 0), false);
-  assertEquals(isLoneGet([{ ...NEW, isSerializable: true }], 0), false);
+  assertEquals(isLoneGet([{ ...NEW, allowStale: true }], 0), false);
 });
 
 Deno.test("parallel get: the result needs both responses, in either order", () => {

@@ -527,7 +527,7 @@ function testThree(
   });
 }
 
-test("reads avoid far followers, and only serializable reads avoid a far leader", async () => {
+test("reads avoid far followers, and only stale reads avoid a far leader", async () => {
   for (const delaysMs of [[0, 300], [600, 300]]) {
     using leader = await FakeNode.start(mixed);
     using follower = await FakeNode.start(mixed, "follower");
@@ -547,7 +547,7 @@ test("reads avoid far followers, and only serializable reads avoid a far leader"
     for (const node of nodes) node.messages.length = 0;
     await kv.get("a");
     assertEquals(follower.operations.length, 0);
-    await kv.get("a", { serializable: true });
+    await kv.get("a", { allowStale: true });
     assertEquals(follower.operations.length, delaysMs[0] === 0 ? 0 : 1);
   }
 });

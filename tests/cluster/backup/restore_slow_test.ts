@@ -126,7 +126,7 @@ async function assertHidden(cluster: TestCluster): Promise<void> {
   for (const id of cluster.ids) {
     for (const database of ["default", "plain", "sharded#1"]) {
       for (const method of ["Get", "Put", "Count", "TimeToLive"]) {
-        const request = { key, range: {}, serializable: true };
+        const request = { key, range: {}, allowStale: true };
         const call = () =>
           cluster.call(id, `KeyValue.${method}`, request, {
             database,

@@ -23,14 +23,17 @@ async function findsLost(
   using etcd = await GrpcClient.open(cluster.address(id), ETCD_API);
   const options = { metadata: { "dkv-database": database }, timeoutMs: 1000 };
   const compare = [{ key, target: "VERSION", result: "GREATER", version: 0 }];
-  const reads = [false, true].flatMap((serializable) => [
+  const reads = [false, true].flatMap((allowStale) => [
     cluster.call<{ entry: unknown }>(
       id,
       "KeyValue.Get",
-      { key, serializable },
+      { key, allowStale },
       { database },
     ).then(({ entry }) => entry !== null),
-    etcd.unary<{ kvs: unknown[] }>("KV.Range", { key, serializable }, options)
+    etcd.unary<{ kvs: unknown[] }>("KV.Range", {
+      key,
+      serializable: allowStale,
+    }, options)
       .then(({ kvs }) => kvs.length > 0),
   ]);
   // Without an operation it is a read, and with one it goes through the log.
@@ -62,7 +65,7 @@ async function rescue(cluster: TestCluster, id: string): Promise<void> {
   await cluster.restart(id);
   await cluster.logLine(id, "listening on");
   const endpoints = ["--endpoints", cluster.address(id)];
-  const read = await runHere(["get", "lost", "--serializable", ...endpoints]);
+  const read = await runHere(["get", "lost", "--allow-stale", ...endpoints]);
   assertMatch(read.err, /NO_LEADER/);
   await cluster.stop(id);
   const path = cluster.path("rescued");

@@ -131,8 +131,8 @@ const TRANSACTIONS: readonly Case[] = [
   ["Transact", then({ delete: {} }), "MALFORMED", ["key", "range"]],
   ["Transact", then({ put: { key: noKey, value } }), "KEY_EMPTY"],
   ["Transact", then({ get: { key, revision: 1 } }), "MALFORMED", ["revision"]],
-  ["Transact", then({ list: { serializable: true } }), "MALFORMED", [
-    "serializable",
+  ["Transact", then({ list: { allowStale: true } }), "MALFORMED", [
+    "allowStale",
   ]],
   ["Transact", then({ list: { range: range("b", "a") } }), "RANGE_INVERTED"],
   ["Transact", then({ list: { limit: -5 } }), "MALFORMED", ["limit", -5]],

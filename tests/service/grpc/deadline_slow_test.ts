@@ -84,7 +84,7 @@ clusterSteps("grpc: deadlines", { settings }, {
       assertEquals(read.code, "NO_LEADER", read.message);
       const { entry } = await rpc.call<{ entry: { version: string } }>(
         "KeyValue.Get",
-        { key, serializable: true },
+        { key, allowStale: true },
       );
       assertEquals(entry.version, "1");
     } finally {

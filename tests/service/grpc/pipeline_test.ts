@@ -144,7 +144,7 @@ const GET = {
   type: "get",
   key: "a",
   revision: 0,
-  serializable: false,
+  allowStale: false,
 } as const;
 const DELETE = { type: "delete", key: "a", returnPrevious: false } as const;
 

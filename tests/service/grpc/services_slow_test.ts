@@ -304,11 +304,11 @@ const LISTS: Steps = {
     const pages = await list(rpc, { range: range("nothing/", "nothing0") });
     assertEquals(pages.length, 1);
     assertEquals(pages[0]?.entries, []);
-    const serializable = await list(rpc, {
+    const allowStale = await list(rpc, {
       range: range("nothing/", "nothing0"),
-      serializable: true,
+      allowStale: true,
     });
-    assertEquals(serializable[0]?.more, false);
+    assertEquals(allowStale[0]?.more, false);
   },
 
   "the size of a page is limited in bytes too": async ({ rpcs: [rpc] }) => {

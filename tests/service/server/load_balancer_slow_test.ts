@@ -53,12 +53,12 @@ async function etcdClient(database: TestDatabase, { address, stack }: Front) {
   return () => eventually(`etcd's API writes to ${database.name}`, put);
 }
 
-/** Serializable reads succeed on a node that is cut off, so no error makes these clients leave. */
+/** Stale reads succeed on a node that is cut off, so no error makes these clients leave. */
 async function staleReaders(database: TestDatabase, { address, stack }: Front) {
   const kv = stack.use(await database.connect({ addresses: [address] }));
   const etcd = stack.use(await GrpcClient.open(address, ETCD_API));
   const reads = {
-    dkv: async () => (await kv.get("dkv", { serializable: true }))?.text(),
+    dkv: async () => (await kv.get("dkv", { allowStale: true }))?.text(),
     etcd: async () => {
       const request = { key: bytes("dkv"), serializable: true };
       const { kvs } = await etcd.unary<{ kvs: { value: unknown }[] }>(
@@ -73,7 +73,7 @@ async function staleReaders(database: TestDatabase, { address, stack }: Front) {
       await read();
       return () =>
         eventually(
-          `a serializable read of ${api}'s API finds the new value`,
+          `a stale read of ${api}'s API finds the new value`,
           async () => await read() === "after",
         );
     }),

@@ -30,7 +30,7 @@ const RANGE_BIG = Uint8Array.of(
 );
 const TXN = "/etcdserverpb.KV/Txn";
 const PIPELINE = "/kvstore.v1.KeyValue/Pipeline";
-/** A PipelineRequest with a serializable get of the key `big/00`. */
+/** A PipelineRequest with a stale get of the key `big/00`. */
 const PIPELINE_GET = Uint8Array.of(
   ...[0x1a, 14, 0x08, 1, 0x2a, 10],
   ...[0x0a, 6, ...bytes("big/00"), 0x18, 1],

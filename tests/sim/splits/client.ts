@@ -170,7 +170,7 @@ export class SplitClient {
     const locker = this.#locker;
     const { shardKey, awaited: range } = locker;
     if (range !== null) {
-      const read = { range, revision: 0, serializable: false };
+      const read = { range, revision: 0, allowStale: false };
       return this.#read(shardKey, read, (queue) => locker.saw(queue));
     }
     const { sequence, write } = this.#model.begin(this.#name, shardKey);
@@ -184,7 +184,7 @@ export class SplitClient {
     const name = this.#nameOf(shardKey);
     const { history } = this.#shardOf(shardKey).oracle;
     const fromRevision = this.#pastRevision(shardKey);
-    const read = { range: RECORDS, revision: 0, serializable: false };
+    const read = { range: RECORDS, revision: 0, allowStale: false };
     this.#readAtGate(name, read, {
       readAt: (gate, reader) => diffAt(gate, fromRevision, reader),
       onReply: (reply) => {
@@ -356,12 +356,12 @@ export class SplitClient {
     const { group, oracle } = this.#directory.shards[name.number]!;
     const replica = this.#random.pick(group.clientTargets());
     const { timeoutMs } = this.#cluster.plan.client;
-    const { revision, serializable, range } = read;
+    const { revision, allowStale, range } = read;
     const reader = {
       caller: callerOf(name),
       timeoutMs,
       revision,
-      serializable,
+      allowStale,
     };
     attemptAt<Reply>(replica, {
       random: this.#random,
@@ -400,7 +400,7 @@ export class SplitClient {
 
   #drawRead(shardKey: Key): Read {
     const random = this.#random;
-    const current = { revision: 0, serializable: random.chance(300) };
+    const current = { revision: 0, allowStale: random.chance(300) };
     if (random.chance(200)) {
       const index = indexOf(shardKey);
       return { ...current, range: recordsAccess(index).range, index };
@@ -415,7 +415,7 @@ export class SplitClient {
     return {
       range,
       revision: this.#pastRevision(shardKey),
-      serializable: false,
+      allowStale: false,
     };
   }
 

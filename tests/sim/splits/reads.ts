@@ -28,7 +28,7 @@ export interface Read {
   readonly range: KeyRange;
   /** 0 for the newest. */
   readonly revision: number;
-  readonly serializable: boolean;
+  readonly allowStale: boolean;
   /** Set for a query, whose `range` has the records of this index. */
   readonly index?: Index;
 }
@@ -85,7 +85,7 @@ export function checkRead(
   { read, reply, known }: { read: Read; reply: ReadReply; known: Known },
   { history, meant }: { history: ShardHistory; meant: ShardRange },
 ): void {
-  const isLinearizable = !read.serializable && read.revision === 0;
+  const isLinearizable = !read.allowStale && read.revision === 0;
   const { entries, revision } = reply;
   if (typeof entries === "string") {
     return must(
@@ -96,9 +96,9 @@ export function checkRead(
     );
   }
   const isWanted = (key: Key) => isIn(read.range, key) && owns(meant, key);
-  // A serializable read hides the keys whose TTL has ended by the clock of its node.
+  // A stale read hides the keys whose TTL has ended by the clock of its node.
   const mayBeHidden = ({ key, lease }: StoredEntry) =>
-    read.serializable && isDeadline(lease) &&
+    read.allowStale && isDeadline(lease) &&
     !entries.some((entry) => entry.key === key);
   const expected = history.entriesAt(revision, isWanted)
     .filter((entry) => !mayBeHidden(entry));

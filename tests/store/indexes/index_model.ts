@@ -344,7 +344,7 @@ export class IndexModel implements IndexRules {
 
 /** A query for a whole range at the current revision. */
 export function queryOf(range: api.IndexRange): api.QueryRequest {
-  const flags = { reverse: false, serializable: false, countOnly: false };
+  const flags = { reverse: false, allowStale: false, countOnly: false };
   return { range, limit: 0, cursor: "", revision: 0, ...flags };
 }
 

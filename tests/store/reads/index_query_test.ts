@@ -400,7 +400,7 @@ Deno.test("index list: pages have each index that the user may read once", () =>
   const listed: string[] = [];
   let cursor = "";
   do {
-    const request = { prefix: "", cursor, serializable: false };
+    const request = { prefix: "", cursor, allowStale: false };
     const page = allSteps(
       listIndexes(request, { view: new View(() => store), permissions }),
     );
