@@ -116,7 +116,7 @@ export const LIMITS = {
    * clients accept by default.
    */
   queuePageBytesMax: 3 * MIB,
-  /** The id of a message, its order key, and the name of its holder. */
+  /** The id of a message, its ordering key, and the name of its holder. */
   messageIdBytesMax: 255,
   /** The priority of a message, above or below 0. */
   messagePriorityMax: 1_000_000,

@@ -36,10 +36,10 @@ export interface MessageOptions {
    */
   readonly priority?: number;
   /**
-   * At most 255 bytes. Messages with the same key run one at a time, in the order of their
-   * enqueues, whatever their delays, priorities and retries. Default: none.
+   * At most 255 bytes. Messages with the same ordering key run one at a time, in the order of
+   * their enqueues, whatever their delays, priorities and retries. Default: none.
    */
-  readonly key?: string;
+  readonly orderingKey?: string;
   /**
    * The pause in milliseconds before each of up to 100 retries. A message whose handler throws once
    * more becomes a dead letter. Refusals by the store, such as DISK_FULL, use up no retry. Default:
@@ -65,7 +65,7 @@ export const MESSAGE_OPTIONS = {
   keepIdMs: "duration",
   delayMs: "duration",
   priority: "integer",
-  key: "name",
+  orderingKey: "name",
   backoffMs: "durations",
   timeLimitMs: "duration",
   rerun: "boolean",
@@ -86,7 +86,7 @@ export interface QueueTarget<Input> {
 }
 
 /**
- * Where a message is. It waits for a listener (`ready`), for an earlier message with its key
+ * Where a message is. It waits for a listener (`ready`), for an earlier message with its ordering key
  * (`blocked`) or for its time (`delayed`); a listener has it (`running`); it has failed too
  * often (`dead`); or it is done, and its queue keeps it (`completed`).
  */
@@ -128,8 +128,8 @@ export class QueueMessage {
   readonly dueAtMs: number;
   /** See {@linkcode MessageOptions.priority}. */
   readonly priority: number;
-  /** See {@linkcode MessageOptions.key}; null if it has none. */
-  readonly key: string | null;
+  /** See {@linkcode MessageOptions.orderingKey}; null if it has none. */
+  readonly orderingKey: string | null;
   /** The host and the process that run it; null in other states, and in the handler itself. */
   readonly holder: string | null;
   /**
@@ -176,7 +176,7 @@ export class QueueMessage {
     this.enqueuedAtMs = message.enqueuedAtMs;
     this.dueAtMs = message.dueAtMs;
     this.priority = message.priority;
-    this.key = message.orderKey || null;
+    this.orderingKey = message.orderingKey || null;
     this.holder = message.holder || null;
     this.error = message.errors.reduceRight<Error | null>(
       (cause, { name, message, stack }) =>
@@ -267,7 +267,7 @@ export function enqueueRequest(
     keepIdMs: toDurationMs("keepIdMs", message.keepIdMs),
     delayMs: toDurationMs("delayMs", message.delayMs) ?? 0,
     priority: toPriority(message.priority),
-    orderKey: message.key ?? "",
+    orderingKey: message.orderingKey ?? "",
     backoff: backoffOf(message.backoffMs),
     keysIfUndelivered: [],
     timeoutMs: toDurationMs("timeLimitMs", message.timeLimitMs),

@@ -65,7 +65,7 @@ export function restoreMessage(
 
 /** Completes the sentence "the message has …"; null if the head is valid. */
 function problemOfHead(head: MessageHead): string | null {
-  const { queue, state, isSuccessor, orderKey } = head;
+  const { queue, state, isSuccessor, orderingKey } = head;
   const isQueue = queue.length <= LIMITS.queueBytesMax &&
     queuePartsOf(queue) !== null && !queue.includes("/\0");
   if (!isQueue || isDeclaration(queue)) return "an invalid queue";
@@ -83,7 +83,7 @@ function problemOfHead(head: MessageHead): string | null {
   if (head.hasSucceeded && state !== "running") {
     return "a final result, but isn't running";
   }
-  const isStuck = state === "blocked" && !isSuccessor && orderKey === "";
+  const isStuck = state === "blocked" && !isSuccessor && orderingKey === "";
   return isStuck ? "nothing that blocks it" : null;
 }
 

@@ -229,7 +229,7 @@ async function show(
   const message = await queue.get(id);
   if (!message) return notFound(`The queue ${queue.name} has no message ${id}`);
   const json = jsonOf(message);
-  const { state, attempts, priority, key, holder, errors } = json;
+  const { state, attempts, priority, orderingKey, holder, errors } = json;
   const { progress, result, waitedMs, ranMs } = message;
   const time = state === "dead"
     ? "died"
@@ -237,7 +237,7 @@ async function show(
     ? state
     : "due";
   const facts = factLines({
-    ...{ id, state, attempts, priority, key, holder },
+    ...{ id, state, attempts, priority, orderingKey, holder },
     enqueued: formatTime(message.enqueuedAtMs),
     [time]: formatTime(message.dueAtMs),
     waited: waitedMs === null ? null : durationText(waitedMs),

@@ -73,7 +73,7 @@ export interface MessageContext<Input = Value> {
   readonly progress: (progress: Value, options?: CallOptions) => Promise<void>;
   /**
    * Completes the message now, with a result of at most 1 MiB. The result is text or bytes, or
-   * the input of the queue's schema for results. A message with a `key` keeps the key, and counts
+   * the input of the queue's schema for results. A message with an `orderingKey` keeps the key, and counts
    * as running, until the handler settles.
    */
   readonly complete: (result?: Input, options?: CallOptions) => Promise<void>;
@@ -111,7 +111,7 @@ interface RunOptions {
   readonly encodeResult: ResultEncoder | null;
   /** As in `FinishRequest`. */
   readonly waitedMs: number | undefined;
-  /** True if the message has a `key`, which it must keep until the handler settles. */
+  /** True if the message has an `orderingKey`, which it must keep until the handler settles. */
   readonly hasKey: boolean;
   readonly running: RunningHandlers;
   /** 0 for no limit. */

@@ -287,7 +287,7 @@ export class ListenerSession {
       holder: held,
       encodeResult: this.#options.encodeResult,
       waitedMs,
-      hasKey: delivered.orderKey !== "",
+      hasKey: delivered.orderingKey !== "",
       running,
       timeLimitMs,
       graceMs,

@@ -95,9 +95,11 @@ export interface ListenerStatus {
 }
 
 /** When a message recurs. It needs either `everyMs` or `cron`. */
-export interface ScheduleOptions
-  extends
-    Pick<MessageOptions, "priority" | "key" | "backoffMs" | "timeLimitMs"> {
+export interface ScheduleOptions extends
+  Pick<
+    MessageOptions,
+    "priority" | "orderingKey" | "backoffMs" | "timeLimitMs"
+  > {
   /** At the multiples of this many milliseconds in Unix time; at least 100. */
   readonly everyMs?: number;
   /** A cron expression of five fields, or of six with seconds first. Sunday is 0 or 7. */
@@ -132,7 +134,7 @@ export type MessageChoice = string | { readonly all: true };
 const SCHEDULE_OPTIONS = {
   ...CALL_OPTIONS,
   priority: "integer",
-  key: "name",
+  orderingKey: "name",
   backoffMs: "durations",
   timeLimitMs: "duration",
   everyMs: "count",

@@ -145,8 +145,9 @@ function versionBytes({ key, value }: BackupVersion): number {
 
 /** About the size of an encoded message. */
 export function messageBytes({ head, body, note }: MessageRow): number {
-  const { queue = "", id = "", orderKey = "" } = head ?? {};
-  return queue.length + id.length + orderKey.length + HEAD_BYTES + body.length +
+  const { queue = "", id = "", orderingKey = "" } = head ?? {};
+  return queue.length + id.length + orderingKey.length + HEAD_BYTES +
+    body.length +
     note.length;
 }
 

@@ -266,7 +266,7 @@ export class MessageTable {
     const heads = this.heads(range.after, PAGE_MESSAGES_MAX);
     let bytes = 0;
     for (const [at, head] of heads.entries()) {
-      bytes += headBytes(head) + head.orderKey.length + head.bodyBytes +
+      bytes += headBytes(head) + head.orderingKey.length + head.bodyBytes +
         head.noteBytes;
       if (head.number > range.last || at > 0 && bytes > range.bytesMax) {
         const last = Math.min(range.last, head.number - 1);

@@ -153,8 +153,8 @@ export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageRe
  * the message. 4. To stop, send `stop_listening`. The store knows only the lease, and not when a
  * job starts or ends. So the listener measures the `timeout_ms` of a message, and gives back late
  * deliveries under a rate limit (ListenResponse). It sends `finish`, or leaves, only when the job
- * has ended, also if it has aborted the job: the next message with the same order key may start at
- * once. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or
+ * has ended, also if it has aborted the job: the next message with the same ordering key may start
+ * at once. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or
  * NO_LEADER, don't send `finish` with that error: it would use up a retry. Go on renewing the
  * lease, and try the job again after a pause. A listener may hold a message for any time, and
  * `stop_listening` gives it back without using up a retry. Put the job's writes into the
@@ -3262,11 +3262,11 @@ export interface EnqueueRequest {
    */
   readonly priority?: number | undefined;
   /**
-   * At most 255 bytes. Messages with the same order key run one at a time, in the order of their
+   * At most 255 bytes. Messages with the same ordering key run one at a time, in the order of their
    * enqueues, whatever their delays, priorities and retries. The next one runs when a message is
    * completed or dead.
    */
-  readonly orderKey?: string | undefined;
+  readonly orderingKey?: string | undefined;
   /**
    * Absent for the queue's default, or else 100, 1000, 5000, 30,000 and 60,000 ms, as in Deno KV.
    */
@@ -3290,7 +3290,7 @@ export interface EnqueueRequest {
   /**
    * Only with `id`: this value runs even if the id is in use. It replaces a dead, completed or
    * waiting message, and is due after its own `delay_ms`. It takes a waiting message's place in
-   * line if both have the same order key. If the message is running, this value runs after that
+   * line if both have the same ordering key. If the message is running, this value runs after that
    * delivery, however the delivery ends, unless a later `rerun` replaces it.
    */
   readonly rerun?: boolean | undefined;
@@ -3314,8 +3314,8 @@ export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest):
   if (message.priority !== undefined) {
     writer.int64(5, message.priority);
   }
-  if (message.orderKey !== undefined) {
-    writer.string(6, message.orderKey);
+  if (message.orderingKey !== undefined) {
+    writer.string(6, message.orderingKey);
   }
   if (message.backoff !== undefined) {
     const opened = writer.open(7);
@@ -3431,7 +3431,7 @@ export interface FinishRequest {
   readonly waitedMs?: number | undefined;
   /**
    * Only for a completion: the job's code still runs. The completion is final, but the message
-   * keeps its order key and counts as running, until a `finish` without this field, or until its
+   * keeps its ordering key and counts as running, until a `finish` without this field, or until its
    * listener leaves or is lost. Other requests for the message fail with MESSAGE_NOT_HELD.
    */
   readonly goesOn?: boolean | undefined;
@@ -3980,7 +3980,7 @@ export interface QueueMessage {
   /** As in EnqueueRequest. */
   readonly priority: number;
   /** As in EnqueueRequest. */
-  readonly orderKey: string;
+  readonly orderingKey: string;
   /** Why the last delivery failed: the error, then its causes. */
   readonly errors: readonly (Failure)[];
   /**
@@ -4028,7 +4028,7 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
   let $enqueuedAtMs: QueueMessage["enqueuedAtMs"] = 0;
   let $dueAtMs: QueueMessage["dueAtMs"] = 0;
   let $priority: QueueMessage["priority"] = 0;
-  let $orderKey: QueueMessage["orderKey"] = "";
+  let $orderingKey: QueueMessage["orderingKey"] = "";
   const $errors: QueueMessage["errors"][number][] = [];
   let $delivery: QueueMessage["delivery"] = 0;
   let $holder: QueueMessage["holder"] = "";
@@ -4073,7 +4073,7 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
         break;
       }
       case 74: {
-        $orderKey = reader.string();
+        $orderingKey = reader.string();
         break;
       }
       case 82: {
@@ -4118,7 +4118,7 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18]);
     }
   }
-  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderKey: $orderKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs, crashes: $crashes };
+  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderingKey: $orderingKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs, crashes: $crashes };
 }
 
 /** Where a message is. */
@@ -4544,7 +4544,7 @@ export interface ListMessagesRequest {
   readonly queue?: string | undefined;
   /**
    * Ready and delayed messages come in the order of their delivery, dead and completed ones in the
-   * order in which they ended, blocked ones by order key, and running ones by `delivery`.
+   * order in which they ended, blocked ones by ordering key, and running ones by `delivery`.
    */
   readonly state?: QueueMessageState | undefined;
   /** The `next` of the previous page. */

@@ -743,7 +743,7 @@ function readCommand_enqueue(reader: pb.Reader) {
   let $id: imported.EnqueueRequest["id"] = "";
   let $delayMs: imported.EnqueueRequest["delayMs"] = 0;
   let $priority: imported.EnqueueRequest["priority"];
-  let $orderKey: imported.EnqueueRequest["orderKey"] = "";
+  let $orderingKey: imported.EnqueueRequest["orderingKey"] = "";
   let $backoff: imported.EnqueueRequest["backoff"] | null = null;
   let $keepIdMs: imported.EnqueueRequest["keepIdMs"];
   const $keysIfUndelivered: imported.EnqueueRequest["keysIfUndelivered"][number][] = [];
@@ -773,7 +773,7 @@ function readCommand_enqueue(reader: pb.Reader) {
         break;
       }
       case 50: {
-        $orderKey = reader.utf8();
+        $orderingKey = reader.utf8();
         break;
       }
       case 58: {
@@ -806,7 +806,7 @@ function readCommand_enqueue(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
     }
   }
-  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
+  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderingKey: $orderingKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
 }
 
 function readCommand_changeCatalogue(reader: pb.Reader) {
@@ -4213,12 +4213,12 @@ export interface MessageHead {
    * it had when it was ready, so that it can return to its place.
    */
   readonly turn: number;
-  /** Sorts the message among the messages with the same order key. */
+  /** Sorts the message among the messages with the same ordering key. */
   readonly arrival: number;
   /** Messages with a higher priority are delivered first. */
   readonly priority: number;
-  /** Empty if the message has no order key. */
-  readonly orderKey: string;
+  /** Empty if the message has no ordering key. */
+  readonly orderingKey: string;
   /** When the message is or was due. For a dead or completed message: when it ended. */
   readonly dueAtMs: number;
   /** The size of the encoded MessageBody; 0 if the message has none. */
@@ -4282,7 +4282,7 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
   let $turn: MessageHead["turn"] = 0;
   let $arrival: MessageHead["arrival"] = 0;
   let $priority: MessageHead["priority"] = 0;
-  let $orderKey: MessageHead["orderKey"] = "";
+  let $orderingKey: MessageHead["orderingKey"] = "";
   let $dueAtMs: MessageHead["dueAtMs"] = 0;
   let $bodyBytes: MessageHead["bodyBytes"] = 0;
   let $noteBytes: MessageHead["noteBytes"] = 0;
@@ -4333,7 +4333,7 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
         break;
       }
       case 66: {
-        $orderKey = reader.string();
+        $orderingKey = reader.string();
         break;
       }
       case 72: {
@@ -4415,7 +4415,7 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 24, 26, 27, 28, 29]);
     }
   }
-  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderKey: $orderKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep, hasSucceeded: $hasSucceeded, hasSharedHolder: $hasSharedHolder, hasStarted: $hasStarted };
+  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderingKey: $orderingKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep, hasSucceeded: $hasSucceeded, hasSharedHolder: $hasSharedHolder, hasStarted: $hasStarted };
 }
 
 export function writeMessageHead(writer: pb.Writer, message: MessageHead): void {
@@ -4440,8 +4440,8 @@ export function writeMessageHead(writer: pb.Writer, message: MessageHead): void 
   if (message.priority !== 0) {
     writer.int64(7, message.priority);
   }
-  if (message.orderKey !== "") {
-    writer.string(8, message.orderKey);
+  if (message.orderingKey !== "") {
+    writer.string(8, message.orderingKey);
   }
   if (message.dueAtMs !== 0) {
     writer.int64(9, message.dueAtMs);

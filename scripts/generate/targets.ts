@@ -67,7 +67,7 @@ const KVSTORE: Target = {
     // They become parts of keys.
     [
       "string",
-      /\.(id|orderKey|started|traceParent)$|^(ScheduleRequest|QueueSchedule)\.name$/,
+      /\.(id|orderingKey|started|traceParent)$|^(ScheduleRequest|QueueSchedule)\.name$/,
       "utf8",
     ],
     // The log has this message, and a replica must be able to read whatever a node has written

@@ -53,7 +53,7 @@ const CELLS = {
   Enqueued: ({ enqueuedAtMs }) => timeText(enqueuedAtMs),
   Due: ({ dueAtMs }) => timeText(dueAtMs),
   Ended: ({ dueAtMs }) => timeText(dueAtMs),
-  Key: ({ orderKey }) => code(null, orderKey),
+  "Ordering key": ({ orderingKey }) => code(null, orderingKey),
   "#Priority": ({ priority }) => priority,
   "#Deliveries": deliveriesOf,
   "#Waited": waitTimeOf,
@@ -67,7 +67,7 @@ const CELLS = {
 /** The columns that the list of each state has, besides the id and the value. */
 const COLUMNS: Readonly<Record<State, readonly (keyof typeof CELLS)[]>> = {
   delayed: ["Due", "#Deliveries", "Last error"],
-  blocked: ["Enqueued", "Key"],
+  blocked: ["Enqueued", "Ordering key"],
   ready: ["Due", "#Priority", "#Deliveries", "Last error"],
   running: ["Listener", "#Deliveries", "#Ran", "Progress"],
   completed: ["Ended", "#Deliveries", "#Waited", "#Ran", "Result"],
@@ -173,7 +173,7 @@ function factsOf(message: QueueMessage): ComponentChildren {
     [hasEnded(state) ? "Ended" : "Due"]: timeText(message.dueAtMs),
     Deliveries: deliveriesOf(message),
     Priority: message.priority,
-    Key: message.orderKey,
+    "Ordering key": message.orderingKey,
     Listener: message.holder,
     Waited: waitTimeOf(message),
     Ran: runTimeOf(message),

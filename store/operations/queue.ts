@@ -188,9 +188,9 @@ function useAsListener(queue: Key, addedBytes: number): QueueAccess {
  * `keysIfUndelivered`.
  */
 function bytesOfMessage(request: api.EnqueueRequest): number {
-  const { queue, value, id, orderKey, backoff, traceParent = "" } = request;
-  const keyBytes = 4 * queue.length + 3 * id.length + orderKey.length;
-  const recordBytes = MESSAGE_OVERHEAD_BYTES + 2 * orderKey.length +
+  const { queue, value, id, orderingKey, backoff, traceParent = "" } = request;
+  const keyBytes = 4 * queue.length + 3 * id.length + orderingKey.length;
+  const recordBytes = MESSAGE_OVERHEAD_BYTES + 2 * orderingKey.length +
     CHARACTER_BYTES_MAX * traceParent.length +
     NUMBER_BYTES_MAX * (backoff?.pausesMs.length ?? 0);
   let bytes = keyBytes + 2 * recordBytes + value.length;
@@ -242,7 +242,7 @@ export function readQueue(queue: Key): Footprint {
 
 export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
   check(request) {
-    const { queue, value, id, orderKey, keysIfUndelivered: keys } = request;
+    const { queue, value, id, orderingKey, keysIfUndelivered: keys } = request;
     checkQueue(queue);
     if (isDeclaration(queue)) {
       throw malformed(
@@ -251,7 +251,7 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
     }
     checkSize("message", value);
     checkMessageId(id);
-    checkBetween("bytes of an order key", orderKey.length, NAME_BYTES);
+    checkBetween("bytes of an ordering key", orderingKey.length, NAME_BYTES);
     const { traceParent = "" } = request;
     checkBetween("bytes of a trace parent", traceParent.length, NAME_BYTES);
     checkBetween("delay in ms", request.delayMs, DURATION_MS);

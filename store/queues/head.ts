@@ -33,8 +33,8 @@ export function isSuspect(head: MessageHead): boolean {
 }
 
 /** About how much memory a message takes on each replica. */
-export function headBytes({ id, orderKey }: MessageHead): number {
-  return HEAD_OVERHEAD_BYTES + id.length + orderKey.length;
+export function headBytes({ id, orderingKey }: MessageHead): number {
+  return HEAD_OVERHEAD_BYTES + id.length + orderingKey.length;
 }
 
 /** How much a completed message counts against its queue's limit `keep.bytes`. */
@@ -72,15 +72,15 @@ export const ORDER = {
     b.priority - a.priority || a.turn - b.turn || a.number - b.number,
   delayed: (a, b) =>
     a.dueAtMs - b.dueAtMs || a.turn - b.turn || a.number - b.number,
-  // Successors come last, because they wait for a message with their id and not for an order key.
+  // Successors come last, because they wait for a message with their id and not for an ordering key.
   blocked: (a, b) =>
     Number(a.isSuccessor) - Number(b.isSuccessor) ||
-    compareTexts(a.orderKey, b.orderKey) ||
+    compareTexts(a.orderingKey, b.orderingKey) ||
     a.arrival - b.arrival || a.number - b.number,
   running: (a, b) => a.delivery - b.delivery || a.number - b.number,
   turn: (a, b) => a.turn - b.turn || a.number - b.number,
-  orderKey: (a, b) =>
-    compareTexts(a.orderKey, b.orderKey) || a.number - b.number,
+  orderingKey: (a, b) =>
+    compareTexts(a.orderingKey, b.orderingKey) || a.number - b.number,
   timer: (a, b) =>
     timerMsOf(a) - timerMsOf(b) || a.turn - b.turn || a.number - b.number,
 } as const satisfies Record<string, HeadOrder>;
@@ -109,7 +109,7 @@ export function cursorOf(head: MessageHead): string {
   return [
     ...CURSOR_FIELDS.map((field) => head[field].toString(36)),
     Number(head.isSuccessor),
-    head.state === "blocked" ? head.orderKey : "",
+    head.state === "blocked" ? head.orderingKey : "",
   ].join(".");
 }
 
@@ -126,6 +126,6 @@ export function headAtCursor(cursor: string): Head | null {
     if (!Number.isSafeInteger(head[field])) return null;
   }
   head.isSuccessor = parts.shift() === "1";
-  head.orderKey = parts.join(".");
+  head.orderingKey = parts.join(".");
   return head;
 }

@@ -171,7 +171,7 @@ export class MessageIndex {
     // The digest of later changes leaves these fields out. Only a completion changes `keepIdMs`.
     this.#digest.text(head.queue);
     this.#digest.text(head.id);
-    this.#digest.text(head.orderKey);
+    this.#digest.text(head.orderingKey);
     this.#digest.number(head.priority);
     this.#digest.number(head.timeoutMs);
     this.#digest.number(head.keepIdMs);

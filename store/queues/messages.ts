@@ -11,7 +11,7 @@
  *      └──────────retry────────── dead ◀─────────────┘ it fails or crashes once too often
  * ```
  *
- * Messages with the same order key run one after the other: all but the first are blocked.
+ * Messages with the same ordering key run one after the other: all but the first are blocked.
  *
  * An enqueue with `rerun` may name the id of a running message. The new message is then blocked as
  * that message's "successor", and replaces it when the delivery ends, however it ends.
@@ -122,12 +122,15 @@ export class Messages {
     const head = this.#newHead(queue, request);
     head.isSuccessor = old !== undefined &&
       (old.state === "running" || old.isSuccessor);
-    if (old !== undefined && isWaiting(old) && old.orderKey === head.orderKey) {
+    if (
+      old !== undefined && isWaiting(old) &&
+      old.orderingKey === head.orderingKey
+    ) {
       this.#takePlace(head, old);
       this.#index.remove(old);
     } else {
       if (old !== undefined && old.state !== "running") this.remove(queue, old);
-      const isBlocked = head.isSuccessor || isKeyTaken(queue, head.orderKey);
+      const isBlocked = head.isSuccessor || isKeyTaken(queue, head.orderingKey);
       head.state = isBlocked ? "blocked" : this.#stateUntil(head.dueAtMs);
     }
     this.#index.add(head, this.#bodyOf(queue, request));
@@ -173,7 +176,7 @@ export class Messages {
       turn: number,
       arrival: number,
       priority: request.priority ?? defaults?.priority ?? 0,
-      orderKey: request.orderKey,
+      orderingKey: request.orderingKey,
       dueAtMs: this.#writer.nowMs + request.delayMs,
       bodyBytes: 0,
       noteBytes: 0,
@@ -218,11 +221,11 @@ export class Messages {
     this.#changes.messageChanged(queue, head);
   }
 
-  /** Removes a message, and lets the next message with its order key go on. */
+  /** Removes a message, and lets the next message with its ordering key go on. */
   remove(queue: QueueIndex, head: Head): void {
     this.#index.remove(head);
     this.#changes.messageChanged(queue, head);
-    this.#unblock(queue, head.orderKey);
+    this.#unblock(queue, head.orderingKey);
   }
 
   /**
@@ -240,7 +243,7 @@ export class Messages {
   retry(queue: QueueIndex, head: Head): void {
     const turn = this.#index.nextSequence();
     this.#index.update(head, {
-      state: isKeyTaken(queue, head.orderKey) ? "blocked" : "ready",
+      state: isKeyTaken(queue, head.orderingKey) ? "blocked" : "ready",
       turn,
       arrival: turn,
       dueAtMs: this.#writer.nowMs,
@@ -252,13 +255,13 @@ export class Messages {
     this.#changes.messageChanged(queue, head);
   }
 
-  /** Unblocks the first message that waits for an order key, unless the key is still taken. */
-  #unblock(queue: QueueIndex, orderKey: string): void {
-    if (orderKey === "" || queue.isOrderKeyTaken(orderKey)) return;
-    const next = queue.firstBlocked(orderKey);
+  /** Unblocks the first message that waits for an ordering key, unless the key is still taken. */
+  #unblock(queue: QueueIndex, orderingKey: string): void {
+    if (orderingKey === "" || queue.isOrderingKeyTaken(orderingKey)) return;
+    const next = queue.firstBlocked(orderingKey);
     if (next === undefined) return;
-    // A successor keeps its turn even if the message that it waits for has another order key.
-    const successor = queue.firstSuccessorWith(orderKey);
+    // A successor keeps its turn even if the message that it waits for has another ordering key.
+    const successor = queue.firstSuccessorWith(orderingKey);
     if (successor !== undefined && successor.arrival < next.arrival) return;
     this.#index.update(next, { state: this.#stateUntil(next.dueAtMs) });
     this.#changes.messageChanged(queue, next);
@@ -294,7 +297,7 @@ export class Messages {
     this.#changes.messageChanged(queue, head);
   }
 
-  /** Makes the success of a message final. It keeps its order key until its delivery ends. */
+  /** Makes the success of a message final. It keeps its ordering key until its delivery ends. */
   succeed(queue: QueueIndex, head: Head, result: Uint8Array | undefined): void {
     const progress = this.#index.note(head)?.progress;
     const note = encode(writeMessageNote, { errors: [], progress, result });
@@ -324,7 +327,7 @@ export class Messages {
     if (this.#giveWayToSuccessor(queue, head)) return;
     this.#kept.complete(queue, head, { result, deliveredAtMs });
     this.#changes.messageChanged(queue, head);
-    this.#unblock(queue, head.orderKey);
+    this.#unblock(queue, head.orderingKey);
   }
 
   /**
@@ -416,15 +419,15 @@ export class Messages {
 
   /** Replaces a message with its successor, which then waits like a new message. */
   #takeOver(queue: QueueIndex, successor: Head): void {
-    const { orderKey, dueAtMs } = successor;
+    const { orderingKey, dueAtMs } = successor;
     const replaced = queue.find(successor.id);
     if (replaced !== undefined) this.#index.remove(replaced);
-    // With an order key, the successor stays blocked: earlier messages may be waiting for that key.
-    const state = orderKey === "" ? this.#stateUntil(dueAtMs) : "blocked";
+    // With an ordering key, the successor stays blocked: earlier messages may be waiting for that key.
+    const state = orderingKey === "" ? this.#stateUntil(dueAtMs) : "blocked";
     this.#index.update(successor, { isSuccessor: false, state });
     this.#changes.messageChanged(queue, successor);
-    this.#unblock(queue, replaced?.orderKey ?? "");
-    this.#unblock(queue, orderKey);
+    this.#unblock(queue, replaced?.orderingKey ?? "");
+    this.#unblock(queue, orderingKey);
   }
 
   /**
@@ -458,7 +461,7 @@ export class Messages {
     const dead = { ...ended, state: "dead", turn, dueAtMs } as const;
     this.#index.update(head, dead, { note: this.#noteWith(head, errors) });
     this.#changes.messageChanged(queue, head);
-    this.#unblock(queue, head.orderKey);
+    this.#unblock(queue, head.orderingKey);
   }
 
   /** Tells the waiters of a running message that it has failed, and won't be retried. */
@@ -501,11 +504,11 @@ export function isWaiting({ state }: Head): boolean {
   return state === "ready" || state === "blocked" || state === "delayed";
 }
 
-/** True if a new message with this order key must wait for another message. */
-function isKeyTaken(queue: QueueIndex, orderKey: string): boolean {
-  if (orderKey === "") return false;
-  return queue.isOrderKeyTaken(orderKey) ||
-    queue.firstSuccessorWith(orderKey) !== undefined;
+/** True if a new message with this ordering key must wait for another message. */
+function isKeyTaken(queue: QueueIndex, orderingKey: string): boolean {
+  if (orderingKey === "") return false;
+  return queue.isOrderingKeyTaken(orderingKey) ||
+    queue.firstSuccessorWith(orderingKey) !== undefined;
 }
 
 /** The beginning of an error's name and message, without its stack. */

@@ -1,5 +1,5 @@
 /**
- * The messages of one queue in memory: by id, by state, by listener and by order key. Each
+ * The messages of one queue in memory: by id, by state, by listener and by ordering key. Each
  * operation takes at most logarithmic time. Everything here follows from the heads of the messages,
  * so a replica that loads the heads from its disk gets the same answers as the others.
  *
@@ -53,8 +53,8 @@ const EMPTY_SETS = {
   suspects: newSortedSet<Head>(ORDER.ready),
   /** The "bare ids": completed messages of which only the id is kept. */
   bareIds: newSortedSet<Head>(ORDER.turn),
-  /** The ready, delayed and running messages that have an order key. */
-  orderKeyOwners: newSortedSet<Head>(ORDER.orderKey),
+  /** The ready, delayed and running messages that have an ordering key. */
+  orderingKeyOwners: newSortedSet<Head>(ORDER.orderingKey),
 };
 type SetName = keyof typeof EMPTY_SETS;
 
@@ -215,31 +215,33 @@ export class QueueIndex {
     return this.#sets.ready.keys();
   }
 
-  /** True if a message with this order key is ready, delayed or running. */
-  isOrderKeyTaken(orderKey: string): boolean {
-    const position = { ...EMPTY_HEAD, orderKey, number: -1 };
-    return this.#sets.orderKeyOwners.nextHigherKey(position)?.orderKey ===
-      orderKey;
+  /** True if a message with this ordering key is ready, delayed or running. */
+  isOrderingKeyTaken(orderingKey: string): boolean {
+    const position = { ...EMPTY_HEAD, orderingKey, number: -1 };
+    return this.#sets.orderingKeyOwners.nextHigherKey(position)?.orderingKey ===
+      orderingKey;
   }
 
-  /** The message that has waited longest for an order key. Never a successor. */
-  firstBlocked(orderKey: string): Head | undefined {
-    const position = { ...EMPTY_HEAD, orderKey, arrival: -1 };
+  /** The message that has waited longest for an ordering key. Never a successor. */
+  firstBlocked(orderingKey: string): Head | undefined {
+    const position = { ...EMPTY_HEAD, orderingKey, arrival: -1 };
     const head = this.#sets.blocked.nextHigherKey(position);
-    return head?.orderKey === orderKey && !head.isSuccessor ? head : undefined;
+    return head?.orderingKey === orderingKey && !head.isSuccessor
+      ? head
+      : undefined;
   }
 
-  /** The earliest of the successors that have an order key. */
-  firstSuccessorWith(orderKey: string): Head | undefined {
+  /** The earliest of the successors that have an ordering key. */
+  firstSuccessorWith(orderingKey: string): Head | undefined {
     if (!this.#successors?.size) return undefined;
     const position = {
       ...EMPTY_HEAD,
       isSuccessor: true,
-      orderKey,
+      orderingKey,
       arrival: -1,
     };
     const head = this.#sets.blocked.nextHigherKey(position);
-    return head?.orderKey === orderKey ? head : undefined;
+    return head?.orderingKey === orderingKey ? head : undefined;
   }
 
   /** How many messages of a schedule haven't completed. Their ids are `SCHEDULE@TIME`. */
@@ -272,7 +274,7 @@ export class QueueIndex {
       this.#keptBytes += keptBytesOf(head);
     } else this.#countUnfinished(head, 1);
     this.#addTo(setNameOf(head), head);
-    if (ownsOrderKey(head)) this.#addTo("orderKeyOwners", head);
+    if (ownsOrderingKey(head)) this.#addTo("orderingKeyOwners", head);
   }
 
   /** Reverses {@linkcode file}. */
@@ -284,7 +286,7 @@ export class QueueIndex {
     } else this.#countUnfinished(head, -1);
     const wasFiled = this.#sets[setNameOf(head)].delete(head);
     assert(wasFiled, "A message has changed without its index");
-    if (ownsOrderKey(head)) this.#sets.orderKeyOwners.delete(head);
+    if (ownsOrderingKey(head)) this.#sets.orderingKeyOwners.delete(head);
   }
 
   #addTo(name: SetName, head: Head): void {
@@ -321,8 +323,8 @@ function setNameOf(head: Head): SetName {
   return head.state === "ready" && isSuspect(head) ? "suspects" : head.state;
 }
 
-/** True if later messages with the order key of this message must wait for it. */
-function ownsOrderKey({ orderKey, state }: Head): boolean {
-  return orderKey !== "" &&
+/** True if later messages with the ordering key of this message must wait for it. */
+function ownsOrderingKey({ orderingKey, state }: Head): boolean {
+  return orderingKey !== "" &&
     (state === "ready" || state === "running" || state === "delayed");
 }

@@ -367,6 +367,9 @@ export class QueueReader {
 }
 
 /** The most bytes that a message takes in a response, without its `holder`. */
-function responseBytesOf({ id, orderKey, bodyBytes, noteBytes }: Head): number {
-  return FIELD_BYTES_MAX + id.length + orderKey.length + bodyBytes + noteBytes;
+function responseBytesOf(
+  { id, orderingKey, bodyBytes, noteBytes }: Head,
+): number {
+  return FIELD_BYTES_MAX + id.length + orderingKey.length + bodyBytes +
+    noteBytes;
 }

@@ -36,7 +36,7 @@ export function readMessage(
     enqueuedAtMs: body?.enqueuedAtMs ?? 0,
     dueAtMs: head.dueAtMs,
     priority: head.priority,
-    orderKey: head.orderKey,
+    orderingKey: head.orderingKey,
     errors: note?.errors ?? NO_FAILURES,
     delivery: state === "running" ? head.delivery : 0,
     holder: "",

@@ -1181,9 +1181,9 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "rerun-skips-order-key",
     test: "tests/store/queues/queue_random_test.ts",
-    what: "a rerun overtakes the messages that wait for its order key",
+    what: "a rerun overtakes the messages that wait for its ordering key",
     file: "store/queues/messages.ts",
-    find: 'orderKey === "" ? this.#stateUntil(dueAtMs) : "blocked"',
+    find: 'orderingKey === "" ? this.#stateUntil(dueAtMs) : "blocked"',
     replace: "this.#stateUntil(dueAtMs)",
   },
   {

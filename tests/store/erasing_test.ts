@@ -64,7 +64,7 @@ function fill(
     ...Array.from({ length: size }, (_, n) =>
       transact(
         put(`${tenant}/r/${n}`, JSON.stringify({ n })),
-        enqueue(queue, { delayMs: n % 2, orderKey: `${n % 100}` }),
+        enqueue(queue, { delayMs: n % 2, orderingKey: `${n % 100}` }),
       )),
   );
 }

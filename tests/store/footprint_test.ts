@@ -65,7 +65,7 @@ import {
 /** What a value may have beyond its footprint, such as the carry of a sum or a tag of Deno KV. */
 const VALUE_SLACK_BYTES = 24;
 /**
- * The most that one record of bookkeeping takes, with the longest ids and order keys: the progress
+ * The most that one record of bookkeeping takes, with the longest ids and ordering keys: the progress
  * or the state of a message, a listener, a timer, or the placement of a group.
  */
 const RECORD_BYTES_MAX = 2000;
@@ -100,7 +100,7 @@ const message = record({
   queue,
   value,
   id: name,
-  orderKey: name,
+  orderingKey: name,
   traceParent: name,
   delayMs: constantFrom(0, 0, 15),
   backoff: fc.option(backoff, { freq: 8 }),

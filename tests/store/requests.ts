@@ -133,7 +133,7 @@ export function enqueue(
     id: "",
     delayMs: 0,
     priority: 0,
-    orderKey: "",
+    orderingKey: "",
     backoff: null,
     keysIfUndelivered: [],
     ...options,

@@ -616,7 +616,7 @@ function randomWrite(user: string, pick: (count: number) => number): Request {
     { type: "revoke", lease },
     createIndexes(user),
     enqueue(queue, { id: `m${pick(50)}`, delayMs: pick(2) * pick(5000) }),
-    enqueue(queue, { id: `m${pick(50)}`, orderKey: "k", rerun: true }),
+    enqueue(queue, { id: `m${pick(50)}`, orderingKey: "k", rerun: true }),
     listen(queue, BigInt(1000 + USERS.indexOf(user))),
     transact({ type: "schedule", ...schedule, everyMs: 1000, cron: "" }),
     transact({ type: "schedule", ...schedule, everyMs: 0, cron: "0 0 * * *" }),

@@ -351,7 +351,7 @@ function randomRequest(random: Random, shard: Shard): Request {
   if (kind < 8) return random.chance(200) ? SPLIT : TRIM;
   if (kind < 11 || jobs.length === 0) {
     const delayMs = random.pick([0, 0, 500]);
-    return enqueue(own, { delayMs, orderKey: random.pick(["", "k"]) });
+    return enqueue(own, { delayMs, orderingKey: random.pick(["", "k"]) });
   }
   const job = random.pick(jobs);
   if (kind < 13) return transact({ type: "report", ...job });

@@ -11,7 +11,7 @@ type SortKey = (head: MessageHead) => (number | string | boolean)[];
 const SORT_KEYS: Record<MessageState, SortKey> = {
   ready: ({ priority, turn }) => [-priority, turn],
   delayed: ({ dueAtMs, turn }) => [dueAtMs, turn],
-  blocked: (head) => [head.isSuccessor, head.orderKey, head.arrival],
+  blocked: (head) => [head.isSuccessor, head.orderingKey, head.arrival],
   running: ({ delivery }) => [delivery],
   dead: ({ turn }) => [turn],
   completed: ({ turn }) => [turn],
@@ -85,13 +85,13 @@ function checkAnswers({ index, rows }: IndexedQueues): void {
   for (const key of ORDER_KEYS) {
     const owners = [...ready, ...inState("delayed"), ...inState("running")];
     assertEquals(
-      queue.isOrderKeyTaken(key),
-      owners.some(({ orderKey }) => orderKey === key),
+      queue.isOrderingKeyTaken(key),
+      owners.some(({ orderingKey }) => orderingKey === key),
     );
     assertEquals(
       queue.firstBlocked(key),
       inState("blocked").find((head) =>
-        head.orderKey === key && !head.isSuccessor
+        head.orderingKey === key && !head.isSuccessor
       ),
     );
   }
@@ -122,7 +122,7 @@ Deno.test("message_index: answers like a search through its rows, also after a r
       ),
       turn: fc.nat(20),
       priority: fc.integer({ min: -1, max: 1 }),
-      orderKey: fc.constantFrom("", ...ORDER_KEYS),
+      orderingKey: fc.constantFrom("", ...ORDER_KEYS),
       dueAtMs: fc.nat(50),
       losses: fc.nat(2),
       holder: fc.constantFrom(...HOLDERS),

@@ -13,7 +13,7 @@ export interface Message {
   value: Uint8Array;
   readonly pausesMs: readonly number[];
   readonly priority: number;
-  readonly orderKey: string;
+  readonly orderingKey: string;
   readonly timeoutMs: number;
   /** Null if nobody has chosen it, until the message is completed in a queue without `keep`. */
   keepIdMs: number | null;
@@ -25,7 +25,7 @@ export interface Message {
   isSuccessor: boolean;
   /** For a dead or completed message: when it ended. */
   dueMs: number;
-  /** Its turn among the messages of its order key. */
+  /** Its turn among the messages of its ordering key. */
   arrival: number;
   /** Its turn among the messages of its state. */
   turn: number;
@@ -77,7 +77,7 @@ const ORDERS: Record<Message["state"], Order> = {
   delayed: (a, b) => a.dueMs - b.dueMs || byTurn(a, b),
   blocked: (a, b) =>
     Number(a.isSuccessor) - Number(b.isSuccessor) ||
-    a.orderKey.localeCompare(b.orderKey) || a.arrival - b.arrival,
+    a.orderingKey.localeCompare(b.orderingKey) || a.arrival - b.arrival,
   running: (a, b) => a.delivery!.number - b.delivery!.number,
   dead: byTurn,
   completed: byTurn,
@@ -204,7 +204,7 @@ export class MessageModel {
     const message = this.#newMessage(request, id);
     message.isSuccessor = old?.state === "running" || old?.isSuccessor === true;
     if (old && old.state !== "running") this.#delete(old);
-    if (old && isWaiting(old) && old.orderKey === message.orderKey) {
+    if (old && isWaiting(old) && old.orderingKey === message.orderingKey) {
       if (old.state !== "blocked") this.#wait(message);
       const { turn } = old.state === message.state ? old : message;
       const staysReady = old.state === "ready" && request.delayMs === 0;
@@ -212,7 +212,7 @@ export class MessageModel {
       this.#messages.push({ ...message, turn, arrival: old.arrival, dueMs });
       return true;
     }
-    if (old) this.#unblock(old.orderKey);
+    if (old) this.#unblock(old.orderingKey);
     this.#messages.push(message);
     if (!message.isSuccessor) this.#enter(message);
     return true;
@@ -231,7 +231,7 @@ export class MessageModel {
       value: request.value,
       pausesMs: backoff?.pausesMs ?? DEFAULT_PAUSES_MS,
       priority: request.priority ?? defaults?.priority ?? 0,
-      orderKey: request.orderKey,
+      orderingKey: request.orderingKey,
       timeoutMs: request.timeoutMs ?? defaults?.timeoutMs ?? 0,
       keepIdMs: request.id === "" ? 0 : keepIdMs,
       number,
@@ -264,7 +264,7 @@ export class MessageModel {
         continue;
       }
       this.#delete(message);
-      this.#unblock(message.orderKey);
+      this.#unblock(message.orderingKey);
     }
     return chosen.length;
   }
@@ -273,7 +273,7 @@ export class MessageModel {
   #clear(message: Message | undefined): number {
     if (message === undefined) return 0;
     this.#delete(message);
-    this.#unblock(message.orderKey);
+    this.#unblock(message.orderingKey);
     return 1;
   }
 
@@ -288,11 +288,11 @@ export class MessageModel {
     this.#enter(message);
   }
 
-  /** Lets a message wait for its order key, its time and a listener. */
+  /** Lets a message wait for its ordering key, its time and a listener. */
   #enter(message: Message): void {
     message.state = "blocked";
-    if (message.orderKey === "") this.#wait(message);
-    else this.#unblock(message.orderKey);
+    if (message.orderingKey === "") this.#wait(message);
+    else this.#unblock(message.orderingKey);
   }
 
   #wait(message: Message): void {
@@ -300,18 +300,18 @@ export class MessageModel {
   }
 
   /**
-   * Gives an order key to the message that has waited longest, unless another message has the key,
+   * Gives an ordering key to the message that has waited longest, unless another message has the key,
    * or an earlier successor will need it.
    */
-  #unblock(orderKey: string): void {
+  #unblock(orderingKey: string): void {
     const first = (state: Message["state"]) =>
       this.inState(state).find((message) =>
-        message.orderKey === orderKey && !message.isSuccessor
+        message.orderingKey === orderingKey && !message.isSuccessor
       );
     const next = first("blocked");
     if (!next || first("ready") || first("delayed") || first("running")) return;
-    const isEarlier = ({ isSuccessor, orderKey: key, arrival }: Message) =>
-      isSuccessor && key === orderKey && arrival < next.arrival;
+    const isEarlier = ({ isSuccessor, orderingKey: key, arrival }: Message) =>
+      isSuccessor && key === orderingKey && arrival < next.arrival;
     if (this.#messages.some(isEarlier)) return;
     this.#wait(next);
     if (next.arrival < this.#turns) this.#situation.count("unblocked");
@@ -343,7 +343,7 @@ export class MessageModel {
       (message.progress?.length ?? 0) + KEPT_OVERHEAD_BYTES.min;
     if (keep === null || bytes > keep.bytes) this.#discard(message);
     else this.#situation.count("kept");
-    this.#unblock(message.orderKey);
+    this.#unblock(message.orderingKey);
   }
 
   fail(message: Message, request: Partial<api.FinishRequest>): void {
@@ -382,7 +382,7 @@ export class MessageModel {
     message.state = "dead";
     message.turn = ++this.#turns;
     message.dueMs = this.#situation.nowMs;
-    this.#unblock(message.orderKey);
+    this.#unblock(message.orderingKey);
   }
 
   /** Replaces a message whose delivery has ended by its successor. False if it has none. */
@@ -393,7 +393,7 @@ export class MessageModel {
     this.#delete(message);
     successor.isSuccessor = false;
     this.#enter(successor);
-    this.#unblock(message.orderKey);
+    this.#unblock(message.orderingKey);
     return true;
   }
 }

@@ -122,8 +122,8 @@ Deno.test("queue groups: sums are exact through jobs, erases, restarts and a spl
         ...step === 100 ? [SPLIT] : random.pick<Request[]>([
           [enqueue(queue), enqueue(queue, { delayMs: 50 })],
           [
-            enqueue(queue, { orderKey: "k" }),
-            enqueue(queue, { orderKey: "k" }),
+            enqueue(queue, { orderingKey: "k" }),
+            enqueue(queue, { orderingKey: "k" }),
           ],
           [enqueue(`${tenant}/queue:other/`)],
           finishes(store, false),

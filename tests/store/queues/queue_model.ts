@@ -485,7 +485,7 @@ type Visible = Pick<
   | "value"
   | "attempts"
   | "priority"
-  | "orderKey"
+  | "orderingKey"
   | "dueMs"
   | "timeoutMs"
   | "errorLength"
@@ -495,10 +495,10 @@ type Visible = Pick<
 
 /** One line for each message is quicker to compare than objects, and shows differences better. */
 function describe(message: Visible): string {
-  const { id, attempts, priority, orderKey, dueMs, timeoutMs } = message;
+  const { id, attempts, priority, orderingKey, dueMs, timeoutMs } = message;
   const data = [message.value, message.progress, message.result]
     .map((bytes) => `${bytes?.length}x${bytes?.[0]}`);
-  return `${id}: attempts ${attempts}, priority ${priority}, key ${orderKey}, due ${dueMs}, ` +
+  return `${id}: attempts ${attempts}, priority ${priority}, key ${orderingKey}, due ${dueMs}, ` +
     `timeout ${timeoutMs}, error ${message.errorLength}, value, progress and result ${data}`;
 }
 

@@ -140,7 +140,7 @@ export class QueueWorker {
           : random.below(5),
       ),
       delayMs: random.pick([0, 0, 0, 100, 700]),
-      orderKey: random.pick(["", "", "k", "kk"]),
+      orderingKey: random.pick(["", "", "k", "kk"]),
       backoff: random.chance(200)
         ? null
         : { pausesMs: random.pick([[], [0], [200, 100]]) },
