@@ -74,8 +74,8 @@ export const ERROR_TABLE = {
     advice: "split the value across several keys",
   },
   /**
-   * The stored value isn't a number, the result doesn't fit in 64 bits, or a view or queue refuses
-   * a value.
+   * The stored value isn't a number, the result doesn't fit in 64 bits, or a collection or queue
+   * refuses a value.
    */
   VALUE_INVALID: {
     class: "precondition",

@@ -215,7 +215,7 @@ export async function countMigrations(
     try {
       let count = 0;
       for await (const { keyBytes } of shard.list(scan)) {
-        // The path is the prefix of the view, a zero byte, and the name.
+        // The path is the prefix of the collection, a zero byte, and the name.
         const path = pathOfBytes(keyBytes);
         if (overlaps(range, path.subarray(0, path.lastIndexOf(0)))) count++;
       }

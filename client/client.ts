@@ -105,20 +105,23 @@ export {
   type SchemaIssue,
   type SchemaResult,
   type StandardSchema,
-} from "./views/json_schema.ts";
+} from "./collections/json_schema.ts";
 export {
   DELETE_RECORD,
   type MigrateFunction,
   type MigrateOptions,
   type MigrateResult,
-} from "./views/json_migration.ts";
-export type { JsonChange, JsonRecord } from "./views/json_results.ts";
+} from "./collections/json_migration.ts";
+export type {
+  CollectionChange,
+  CollectionRecord,
+} from "./collections/json_results.ts";
 export type {
   JsonBinary,
   JsonDecimal,
   JsonObjectId,
 } from "../proto/formats/json_wrappers.ts";
-export type { RewriteOptions } from "./views/json_rewrite.ts";
+export type { RewriteOptions } from "./collections/json_rewrite.ts";
 export type {
   ListenerStatus,
   ListMessagesOptions,
@@ -252,21 +255,21 @@ export type {
   QueryValue,
   ValueAt,
   ValueRange,
-} from "./views/json_index_types.ts";
+} from "./collections/json_index_types.ts";
 export type {
+  CollectionIndex,
+  CollectionReader,
+  CollectionTx,
   IndexListOptions,
-  JsonIndex,
-  JsonReader,
-  JsonTx,
   NoReadOptions,
-} from "./views/json_records.ts";
+} from "./collections/json_records.ts";
 export type {
-  JsonMirror,
-  JsonOptions,
-  JsonPutResult,
-  JsonView,
-} from "./views/json_view.ts";
-export type { TenantViews } from "./tenants/tenant_views.ts";
+  Collection,
+  CollectionMirror,
+  CollectionOptions,
+  CollectionPutResult,
+} from "./collections/collection.ts";
+export type { TenantCollections } from "./tenants/tenant_collections.ts";
 export type {
   TenantBacklog,
   TenantContext,

@@ -126,8 +126,8 @@ const PAUSE_MS = { first: 10, max: 250 };
 
 /**
  * The secondary indexes of a database, which find JSON records by their fields. The store updates
- * an index with every write below its prefix, whichever program makes the write. A typed view
- * ({@linkcode Keyspace.json}) creates and queries its indexes by itself.
+ * an index with every write below its prefix, whichever program makes the write. A collection
+ * ({@linkcode Keyspace.collection}) creates and queries its indexes by itself.
  *
  * All methods throw CROSS_SHARD in a sharded database if the prefix of an index doesn't determine
  * its shard.
@@ -239,7 +239,7 @@ export class Indexes {
   }
 
   /**
-   * Drops an index. Its records stay. A view that declares the index creates it again.
+   * Drops an index. Its records stay. A collection that declares the index creates it again.
    *
    * @throws {DkvError} INDEX_NOT_FOUND; INDEX_INVALID if `fields` is needed to tell indexes apart,
    *   or if the index is inherited; PERMISSION_DENIED unless the user may read and write the

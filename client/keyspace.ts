@@ -1,6 +1,6 @@
 /**
- * The keys with a prefix, and the recipes that build on their operations: views, caches, mirrors,
- * queues, locks and elections.
+ * The keys with a prefix, and the recipes that build on their operations: collections, caches,
+ * mirrors, queues, locks and elections.
  *
  * @module
  */
@@ -14,10 +14,13 @@ import { Cache, type CacheOptions } from "./recipes/cache.ts";
 import { contestOf, WAIT_OPTIONS, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
 import { LOCAL_OPTIONS } from "./recipes/feed.ts";
-import { declareIndexes } from "./views/json_index.ts";
-import type { IndexDeclarations } from "./views/json_index_types.ts";
-import { checkSchema, type StandardSchema } from "./views/json_schema.ts";
-import { type JsonOptions, JsonView } from "./views/json_view.ts";
+import { declareIndexes } from "./collections/json_index.ts";
+import type { IndexDeclarations } from "./collections/json_index_types.ts";
+import { checkSchema, type StandardSchema } from "./collections/json_schema.ts";
+import {
+  Collection,
+  type CollectionOptions,
+} from "./collections/collection.ts";
 import { Lock, type LockOptions } from "./recipes/lock.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
 import { Queue } from "./queues/queue.ts";
@@ -27,8 +30,8 @@ import type { ResultTypes, TypedResults } from "./queues/result_types.ts";
 import type { Requests } from "./requests.ts";
 
 /**
- * The keys of a database, or the keys with a prefix, and their views, caches, mirrors, queues,
- * locks and elections.
+ * The keys of a database, or the keys with a prefix, and their collections, caches, mirrors,
+ * queues, locks and elections.
  */
 export class Keyspace extends KeyValue {
   readonly #requests: Requests;
@@ -68,7 +71,7 @@ export class Keyspace extends KeyValue {
    * import { connect } from "@dkv/dkv";
    *
    * await using kv = await connect("127.0.0.1:50051");
-   * const flights = kv.json<{ seats: number }>("flight/"); // Or kv.json("flight/", schema).
+   * const flights = kv.collection<{ seats: number }>("flight/"); // Or kv.collection("flight/", schema).
    * await flights.put("7", { seats: 180 });
    * const { seats } = await flights.update("7", (old) => ({ seats: (old?.seats ?? 0) - 1 }));
    * console.log(seats);
@@ -77,20 +80,20 @@ export class Keyspace extends KeyValue {
    * @throws {DkvError} CROSS_SHARD for indexes in a sharded database, unless the prefix determines
    *   the shard.
    */
-  json<
+  collection<
     Input = unknown,
     Output = Input,
     const Declared extends IndexDeclarations = never,
   >(
     prefix: string,
     schema?: StandardSchema<Input, Output>,
-    options: JsonOptions<Output, Declared> = {},
-  ): JsonView<Input, Output, Declared> {
+    options: CollectionOptions<Output, Declared> = {},
+  ): Collection<Input, Output, Declared> {
     const requests = this.prefix(prefix).#requests;
     checkSchema(schema);
     checkOptions(options, { indexes: "object" });
     const indexes = declareIndexes(requests, options.indexes ?? {});
-    return new JsonView(requests, { schema, indexes });
+    return new Collection(requests, { schema, indexes });
   }
 
   /** The indexes below the prefix of this client, to create, list, query and drop them. */
@@ -154,8 +157,8 @@ export class Keyspace extends KeyValue {
    */
   queue(name: string): Queue;
   /**
-   * Returns a queue whose values are JSON, as in {@linkcode Client.json}. The schema checks each
-   * value when it is enqueued and when it is delivered.
+   * Returns a queue whose values are JSON, as in {@linkcode Client.collection}. The schema checks
+   * each value when it is enqueued and when it is delivered.
    */
   queue<Input, Output = Input>(
     name: string,

@@ -86,8 +86,8 @@ export interface QueueTarget<Input> {
 }
 
 /**
- * Where a message is. It waits for a listener (`ready`), for an earlier message with its ordering key
- * (`blocked`) or for its time (`delayed`); a listener has it (`running`); it has failed too
+ * Where a message is. It waits for a listener (`ready`), for an earlier message with its ordering
+ * key (`blocked`) or for its time (`delayed`); a listener has it (`running`); it has failed too
  * often (`dead`); or it is done, and its queue keeps it (`completed`).
  */
 export type MessageState =

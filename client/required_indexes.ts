@@ -9,7 +9,7 @@ import { type DkvError, hasCode } from "../base/errors.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import type { Deadline } from "./transport/deadline.ts";
 
-/** The option of a put that only views can set: see `PutRequest` in `proto/kvstore.proto`. */
+/** The option of a put that only collections can set: see `PutRequest` in `proto/kvstore.proto`. */
 export const REQUIRED_INDEXES: unique symbol = Symbol("required indexes");
 
 /** @internal */
@@ -17,9 +17,9 @@ export interface RequiredIndexes {
   readonly [REQUIRED_INDEXES]?: readonly api.Index[] | undefined;
 }
 
-/** What a write needs from the indexes of its view. @internal */
-export interface ViewIndexes {
-  /** The options for each put of the view. */
+/** What a write needs from the indexes of its collection. @internal */
+export interface CollectionIndexes {
+  /** The options for each put of the collection. */
   readonly required: RequiredIndexes;
   /** True if the indexes were ready when the client last heard of them. */
   readonly isConfirmed: boolean;
@@ -30,24 +30,29 @@ export interface ViewIndexes {
 }
 
 /**
- * Makes a write once the indexes of its views are ready. If the store refuses the write because an
- * index was dropped since, this waits for a new build, and repeats the write.
+ * Makes a write once the indexes of its collections are ready. If the store refuses the write
+ * because an index was dropped since, this waits for a new build, and repeats the write.
  *
  * @internal
  */
 export async function writeWhenReady<Result>(
   write: () => Promise<Result>,
-  { views, deadline }: { views: readonly ViewIndexes[]; deadline: Deadline },
+  { collections, deadline }: {
+    collections: readonly CollectionIndexes[];
+    deadline: Deadline;
+  },
 ): Promise<Result> {
   while (true) {
-    for (const view of views) {
-      if (!view.isConfirmed) await view.untilReady(deadline);
+    for (const collection of collections) {
+      if (!collection.isConfirmed) await collection.untilReady(deadline);
     }
     try {
       return await write();
     } catch (error) {
-      if (views.length === 0 || !hasCode(error, "INDEX_NOT_READY")) throw error;
-      for (const view of views) view.noteRefusal(error);
+      if (collections.length === 0 || !hasCode(error, "INDEX_NOT_READY")) {
+        throw error;
+      }
+      for (const collection of collections) collection.noteRefusal(error);
     }
   }
 }

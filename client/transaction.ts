@@ -48,7 +48,7 @@ import {
   type QueueTarget,
 } from "./queue_message.ts";
 import type { Requests } from "./requests.ts";
-import type { ViewIndexes } from "./required_indexes.ts";
+import type { CollectionIndexes } from "./required_indexes.ts";
 import type { Entry } from "./result.ts";
 import type { Deadline } from "./transport/deadline.ts";
 
@@ -73,10 +73,14 @@ export class Tx {
   /** @internal */
   readonly run: TransactionRun;
   readonly #prefix: Prefix;
-  readonly #indexes: ViewIndexes | undefined;
+  readonly #indexes: CollectionIndexes | undefined;
 
-  /** A view passes its `indexes`, which each put then requires. @internal */
-  constructor(run: TransactionRun, prefix: Prefix, indexes?: ViewIndexes) {
+  /** A collection passes its `indexes`, which each put then requires. @internal */
+  constructor(
+    run: TransactionRun,
+    prefix: Prefix,
+    indexes?: CollectionIndexes,
+  ) {
     this.#indexes = indexes;
     this.run = run;
     this.#prefix = prefix;
@@ -262,8 +266,8 @@ export class Tx {
   }
 
   /**
-   * Runs a step of a view's write once the earlier steps on the same key have ended. A step may
-   * wait for a schema or a read, and a later write of the key would otherwise overtake it.
+   * Runs a step of a collection's write once the earlier steps on the same key have ended. A step
+   * may wait for a schema or a read, and a later write of the key would otherwise overtake it.
    *
    * @internal
    */

@@ -55,7 +55,7 @@ import {
 } from "./operation.ts";
 import { PendingIncrement } from "./pending_increment.ts";
 import type { Requests } from "./requests.ts";
-import { type ViewIndexes, writeWhenReady } from "./required_indexes.ts";
+import { type CollectionIndexes, writeWhenReady } from "./required_indexes.ts";
 import { Entry } from "./result.ts";
 import { includes, overlap, type Span, spanOf } from "./span.ts";
 import {
@@ -75,8 +75,8 @@ export type Commit = (
 interface Put {
   readonly value: Value;
   readonly expiry: Expiry;
-  /** Set if a view has made the put. */
-  readonly indexes?: ViewIndexes | undefined;
+  /** Set if a collection has made the put. */
+  readonly indexes?: CollectionIndexes | undefined;
 }
 
 type Write = Put | null;
@@ -98,9 +98,9 @@ type Scan = Pick<ScanOptions, "expected" | "reverse" | "keysOnly">;
 const CACHED_BYTES_MAX = 8 * 1024 * 1024;
 
 /**
- * The promise of a view's write in a transaction. It records whether the program has awaited it. If
- * not, nobody has seen its error, and the transaction must fail instead of committing without the
- * write.
+ * The promise of a collection's write in a transaction. It records whether the program has awaited
+ * it. If not, nobody has seen its error, and the transaction must fail instead of committing
+ * without the write.
  */
 class WritePromise<Result> extends Promise<Result> {
   isAwaited = false;
@@ -187,7 +187,7 @@ export class TransactionRun {
   #revision = 0;
   /** By the name of a key: the last step that `inOrder` got for it, until that step has ended. */
   readonly #steps = new Map<string, Promise<unknown>>();
-  /** The writes of views that are still running, or have failed. */
+  /** The writes of collections that are still running, or have failed. */
   readonly #unfinished = new Set<WritePromise<unknown>>();
 
   constructor(
@@ -470,8 +470,8 @@ export class TransactionRun {
   }
 
   /**
-   * Registers a view's write, so that `finishWrites` waits for it even if the program doesn't. Give
-   * the returned promise to the program.
+   * Registers a collection's write, so that `finishWrites` waits for it even if the program
+   * doesn't. Give the returned promise to the program.
    */
   track<Result>(write: Promise<Result>): Promise<Result> {
     if (this.isOver) return write;
@@ -486,9 +486,9 @@ export class TransactionRun {
   }
 
   /**
-   * Call when the program's function has returned. Waits for the writes of views that are still
-   * running. Throws the error of a failed write, unless the function has awaited that write and so
-   * has seen the error.
+   * Call when the program's function has returned. Waits for the writes of collections that are
+   * still running. Throws the error of a failed write, unless the function has awaited that write
+   * and so has seen the error.
    */
   async finishWrites(): Promise<void> {
     for (const write of this.#unfinished) {
@@ -507,17 +507,17 @@ export class TransactionRun {
       atomic.guard(compare);
     }
     for (const span of this.#cleared) this.#deleteAroundWrites(span);
-    const views = new Set<ViewIndexes>();
+    const collections = new Set<CollectionIndexes>();
     for (const [name, write] of this.#writes) {
       if (write === null) {
         atomic.delete(keyOf(name));
         continue;
       }
       const { value, expiry, indexes } = write;
-      // A refused put fails the whole commit, so only the first put of a view names its indexes.
-      // Thousands of copies of their definitions would not fit into the request.
-      const isFirst = indexes !== undefined && !views.has(indexes);
-      if (isFirst) views.add(indexes);
+      // A refused put fails the whole commit, so only the first put of a collection names its
+      // indexes. Thousands of copies of their definitions would not fit into the request.
+      const isFirst = indexes !== undefined && !collections.has(indexes);
+      if (isFirst) collections.add(indexes);
       atomic.put(keyOf(name), value, {
         ...expiry,
         ...isFirst && indexes.required,
@@ -527,7 +527,7 @@ export class TransactionRun {
       atomic.increment(keyOf(name), options);
     }
     const { ok } = await writeWhenReady(() => atomic.commit(), {
-      views: [...views],
+      collections: [...collections],
       deadline: this.deadline,
     });
     if (!ok && this.guards.length > 0) {

@@ -1,6 +1,6 @@
 /**
  * Keeps the place of a write that can't be handed to the pipeline at once, because it waits for an
- * asynchronous schema, or until the indexes of its view are ready.
+ * asynchronous schema, or until the indexes of its collection are ready.
  *
  * The pipeline keeps calls on one key in the order in which it gets them
  * (`transport/call_order.ts`), so later calls would overtake such a write. The write therefore

@@ -59,7 +59,10 @@ export function update(
 class Update {
   readonly #requests: Requests;
   readonly #key: Key;
-  /** The name of the key with its prefix, which is the same for all prefixed clients and views. */
+  /**
+   * The name of the key with its prefix, which is the same for all prefixed clients and
+   * collections.
+   */
   readonly #name: string;
   readonly #deadline: Deadline;
   readonly #place: QueuePlace;

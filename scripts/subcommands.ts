@@ -104,8 +104,8 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "run tests/service/denokv/main.ts diff",
     ],
     mongodb: [
-      "sends the same random writes and queries to a view and to a real MongoDB: --seconds 30 --steps N --seed N --shards N",
-      "run tests/client/views/mongodb_diff.ts",
+      "sends the same random writes and queries to a collection and to a real MongoDB: --seconds 30 --steps N --seed N --shards N",
+      "run tests/client/collections/mongodb_diff.ts",
     ],
   },
 };

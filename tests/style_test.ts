@@ -108,7 +108,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   client: [
     "transport",
     "recipes",
-    "views",
+    "collections",
     "queues",
     "tenants",
     "denokv",

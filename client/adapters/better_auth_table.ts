@@ -1,10 +1,10 @@
 /**
- * A table of Better Auth: a view with one record for each row, under the key `TABLE/ID`.
+ * A table of Better Auth: a collection with one record for each row, under the key `TABLE/ID`.
  *
  * @module
  */
 
-import type { JsonRecord, JsonView, Keyspace, Tx } from "../client.ts";
+import type { Collection, CollectionRecord, Keyspace, Tx } from "../client.ts";
 import {
   compare,
   type Filter,
@@ -37,7 +37,7 @@ function violation(constraint: keyof typeof SQL_CODES, text: string): Error {
 /** Reads rows, and changes them in transactions. */
 export class Table {
   readonly #schema: TableSchema;
-  readonly #view: JsonView<Row, Row, TableSchema["indexes"]>;
+  readonly #collection: Collection<Row, Row, TableSchema["indexes"]>;
   readonly #tables: ReadonlyMap<string, Table>;
 
   /** `tables` has all tables by name, for the foreign keys. */
@@ -47,17 +47,17 @@ export class Table {
   ) {
     const { prefix, indexes } = schema;
     this.#schema = schema;
-    this.#view = keys.json(prefix, undefined, { indexes });
+    this.#collection = keys.collection(prefix, undefined, { indexes });
     this.#tables = tables;
   }
 
   /**
-   * Queries each index, which makes the view create it if necessary, and wait for its build. Errors
-   * are left to the calls that need the index.
+   * Queries each index, which makes the collection create it if necessary, and wait for its build.
+   * Errors are left to the calls that need the index.
    */
   async prepareIndexes(): Promise<void> {
     const queries = Object.keys(this.#schema.indexes).map((name) =>
-      this.#view.by(name).get([null], { timeoutMs: BUILD_WAIT_MS })
+      this.#collection.by(name).get([null], { timeoutMs: BUILD_WAIT_MS })
     );
     await Promise.allSettled(queries);
   }
@@ -96,10 +96,12 @@ export class Table {
 
   /** Counts the matching rows, if possible without reading them. */
   async count(where: Filter, tx?: Tx): Promise<number> {
-    const view = tx ? this.#view.in(tx) : this.#view;
-    if (where.length === 0) return await view.count();
+    const collection = tx ? this.#collection.in(tx) : this.#collection;
+    if (where.length === 0) return await collection.count();
     const plan = planOf(where, this.#schema.indexes);
-    if (plan?.isExact) return await view.by(plan.name).count(plan.queries[0]);
+    if (plan?.isExact) {
+      return await collection.by(plan.name).count(plan.queries[0]);
+    }
     let count = 0;
     for await (const _ of this.rows(where, { tx })) count++;
     return count;
@@ -110,7 +112,7 @@ export class Table {
     values = typed(values, this.#schema);
     const row = { ...this.#schema.nulls, ...values };
     await this.#checkConstraints(row, { tx });
-    await this.#view.in(tx).put(`${row.id}`, values);
+    await this.#collection.in(tx).put(`${row.id}`, values);
     return row;
   }
 
@@ -134,9 +136,9 @@ export class Table {
         `${table}.${column} refers to the old ${target}`,
       );
     }
-    const view = this.#view.in(tx);
-    if (row.id !== old.id) await view.delete(`${old.id}`);
-    return await view.put(`${row.id}`, row);
+    const collection = this.#collection.in(tx);
+    if (row.id !== old.id) await collection.delete(`${old.id}`);
+    return await collection.put(`${row.id}`, row);
   }
 
   /** Sets columns in the matching rows, and returns the new rows. */
@@ -164,7 +166,7 @@ export class Table {
     const { tx } = options;
     const rows = await this.find(where, options);
     if (rows.length === 0) return rows;
-    await this.#view.in(tx).delete(rows.map(({ id }) => `${id}`));
+    await this.#collection.in(tx).delete(rows.map(({ id }) => `${id}`));
     for (const { table, column, target, onDelete } of this.#schema.referrers) {
       const children = this.#tables.get(table)!;
       const value = rows.map((row) => row[target]);
@@ -187,17 +189,21 @@ export class Table {
   async #candidates(
     filter: Filter,
     { tx, limit }: { tx: Tx | undefined; limit: number },
-  ): Promise<(AsyncIterable<JsonRecord<Row>> | { value: Row | null }[])[]> {
-    const view = tx ? this.#view.in(tx) : this.#view;
+  ): Promise<
+    (AsyncIterable<CollectionRecord<Row>> | { value: Row | null }[])[]
+  > {
+    const collection = tx ? this.#collection.in(tx) : this.#collection;
     const ids = valuesOf(filter, "id")?.filter((id) => id !== "");
     if (ids !== undefined) {
-      const values = await Promise.all(ids.map((id) => view.get(`${id}`)));
+      const values = await Promise.all(
+        ids.map((id) => collection.get(`${id}`)),
+      );
       return [values.map((value) => ({ value }))];
     }
     const plan = planOf(filter, this.#schema.indexes);
     const first = (plan?.isExact ?? filter.length === 0) ? { limit } : {};
-    if (plan === undefined) return [view.list(first)];
-    const index = view.by(plan.name);
+    if (plan === undefined) return [collection.list(first)];
+    const index = collection.by(plan.name);
     // A get costs less CPU time than a list, and each check of a session looks up one row.
     if (first.limit === 1) {
       return [[{ value: await index.get(plan.queries[0]!.equals!) }]];

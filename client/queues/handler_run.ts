@@ -73,8 +73,8 @@ export interface MessageContext<Input = Value> {
   readonly progress: (progress: Value, options?: CallOptions) => Promise<void>;
   /**
    * Completes the message now, with a result of at most 1 MiB. The result is text or bytes, or
-   * the input of the queue's schema for results. A message with an `orderingKey` keeps the key, and counts
-   * as running, until the handler settles.
+   * the input of the queue's schema for results. A message with an `orderingKey` keeps the key, and
+   * counts as running, until the handler settles.
    */
   readonly complete: (result?: Input, options?: CallOptions) => Promise<void>;
 }

@@ -24,7 +24,7 @@ import {
 } from "../arguments.ts";
 import type { Key, Value } from "../keys.ts";
 import type { Requests } from "../requests.ts";
-import { parseJson, type StandardSchema } from "../views/json_schema.ts";
+import { parseJson, type StandardSchema } from "../collections/json_schema.ts";
 import { routeOfQueue } from "./listener_route.ts";
 import {
   LISTEN_OPTIONS,

@@ -10,7 +10,7 @@ import {
   parseJson,
   type StandardSchema,
   toStored,
-} from "../views/json_schema.ts";
+} from "../collections/json_schema.ts";
 import type { RunContext } from "./handler_run.ts";
 import type { SessionOptions } from "./listener_session.ts";
 import { checkQueueName, type QueueMessage } from "../queue_message.ts";

@@ -1,7 +1,8 @@
 /**
- * The indexes that a view declares for all tenants. Once they are ready in one tenant, the client
- * assumes that they are ready in all, so a new tenant costs no request. That is safe, because the
- * store refuses a query or a write whose index isn't ready. The client then checks that tenant.
+ * The indexes that a collection declares for all tenants. Once they are ready in one tenant, the
+ * client assumes that they are ready in all, so a new tenant costs no request. That is safe,
+ * because the store refuses a query or a write whose index isn't ready. The client then checks that
+ * tenant.
  *
  * @module
  */
@@ -19,7 +20,7 @@ import {
   findServing,
   type IndexSupply,
   isBuildError,
-} from "../views/json_index.ts";
+} from "../collections/json_index.ts";
 
 /** Beyond this number, the client forgets the recent tenants, which costs no request. */
 const RECENT_TENANTS_MAX = 256;
@@ -40,7 +41,7 @@ export class TenantIndexes implements IndexSupply {
     this.#declarations = declarations;
   }
 
-  /** The indexes of one tenant's view, whose keys `requests` reaches. */
+  /** The indexes of one tenant's collection, whose keys `requests` reaches. */
   of(tenant: string, requests: Requests): DeclaredIndexes {
     let indexes = this.#recent.get(tenant);
     if (indexes === undefined) {
@@ -66,7 +67,7 @@ export class TenantIndexes implements IndexSupply {
     }
     if (infos === null) {
       const text =
-        "An index of the view was dropped while it was being created";
+        "An index of the collection was dropped while it was being created";
       throw new DkvError("INDEX_NOT_FOUND", text);
     }
     this.seemsReady ||= infos.every(({ unique, state }) =>
@@ -75,7 +76,7 @@ export class TenantIndexes implements IndexSupply {
     return infos;
   }
 
-  /** The states of the view's indexes in a tenant; null if a declaration is missing. */
+  /** The states of the collection's indexes in a tenant; null if a declaration is missing. */
   async #statesIn(
     ofTenant: Indexes,
     limits: CallOptions,
@@ -92,7 +93,9 @@ export class TenantIndexes implements IndexSupply {
       : null;
   }
 
-  /** See `TenantViews.ready`. It reads first, because a full disk would refuse the creation. */
+  /**
+   * See `TenantCollections.ready`. It reads first, because a full disk would refuse the creation.
+   */
   async build(options: CallOptions): Promise<void> {
     if (this.#declarations.length === 0) return;
     const deadline = new Deadline(options);

@@ -22,12 +22,15 @@ import { declaredNames } from "../queues/queue_list.ts";
 import { queueSchemasOf } from "../queues/queue_schemas.ts";
 import type { ResultTypes, TypedResults } from "../queues/result_types.ts";
 import type { Requests } from "../requests.ts";
-import type { IndexDeclarations } from "../views/json_index_types.ts";
-import { checkSchema, type StandardSchema } from "../views/json_schema.ts";
-import type { JsonOptions } from "../views/json_view.ts";
+import type { IndexDeclarations } from "../collections/json_index_types.ts";
+import {
+  checkSchema,
+  type StandardSchema,
+} from "../collections/json_schema.ts";
+import type { CollectionOptions } from "../collections/collection.ts";
 import { TenantQueues } from "./tenant_queues.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
-import { TenantViews } from "./tenant_views.ts";
+import { TenantCollections } from "./tenant_collections.ts";
 
 /**
  * The tenants of a database. A tenant is the part of a key before its first `/`, and needn't be
@@ -61,34 +64,34 @@ export class Tenants {
   }
 
   /**
-   * Like {@linkcode Keyspace.json}, for the keys that start with `prefix` in every tenant. Each
-   * index exists once, however many tenants there are. Queries and unique values stay within a
+   * Like {@linkcode Keyspace.collection}, for the keys that start with `prefix` in every tenant.
+   * Each index exists once, however many tenants there are. Queries and unique values stay within a
    * tenant.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
    *
    * await using kv = await connect("127.0.0.1:50051");
-   * const guests = kv.tenants.json("guest/", undefined, { indexes: { email: { unique: true } } });
+   * const guests = kv.tenants.collection("guest/", undefined, { indexes: { email: { unique: true } } });
    * await guests.ready();
    * await guests.of("acme").put("ann", { email: "ann@example.com" }); // The key acme/guest/ann.
    * console.log(await guests.of("acme").by("email").count()); // 1
    * ```
    */
-  json<
+  collection<
     Input = unknown,
     Output = Input,
     const Declared extends IndexDeclarations = never,
   >(
     prefix: string,
     schema?: StandardSchema<Input, Output>,
-    options: JsonOptions<Output, Declared> = {},
-  ): TenantViews<Input, Output, Declared> {
+    options: CollectionOptions<Output, Declared> = {},
+  ): TenantCollections<Input, Output, Declared> {
     checkArgument("prefix", { kind: "text", value: prefix });
     checkSchema(schema);
     checkOptions(options, { indexes: "object" });
     const { indexes = {} } = options;
-    return new TenantViews(this.#requests, { prefix, schema, indexes });
+    return new TenantCollections(this.#requests, { prefix, schema, indexes });
   }
 
   /**

@@ -41,7 +41,7 @@ export function bookkeepingKey(kind: keyof typeof KINDS, path: Key): Key {
   return BOOKKEEPING + KINDS[kind] + path;
 }
 
-/** What the keys of all checkpoints begin with (`client/views/migration_checkpoint.ts`). */
+/** What the keys of all checkpoints begin with (`client/collections/migration_checkpoint.ts`). */
 export const MIGRATIONS: Key = bookkeepingKey("migration", "");
 
 export function isBookkeeping(key: Key): boolean {

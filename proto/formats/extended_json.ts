@@ -1,6 +1,6 @@
 /**
  * JSON that also holds dates, bigints and bytes, in the relaxed form of MongoDB's Extended JSON v2.
- * Views and queues store their values in it, and indexes sort by it. What JSON lacks is
+ * Collections and queues store their values in it, and indexes sort by it. What JSON lacks is
  * written as a wrapper, which is an object with a single field:
  *
  * ```text

@@ -1,8 +1,8 @@
 /**
  * Reads the wrappers of MongoDB's Extended JSON, in its relaxed, canonical and legacy forms. A
  * wrapper is an object that encodes a type that JSON lacks, such as `{"$numberLong":"42"}`.
- * Views and indexes both read wrappers here. Each function takes a part of parsed JSON, and returns
- * undefined unless the part is a well-formed wrapper of its kind.
+ * Collections and indexes both read wrappers here. Each function takes a part of parsed JSON, and
+ * returns undefined unless the part is a well-formed wrapper of its kind.
  *
  * Source: https://github.com/mongodb/specifications/tree/master/source/extended-json
  *
@@ -11,7 +11,7 @@
 
 import { type Container, isContainer } from "./json_text.ts";
 
-/** An ObjectId of MongoDB, as a view returns it and a query takes it. */
+/** An ObjectId of MongoDB, as a collection returns it and a query takes it. */
 export interface JsonObjectId {
   /** 24 hexadecimal digits. */
   readonly $oid: string;

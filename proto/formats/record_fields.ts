@@ -256,7 +256,7 @@ export class RecordFields {
       this.#work += names.length * WORK.jsonPart;
       for (const name of names) {
         if (!asked.has(name)) continue;
-        // An object that encodes a number, a date or bytes has no fields, as in a view.
+        // An object that encodes a number, a date or bytes has no fields, as in a collection.
         if (names.length === 1 && name[0] === "$" && this.#isWrapper(value)) {
           break;
         }

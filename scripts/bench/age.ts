@@ -200,7 +200,7 @@ async function watchedPuts({ kv, stack }: Setting): Promise<Issue> {
 
 /** Stores records. `change` keeps one indexed field, scatters another, and raises the third. */
 async function openPlayers(kv: Client, prefix: string) {
-  const players = kv.json(prefix, PLAYER, {
+  const players = kv.collection(prefix, PLAYER, {
     indexes: { name: { unique: true }, score: {}, seen: {} },
   });
   let seen = 0;

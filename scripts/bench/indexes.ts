@@ -1,6 +1,7 @@
 /**
- * What indexes cost: a view with three indexes next to the same view without, the same two tables
- * in PostgreSQL, plain keys next to many indexes, and the build of an index over many records.
+ * What indexes cost: a collection with three indexes next to the same collection without, the same
+ * two tables in PostgreSQL, plain keys next to many indexes, and the build of an index over many
+ * records.
  *
  * @module
  */
@@ -33,7 +34,7 @@ const USER = z.object({
 });
 type User = z.infer<typeof USER>;
 
-/** A view of dkv, or a table of PostgreSQL. */
+/** A collection of dkv, or a table of PostgreSQL. */
 interface Users {
   put(id: string, user: User): Promise<unknown>;
   /** Reads a record by its unique index if there are indexes, and otherwise by its key. */
@@ -63,22 +64,22 @@ interface Setting {
 }
 
 /** The title of the table that README.md shows. */
-const VIEWS_TITLE = "dkv, operations per second of a view";
+const COLLECTIONS_TITLE = "dkv, operations per second of a collection";
 
 const PARTS = [
-  { name: "views", measure: measureViews },
+  { name: "collections", measure: measureCollections },
   { name: "postgres", measure: measurePostgres },
   { name: "plain", measure: measurePlainKeys },
   { name: "build", measure: measureBuild },
 ];
 
 export const indexes: Benchmark = {
-  usage: `views with and without indexes, and PostgreSQL (about 4 minutes)
-  --parts LIST     any of views, postgres, plain and build (all)
+  usage: `collections with and without indexes, and PostgreSQL (about 4 minutes)
+  --parts LIST     any of collections, postgres, plain and build (all)
   --seconds S      duration of each measurement (0.5)
   --rounds N       number of rounds (9)
   --keys N         number of records for the build (1000000)
-  --out DIR        directory whose README.md gets the table of views (scripts/bench)`,
+  --out DIR        directory whose README.md gets the table of collections (scripts/bench)`,
   async run(options, cleanup) {
     const seconds = options.number("seconds", 0.5);
     const rounds = options.number("rounds", 9);
@@ -97,7 +98,7 @@ export const indexes: Benchmark = {
     await report.saveSection(options.out, {
       name: "indexes",
       conditions,
-      tables: { [VIEWS_TITLE]: tables[VIEWS_TITLE] ?? [] },
+      tables: { [COLLECTIONS_TITLE]: tables[COLLECTIONS_TITLE] ?? [] },
     });
   },
 };
@@ -163,12 +164,12 @@ async function twoDatabases(cleanup: Cleanup): Promise<[Client, Client]> {
   return [await open("first"), await open("second")];
 }
 
-async function measureViews(setting: Setting): Promise<report.Tables> {
+async function measureCollections(setting: Setting): Promise<report.Tables> {
   const [first, second] = await twoDatabases(setting.cleanup);
-  const indexed = first.json("users/", USER, {
+  const indexed = first.collection("users/", USER, {
     indexes: { email: { unique: true }, city: {}, score: {} },
   });
-  const plain = second.json("users/", USER);
+  const plain = second.collection("users/", USER);
   const rows = await compareUsers({
     indexed: {
       put: (id, user) => indexed.put(id, user),
@@ -179,7 +180,7 @@ async function measureViews(setting: Setting): Promise<report.Tables> {
       get: (n) => plain.get(`${n}`),
     },
   }, setting);
-  return { [VIEWS_TITLE]: rows };
+  return { [COLLECTIONS_TITLE]: rows };
 }
 
 async function measurePostgres(setting: Setting): Promise<report.Tables> {
@@ -198,7 +199,10 @@ async function measurePostgres(setting: Setting): Promise<report.Tables> {
   return { [title]: rows };
 }
 
-/** The table holds JSON documents, and the program checks them with the schema, as a view does. */
+/**
+ * The table holds JSON documents, and the program checks them with the schema, as a collection
+ * does.
+ */
 async function createTable(
   { query }: Postgres,
   table: "indexed" | "plain",

@@ -32,7 +32,7 @@ async function putAndDelete(kv: Client, indexCount: number): Promise<void> {
   const fields = Array.from({ length: indexCount }, (_, at) => `field${at}`);
   const inEachField = <Value>(value: Value) =>
     Object.fromEntries(fields.map((field) => [field, value]));
-  const records = kv.json(`records${indexCount}/`, undefined, {
+  const records = kv.collection(`records${indexCount}/`, undefined, {
     indexes: inEachField({ unique: true }),
   });
   const length = LIMITS.transactionOperationsMax;

@@ -27,7 +27,7 @@ const JOBS_PER_SIGN_UP = 2;
 /** A prime. Jobs that follow each other are this many tenants apart. */
 const STRIDE = 7919;
 const DATABASE = "desk";
-const VIEWS = ["member/", "ticket/", "project/", "invoice/"];
+const COLLECTIONS = ["member/", "ticket/", "project/", "invoice/"];
 const INDEXES = {
   name: { unique: true },
   owner: {},
@@ -119,7 +119,7 @@ function openProduct(cluster: TestCluster, count: number) {
     await databases.create(DATABASE, { shards: 1 });
     stack.defer(() => databases.delete(DATABASE));
     const kv = stack.use(await connectTo(cluster, DATABASE));
-    const signUp = await declareViews(kv);
+    const signUp = await declareCollections(kv);
     await closedLoop(signUp, { count, inFlight: 4 * IN_FLIGHT });
     const jobs = await startWorker(kv, { count, stack });
     return {
@@ -129,16 +129,18 @@ function openProduct(cluster: TestCluster, count: number) {
   });
 }
 
-/** Returns a call that gives a new tenant one record in each view. */
-async function declareViews(kv: Client) {
-  const views = VIEWS.map((prefix) =>
-    kv.tenants.json(prefix, undefined, { indexes: INDEXES })
+/** Returns a call that gives a new tenant one record in each collection. */
+async function declareCollections(kv: Client) {
+  const collections = COLLECTIONS.map((prefix) =>
+    kv.tenants.collection(prefix, undefined, { indexes: INDEXES })
   );
-  await Promise.all(views.map((view) => view.ready()));
+  await Promise.all(collections.map((collection) => collection.ready()));
   let signedUp = 0;
   return () => {
     const tenant = nameOf(signedUp++);
-    return Promise.all(views.map((view) => view.of(tenant).put("1", RECORD)));
+    return Promise.all(
+      collections.map((collection) => collection.of(tenant).put("1", RECORD)),
+    );
   };
 }
 

@@ -72,7 +72,8 @@ export const ORDER = {
     b.priority - a.priority || a.turn - b.turn || a.number - b.number,
   delayed: (a, b) =>
     a.dueAtMs - b.dueAtMs || a.turn - b.turn || a.number - b.number,
-  // Successors come last, because they wait for a message with their id and not for an ordering key.
+  // Successors come last, because they wait for a message with their id and not for an ordering
+  // key.
   blocked: (a, b) =>
     Number(a.isSuccessor) - Number(b.isSuccessor) ||
     compareTexts(a.orderingKey, b.orderingKey) ||

@@ -422,7 +422,8 @@ export class Messages {
     const { orderingKey, dueAtMs } = successor;
     const replaced = queue.find(successor.id);
     if (replaced !== undefined) this.#index.remove(replaced);
-    // With an ordering key, the successor stays blocked: earlier messages may be waiting for that key.
+    // With an ordering key, the successor stays blocked: earlier messages may be waiting for that
+    // key.
     const state = orderingKey === "" ? this.#stateUntil(dueAtMs) : "blocked";
     this.#index.update(successor, { isSuccessor: false, state });
     this.#changes.messageChanged(queue, successor);

@@ -74,7 +74,7 @@ const WRONG: readonly (readonly [string, Call])[] = [
     (kv) => kv.delete({ range: { start: "a", end: undefined as never } }),
   ],
   ["key", (kv) => kv.delete(["a", undefined as never])],
-  ["schema", (kv) => kv.json("a/", {} as never)],
+  ["schema", (kv) => kv.collection("a/", {} as never)],
   ["function", (kv) => kv.transaction({} as never)],
   ["name", (kv) => kv.queue("a/b")],
   ["value", (kv) => kv.queue("q").enqueue({} as never)],

@@ -51,7 +51,7 @@ async function leavesNoState(kv: Client): Promise<void> {
   assert(await isEmpty(kv));
 
   const ann = kv.prefix("ann/");
-  const users = kv.json("users/", undefined, {
+  const users = kv.collection("users/", undefined, {
     indexes: { mail: { unique: true } },
   });
   await users.put("1", { mail: "a" });

@@ -233,8 +233,11 @@ clientSteps("client", {
     assertEquals(await kv.ttl("session"), Infinity);
   },
 
-  "a JSON view checks values, and loses no concurrent update": async (kv) => {
-    const flights = kv.json("flight/", z.object({ seats: z.number().min(0) }));
+  "a collection checks values, and loses no concurrent update": async (kv) => {
+    const flights = kv.collection(
+      "flight/",
+      z.object({ seats: z.number().min(0) }),
+    );
     await flights.put("7", { seats: 5 }, { ttlMs: HOUR_MS });
     const book = () =>
       flights.update("7", (old) => ({ seats: old!.seats - 1 }));

@@ -113,17 +113,17 @@ clientSteps("hot key", {
     }
   },
 
-  "updates of one client don't conflict, through prefixes and views, and keep the TTL":
+  "updates of one client don't conflict, through prefixes and collections, and keep the TTL":
     inEachKind(async (kv) => {
       await kv.put("ann/n", "0", { ttlMs: 600_000 });
       const { expiresAtMs } = (await kv.get("ann/n"))!;
       let runs = 0;
       const change = (value: Uint8Array | null) => (runs++, plusOne(value));
-      const view = kv.json("ann/", z.number());
+      const collection = kv.collection("ann/", z.number());
       const routes = [
         () => kv.update("ann/n", change).then(numberOf),
         () => kv.prefix("an").update("n/n", change).then(numberOf),
-        () => view.update("n", (old) => (runs++, old! + 1)),
+        () => collection.update("n", (old) => (runs++, old! + 1)),
       ];
       const results = await Promise.all(times(12, (at) => routes[at % 3]!()));
       assertEquals(results, times(12, (at) => at + 1));
@@ -204,14 +204,14 @@ clientSteps("hot key", {
   },
 
   async "a later write doesn't wait for an update, however long it takes"(kv) {
-    const indexed = kv.json("v/", undefined, { indexes: { name: {} } });
-    for (const view of [kv.json("v/"), indexed]) {
+    const indexed = kv.collection("v/", undefined, { indexes: { name: {} } });
+    for (const collection of [kv.collection("v/"), indexed]) {
       for (const pause of [() => Promise.resolve(), () => delay(50)]) {
         await Promise.all([
-          view.update("k", () => pause().then(() => "update")),
+          collection.update("k", () => pause().then(() => "update")),
           kv.put("v/k", '"put"'),
         ]);
-        assertEquals(await view.get("k"), "update");
+        assertEquals(await collection.get("k"), "update");
       }
     }
   },
@@ -219,7 +219,7 @@ clientSteps("hot key", {
   async "a write that waits for its turn has its own copy of shared memory"(
     kv,
   ) {
-    const indexed = kv.json("v/", undefined, { indexes: { name: {} } });
+    const indexed = kv.collection("v/", undefined, { indexes: { name: {} } });
     const bytes = new Uint8Array(new SharedArrayBuffer(3));
     bytes.set(new TextEncoder().encode("v/k"));
     const calls = [indexed.put("k", 1), kv.put(bytes, bytes)];
@@ -228,18 +228,22 @@ clientSteps("hot key", {
     assertEquals(entry?.text(), "v/k");
   },
 
-  async "closing a client waits for the writes of views, and cancels updates"(
+  async "closing a client waits for the writes of collections, and cancels updates"(
     kv,
     cluster,
   ) {
     const indexes = { indexes: { name: {} } };
     const writer = await connect(cluster.addresses, { timeoutMs: 60_000 });
-    const view = writer.json("v/", undefined, indexes);
-    await Promise.all([view.put("k", 1), view.put("k", 2), writer.close()]);
+    const collection = writer.collection("v/", undefined, indexes);
+    await Promise.all([
+      collection.put("k", 1),
+      collection.put("k", 2),
+      writer.close(),
+    ]);
     const updater = await connect(cluster.addresses);
     const calls = [
       ...times(10, () => updater.update("v/k", plusOne)),
-      updater.json("v/", undefined, indexes).update("k", () => 3),
+      updater.collection("v/", undefined, indexes).update("k", () => 3),
       updater.transaction(async (tx) =>
         tx.put("v/k", `${await tx.get("v/k")}`)
       ),
@@ -355,7 +359,9 @@ clientSteps("hot key", {
       seen.add(key);
       return "2";
     };
-    const indexed = kv.json("user/", undefined, { indexes: { name: {} } });
+    const indexed = kv.collection("user/", undefined, {
+      indexes: { name: {} },
+    });
     const calls = [
       kv.update("a", () => change("a"), options),
       indexed.update("b", () => change("user/b"), options),

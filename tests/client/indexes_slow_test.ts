@@ -105,7 +105,7 @@ clientSteps("indexes", {
     const index = await kv.indexes.create({ prefix: "o/", name: "n" });
     const { promise: isChecked, resolve } = Promise.withResolvers<void>();
     const validate = async (value: unknown) => (await isChecked, { value });
-    const slow = kv.json("o/", {
+    const slow = kv.collection("o/", {
       "~standard": { validate },
     });
     const slowPut = slow.put("b", { n: 1 });

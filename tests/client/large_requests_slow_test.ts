@@ -100,12 +100,12 @@ clientSteps("large requests", {
   },
 
   async "the errors of indexes and leases name their limits, too"(kv) {
-    const notes = kv.json("note/", undefined, {
+    const notes = kv.collection("note/", undefined, {
       indexes: { tags: {} },
     });
     const putTags = (tags: string[]) => notes.put("a", { tags });
     const names = KEYS.slice(0, LIMITS.indexesPerKeyMax);
-    const crowded = kv.json("note/", undefined, {
+    const crowded = kv.collection("note/", undefined, {
       indexes: Object.fromEntries(names.map((name) => [`field${name}`, {}])),
     });
     const calls = {
@@ -150,7 +150,7 @@ clientSteps("large requests", {
       unique: true,
       where: { isAdmin: true },
     }]);
-    const members = kv.json("member/", undefined, {
+    const members = kv.collection("member/", undefined, {
       indexes: { team: {}, ...Object.fromEntries(unique) },
     });
     await kv.transaction(async (tx) => {
@@ -168,7 +168,7 @@ clientSteps("large requests", {
   async "a read in a transaction copies only the own writes that it reaches"(
     kv,
   ) {
-    const lines = kv.json("line/", undefined, { indexes: { text: {} } });
+    const lines = kv.collection("line/", undefined, { indexes: { text: {} } });
     const record = { text: "ü".repeat(100) };
     const value = JSON.stringify(record);
     await lines.put("0", record);
@@ -209,7 +209,7 @@ clientSteps("large requests", {
   },
 
   async "tx.delete deletes all keys of an array, or none"(kv) {
-    const notes = kv.json("note/");
+    const notes = kv.collection("note/");
     for (const key of "abcde") await notes.put(key, {});
     await kv.transaction(async (tx) => {
       tx.delete(["note/a", "note/b", "note/a"]);
@@ -226,7 +226,7 @@ clientSteps("large requests", {
   },
 
   async "the count of a query conflicts only if its number changes"(kv) {
-    const seats = kv.json("seat/", undefined, { indexes: { row: {} } });
+    const seats = kv.collection("seat/", undefined, { indexes: { row: {} } });
     await seats.put("a", { row: 1 });
     const counts: number[] = [];
     await kv.transaction(async (tx) => {

@@ -27,7 +27,7 @@ const PADDING = "x".repeat(1536 * 1024);
 const KEYS = ["a", "b"] as const;
 type Key = typeof KEYS[number];
 
-/** Every value is such a record as JSON, so that views and plain calls can share a key. */
+/** Every value is such a record as JSON, so that collections and plain calls can share a key. */
 interface Note {
   /** The ids of the calls that have made this value. */
   readonly ids: readonly number[];
@@ -88,19 +88,24 @@ function viewsOf(keys: Keyspace) {
   };
   return {
     plain: keys.prefix("note/"),
-    view: keys.json<Note>("note/"),
-    slowView: keys.json("note/", slowSchema),
-    indexed: keys.json<Note, Note, "seat">("note/", undefined, {
+    collection: keys.collection<Note>("note/"),
+    slowCollection: keys.collection("note/", slowSchema),
+    indexed: keys.collection<Note, Note, "seat">("note/", undefined, {
       indexes: { seat: { unique: true } },
     }),
     keys,
   };
 }
 
-type Views = ReturnType<typeof viewsOf>;
-type Route = "plain" | "view" | "slowView" | "indexed";
+type Collections = ReturnType<typeof viewsOf>;
+type Route = "plain" | "collection" | "slowCollection" | "indexed";
 
-const ROUTES: readonly Route[] = ["plain", "view", "slowView", "indexed"];
+const ROUTES: readonly Route[] = [
+  "plain",
+  "collection",
+  "slowCollection",
+  "indexed",
+];
 /** Why the store refuses a value. */
 type Flaw = "none" | "tooLarge" | "duplicate";
 
@@ -137,21 +142,24 @@ let lastRun = 0;
  */
 async function withModel(
   { kv, observer }: { kv: Client; observer: Client },
-  check: (views: Views, model: Model) => Promise<void>,
+  check: (collections: Collections, model: Model) => Promise<void>,
 ): Promise<void> {
   const prefix = `${++lastRun}/`;
-  const views = viewsOf(kv.prefix(prefix));
+  const collections = viewsOf(kv.prefix(prefix));
   const model = new Model();
-  const first = await views.indexed.put("owner", { ids: [], seat: "taken" });
-  await check(views, model);
+  const first = await collections.indexed.put("owner", {
+    ids: [],
+    seat: "taken",
+  });
+  await check(collections, model);
   const observed = viewsOf(observer.prefix(prefix));
   for (const key of KEYS) {
     assertEquals(consume(await observed.plain.get(key)), model.get(key));
   }
-  await views.view.put("end", { ids: [] });
+  await collections.collection.put("end", { ids: [] });
   const changes: Record<string, unknown[]> = { a: [], b: [] };
   for await (
-    const change of observed.view.watch({ from: first.revision + 1 })
+    const change of observed.collection.watch({ from: first.revision + 1 })
   ) {
     if (change.key === "end") break;
     changes[change.key]!.push(change.value);
@@ -183,18 +191,18 @@ type OrderedCall = Generated<typeof orderedCall> & { id: number };
 const otherThan = (key: Key): Key => key === "a" ? "b" : "a";
 
 async function send(
-  views: Views,
+  collections: Collections,
   call: OrderedCall,
   options: CallOptions,
 ): Promise<unknown> {
   const { key, route } = call;
-  const { plain } = views;
+  const { plain } = collections;
   switch (call.type) {
     case "put": {
       const note = noteOf([call.id], call);
       const { version } = route === "plain"
         ? await plain.put(key, JSON.stringify(note), options)
-        : await views[route].put(key, note, options);
+        : await collections[route].put(key, note, options);
       return version;
     }
     case "get":
@@ -202,7 +210,7 @@ async function send(
     case "getMany":
       return (await plain.getMany(KEYS, options)).map(consume);
     case "delete":
-      return (await views[route].delete(key, options)).deleted;
+      return (await collections[route].delete(key, options)).deleted;
     case "rename":
       return (await plain.rename(key, otherThan(key), options)).version;
   }
@@ -228,10 +236,10 @@ function apply(model: Model, call: OrderedCall): Outcome {
   }
 }
 
-function start(views: Views, call: OrderedCall): Promise<Outcome> {
-  if (!call.isAborted) return outcomeOf(send(views, call, {}));
+function start(collections: Collections, call: OrderedCall): Promise<Outcome> {
+  if (!call.isAborted) return outcomeOf(send(collections, call, {}));
   const abort = new AbortController();
-  const outcome = outcomeOf(send(views, call, { signal: abort.signal }));
+  const outcome = outcomeOf(send(collections, call, { signal: abort.signal }));
   abort.abort(`aborted ${call.id}`);
   return outcome;
 }
@@ -269,26 +277,28 @@ class Appender {
   }
 
   /** Resolves with the stored value. */
-  async send(views: Views): Promise<Note> {
+  async send(collections: Collections): Promise<Note> {
     const { route } = this.#call;
     const options = { signal: this.#abort.signal };
     if (route === "transaction") {
-      return await views.keys.transaction(async (tx) => {
+      return await collections.keys.transaction(async (tx) => {
         // The transaction answers the next get of the key from memory.
         consume(await tx.get("note/a"));
-        const note = await this.#change(await views.view.in(tx).get("a"));
-        await views.view.in(tx).put("a", note);
+        const note = await this.#change(
+          await collections.collection.in(tx).get("a"),
+        );
+        await collections.collection.in(tx).put("a", note);
         return note;
       }, options);
     }
     if (route !== "plain") {
-      return await views[route].update(
+      return await collections[route].update(
         "a",
         (old) => this.#change(old),
         options,
       );
     }
-    const bytes = await views.plain.update("a", (bytes) => {
+    const bytes = await collections.plain.update("a", (bytes) => {
       const note = this.#change(bytes && JSON.parse(decoder.decode(bytes)));
       bytes?.fill(0);
       return note instanceof Promise
@@ -330,16 +340,16 @@ class Appender {
 
 async function checkAppenders(
   appenders: readonly Appender[],
-  { views, model }: { views: Views; model: Model },
+  { collections, model }: { collections: Collections; model: Model },
 ): Promise<void> {
   const outcomes = await Promise.all(
     appenders.map((appender) =>
-      caller.run(appender.id, () => outcomeOf(appender.send(views)))
+      caller.run(appender.id, () => outcomeOf(appender.send(collections)))
     ),
   );
   // These calls may take effect in any order, so the model follows the order in the store. The
   // outcome of a call that fails doesn't depend on its place.
-  const stored = (await views.view.get("a"))?.ids ?? [];
+  const stored = (await collections.collection.get("a"))?.ids ?? [];
   const place = ({ id }: Appender) => stored.indexOf(id);
   for (const appender of appenders.toSorted((a, b) => place(a) - place(b))) {
     assertEquals(outcomes[appender.id], appender.apply(model));
@@ -367,10 +377,10 @@ clientSteps("model", {
       fc.asyncProperty(
         calls,
         (generated) =>
-          withModel({ kv, observer }, async (views, model) => {
+          withModel({ kv, observer }, async (collections, model) => {
             const calls = generated.map((call, id) => ({ ...call, id }));
             assertEquals(
-              await Promise.all(calls.map((call) => start(views, call))),
+              await Promise.all(calls.map((call) => start(collections, call))),
               calls.map((call) => apply(model, call)),
             );
           }),
@@ -388,9 +398,9 @@ clientSteps("model", {
       fc.asyncProperty(
         calls,
         (calls) =>
-          withModel({ kv, observer }, (views, model) => {
+          withModel({ kv, observer }, (collections, model) => {
             const appenders = calls.map((call, id) => new Appender(id, call));
-            return checkAppenders(appenders, { views, model });
+            return checkAppenders(appenders, { collections, model });
           }),
       ),
       { numRuns: 40 },

@@ -69,7 +69,9 @@ clusterTest(
     assertEquals(await sharded.count(), 2);
 
     const disturb = async () => (await kv.put("json/a", "0"), 1);
-    const update = kv.json("json/").update("a", disturb, { timeoutMs: 1000 });
+    const update = kv.collection("json/").update("a", disturb, {
+      timeoutMs: 1000,
+    });
     // The deadline may pass between two attempts, or during the write of an attempt.
     const { code } = await assertRejects(() => update, DkvError);
     assert(["DEADLINE_EXCEEDED", "OUTCOME_UNKNOWN"].includes(code), code);

@@ -1,5 +1,6 @@
 /**
- * Transactions as functions, and views with indexes. `tests/torture/transactions.ts` adds faults.
+ * Transactions as functions, and collections with indexes. `tests/torture/transactions.ts` adds
+ * faults.
  */
 
 import {
@@ -27,7 +28,7 @@ const User = z.object({
 });
 const INDEXES = { email: { unique: true }, score: {}, born: {} };
 const usersOf = (kv: Pick<Client, "json">) =>
-  kv.json("user/", User, { indexes: INDEXES });
+  kv.collection("user/", User, { indexes: INDEXES });
 const keysOf = (items: AsyncIterable<{ key: string }>) =>
   Array.fromAsync(items, ({ key }) => key);
 const times = <Result>(length: number, run: (at: number) => Promise<Result>) =>
@@ -143,7 +144,7 @@ clientSteps("transactions", {
     }
   },
 
-  "a write of a view fails its transaction, unless the function has the error":
+  "a write of a collection fails its transaction, unless the function has the error":
     async (kv) => {
       const users = usersOf(kv);
       await users.put("ann", { email: "a" });
@@ -164,7 +165,7 @@ clientSteps("transactions", {
       assertEquals(await keysOf(users.list()), ["ann", "eve"]);
     },
 
-  "a view refuses the options that it would ignore": async (kv) => {
+  "a collection refuses the options that it would ignore": async (kv) => {
     const users = usersOf(kv);
     const refuses = (name: string, call: (options: never) => unknown) =>
       assertRejects(
@@ -178,10 +179,16 @@ clientSteps("transactions", {
     await refuses("limit", (options) => users.delete(options));
     await refuses("commit", (options) => kv.transaction(() => {}, options));
     await kv.transaction(async (tx) => {
-      const view = users.in(tx);
-      await refuses("revision", (options) => view.get("a", options));
-      await refuses("revision", (options) => view.by("score").get(1, options));
-      await refuses("timeoutMs", (options) => view.by("score").page(options));
+      const collection = users.in(tx);
+      await refuses("revision", (options) => collection.get("a", options));
+      await refuses(
+        "revision",
+        (options) => collection.by("score").get(1, options),
+      );
+      await refuses(
+        "timeoutMs",
+        (options) => collection.by("score").page(options),
+      );
       await refuses("limit", (options) => tx.count(options));
     });
   },
@@ -238,7 +245,7 @@ clientSteps("transactions", {
     kv,
   ) => {
     const Guest = z.object({ room: z.number() });
-    const guests = kv.json("guest/", Guest, { indexes: { room: {} } });
+    const guests = kv.collection("guest/", Guest, { indexes: { room: {} } });
     assertEquals(await guests.by("room").count(), 0);
     let attempts = 0;
     const taken = await times(30, (at) =>
@@ -326,32 +333,35 @@ clientSteps("transactions", {
     assertEquals((await times(5, claim)).filter(Boolean).length, 1);
   },
 
-  "a view gets many records, and puts a record only if it is absent": async (
+  "a collection gets many records, and puts a record only if it is absent":
+    async (
+      kv,
+    ) => {
+      const Seat = z.object({ row: z.number() });
+      const slow = Seat.refine(() => Promise.resolve(true));
+      for (const [at, schema] of [Seat, slow].entries()) {
+        const seats = kv.collection(`seat${at}/`, schema);
+        const puts = times(3, (row) => seats.putIfAbsent("a", { row }));
+        assertEquals(await seats.getMany(["b", "a"]), [null, { row: 0 }]);
+        assertEquals(await puts, [true, false, false]);
+        const invalid = seats.putIfAbsent("a", { row: "1" as never });
+        await rejectsWith("VALUE_INVALID", invalid);
+        const seen = await kv.transaction(async (tx) => {
+          const puts = ["a", "b", "b"]
+            .map((key, row) => seats.in(tx).putIfAbsent(key, { row }));
+          assertEquals(await Promise.all(puts), [false, true, false]);
+          return await seats.in(tx).getMany(["b", "c", "a"]);
+        });
+        assertEquals(seen, [{ row: 1 }, null, { row: 0 }]);
+        assertEquals(await seats.getMany(["b", "c", "a"]), seen);
+      }
+    },
+
+  "a collection's put and delete in a transaction need no await": async (
     kv,
   ) => {
     const Seat = z.object({ row: z.number() });
-    const slow = Seat.refine(() => Promise.resolve(true));
-    for (const [at, schema] of [Seat, slow].entries()) {
-      const seats = kv.json(`seat${at}/`, schema);
-      const puts = times(3, (row) => seats.putIfAbsent("a", { row }));
-      assertEquals(await seats.getMany(["b", "a"]), [null, { row: 0 }]);
-      assertEquals(await puts, [true, false, false]);
-      const invalid = seats.putIfAbsent("a", { row: "1" as never });
-      await rejectsWith("VALUE_INVALID", invalid);
-      const seen = await kv.transaction(async (tx) => {
-        const puts = ["a", "b", "b"]
-          .map((key, row) => seats.in(tx).putIfAbsent(key, { row }));
-        assertEquals(await Promise.all(puts), [false, true, false]);
-        return await seats.in(tx).getMany(["b", "c", "a"]);
-      });
-      assertEquals(seen, [{ row: 1 }, null, { row: 0 }]);
-      assertEquals(await seats.getMany(["b", "c", "a"]), seen);
-    }
-  },
-
-  "a view's put and delete in a transaction need no await": async (kv) => {
-    const Seat = z.object({ row: z.number() });
-    const seats = kv.json("seat/", Seat, { indexes: { row: {} } });
+    const seats = kv.collection("seat/", Seat, { indexes: { row: {} } });
     // The first round also creates the index.
     for (const row of [1, 2]) {
       const seen = await kv.transaction((tx) => {
@@ -422,7 +432,7 @@ clientSteps("transactions", {
       }),
     );
     assertEquals(await sharded.count(), 0);
-    assertThrows(() => sharded.json("user", User, { indexes: INDEXES }));
+    assertThrows(() => sharded.collection("user", User, { indexes: INDEXES }));
     const users = usersOf(sharded.prefix("ann/"));
     await users.put("a", { email: "a" });
     assertEquals((await users.by("email").get("a"))?.score, 0);
@@ -464,7 +474,9 @@ clientSteps("transactions", {
     assertEquals(await attemptsOf(all, { read, disturb }), 1);
   },
 
-  "indexes sort numbers and dates, and stay out of the view": async (kv) => {
+  "indexes sort numbers and dates, and stay out of the collection": async (
+    kv,
+  ) => {
     const users = usersOf(kv);
     const scores = [-1e9, -2.5, -0.5, 0, 2, 10, 1e21];
     const born = (at: number) =>
@@ -510,7 +522,7 @@ clientSteps("transactions", {
       price: z.number(),
     });
     for (const schema of [Buyer, Buyer.refine(() => Promise.resolve(true))]) {
-      const buyers = kv.json("buyer/", schema, {
+      const buyers = kv.collection("buyer/", schema, {
         indexes: { email: { unique: true } },
       });
       await buyers.put("ann", { email: "Ann", price: 2 });
@@ -591,41 +603,45 @@ clientSteps("transactions", {
       assertEquals(await kv.count(), 0);
     },
 
-  "a view stores the output of its schema, in the order of the calls": async (
-    kv,
-  ) => {
-    const id = z.string().default(() => crypto.randomUUID());
-    for (
-      const price of [
-        z.number(),
-        z.number().transform(Math.round),
-      ]
-    ) {
-      const view = kv.json(
-        "item/",
-        z.object({ id, price }).refine(() => Promise.resolve(true)),
-      );
-      const created = await view.update("a", () => ({ price: 2, secret: "" }));
-      assertEquals(await view.get("a"), created);
-      assertEquals((await kv.get("item/a"))?.json(), {
-        id: created.id,
-        price: 2,
-      });
+  "a collection stores the output of its schema, in the order of the calls":
+    async (
+      kv,
+    ) => {
+      const id = z.string().default(() => crypto.randomUUID());
+      for (
+        const price of [
+          z.number(),
+          z.number().transform(Math.round),
+        ]
+      ) {
+        const collection = kv.collection(
+          "item/",
+          z.object({ id, price }).refine(() => Promise.resolve(true)),
+        );
+        const created = await collection.update(
+          "a",
+          () => ({ price: 2, secret: "" }),
+        );
+        assertEquals(await collection.get("a"), created);
+        assertEquals((await kv.get("item/a"))?.json(), {
+          id: created.id,
+          price: 2,
+        });
+        const [, read] = await Promise.all([
+          collection.put("b", { price: 0 }),
+          collection.get("b"),
+          kv.delete("item/b"),
+        ]);
+        assertEquals([read?.price, await collection.get("b")], [0, null]);
+      }
+      const users = usersOf(kv);
       const [, read] = await Promise.all([
-        view.put("b", { price: 0 }),
-        view.get("b"),
-        kv.delete("item/b"),
+        users.put("a", { email: "a" }),
+        users.get("a"),
+        users.delete("a"),
       ]);
-      assertEquals([read?.price, await view.get("b")], [0, null]);
-    }
-    const users = usersOf(kv);
-    const [, read] = await Promise.all([
-      users.put("a", { email: "a" }),
-      users.get("a"),
-      users.delete("a"),
-    ]);
-    assertEquals([read?.email, await users.count()], ["a", 0]);
-  },
+      assertEquals([read?.email, await users.count()], ["a", 0]);
+    },
 
   "indexes follow a revert, a restore and a role for their prefix": async (
     kv,
@@ -663,10 +679,13 @@ clientSteps("transactions", {
       connect(cluster.addresses, { user, password: "secret", database });
     await using app = await logIn("app", "default");
     await using copy = await logIn("root", "copy");
-    for (const view of [usersOf(app), usersOf(copy)]) {
-      await rejectsWith("UNIQUE_VIOLATION", view.put("bob", { email: "a" }));
-      await view.put("bob", { email: "b" });
-      assertEquals(await keysOf(view.by("email").list()), ["ann", "bob"]);
+    for (const collection of [usersOf(app), usersOf(copy)]) {
+      await rejectsWith(
+        "UNIQUE_VIOLATION",
+        collection.put("bob", { email: "a" }),
+      );
+      await collection.put("bob", { email: "b" });
+      assertEquals(await keysOf(collection.by("email").list()), ["ann", "bob"]);
     }
     await new Users(copy).disableAuth();
   },
@@ -674,9 +693,9 @@ clientSteps("transactions", {
 
 /** Never runs: the type check of the tests fails if one of these mistakes compiles. */
 export async function mistakes(kv: Client, tx: Tx): Promise<unknown> {
-  const users = kv.json("user/", User, { indexes: { score: {} } });
+  const users = kv.collection("user/", User, { indexes: { score: {} } });
   // @ts-expect-error: The schema has no such field.
-  kv.json("user/", User, { indexes: { mail: {} } });
+  kv.collection("user/", User, { indexes: { mail: {} } });
   // @ts-expect-error: The field has no index.
   users.by("email");
   // @ts-expect-error: The field is a number.

@@ -1,5 +1,5 @@
 /**
- * Turns the values of a view into the values of MongoDB's driver, without any code of dkv.
+ * Turns the values of a collection into the values of MongoDB's driver, without any code of dkv.
  *
  * @module
  */

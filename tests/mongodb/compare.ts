@@ -1,7 +1,7 @@
 /**
  * Sends random steps to dkv and to a new MongoDB, and fails at the first difference.
- * `tests/client/views/mongodb_diff.ts` starts the servers and this program. The folder has its own
- * lock file, so that no other task downloads MongoDB's driver.
+ * `tests/client/collections/mongodb_diff.ts` starts the servers and this program. The folder has
+ * its own lock file, so that no other task downloads MongoDB's driver.
  *
  * @module
  */

@@ -1,5 +1,5 @@
 /**
- * Runs steps on a view of dkv.
+ * Runs steps on a collection of dkv.
  *
  * @module
  */
@@ -7,7 +7,7 @@
 import {
   type Client,
   DkvError,
-  type JsonView,
+  type Collection,
   type Tx,
 } from "../../client/client.ts";
 import { textOf, toDocument } from "./bson.ts";
@@ -24,24 +24,24 @@ const PREFIX = "records/";
 
 export class DkvSide {
   readonly #kv: Client;
-  readonly #view: JsonView<Fields, Fields, typeof INDEXES>;
+  readonly #collection: Collection<Fields, Fields, typeof INDEXES>;
 
   constructor(kv: Client) {
     this.#kv = kv;
-    this.#view = kv.json<Fields, Fields, typeof INDEXES>(PREFIX, undefined, {
+    this.#collection = kv.collection<Fields, Fields, typeof INDEXES>(PREFIX, undefined, {
       indexes: INDEXES,
     });
   }
 
   /** Without this call, an import as the first step would meet no unique index. */
   async createIndexes(): Promise<void> {
-    for (const name of Object.keys(INDEXES)) await this.#view.by(name).count();
+    for (const name of Object.keys(INDEXES)) await this.#collection.by(name).count();
   }
 
   /** Builds an index again, from the records that are stored now. */
   async rebuild(name: string): Promise<void> {
     await this.#kv.indexes.drop({ prefix: PREFIX, name });
-    await this.#view.by(name).count();
+    await this.#collection.by(name).count();
   }
 
   run(step: Step): Promise<Result> {
@@ -64,10 +64,10 @@ export class DkvSide {
   }
 
   async #send(step: Step, tx?: Tx): Promise<Result> {
-    const view = tx ? this.#view.in(tx) : this.#view;
+    const collection = tx ? this.#collection.in(tx) : this.#collection;
     switch (step.type) {
       case "put":
-        await view.put(step.key, step.fields);
+        await collection.put(step.key, step.fields);
         return null;
       case "import":
         await (tx ?? this.#kv).put(
@@ -76,13 +76,13 @@ export class DkvSide {
         );
         return null;
       case "update":
-        await view.update(step.key, (old) => ({ ...old, ...step.fields }));
+        await collection.update(step.key, (old) => ({ ...old, ...step.fields }));
         return null;
       case "delete":
-        await view.delete(step.key);
+        await collection.delete(step.key);
         return null;
       case "get": {
-        const value = await view.get(step.key);
+        const value = await collection.get(step.key);
         return value ? [recordText({ key: step.key, value })] : [];
       }
       default:
@@ -96,8 +96,8 @@ export class DkvSide {
   ): Promise<Result> {
     const { filter, reverse, limit } = query;
     const index = tx
-      ? this.#view.in(tx).by(query.index)
-      : this.#view.by(query.index);
+      ? this.#collection.in(tx).by(query.index)
+      : this.#collection.by(query.index);
     if (type === "count") return await index.count(filter);
     if (type === "deleteMatches") return (await index.delete(filter)).deleted;
     const options = { ...filter, reverse, limit };

@@ -1,5 +1,6 @@
 /**
- * The indexes and the steps that dkv and MongoDB both get. Values have the form that a view reads.
+ * The indexes and the steps that dkv and MongoDB both get. Values have the form that a collection
+ * reads.
  *
  * @module
  */
@@ -51,7 +52,10 @@ export interface Query {
   readonly limit: number;
 }
 
-/** `import` stores the Extended JSON of MongoDB's driver without a view. `update` is an upsert. */
+/**
+ * `import` stores the Extended JSON of MongoDB's driver without a collection. `update` is an
+ * upsert.
+ */
 export type Step =
   | { type: "put" | "import" | "update"; key: string; fields: Fields }
   | { type: "delete" | "get"; key: string }

@@ -30,7 +30,7 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
  *   23  sending: pipeline.ts, endpoints.ts, channel.ts, connections.ts
  *   11  error messages, checks of arguments, URLs
  *   38  all that users call: keyspaces, watches, leases, locks, elections, databases
- *   20  queues, sharded databases, JSON views and the order of calls
+ *   20  queues, sharded databases, collections and the order of calls
  *   60  transactions, caches, mirrors, fetch and tracing
  *   12  splits of shards: requesting and following them
  *   13  tenants

@@ -1,19 +1,20 @@
 /**
- * The rules for the values of views and queues, as checks that hold for every library of schemas.
- * The ordinary tests run them with Zod, and `libraries.ts` runs them with the other libraries.
+ * The rules for the values of collections and queues, as checks that hold for every library of
+ * schemas. The ordinary tests run them with Zod, and `libraries.ts` runs them with the other
+ * libraries.
  *
  * @module
  */
 
 import { deepStrictEqual, ok, rejects } from "node:assert/strict";
 import { toBytes } from "../../client/keys.ts";
-import { updated } from "../../client/views/json_rewrite.ts";
+import { updated } from "../../client/collections/json_rewrite.ts";
 import {
   InvalidValueError,
   parseJson,
   type StandardSchema,
   toStored,
-} from "../../client/views/json_schema.ts";
+} from "../../client/collections/json_schema.ts";
 
 export interface Account {
   logins: number;

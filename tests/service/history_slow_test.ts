@@ -306,7 +306,7 @@ clusterTest(
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     const dkv = new CommandLine(cluster);
     const hourMs = 3_600_000;
-    const users = kv.json<User, User, "email">("user/", undefined, {
+    const users = kv.collection<User, User, "email">("user/", undefined, {
       indexes: { email: { unique: true } },
     });
     await using lease = await kv.lease({ ttlMs: hourMs });
@@ -739,7 +739,7 @@ clusterTest(
     });
     const env = { DKV_ENDPOINTS: proxy.address, DKV_DATABASE: "shop" };
     const [{ reverted }] = await new CommandLine(cluster, { env })
-      .json(`revert --prefix u --at ${moment} --timeout 30s`);
+      .collection(`revert --prefix u --at ${moment} --timeout 30s`);
     assertEquals([reverted, await kv.count()], [20, 40]);
   },
 );

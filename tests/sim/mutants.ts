@@ -1598,10 +1598,10 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "migration-ignores-other-instances",
-    test: "tests/client/views/named_migration_slow_test.ts",
+    test: "tests/client/collections/named_migration_slow_test.ts",
     what:
       "a migration takes another instance's write for a conflict, and repeats it",
-    file: "client/views/migration_checkpoint.ts",
+    file: "client/collections/migration_checkpoint.ts",
     find:
       "if (!result.succeeded && await this.refresh(deadline.left())) return null;",
     replace: "if (!result.succeeded) await this.refresh(deadline.left());",

@@ -65,8 +65,8 @@ import {
 /** What a value may have beyond its footprint, such as the carry of a sum or a tag of Deno KV. */
 const VALUE_SLACK_BYTES = 24;
 /**
- * The most that one record of bookkeeping takes, with the longest ids and ordering keys: the progress
- * or the state of a message, a listener, a timer, or the placement of a group.
+ * The most that one record of bookkeeping takes, with the longest ids and ordering keys: the
+ * progress or the state of a message, a listener, a timer, or the placement of a group.
  */
 const RECORD_BYTES_MAX = 2000;
 /** Every part of a request that can be large is sometimes larger than a record of bookkeeping. */

@@ -23,7 +23,7 @@ function emailOf(job: number): string {
 }
 
 export function allTenants({ tenants }: Client): JobRoute {
-  const members = tenants.json("member/", undefined, {
+  const members = tenants.collection("member/", undefined, {
     indexes: { email: { unique: true } },
   });
   /** The jobs that the unique index has refused. */
@@ -48,8 +48,10 @@ export function allTenants({ tenants }: Client): JobRoute {
       for (const tenant of TENANTS) {
         const isOwn = (job: number) => tenantOf(job) === tenant;
         const jobs = [...applied].filter(isOwn).sort();
-        const view = members.of(tenant);
-        for (const records of [view.list(), view.by("email").list()]) {
+        const collection = members.of(tenant);
+        for (
+          const records of [collection.list(), collection.by("email").list()]
+        ) {
           const found = await Array.fromAsync(
             records,
             ({ key }) => Number(key),

@@ -47,9 +47,13 @@ export interface Member {
 }
 
 export function membersOf(kv: Keyspace) {
-  return kv.json<Member, Member, "email" | "score">("member/", undefined, {
-    indexes: { email: { unique: true }, score: {} },
-  });
+  return kv.collection<Member, Member, "email" | "score">(
+    "member/",
+    undefined,
+    {
+      indexes: { email: { unique: true }, score: {} },
+    },
+  );
 }
 
 /** A read or a write of one key is logged as a range with that key. */

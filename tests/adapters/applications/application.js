@@ -38,8 +38,8 @@ export async function startAuth(client, options = {}) {
   const keys = client.prefix(prefix);
   /** Stores rows faster than the adapter would. */
   const fill = (model, rows) => {
-    const view = keys.json(`${model}/`);
-    return Promise.all(rows.map((row) => view.put(row.id, row)));
+    const collection = keys.collection(`${model}/`);
+    return Promise.all(rows.map((row) => collection.put(row.id, row)));
   };
   return { ...auth, adapter, keys, signUp, fill };
 }

@@ -442,7 +442,7 @@ test("the documented prefix keeps the indexes of tenants off the tables", async 
   await client.databases.create("tenants");
   const kv = await connect(undefined, { database: "tenants" });
   onTestFinished(() => kv.close());
-  await kv.tenants.json("user/", undefined, { indexes }).ready();
+  await kv.tenants.collection("user/", undefined, { indexes }).ready();
   const addNamesakes = async (options) => {
     const database = dkvAdapter({ client: kv, ...options });
     const { adapter } = await startAuth(kv, { database });

@@ -53,7 +53,7 @@ async function createQueryAndDrop({ kv, dkv }: Setting): Promise<void> {
   await dkv.exits("index create city --prefix p/ --unique", 4, duplicates);
   await dkv.prints("index", duplicates);
   assertEquals(
-    (await dkv.json("index list")).map((
+    (await dkv.collection("index list")).map((
       { name, state, entries },
     ) => [name, state, entries]),
     [["city", "failed", 0], ["code", "ready", 3], ["place", "ready", 3]],
@@ -67,7 +67,7 @@ async function showNoEntries({ cluster, kv, dkv }: Setting): Promise<void> {
   await dkv.prints("browse", /^ +3 .* p\/\n$/);
   await dkv.prints("diff --prefix p/ --revision 1", /^(created\tp\/.*\n){3}$/);
   await dkv.prints("status", new RegExp(`${database}: 1 index failed`));
-  const [status] = await dkv.json("status");
+  const [status] = await dkv.collection("status");
   const counts = status.databases?.at(-1) ?? status;
   assertEquals([counts.keys, counts.indexes], [3, {
     ready: 2,
@@ -108,7 +108,7 @@ async function queryAndDeletePartially({ kv, dkv }: Setting): Promise<void> {
   await dkv.exits(`index create ${name} --where goneAt`, 2, /FIELD=VALUE/);
   await dkv.prints(`index create ${index}`);
   await dkv.prints("index list", /ignores case, where goneAt=null/);
-  const [{ ignoreCase, where }] = await dkv.json("index list");
+  const [{ ignoreCase, where }] = await dkv.collection("index list");
   assertEquals([ignoreCase, where], [true, { goneAt: null }]);
   const finds = (words: string, keys: string) =>
     dkv.prints(`index query ${name} ${words} --keys-only`, keys);

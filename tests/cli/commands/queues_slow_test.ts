@@ -87,7 +87,9 @@ async function jobs(dkv: CommandLine, kv: Client): Promise<void> {
     `queue show reports ${id}`,
     /^waited +\d+m?s\nran +\d+m?s$/m,
   );
-  const [{ result, attempts }] = await dkv.json(`queue show reports ${id}`);
+  const [{ result, attempts }] = await dkv.collection(
+    `queue show reports ${id}`,
+  );
   assertEquals([result, attempts], ["42 euros", 1]);
   await dkv.prints("queue status reports", /1 enqueued, 1 completed, 0 failed/);
 

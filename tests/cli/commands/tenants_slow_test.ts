@@ -37,7 +37,7 @@ clusterTest("cli: tenants", ONE_NODE, async (cluster) => {
 
 async function eraseDuringSplit(kv: Client): Promise<void> {
   using _ = smallerLimits({ queryDeleteBatchKeys: 1 });
-  const members = kv.tenants.json("member/", undefined, {
+  const members = kv.tenants.collection("member/", undefined, {
     indexes: { n: { unique: true } },
   });
   const tenants = TENANTS.slice(0, 12);
@@ -156,7 +156,9 @@ async function configureWhileFull(
 }
 
 async function revertErase(dkv: CommandLine, kv: Client): Promise<void> {
-  const notes = kv.tenants.json("note/", undefined, { indexes: { tags: {} } });
+  const notes = kv.tenants.collection("note/", undefined, {
+    indexes: { tags: {} },
+  });
   await notes.ready();
   const { revision } = await notes.of("t9").put("1", { tags: ["a", "b"] });
   await kv.tenants.erase("t9");

@@ -105,26 +105,30 @@ const KEYS = scenarios(async ({ kv }) => {
   "Atomic.commit": (kv) => kv.atomic().increment("a").delete("b").commit(),
 });
 
-const VIEWS = scenarios(async ({ kv }) => {
-  const view = kv.json<number>("v/");
-  await Promise.all([view.put("a", 1), view.put("b", 2)]);
-  return [view, () => keysOf(kv)];
+const COLLECTIONS = scenarios(async ({ kv }) => {
+  const collection = kv.collection<number>("v/");
+  await Promise.all([collection.put("a", 1), collection.put("b", 2)]);
+  return [collection, () => keysOf(kv)];
 }, {
-  "JsonView.put": (view) => view.put("a", 3),
-  "JsonView.putIfAbsent": (view) => view.putIfAbsent("c", 3),
-  "JsonView.update": (view) => view.update("a", (old) => old! + 1),
-  "JsonView.delete": (view) => view.delete("a"),
-  "JsonView.expire": (view) => view.expire("a", ttlMs),
+  "Collection.put": (collection) => collection.put("a", 3),
+  "Collection.putIfAbsent": (collection) => collection.putIfAbsent("c", 3),
+  "Collection.update": (collection) =>
+    collection.update("a", (old) => old! + 1),
+  "Collection.delete": (collection) => collection.delete("a"),
+  "Collection.expire": (collection) => collection.expire("a", ttlMs),
 });
 
 const MIGRATION = scenarios(async ({ kv }) => {
-  const view = kv.json<number>("v/");
+  const collection = kv.collection<number>("v/");
   // One record more than a batch has.
   await Promise.all(
-    Array.from({ length: 101 }, (_, at) => view.put(`${at}`, 2)),
+    Array.from({ length: 101 }, (_, at) => collection.put(`${at}`, 2)),
   );
-  return [view, () => keysOf(kv)];
-}, { "JsonView.migrate": (view) => view.migrate((euros) => euros * 100) });
+  return [collection, () => keysOf(kv)];
+}, {
+  "Collection.migrate": (collection) =>
+    collection.migrate((euros) => euros * 100),
+});
 
 const INDEXES = scenarios(async ({ kv, cleanup }) => {
   await kv.indexes.create(UNIQUE);
@@ -366,8 +370,8 @@ const DECLARED_INDEXES = scenarios(async ({ client, name, cleanup }) => {
       (await tenants.indexes.list()).map(({ name, state }) => [name, state]),
   ];
 }, {
-  "TenantViews.ready": (tenants) =>
-    tenants.json("a/", undefined, { indexes: { m: {} } }).ready(),
+  "TenantCollections.ready": (tenants) =>
+    tenants.collection("a/", undefined, { indexes: { m: {} } }).ready(),
   "Indexes.drop in all shards": (tenants) => tenants.indexes.drop(UNIQUE),
 });
 
@@ -602,7 +606,7 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   ...CLEARING,
   ...HISTORY,
   ...KEYS,
-  ...VIEWS,
+  ...COLLECTIONS,
   ...MIGRATION,
   ...INDEXES,
   ...QUERY_DELETE,

@@ -18,8 +18,8 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Election: "leader observe",
     Entry: "text json toJSON",
     Indexes: "list query page count",
-    JsonReader: "get getMany list page count by",
-    JsonView: "in watch mirror",
+    CollectionReader: "get getMany list page count by",
+    Collection: "in watch mirror",
     KeyReader: "get getMany ttl list page count watch",
     Keyspace: "prefix json cache mirror queue queues election seemsDown",
     KeyValue: "atomic timeToLive",
@@ -32,7 +32,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     QueueMessage: "text json",
     TenantQueues: "of settings listeners status backlogs",
     Tenants: "of queue queues json",
-    TenantViews: "of",
+    TenantCollections: "of",
     Tx: "get getMany list count expiryOf",
     Users: "list",
     Watch: "started synced next return",
@@ -41,7 +41,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Atomic:
       "check guard put delete increment min max append rename enqueue add",
     AtomicOperation: "check mutate sum min max set delete enqueue",
-    JsonTx: "put putIfAbsent update delete",
+    CollectionTx: "put putIfAbsent update delete",
     Tx: "put putIfAbsent increment delete enqueue guard",
   },
   "makes one write that has a scenario, and passes on its outcome": {

@@ -153,7 +153,7 @@ clientSteps("local reads", {
 
   "a read sees no later write, although the call that it waits for is aborted":
     inEachKind(async (kv) => {
-      const slow = kv.json("c/", SLOW_SCHEMA);
+      const slow = kv.collection("c/", SLOW_SCHEMA);
       const laterCalls: ((cache: Cache) => Promise<unknown>)[] = [
         () => kv.delete("c/a"),
         () => kv.put("c/a", "2"),
@@ -191,7 +191,7 @@ clientSteps("local reads", {
   async "a cached key shows an earlier write that waits for its schema"(kv) {
     using cache = kv.cache("c/", PATIENT);
     await cached(cache, "a");
-    const slow = kv.json("c/", SLOW_SCHEMA);
+    const slow = kv.collection("c/", SLOW_SCHEMA);
     const [, entry] = await Promise.all([slow.put("a", 1), cache.get("a")]);
     assertEquals(entry?.text(), "1");
   },
@@ -233,7 +233,7 @@ clientSteps("local reads", {
   },
 
   async "a mirror reads a TTL while a write has the turn of its key"(kv) {
-    const users = kv.json<{ name: string }, { name: string }, "name">(
+    const users = kv.collection<{ name: string }, { name: string }, "name">(
       "u/",
       undefined,
       { indexes: { name: {} } },

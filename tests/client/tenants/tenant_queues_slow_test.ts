@@ -271,9 +271,9 @@ clientSteps("tenant_queues", {
 
     const holders: boolean[][] = [];
     await using _next = await jobs.listen(async (_, { tenant }) => {
-      const views = tenant === "ann" ? [jobs, own] : [];
+      const collections = tenant === "ann" ? [jobs, own] : [];
       const found = await Promise.all(
-        views.map((queues) => queues.of(tenant).get(id)),
+        collections.map((queues) => queues.of(tenant).get(id)),
       );
       holders.push(found.map((message) => message!.holder !== null));
     });

@@ -93,9 +93,13 @@ clusterTest(
 
     // The calls run at once, and the updates of one key wait for each other.
     const indexes = { age: {} };
-    const users = kv.json<User, User, typeof indexes>("secret:", undefined, {
-      indexes,
-    });
+    const users = kv.collection<User, User, typeof indexes>(
+      "secret:",
+      undefined,
+      {
+        indexes,
+      },
+    );
     await users.put("ann", { age: 1 });
     await users.by("age").get(1);
     const calls = [
@@ -132,9 +136,9 @@ clusterTest(
       ["update > get", "update > transact"],
       ["update > transact"],
       ["transaction > get", "transaction > transact"],
-      ["view.update > get", "view.update > transact"],
-      ["view.by.get > query"],
-      ["get", "view.list > list"],
+      ["collection.update > get", "collection.update > transact"],
+      ["collection.by.get > query"],
+      ["get", "collection.list > list"],
     ]);
 
     await using verbose = await connect(addresses, { traceKeys: true });

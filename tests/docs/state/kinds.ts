@@ -215,9 +215,11 @@ export const KINDS: Readonly<Record<string, Kind>> = {
 
   "Named migrations": {
     prepare: ({ kv }) => kv.put("fare/1", "2"),
-    create: ({ kv, name }) => kv.json("fare/").migrate(undefined, { name }),
+    create: ({ kv, name }) =>
+      kv.collection("fare/").migrate(undefined, { name }),
     // Only a migration that hasn't run yet visits the record.
-    observe: ({ kv, name }) => kv.json("fare/").migrate(undefined, { name }),
+    observe: ({ kv, name }) =>
+      kv.collection("fare/").migrate(undefined, { name }),
     notice: /1 named migration/,
   },
 

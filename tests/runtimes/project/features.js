@@ -19,7 +19,7 @@ const FEATURES = [
   leases,
   locks,
   elections,
-  views,
+  collections,
   copies,
   queues,
   failedJobs,
@@ -110,8 +110,8 @@ async function elections(kv) {
   expect(await election.leader(), null);
 }
 
-async function views(kv) {
-  const users = kv.json("users/", undefined, { indexes: { age: {} } });
+async function collections(kv) {
+  const users = kv.collection("users/", undefined, { indexes: { age: {} } });
   const photo = new TextEncoder().encode("photo");
   await users.put("ann", { age: 30, born: new Date(5), id: 7n, photo });
   await users.update("ann", (user) => ({ ...user, age: 31 }));

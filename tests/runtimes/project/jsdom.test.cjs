@@ -17,8 +17,8 @@ test("the client works", async () => {
   await useEveryFeature(kv);
   await kv.put(Buffer.from("jsdom"), Buffer.from("value"));
   expect((await kv.get("jsdom")).value).toBeInstanceOf(Uint8Array);
-  await kv.json("jsdom/").put("a", { bytes: Buffer.of(1) });
-  expect(await kv.json("jsdom/").get("a")).toEqual({ bytes: Uint8Array.of(1) });
+  await kv.collection("jsdom/").put("a", { bytes: Buffer.of(1) });
+  expect(await kv.collection("jsdom/").get("a")).toEqual({ bytes: Uint8Array.of(1) });
   await kv.close();
 }, 120_000);
 

@@ -5,7 +5,7 @@ import ADDRESSES from "./addresses";
 import { useEveryFeature } from "./features.js";
 
 const kv = await connect(ADDRESSES, { lazy: true, timeoutMs: 30_000 });
-const view = kv.json("worker/");
+const collection = kv.collection("worker/");
 
 const PAGES = {
   async increment() {
@@ -17,7 +17,7 @@ const PAGES = {
     let body;
     const change = async (count) =>
       (count ?? 0) + await (body ??= request.json());
-    return view.update("json", change);
+    return collection.update("json", change);
   },
   async lock() {
     const lock = await kv.lock("worker/lock");

@@ -300,8 +300,8 @@ export class MessageModel {
   }
 
   /**
-   * Gives an ordering key to the message that has waited longest, unless another message has the key,
-   * or an earlier successor will need it.
+   * Gives an ordering key to the message that has waited longest, unless another message has the
+   * key, or an earlier successor will need it.
    */
   #unblock(orderingKey: string): void {
     const first = (state: Message["state"]) =>

@@ -12,7 +12,7 @@ interface Fare {
 }
 
 const toCents = (fare: Fare) => ({ ...fare, price: fare.price * 100 });
-const faresOf = (kv: Client) => kv.json<Fare>("fare/");
+const faresOf = (kv: Client) => kv.collection<Fare>("fare/");
 const pricesOf = (kv: Client) =>
   Array.fromAsync(faresOf(kv).list(), ({ value }) => value.price);
 const fill = (kv: Client, length: number) =>
@@ -109,7 +109,7 @@ clientSteps("named migrations", {
   },
 
   async "it repairs the duplicates of a failed index"(kv) {
-    const users = kv.json("user/", undefined, {
+    const users = kv.collection("user/", undefined, {
       indexes: { id: { unique: true } },
     });
     for (const key of "ab") await users.keys.put(key, '{"id":1}');
@@ -139,21 +139,21 @@ clientSteps("named migrations", {
     const name = "tenants";
     await rejectsWith(
       "CROSS_SHARD",
-      kv.json<Fare>("a").migrate(toCents, { name }),
+      kv.collection<Fare>("a").migrate(toCents, { name }),
     );
-    const views = [..."abcdef"].map((tenant) =>
-      kv.prefix(`${tenant}/`).json<Fare>("fare/")
+    const collections = [..."abcdef"].map((tenant) =>
+      kv.prefix(`${tenant}/`).collection<Fare>("fare/")
     );
     const putAndMigrate = () =>
-      Promise.all(views.map(async (view) => {
-        await view.put("1", { price: 2 });
-        return (await view.migrate(toCents, { name })).rewritten;
+      Promise.all(collections.map(async (collection) => {
+        await collection.put("1", { price: 2 });
+        return (await collection.migrate(toCents, { name })).rewritten;
       }));
-    assertEquals(await putAndMigrate(), views.map(() => 1));
+    assertEquals(await putAndMigrate(), collections.map(() => 1));
     await admin.databases.split("tenants", { shard: 0 });
-    assertEquals(await putAndMigrate(), views.map(() => 0));
+    assertEquals(await putAndMigrate(), collections.map(() => 0));
     await kv.clear();
-    assertEquals(await putAndMigrate(), views.map(() => 1));
+    assertEquals(await putAndMigrate(), collections.map(() => 1));
   },
 
   async "it needs only the permissions for its prefix"(kv, cluster) {
@@ -175,7 +175,7 @@ clientSteps("named migrations", {
     assertEquals(await pricesOf(ann), [200]);
     await rejectsWith(
       "PERMISSION_DENIED",
-      ann.json("other/").migrate(undefined, { name }),
+      ann.collection("other/").migrate(undefined, { name }),
     );
   },
 });

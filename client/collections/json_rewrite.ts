@@ -28,7 +28,7 @@ import {
   unknownFields,
 } from "./json_unknown_fields.ts";
 
-/** Options of the writes of a view that start from the stored value. */
+/** Options of the writes of a collection that start from the stored value. */
 export interface RewriteOptions {
   /**
    * Store only the schema's output, and so remove the stored fields that the schema doesn't know.

@@ -14,7 +14,7 @@ const Ticket = z.object({
   tags: z.array(z.string()).default([]),
 });
 const ticketsOf = (kv: Client, prefix: string) =>
-  kv.prefix(prefix).json("ticket/", Ticket, {
+  kv.prefix(prefix).collection("ticket/", Ticket, {
     indexes: {
       owner: { ignoreCase: true },
       tags: {},
@@ -26,7 +26,7 @@ const keysOf = async (items: AsyncIterable<{ key: string }>) =>
   (await Array.fromAsync(items, ({ key }) => key)).join("");
 const numbers = (length: number) => Array.from({ length }, (_, at) => at);
 
-clientSteps("queries of views", {
+clientSteps("queries of collections", {
   "an address that is taken is found, until a soft delete frees it": async (
     kv,
   ) => {
@@ -34,7 +34,7 @@ clientSteps("queries of views", {
       email: z.string(),
       deletedAt: z.date().optional(),
     });
-    const users = kv.json("user/", User, {
+    const users = kv.collection("user/", User, {
       indexes: {
         email: { unique: true, ignoreCase: true, where: { deletedAt: null } },
       },
@@ -62,51 +62,59 @@ clientSteps("queries of views", {
       const tickets = ticketsOf(kv, "kinds/");
       await tickets.put("a", { owner: "Ann", tags: ["x", "z"], rank: 3 });
       await tickets.put("b", { status: "open", rank: 2 });
-      const check = async (view: Pick<ReturnType<typeof tickets.in>, "by">) => {
+      const check = async (
+        collection: Pick<ReturnType<typeof tickets.in>, "by">,
+      ) => {
         const lists = [
-          view.by("owner").list({ equals: null }),
-          view.by("owner").list({ startsWith: "aN" }),
-          view.by("owner").list({ anyOf: ["ann", null, "ANN"] }),
-          view.by("owner").list({ anyOf: [] }),
-          view.by("board").list({
+          collection.by("owner").list({ equals: null }),
+          collection.by("owner").list({ startsWith: "aN" }),
+          collection.by("owner").list({ anyOf: ["ann", null, "ANN"] }),
+          collection.by("owner").list({ anyOf: [] }),
+          collection.by("board").list({
             anyOf: ["open", "new"],
             range: { start: 2 },
           }),
-          view.by("board").list({ anyOf: [["open", 1], ["new", 3]] }),
-          view.by("board").list({ equals: "open", anyOf: [2, 3] }),
-          view.by("tags").list({ range: { start: "w" } }),
-          view.by("tags").list({ range: { start: "w" }, reverse: true }),
-          view.by("rank").list(),
+          collection.by("board").list({ anyOf: [["open", 1], ["new", 3]] }),
+          collection.by("board").list({ equals: "open", anyOf: [2, 3] }),
+          collection.by("tags").list({ range: { start: "w" } }),
+          collection.by("tags").list({ range: { start: "w" }, reverse: true }),
+          collection.by("rank").list(),
         ];
         assertEquals(
           await Promise.all(lists.map(keysOf)),
           ["bc", "da", "bca", "", "ab", "ac", "b", "ca", "ac", "cb"],
         );
         const query = { anyOf: [..."wxyz"] };
-        assertEquals(await view.by("tags").count(query), 2);
-        const { cursor } = await view.by("tags").page({ ...query, limit: 1 });
-        const { entries } = await view.by("tags").page({ ...query, cursor });
+        assertEquals(await collection.by("tags").count(query), 2);
+        const { cursor } = await collection.by("tags").page({
+          ...query,
+          limit: 1,
+        });
+        const { entries } = await collection.by("tags").page({
+          ...query,
+          cursor,
+        });
         assertEquals(entries.map(({ key }) => key), ["a"]);
         await rejectsWith(
           "MALFORMED",
-          view.by("owner").page({ ...query, cursor }),
+          collection.by("owner").page({ ...query, cursor }),
         );
-        await rejectsWith("MALFORMED", view.by("tags").page({ cursor }));
+        await rejectsWith("MALFORMED", collection.by("tags").page({ cursor }));
         await rejectsWith(
           "MALFORMED",
-          view.by("tags").page({ ...query, cursor, reverse: true }),
+          collection.by("tags").page({ ...query, cursor, reverse: true }),
         );
       };
       await kv.transaction(async (tx) => {
-        const view = tickets.in(tx);
-        await view.put("c", {
+        const collection = tickets.in(tx);
+        await collection.put("c", {
           owner: null,
           status: "open",
           rank: 1,
           tags: ["w", "y"],
         });
-        await view.put("d", { owner: "ANDY" });
-        await check(view);
+        await collection.put("d", { owner: "ANDY" });
+        await check(collection);
       });
       await check(tickets);
     }),
@@ -232,21 +240,27 @@ export function mistakes(kv: Client, tx: Tx): void {
     a: z.object({ b: z.number() }).optional(),
     n: z.number(),
   });
-  kv.json("", Nested, { indexes: { "a.b": { where: { a: null, "a.b": 1 } } } })
+  kv.collection("", Nested, {
+    indexes: { "a.b": { where: { a: null, "a.b": 1 } } },
+  })
     .by("a.b").list({ equals: null });
   type Plain = { n: number; isGone: boolean };
-  kv.json<Plain, Plain, "n">("", undefined, {
+  kv.collection<Plain, Plain, "n">("", undefined, {
     indexes: { n: { where: { isGone: false } } },
   });
-  kv.json("", undefined, { indexes: { n: { where: { "any.path": 1 } } } });
+  kv.collection("", undefined, {
+    indexes: { n: { where: { "any.path": 1 } } },
+  });
   tickets.by("tags").delete({ equals: null, timeoutMs: 1 });
 
   // @ts-expect-error: The field is misspelled.
-  kv.json("", Ticket, { indexes: { rank: { where: { ownr: null } } } });
+  kv.collection("", Ticket, { indexes: { rank: { where: { ownr: null } } } });
   // @ts-expect-error: The nested field is misspelled.
-  kv.json("", Nested, { indexes: { n: { where: { "a.c": null } } } });
+  kv.collection("", Nested, { indexes: { n: { where: { "a.c": null } } } });
   // @ts-expect-error: There is no such status.
-  kv.json("", Ticket, { indexes: { rank: { where: { status: "gone" } } } });
+  kv.collection("", Ticket, {
+    indexes: { rank: { where: { status: "gone" } } },
+  });
   // @ts-expect-error: There is no such status.
   tickets.by("board").list({ anyOf: ["new", "gone"] });
   // @ts-expect-error: The field after the status is a number.

@@ -1,7 +1,7 @@
 /**
- * The types with which TypeScript checks the declarations and the queries of a view's indexes. They
- * follow only the paths that a program names. A list of all paths of a record would be slow to
- * compile, and endless for a recursive type.
+ * The types with which TypeScript checks the declarations and the queries of a collection's
+ * indexes. They follow only the paths that a program names. A list of all paths of a record would
+ * be slow to compile, and endless for a recursive type.
  *
  * @module
  */
@@ -50,14 +50,14 @@ export interface IndexOptions {
 }
 
 /**
- * The indexes of a view, as a type: their declarations by name. If no index has `fields`, the union
- * of their names will do, such as `"email" | "score"`.
+ * The indexes of a collection, as a type: their declarations by name. If no index has `fields`, the
+ * union of their names will do, such as `"email" | "score"`.
  */
 export type IndexDeclarations = string | {
   readonly [name: string]: IndexOptions;
 };
 
-/** The names of the indexes of a view. */
+/** The names of the indexes of a collection. */
 export type IndexName<Declared> = Declared extends string ? Declared
   : keyof Declared & string;
 
@@ -86,8 +86,8 @@ export type CheckedIndex<Output, Name, Options> = Options extends
   : { readonly fields?: never } & CheckedOptions<Output, Options>;
 
 /**
- * The options of a declaration besides its fields. If the view's type has only the names of its
- * indexes, a condition can't name a nested field.
+ * The options of a declaration besides its fields. If the collection's type has only the names of
+ * its indexes, a condition can't name a nested field.
  */
 export interface CheckedOptions<Output, Options>
   extends Pick<IndexOptions, "unique" | "ignoreCase"> {
@@ -225,7 +225,7 @@ export type IndexRange<
 
 /**
  * What a lookup can search for in an index whose fields have the types `Values`. Taking this type
- * from `IndexRange` would give the compiler too large a union when it compares two views.
+ * from `IndexRange` would give the compiler too large a union when it compares two collections.
  */
 export type IndexEquals<Values extends readonly unknown[]> = number extends
   Values["length"] ? IndexValue | readonly (IndexValue | null)[]

@@ -1,5 +1,5 @@
 /**
- * Turns the values of views and queues into stored JSON and back, and checks them with any
+ * Turns the values of collections and queues into stored JSON and back, and checks them with any
  * validator that implements Standard Schema 1, such as Zod, Valibot, ArkType or Effect.
  *
  * A write stores the schema's output, and is refused unless a read would return that output. A read
@@ -31,7 +31,7 @@ import {
 } from "./json_difference.ts";
 import { editJson } from "./json_edit.ts";
 
-/** The part of a Standard Schema that {@linkcode JsonView} uses. */
+/** The part of a Standard Schema that {@linkcode Collection} uses. */
 export interface StandardSchema<Input = unknown, Output = Input> {
   /** The properties that the standard defines. */
   readonly "~standard": {
@@ -60,14 +60,14 @@ export interface SchemaIssue {
 }
 
 /**
- * The VALUE_INVALID of a view, or of a queue with a schema.
+ * The VALUE_INVALID of a collection, or of a queue with a schema.
  *
  * ```ts
  * import { connect, InvalidValueError } from "@dkv/dkv";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * try {
- *   await kv.json("user/").put("ann", { tags: new Set() });
+ *   await kv.collection("user/").put("ann", { tags: new Set() });
  * } catch (error) {
  *   if (!(error instanceof InvalidValueError)) throw error;
  *   console.log(error.issues[0]?.path?.[0]); // tags
@@ -77,7 +77,7 @@ export interface SchemaIssue {
 export class InvalidValueError extends DkvError {
   /** The name of the class. */
   override name = "InvalidValueError";
-  /** The key of the record without the prefix of the view, or the name of the queue. */
+  /** The key of the record without the prefix of the collection, or the name of the queue. */
   override readonly key: string;
   /** The issues as the schema has reported them, or one issue of dkv that names the field. */
   readonly issues: readonly SchemaIssue[];
@@ -300,7 +300,8 @@ export function withDefaults<Output>(
     new InvalidValueError(key, {
       problem: "isn't stored in the form that the schema gives it",
       issues: [issue],
-      advice: "write the value again; migrate() does that for a whole view",
+      advice:
+        "write the value again; migrate() does that for a whole collection",
     });
   const changedArrays = new Set<string>();
   for (const { path, kind } of found) {

@@ -1,5 +1,5 @@
 /**
- * Rewrites all records of a view while other programs use them (`JsonView.migrate`).
+ * Rewrites all records of a collection while other programs use them (`Collection.migrate`).
  *
  * The migration reads a batch of records in key order, computes their new values, and then writes
  * each record on the condition that the record is unchanged. Each batch reads the current revision,
@@ -45,7 +45,7 @@ import {
 } from "./json_schema.ts";
 import { Checkpoint, type Progress } from "./migration_checkpoint.ts";
 
-/** The function of `JsonView.migrate` returns this to delete a record. */
+/** The function of `Collection.migrate` returns this to delete a record. */
 export const DELETE_RECORD: unique symbol = Symbol.for("dkv.DELETE_RECORD");
 
 /**
@@ -62,11 +62,11 @@ export type MigrateFunction<Old, Input> = (
   },
 ) => Input | typeof DELETE_RECORD | Promise<Input | typeof DELETE_RECORD>;
 
-/** Options of `JsonView.migrate`. */
+/** Options of `Collection.migrate`. */
 export interface MigrateOptions extends RewriteOptions, CallOptions {
   /**
-   * Makes the migration run once: the store keeps its cursor under this name and the view's prefix,
-   * and every call continues there. Can't be combined with `cursor`.
+   * Makes the migration run once: the store keeps its cursor under this name and the collection's
+   * prefix, and every call continues there. Can't be combined with `cursor`.
    */
   readonly name?: string;
   /** Continue after the records that an earlier call has finished. Default: from the start. */
@@ -81,7 +81,7 @@ export interface MigrateOptions extends RewriteOptions, CallOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** What a call of `JsonView.migrate` has done. */
+/** What a call of `Collection.migrate` has done. */
 export interface MigrateResult {
   /** How many records have got a new value. */
   readonly rewritten: number;
@@ -127,7 +127,7 @@ interface Job<Old> extends MigrateOptions {
   readonly change: MigrateFunction<Old, unknown> | undefined;
 }
 
-/** See `JsonView.migrate`. `requests` has the prefix of the view. @internal */
+/** See `Collection.migrate`. `requests` has the prefix of the collection. @internal */
 export function migrate<Old>(
   requests: Requests,
   job: Job<Old>,
@@ -352,7 +352,8 @@ function progressAfter(batch: Batch, before: Progress): Progress {
 }
 
 /**
- * Joins the writes of a batch. Their keys get the view's prefix, which a checkpoint must not get.
+ * Joins the writes of a batch. Their keys get the collection's prefix, which a checkpoint must not
+ * get.
  */
 function transactionOf(
   { steps }: Batch,

@@ -36,9 +36,9 @@ import type { DeclaredIndexes } from "./json_index.ts";
 import type { CheckedIndexes } from "./json_index_types.ts";
 import { ClientIndexSource } from "./json_query.ts";
 import {
+  CollectionReader,
+  CollectionTx,
   type Definition,
-  JsonReader,
-  JsonTx,
   type Source,
 } from "./json_records.ts";
 import {
@@ -48,9 +48,9 @@ import {
   type MigrateResult,
 } from "./json_migration.ts";
 import {
-  type JsonChange,
-  type JsonRecord,
-  toJsonChange,
+  type CollectionChange,
+  type CollectionRecord,
+  toCollectionChange,
   toRecordAtOnce,
 } from "./json_results.ts";
 import {
@@ -60,34 +60,36 @@ import {
 } from "./json_rewrite.ts";
 import { type Stored, toStored } from "./json_schema.ts";
 
-/** Options of `Client.json`. */
-export interface JsonOptions<Output, Declared> {
+/** Options of `Client.collection`. */
+export interface CollectionOptions<Output, Declared> {
   /**
-   * The indexes that `by` can query, by name. The view creates the indexes that the store lacks.
-   * It never drops an index.
+   * The indexes that `by` can query, by name. The collection creates the indexes that the store
+   * lacks. It never drops an index.
    */
   readonly indexes?: CheckedIndexes<Output, Declared>;
 }
 
-/** The result of {@linkcode JsonView.put}. */
-export interface JsonPutResult<Value> extends PutResult {
+/** The result of {@linkcode Collection.put}. */
+export interface CollectionPutResult<Value> extends PutResult {
   /** The stored value: the schema's output, with its defaults. */
   readonly value: Value;
 }
 
 /**
- * A {@linkcode Mirror} of a view. Its reads are synchronous, so reading a value throws a
+ * A {@linkcode Mirror} of a collection. Its reads are synchronous, so reading a value throws a
  * `TypeError` if the schema isn't.
  */
-export interface JsonMirror<Value>
+export interface CollectionMirror<Value>
   extends Pick<Mirror, "isStale" | "close">, Disposable {
   /** Reads a value; null if the key doesn't exist. */
   get(key: string): Value | null;
   /** Returns all records in key order, also the records with an `error`. */
-  list(): JsonRecord<Value>[];
+  list(): CollectionRecord<Value>[];
 }
 
-/** The calls of a view that get a span. Watches and mirrors have none, because they don't end. */
+/**
+ * The calls of a collection that get a span. Watches and mirrors have none, because they don't end.
+ */
 const TRACED_METHODS = [
   "get",
   "getMany",
@@ -105,7 +107,7 @@ const TRACED_METHODS = [
 /** A put is part of a burst if this many later calls on its key wait for it. */
 const BURST_CALLS_MIN = 8;
 
-/** The reads of a view outside of a transaction. */
+/** The reads of a collection outside of a transaction. */
 function sourceOf(requests: Requests, indexes: DeclaredIndexes): Source {
   return {
     get: (key, options) => requests.get(key, options),
@@ -128,35 +130,35 @@ function sourceOf(requests: Requests, indexes: DeclaredIndexes): Source {
  * has its values of a unique index, INDEX_VALUE_INVALID if an index can't hold the value. If the
  * build of a declared unique index has failed, puts and updates throw the error of the build.
  */
-export class JsonView<Input, Output = Input, Declared = never>
-  extends JsonReader<Output, Declared> {
+export class Collection<Input, Output = Input, Declared = never>
+  extends CollectionReader<Output, Declared> {
   /** The same keys as plain text and bytes. Writes through it bypass the schema. */
-  readonly keys: KeyValue;
+  readonly raw: KeyValue;
   readonly #requests: Requests;
   readonly #definition: Definition<Input, Output>;
 
   /** @internal */
   constructor(requests: Requests, definition: Definition<Input, Output>) {
     super(sourceOf(requests, definition.indexes), definition);
-    this.keys = new KeyValue(requests);
+    this.raw = new KeyValue(requests);
     this.#requests = requests;
     this.#definition = definition;
     requests.connections.tracing?.instrument(this, {
-      kind: "view",
+      kind: "collection",
       methods: TRACED_METHODS,
     });
   }
 
   /**
-   * Returns the view for use in a transaction of the same client, whatever the prefix of the
+   * Returns the collection for use in a transaction of the same client, whatever the prefix of the
    * transaction.
    */
-  in(tx: Tx): JsonTx<Input, Output, Declared> {
+  in(tx: Tx): CollectionTx<Input, Output, Declared> {
     if (tx?.run?.requests.shards !== this.#requests.shards) {
-      throw new TypeError("Expected a transaction of the view's client");
+      throw new TypeError("Expected a transaction of the collection's client");
     }
     const own = new Tx(tx.run, this.#requests.prefix, this.#definition.indexes);
-    return new JsonTx(own, this.#definition);
+    return new CollectionTx(own, this.#definition);
   }
 
   /** Stores a value, like `Client.put`. */
@@ -164,13 +166,13 @@ export class JsonView<Input, Output = Input, Declared = never>
     key: string,
     value: Input,
     options: PutOptions = {},
-  ): Promise<JsonPutResult<Output>> {
+  ): Promise<CollectionPutResult<Output>> {
     checkOptions(options, PUT_OPTIONS);
     const stored = toStored({ key, value }, this.#definition.schema);
     if (
       !(stored instanceof Promise) && !this.#definition.indexes.mayDelayWrites
     ) {
-      const result = await this.keys.put(key, stored.text, options);
+      const result = await this.raw.put(key, stored.text, options);
       return { ...result, value: stored.output };
     }
     return await this.#writeLater(
@@ -191,7 +193,7 @@ export class JsonView<Input, Output = Input, Declared = never>
    * import { connect } from "@dkv/dkv";
    *
    * await using kv = await connect("127.0.0.1:50051");
-   * const flights = kv.json<{ seats: number }>("flight/");
+   * const flights = kv.collection<{ seats: number }>("flight/");
    * console.log(await flights.putIfAbsent("7", { seats: 180 }) ? "created" : "exists");
    * ```
    */
@@ -205,7 +207,7 @@ export class JsonView<Input, Output = Input, Declared = never>
     if (
       !(stored instanceof Promise) && !this.#definition.indexes.mayDelayWrites
     ) {
-      return await this.keys.putIfAbsent(key, stored.text, options);
+      return await this.raw.putIfAbsent(key, stored.text, options);
     }
     return await this.#writeLater(
       { key, stored, options },
@@ -247,7 +249,7 @@ export class JsonView<Input, Output = Input, Declared = never>
       // The client's default timeout limits the wait for indexes, but not a whole update.
       const whole = new Deadline(options);
       await writeWhenReady(() => write(whole.left()), {
-        views: [indexes],
+        collections: [indexes],
         deadline: this.#requests.deadline(options),
       });
     } else await write(options);
@@ -264,7 +266,7 @@ export class JsonView<Input, Output = Input, Declared = never>
    * import { connect } from "@dkv/dkv";
    *
    * await using kv = await connect("127.0.0.1:50051");
-   * const flights = kv.json<{ seats: number; gate?: string }>("flight/");
+   * const flights = kv.collection<{ seats: number; gate?: string }>("flight/");
    * const { failures } = await flights.migrate((flight) => ({ gate: "A1", ...flight }));
    * for (const { key, error } of failures) console.error(key, error);
    * ```
@@ -279,7 +281,8 @@ export class JsonView<Input, Output = Input, Declared = never>
    * again.
    *
    * @throws what `change` throws for a valid record.
-   * @throws {DkvError} CROSS_SHARD for a `name` if the view's prefix doesn't determine the shard.
+   * @throws {DkvError} CROSS_SHARD for a `name` if the collection's prefix doesn't determine the
+   *   shard.
    */
   async migrate<Old = Output>(
     change?: MigrateFunction<Old, Input>,
@@ -292,7 +295,7 @@ export class JsonView<Input, Output = Input, Declared = never>
       change,
     });
     // Creates the indexes last, because their builds may need the repaired records. An error here
-    // must not hide what was migrated; the next write or query of the view meets it again.
+    // must not hide what was migrated; the next write or query of the collection meets it again.
     if (result.cursor === null) {
       await indexes.check(this.#requests.deadline(options)).catch(
         () => {},
@@ -306,7 +309,7 @@ export class JsonView<Input, Output = Input, Declared = never>
     target: string | readonly string[] | Keys,
     options: DeleteOptions = {},
   ): Promise<DeleteResult> {
-    return await this.keys.delete(target, options);
+    return await this.raw.delete(target, options);
   }
 
   /** Sets or removes the TTL of a record, like `Client.expire`. */
@@ -315,7 +318,7 @@ export class JsonView<Input, Output = Input, Declared = never>
     ttlMs: number | null,
     options: CallOptions = {},
   ): Promise<boolean> {
-    return await this.keys.expire(key, ttlMs, options);
+    return await this.raw.expire(key, ttlMs, options);
   }
 
   /**
@@ -324,17 +327,17 @@ export class JsonView<Input, Output = Input, Declared = never>
    */
   watch(
     options: WatchOptions | (Target & WatchOptions) = {},
-  ): Watch<JsonChange<Output>> {
+  ): Watch<CollectionChange<Output>> {
     const { schema } = this.#definition;
     return new Watch(
       this.#requests,
       options,
-      (change) => toJsonChange(change, schema),
+      (change) => toCollectionChange(change, schema),
     );
   }
 
   /** Keeps all records in memory, like `Client.mirror`. */
-  async mirror(options: MirrorOptions = {}): Promise<JsonMirror<Output>> {
+  async mirror(options: MirrorOptions = {}): Promise<CollectionMirror<Output>> {
     checkOptions(options, { ...LOCAL_OPTIONS, ...CALL_OPTIONS });
     const mirror = await Mirror.open(this.#requests, options);
     const parse = (entry: Entry) =>
@@ -391,7 +394,7 @@ export class JsonView<Input, Output = Input, Declared = never>
           Object.assign(deadline.left(), indexes.required),
         );
       if (!indexes.isConfirmed || turn.countWaiting() < BURST_CALLS_MIN) {
-        return await writeWhenReady(send, { views: [indexes], deadline });
+        return await writeWhenReady(send, { collections: [indexes], deadline });
       }
       if (indexes.mayDelayWrites) await indexes.check(deadline, { after });
       await indexes.untilReady(deadline);

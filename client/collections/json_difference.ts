@@ -1,6 +1,6 @@
 /**
- * Compares two values part by part. A Standard Schema doesn't describe its fields, so a view learns
- * what a schema does by comparing the schema's input with its output.
+ * Compares two values part by part. A Standard Schema doesn't describe its fields, so a collection
+ * learns what a schema does by comparing the schema's input with its output.
  *
  * @module
  */

@@ -3,13 +3,13 @@
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
 import { toBytes } from "../../../client/keys.ts";
-import { updated } from "../../../client/views/json_rewrite.ts";
+import { updated } from "../../../client/collections/json_rewrite.ts";
 import {
   InvalidValueError,
   parseJson,
   type StandardSchema,
   toStored,
-} from "../../../client/views/json_schema.ts";
+} from "../../../client/collections/json_schema.ts";
 import { RULES, type Schemas } from "../../schemas/rules.ts";
 
 /** `object` either removes unknown fields, or lets them through. */

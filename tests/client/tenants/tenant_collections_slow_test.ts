@@ -1,4 +1,4 @@
-/** Views and indexes that are declared for all tenants, on a real node. */
+/** Collections and indexes that are declared for all tenants, on a real node. */
 
 import { assert, assertEquals } from "@std/assert";
 import { z } from "zod";
@@ -16,7 +16,7 @@ const BOB = { email: "bob", team: "red" };
 
 function membersOf(kv: Client) {
   const Member = z.object({ email: z.string(), team: z.string() });
-  return kv.tenants.json("member/", Member, {
+  return kv.tenants.collection("member/", Member, {
     indexes: { email: { unique: true }, team: {} },
   });
 }
@@ -27,7 +27,7 @@ async function statesOf({ indexes }: Pick<Client["tenants"], "indexes">) {
   );
 }
 
-clientSteps("tenant views", {
+clientSteps("tenant collections", {
   "queries, unique values, transactions and deletes stay within a tenant":
     inEachKind(async (kv) => {
       const members = membersOf(kv);
@@ -191,9 +191,10 @@ clientSteps("tenant views", {
           () => ann.tenants.of("secret").indexes.list(),
           () => membersOf(ann).of("secret").by("team").count(),
           () =>
-            ann.tenants.json("new/", undefined, { indexes: { n: {} } }).of(
-              "acme",
-            ).put("1", {}),
+            ann.tenants.collection("new/", undefined, { indexes: { n: {} } })
+              .of(
+                "acme",
+              ).put("1", {}),
         ]
       ) await rejectsWith("PERMISSION_DENIED", call());
     },

@@ -1,5 +1,5 @@
 /**
- * A JSON view that is declared once, and that every tenant has.
+ * A collection that is declared once, and that every tenant has.
  *
  * @module
  */
@@ -8,9 +8,9 @@ import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "../arguments.ts";
 import { keyOf } from "../keys.ts";
 import type { Requests } from "../requests.ts";
-import { declarationsOf, KnownIndexes } from "../views/json_index.ts";
-import type { StandardSchema } from "../views/json_schema.ts";
-import { JsonView } from "../views/json_view.ts";
+import { declarationsOf, KnownIndexes } from "../collections/json_index.ts";
+import type { StandardSchema } from "../collections/json_schema.ts";
+import { Collection } from "../collections/collection.ts";
 import { TenantIndexes } from "./tenant_indexes.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
 
@@ -18,8 +18,8 @@ const known = new KnownIndexes((requests, declarations) =>
   new TenantIndexes(requests, declarations)
 );
 
-/** The same view in every tenant. `kv.tenants.json` returns this object. */
-export class TenantViews<Input, Output = Input, Declared = never> {
+/** The same collection in every tenant. `kv.tenants.collection` returns this object. */
+export class TenantCollections<Input, Output = Input, Declared = never> {
   readonly #root: Requests;
   readonly #prefix: string;
   readonly #schema: StandardSchema<Input, Output> | undefined;
@@ -42,23 +42,24 @@ export class TenantViews<Input, Output = Input, Declared = never> {
   }
 
   /**
-   * Returns the view of one tenant. It sends nothing, so call it for each request. The view needs
-   * only the permissions for its own prefix, unless it has to create a missing index.
+   * Returns the collection of one tenant. It sends nothing, so call it for each request. The
+   * collection needs only the permissions for its own prefix, unless it has to create a missing
+   * index.
    *
    * @throws {TypeError} if the name is empty, or contains a `/`.
    */
-  of(tenant: string): JsonView<Input, Output, Declared> {
+  of(tenant: string): Collection<Input, Output, Declared> {
     const requests = requestsOfTenant(this.#root, tenant).within(this.#prefix);
     const indexes = this.#indexes.of(tenant, requests);
-    return new JsonView(requests, { schema: this.#schema, indexes });
+    return new Collection(requests, { schema: this.#schema, indexes });
   }
 
   /**
    * Creates the missing indexes in all shards, and waits until they are built, by default without a
    * time limit. Otherwise, the first put or query creates them. After an error, call it again.
    *
-   * If the old records of a tenant have duplicates, this call still resolves: only the views of
-   * that tenant throw, and `kv.tenants.indexes.list` reports the error.
+   * If the old records of a tenant have duplicates, this call still resolves: only the collections
+   * of that tenant throw, and `kv.tenants.indexes.list` reports the error.
    *
    * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys, and for a missing
    *   index, write them; INDEX_INVALID; INDEX_LIMIT.

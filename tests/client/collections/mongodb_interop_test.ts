@@ -7,7 +7,7 @@ import { SEED } from "../../harness/seed.ts";
 
 programTest(
   ["mongod"],
-  "views: random writes and queries agree with MongoDB",
+  "collections: random writes and queries agree with MongoDB",
   async (t) => {
     // The project's type check leaves this program out.
     const checked = await outcomeOf([

@@ -1,6 +1,6 @@
 /**
- * What the lists, pages, mirrors and watches of a view return. An invalid record neither ends them
- * nor is left out: it appears with an `error`, and reading its `value` throws that error.
+ * What the lists, pages, mirrors and watches of a collection return. An invalid record neither ends
+ * them nor is left out: it appears with an `error`, and reading its `value` throws that error.
  *
  * @module
  */
@@ -12,9 +12,9 @@ import {
   type StoredJson,
 } from "./json_schema.ts";
 
-/** A key of a view, and its value. */
-export interface JsonRecord<Value> {
-  /** The key without the prefix of the view. */
+/** A key of a collection, and its value. */
+export interface CollectionRecord<Value> {
+  /** The key without the prefix of the collection. */
   readonly key: string;
   /** The value. If the record has an `error`, reading this property throws the error. */
   readonly value: Value;
@@ -27,7 +27,7 @@ export interface JsonRecord<Value> {
  * `error`, and reading `value` throws that error. The same holds for `previous` and
  * `previousError`.
  */
-export type JsonChange<Value> =
+export type CollectionChange<Value> =
   & Pick<Change, "key" | "revision" | "isExpired">
   & { readonly previous: Value | null }
   & { readonly error?: unknown; readonly previousError?: unknown }
@@ -40,7 +40,7 @@ export type JsonChange<Value> =
 export function toRecord<Output>(
   entry: StoredJson,
   schema: StandardSchema<unknown, Output> | undefined,
-): JsonRecord<Output> | Promise<JsonRecord<Output>> {
+): CollectionRecord<Output> | Promise<CollectionRecord<Output>> {
   const { key } = entry;
   try {
     const value = parseJson(entry, schema);
@@ -63,7 +63,7 @@ export function toRecord<Output>(
 export function toRecordAtOnce<Output>(
   entry: StoredJson,
   schema: StandardSchema<unknown, Output> | undefined,
-): JsonRecord<Output> {
+): CollectionRecord<Output> {
   const record = toRecord(entry, schema);
   if (!(record instanceof Promise)) return record;
   const error = new TypeError("A mirror needs a synchronous schema");
@@ -71,10 +71,10 @@ export function toRecordAtOnce<Output>(
 }
 
 /** Reads the entries of a change as values. @internal */
-export async function toJsonChange<Output>(
+export async function toCollectionChange<Output>(
   { type, key, revision, isExpired, entry, previous }: Change,
   schema: StandardSchema<unknown, Output> | undefined,
-): Promise<JsonChange<Output>> {
+): Promise<CollectionChange<Output>> {
   const change = { type, key, revision, isExpired };
   for (
     const [name, errorName, source] of [
@@ -91,10 +91,10 @@ export async function toJsonChange<Output>(
       Object.defineProperty(change, name, { get, enumerable: true });
     }
   }
-  return change as JsonChange<Output>;
+  return change as CollectionChange<Output>;
 }
 
-function invalidRecord(key: string, error: unknown): JsonRecord<never> {
+function invalidRecord(key: string, error: unknown): CollectionRecord<never> {
   return {
     key,
     error,

@@ -101,14 +101,14 @@ clientSteps("exact records", {
     );
     await fc.assert(
       fc.asyncProperty(record, schemas, async (text, schema) => {
-        const view = kv.json<Counted>("random/", schema);
-        await view.keys.put("a", text.replace("COUNT", "0.0"));
-        await view.update("a", count);
-        await kv.transaction((tx) => view.in(tx).update("a", count));
-        assertEquals((await view.migrate(count)).failures, []);
-        assertEquals((await view.migrate()).unchanged, 1);
+        const collection = kv.collection<Counted>("random/", schema);
+        await collection.keys.put("a", text.replace("COUNT", "0.0"));
+        await collection.update("a", count);
+        await kv.transaction((tx) => collection.in(tx).update("a", count));
+        assertEquals((await collection.migrate(count)).failures, []);
+        assertEquals((await collection.migrate()).unchanged, 1);
         assertEquals(
-          (await view.keys.get("a"))?.text(),
+          (await collection.keys.get("a"))?.text(),
           text.replace("COUNT", "3"),
         );
       }),
@@ -131,7 +131,7 @@ clientSteps("exact records", {
       ] as const
     ) {
       await kv.put("post/1", `{"id": ${before}}`);
-      await kv.json("post/", z.object({ id })).migrate();
+      await kv.collection("post/", z.object({ id })).migrate();
       assertEquals((await kv.get("post/1"))?.text(), `{"id": ${after}}`);
     }
   },
@@ -144,7 +144,7 @@ clientSteps("exact records", {
         price: z.object({ $numberDecimal: z.string() }),
       });
       const unique = { unique: true };
-      const books = kv.json("book/", Book, {
+      const books = kv.collection("book/", Book, {
         indexes: { id: unique, uuid: unique, price: unique },
       });
       const { value: book } = await books.put("1", {
@@ -169,7 +169,7 @@ clientSteps("exact records", {
       ) await rejectsWith("UNIQUE_VIOLATION", kv.put("book/2", text));
     },
 
-  "a queue's schema gets the same values as a view's": async (kv) => {
+  "a queue's schema gets the same values as a collection's": async (kv) => {
     await kv.queue("imports").enqueue('[1234567890123456789,1e18,{"$date":5}]');
     const { promise, resolve } = Promise.withResolvers<unknown>();
     await using _ = await kv.queue("imports", z.array(z.unknown())).listen((

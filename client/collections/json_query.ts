@@ -1,5 +1,5 @@
 /**
- * How a JSON view reads its indexes, in a transaction and outside.
+ * How a collection reads its indexes, in a transaction and outside.
  *
  * @module
  */
@@ -27,7 +27,7 @@ import type { Declaration, DeclaredIndexes } from "./json_index.ts";
 /** A query, with the options of its read. @internal */
 export type Query = QueryOperation & GetOptions;
 
-/** Queries the indexes of a view. Each method waits until the index is ready. @internal */
+/** Queries the indexes of a collection. Each method waits until the index is ready. @internal */
 export interface IndexSource {
   /** The first record that matches, if there is one. */
   first(query: Query): Promise<Entry | undefined>;
@@ -51,7 +51,7 @@ export interface UncheckedQuery extends GetOptions {
   readonly cursor?: string | null;
 }
 
-/** In a view, a single value of `equals` needs no array. @internal */
+/** In a collection, a single value of `equals` needs no array. @internal */
 export const FILTER = { ...INDEX_FILTER, equals: "any" } as const;
 const BOUNDS = { start: "any", end: "any" } as const;
 
@@ -102,7 +102,7 @@ export function queryOf(index: Declaration, options: UncheckedQuery): Query {
   };
 }
 
-/** Reads the indexes of a view outside of a transaction. @internal */
+/** Reads the indexes of a collection outside of a transaction. @internal */
 export class ClientIndexSource implements IndexSource {
   readonly #requests: Requests;
   readonly #indexes: DeclaredIndexes;
@@ -166,7 +166,7 @@ export class ClientIndexSource implements IndexSource {
   }
 }
 
-/** Reads the indexes of a view in a transaction. @internal */
+/** Reads the indexes of a collection in a transaction. @internal */
 export class TxIndexSource implements IndexSource {
   readonly #tx: Tx;
   readonly #indexes: DeclaredIndexes;

@@ -1,8 +1,8 @@
-/** Views whose asynchronous schema takes long. */
+/** Collections whose asynchronous schema takes long. */
 
 import { assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";
-import type { StandardSchema } from "../../../client/views/json_schema.ts";
+import type { StandardSchema } from "../../../client/collections/json_schema.ts";
 import { clusterTest, ONE_NODE } from "../../harness/cluster.ts";
 import { rejectsWith } from "../helpers.ts";
 
@@ -11,7 +11,7 @@ interface Seat {
 }
 
 clusterTest(
-  "view: a slow schema neither outlasts a read's timeout, nor keeps a closing client open for calls",
+  "collection: a slow schema neither outlasts a read's timeout, nor keeps a closing client open for calls",
   ONE_NODE,
   async (cluster) => {
     const checked = Promise.withResolvers<void>();
@@ -23,8 +23,8 @@ clusterTest(
     };
     await using other = await connect(cluster.addresses, { timeoutMs: 30_000 });
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
-    const plain = kv.json("plain/", schema);
-    const indexed = kv.json("indexed/", schema, { indexes: { row: {} } });
+    const plain = kv.collection("plain/", schema);
+    const indexed = kv.collection("indexed/", schema, { indexes: { row: {} } });
     await kv.put("plain/old", '{"row":0}');
     const limits = { timeoutMs: 300 };
     await Promise.all([

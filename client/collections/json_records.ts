@@ -1,5 +1,5 @@
 /**
- * The records of a JSON view: the reads, which are the same in a transaction and outside, and the
+ * The records of a collection: the reads, which are the same in a transaction and outside, and the
  * writes in a transaction.
  *
  * @module
@@ -47,7 +47,7 @@ import {
   TxIndexSource,
   type UncheckedQuery,
 } from "./json_query.ts";
-import { type JsonRecord, toRecord } from "./json_results.ts";
+import { type CollectionRecord, toRecord } from "./json_results.ts";
 import {
   REWRITE_OPTIONS,
   type RewriteOptions,
@@ -65,7 +65,7 @@ import {
  */
 export type NoReadOptions = { readonly [Name in keyof GetOptions]?: never };
 
-/** Options of {@linkcode JsonIndex.list}. */
+/** Options of {@linkcode CollectionIndex.list}. */
 export type IndexListOptions<
   Values extends readonly unknown[],
   Read = GetOptions,
@@ -81,7 +81,7 @@ export type IndexListOptions<
  * While the index is being built, the calls wait, and throw INDEX_NOT_READY once their time is up.
  * If the build has failed, they throw its error.
  */
-export interface JsonIndex<
+export interface CollectionIndex<
   Output,
   Values extends readonly unknown[],
   Read = GetOptions,
@@ -92,15 +92,15 @@ export interface JsonIndex<
   getRecord(
     value: IndexEquals<Values>,
     options?: Read,
-  ): Promise<JsonRecord<Output> | null>;
+  ): Promise<CollectionRecord<Output> | null>;
   /** Iterates over the records. */
   list(
     options?: IndexListOptions<Values, Read>,
-  ): AsyncGenerator<JsonRecord<Output>, void, undefined>;
+  ): AsyncGenerator<CollectionRecord<Output>, void, undefined>;
   /** Returns a page of records, like `Client.page`. Another query's cursor throws MALFORMED. */
   page(
     options?: IndexListOptions<Values, Read> & Pick<PageOptions, "cursor">,
-  ): Promise<Page<JsonRecord<Output>>>;
+  ): Promise<Page<CollectionRecord<Output>>>;
   /** Counts the records that `list` would return. */
   count(options?: IndexRange<Values> & Read): Promise<number>;
   /**
@@ -112,18 +112,18 @@ export interface JsonIndex<
   ): Promise<QueryDeleteResult>;
 }
 
-/** A {@linkcode JsonIndex} at run time, when its arguments can be anything. */
+/** A {@linkcode CollectionIndex} at run time, when its arguments can be anything. */
 interface UncheckedIndex<Output> {
   get(value: unknown, options?: GetOptions): Promise<Output | null>;
   list(
     options?: UncheckedQuery,
-  ): AsyncGenerator<JsonRecord<Output>, void, undefined>;
-  page(options?: UncheckedQuery): Promise<Page<JsonRecord<Output>>>;
+  ): AsyncGenerator<CollectionRecord<Output>, void, undefined>;
+  page(options?: UncheckedQuery): Promise<Page<CollectionRecord<Output>>>;
   count(options?: UncheckedQuery): Promise<number>;
   getRecord(
     value: unknown,
     options?: GetOptions,
-  ): Promise<JsonRecord<Output> | null>;
+  ): Promise<CollectionRecord<Output> | null>;
   delete(options: UncheckedQuery): Promise<QueryDeleteResult>;
 }
 
@@ -134,7 +134,7 @@ export interface Definition<Input, Output> {
 }
 
 /**
- * Reads the keys of a view, either in a transaction or with `Requests`, which documents the
+ * Reads the keys of a collection, either in a transaction or with `Requests`, which documents the
  * methods.
  *
  * @internal
@@ -161,9 +161,9 @@ const PUT = { ...EXPIRY, keepTtl: "boolean" } as const;
 /**
  * Reads JSON values of one type. A read returns what is stored, and the schema's defaults for
  * missing fields. If a value isn't JSON or doesn't match the schema, `get` and `getMany` throw
- * VALUE_INVALID, while lists and pages return a {@linkcode JsonRecord} with that `error`.
+ * VALUE_INVALID, while lists and pages return a {@linkcode CollectionRecord} with that `error`.
  */
-export class JsonReader<
+export class CollectionReader<
   Output,
   Declared = never,
   Read extends GetOptions = GetOptions,
@@ -199,7 +199,7 @@ export class JsonReader<
    * import { connect } from "@dkv/dkv";
    *
    * await using kv = await connect("127.0.0.1:50051");
-   * const flights = kv.json<{ seats: number }>("flight/");
+   * const flights = kv.collection<{ seats: number }>("flight/");
    * const [there, back] = await flights.getMany(["7", "8"]);
    * console.log(there?.seats, back?.seats);
    * ```
@@ -221,14 +221,14 @@ export class JsonReader<
   /** Iterates over keys and values, like `Client.list`. */
   list(
     options?: Omit<ListOptions, "keysOnly"> & Read,
-  ): AsyncGenerator<JsonRecord<Output>, void, undefined> {
+  ): AsyncGenerator<CollectionRecord<Output>, void, undefined> {
     return this.#list(this.#checked(LIST, options));
   }
 
   /** Returns a page of keys and values, like `Client.page`. */
   async page(
     options?: Omit<PageOptions, "keysOnly"> & Read,
-  ): Promise<Page<JsonRecord<Output>>> {
+  ): Promise<Page<CollectionRecord<Output>>> {
     return await this.#page(this.#checked(PAGE, options));
   }
 
@@ -242,11 +242,11 @@ export class JsonReader<
   /**
    * Returns a declared index, to query it.
    *
-   * @throws {TypeError} if the view declares no index with this name.
+   * @throws {TypeError} if the collection declares no index with this name.
    */
   by<Name extends IndexName<Declared>>(
     name: Name,
-  ): JsonIndex<Output, IndexValues<Output, Declared, Name>, Read>;
+  ): CollectionIndex<Output, IndexValues<Output, Declared, Name>, Read>;
   by(name: string): UncheckedIndex<Output> {
     const index = this.#definition.indexes.named(name);
     const source = this.#source.indexes;
@@ -282,7 +282,7 @@ export class JsonReader<
       delete: (options) => source.delete(index, options),
     };
     this.#source.tracing?.instrument(calls, {
-      kind: "view.by",
+      kind: "collection.by",
       methods: ["get", "getRecord", "list", "page", "count", "delete"],
     });
     return calls;
@@ -291,7 +291,7 @@ export class JsonReader<
   async *#listIndex(
     query: Query,
     limit = Infinity,
-  ): AsyncGenerator<JsonRecord<Output>, void, undefined> {
+  ): AsyncGenerator<CollectionRecord<Output>, void, undefined> {
     let left = limit;
     if (left <= 0) return;
     for await (const { entry } of this.#source.indexes.matches(query, left)) {
@@ -303,8 +303,8 @@ export class JsonReader<
   async #pageOfIndex(
     query: Query,
     limit = PAGE_LIMIT,
-  ): Promise<Page<JsonRecord<Output>>> {
-    const entries: JsonRecord<Output>[] = [];
+  ): Promise<Page<CollectionRecord<Output>>> {
+    const entries: CollectionRecord<Output>[] = [];
     let last = "";
     // Asks for one record more than the page holds, to learn whether there is another page.
     for await (
@@ -327,13 +327,13 @@ export class JsonReader<
 
   async *#list(
     scan: PageOptions,
-  ): AsyncGenerator<JsonRecord<Output>, void, undefined> {
+  ): AsyncGenerator<CollectionRecord<Output>, void, undefined> {
     for await (const record of this.#source.list(scan)) {
       yield await this.#parse(record, scan);
     }
   }
 
-  async #page(scan: PageOptions): Promise<Page<JsonRecord<Output>>> {
+  async #page(scan: PageOptions): Promise<Page<CollectionRecord<Output>>> {
     const { entries, cursor } = await page(
       (part) => this.#source.list(part),
       scan,
@@ -342,7 +342,10 @@ export class JsonReader<
     return { entries: await Promise.all(records), cursor };
   }
 
-  async #parse(entry: Entry, limits: GetOptions): Promise<JsonRecord<Output>> {
+  async #parse(
+    entry: Entry,
+    limits: GetOptions,
+  ): Promise<CollectionRecord<Output>> {
     return await this.#limited(
       toRecord(entry, this.#definition.schema),
       limits,
@@ -369,13 +372,14 @@ export class JsonReader<
 }
 
 /**
- * A view in a transaction; `JsonView.in` returns it. `put` and `delete` take effect at once, like
- * the writes of `Tx`. Await the other writes before a read that must see them, and also a `put`
- * with `keepTtl` or an asynchronous schema. The writes throw like the writes of the view. An error
- * that the function doesn't await fails the transaction. The commit waits for the unique indexes.
+ * A collection in a transaction; `Collection.in` returns it. `put` and `delete` take effect at
+ * once, like the writes of `Tx`. Await the other writes before a read that must see them, and also
+ * a `put` with `keepTtl` or an asynchronous schema. The writes throw like the writes of the
+ * collection. An error that the function doesn't await fails the transaction. The commit waits for
+ * the unique indexes.
  */
-export class JsonTx<Input, Output = Input, Declared = never>
-  extends JsonReader<Output, Declared, NoReadOptions> {
+export class CollectionTx<Input, Output = Input, Declared = never>
+  extends CollectionReader<Output, Declared, NoReadOptions> {
   readonly #tx: Tx;
   readonly #definition: Definition<Input, Output>;
 
@@ -433,7 +437,7 @@ export class JsonTx<Input, Output = Input, Declared = never>
 
   /**
    * Replaces a value by what `change` makes of it, and returns the new value. The key keeps its
-   * TTL, and the record keeps the fields that the schema doesn't know, as in `JsonView.update`.
+   * TTL, and the record keeps the fields that the schema doesn't know, as in `Collection.update`.
    * Later writes of the key wait for the update, so `change` must not await such a write.
    */
   update(

@@ -1,4 +1,4 @@
-/** Indexes in views and in transactions. The tests of the store cover what an index holds. */
+/** Indexes in collections and in transactions. The tests of the store cover what an index holds. */
 
 import {
   assertEquals,
@@ -28,11 +28,11 @@ const Order = z.object({
   tags: z.array(z.string()).default([]),
 });
 const ordersOf = (kv: Pick<Client, "json">, prefix: string) =>
-  kv.json(prefix, Order, {
+  kv.collection(prefix, Order, {
     indexes: { newest: { fields: ["customer", "createdAt"] }, tags: {} },
   });
 const usersOf = (kv: Pick<Client, "json">, prefix: string, unique = true) =>
-  kv.json(prefix, undefined, { indexes: { email: { unique } } });
+  kv.collection(prefix, undefined, { indexes: { email: { unique } } });
 const day = (number: number) => new Date(Date.UTC(2026, 0, number));
 const keysOf = (items: AsyncIterable<{ key: string }>) =>
   Array.fromAsync(items, ({ key }) => key);
@@ -40,7 +40,7 @@ const times = <Result>(length: number, run: (at: number) => Promise<Result>) =>
   Promise.all(Array.from({ length }, (_, at) => run(at)));
 
 // Indexes outlast the keys that a step deletes, so each step has a prefix of its own.
-clientSteps("indexes of views", {
+clientSteps("indexes of collections", {
   "a compound index has ranges, both directions and pages": inEachKind(
     async (kv) => {
       const orders = ordersOf(kv.prefix("ann/"), "order/");
@@ -102,7 +102,7 @@ clientSteps("indexes of views", {
     }, { a: { sparse: true } }];
     for (const indexes of wrong) {
       assertThrows(
-        () => kv.json("mistake/", undefined, { indexes } as never),
+        () => kv.collection("mistake/", undefined, { indexes } as never),
         TypeError,
       );
     }
@@ -140,7 +140,7 @@ clientSteps("indexes of views", {
       emails: { emails: [email] },
     };
     for (const [name, record] of Object.entries(records)) {
-      const users = kv.json(`${name}/`, undefined, {
+      const users = kv.collection(`${name}/`, undefined, {
         indexes: { [name]: { unique: true } },
       });
       // These first calls wait until the index exists, and still keep their order.
@@ -166,8 +166,8 @@ clientSteps("indexes of views", {
         usersOf(kv, "release/"),
       ];
       await times(50, (at) => old.put(`${at}`, { email: `${at}` }));
-      for (const view of [old, next, old]) {
-        assertEquals(await view.by("email").get("7"), { email: "7" });
+      for (const collection of [old, next, old]) {
+        assertEquals(await collection.by("email").get("7"), { email: "7" });
       }
       await rejectsWith("UNIQUE_VIOLATION", old.put("twin", { email: "7" }));
       const index = {
@@ -186,7 +186,7 @@ clientSteps("indexes of views", {
       assertEquals(await counted, 50);
     },
 
-  "a view that only writes creates a dropped unique index again": async (
+  "a collection that only writes creates a dropped unique index again": async (
     kv,
     cluster,
   ) => {
@@ -276,7 +276,10 @@ clientSteps("indexes of views", {
     },
 
   "the first put waits for the build of a unique index": async (kv) => {
-    await times(3000, (at) => kv.json("first/").put(`${at}`, { email: at }));
+    await times(
+      3000,
+      (at) => kv.collection("first/").put(`${at}`, { email: at }),
+    );
     const users = usersOf(kv, "first/");
     await rejectsWith("UNIQUE_VIOLATION", users.put("twin", { email: 999 }));
     await users.put("zoe", { email: "z" });
@@ -288,7 +291,10 @@ clientSteps("indexes of views", {
       await using kv = await create(cluster, "stalled", {
         quota: { keys: 4000 },
       });
-      await times(3000, (at) => kv.json("user/").put(`${at}`, { email: at }));
+      await times(
+        3000,
+        (at) => kv.collection("user/").put(`${at}`, { email: at }),
+      );
       const users = usersOf(kv, "user/");
       const twin = { email: 999 }, limits = { timeoutMs: 1500 };
       const controller = new AbortController();
@@ -309,7 +315,10 @@ clientSteps("indexes of views", {
 
   "a unique index over duplicates stops puts until the records are repaired":
     async (kv) => {
-      await times(2, (at) => kv.json("twins/").put(`${at}`, { email: "a" }));
+      await times(
+        2,
+        (at) => kv.collection("twins/").put(`${at}`, { email: "a" }),
+      );
       const users = usersOf(kv, "twins/");
       const record = { email: "b" };
       await rejectsWith("UNIQUE_VIOLATION", users.by("email").get("a"));
@@ -325,7 +334,10 @@ clientSteps("indexes of views", {
     },
 
   "migrate repairs records first, and then creates the indexes": async (kv) => {
-    await times(2, (at) => kv.json("repair/").put(`${at}`, { email: "a", at }));
+    await times(
+      2,
+      (at) => kv.collection("repair/").put(`${at}`, { email: "a", at }),
+    );
     await usersOf(kv, "repair/").migrate<{ at: number }>(({ at }) => ({
       email: at,
     }));
@@ -430,7 +442,7 @@ clientSteps("indexes of views", {
       const orders = ordersOf(kv, "many/");
       // The records are older than the index, so the first query waits for several steps of a
       // build.
-      const plain = kv.json("many/");
+      const plain = kv.collection("many/");
       await times(
         1200,
         (at) => plain.put(`${at}`, { customer: "ann", cents: 1 }),
@@ -513,7 +525,7 @@ clientSteps("indexes of views", {
       password: "secret",
       timeoutMs: 60_000,
     });
-    const users = reader.json("roles/", undefined, {
+    const users = reader.collection("roles/", undefined, {
       indexes: { email: { unique: true }, name: {} },
     });
     assertEquals(await users.by("email").get("a"), { email: "a" });
@@ -531,7 +543,7 @@ export async function mistakes(kv: Client, tx: Tx): Promise<void> {
     tags: z.array(z.enum(["news", "sport"])),
     extra: z.json(),
   });
-  const posts = kv.json("post/", Post, {
+  const posts = kv.collection("post/", Post, {
     indexes: {
       tags: {},
       "comments.stars": {},
@@ -545,28 +557,30 @@ export async function mistakes(kv: Client, tx: Tx): Promise<void> {
   await local.get(["Oslo", day(1), 7n]);
   await local.page({ equals: "Oslo", range: { end: day(1) }, reverse: true });
   await local.count({ equals: ["Oslo", day(1)], range: { start: 1n } });
-  const untyped = kv.json("post/", undefined, {
+  const untyped = kv.collection("post/", undefined, {
     indexes: { any: { fields: ["a.b", "c"] } },
   });
   await untyped.by("any").count({ equals: [true], range: { start: "a" } });
 
   // @ts-expect-error: The nested field is misspelled.
-  kv.json("post/", Post, { indexes: { "author.town": {} } });
+  kv.collection("post/", Post, { indexes: { "author.town": {} } });
   // @ts-expect-error: An object can't be sorted.
-  kv.json("post/", Post, { indexes: { author: {} } });
+  kv.collection("post/", Post, { indexes: { author: {} } });
   // @ts-expect-error: A path can't name a method of a date.
-  kv.json("post/", Post, { indexes: { "at.getTime": {} } });
+  kv.collection("post/", Post, { indexes: { "at.getTime": {} } });
   // @ts-expect-error: A path can't name the length of an array.
-  kv.json("post/", Post, { indexes: { "tags.length": {} } });
+  kv.collection("post/", Post, { indexes: { "tags.length": {} } });
   // @ts-expect-error: The second field is misspelled.
-  kv.json("post/", Post, { indexes: { new: { fields: ["title", "date"] } } });
+  kv.collection("post/", Post, {
+    indexes: { new: { fields: ["title", "date"] } },
+  });
   // @ts-expect-error: An index needs a field.
-  kv.json("post/", Post, { indexes: { new: { fields: [] } } });
+  kv.collection("post/", Post, { indexes: { new: { fields: [] } } });
   // @ts-expect-error: The option is misspelled.
-  kv.json("post/", Post, { indexes: { title: { uniqe: true } } });
+  kv.collection("post/", Post, { indexes: { title: { uniqe: true } } });
   // @ts-expect-error: The field has no index.
   posts.by("title");
-  // @ts-expect-error: The view has no such index, with or without a schema.
+  // @ts-expect-error: The collection has no such index, with or without a schema.
   untyped.by("other");
   // @ts-expect-error: The array has no such element.
   await posts.by("tags").get("weather");

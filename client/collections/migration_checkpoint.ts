@@ -4,8 +4,8 @@
  * crashes or runs at the same time, and nobody has to hold a lock.
  *
  * The checkpoint is a bookkeeping key (`proto/formats/bookkeeping.ts`), which lists, watches and
- * indexes don't see. Its path begins with the prefix of the view, so it has the permissions and the
- * shard of the records.
+ * indexes don't see. Its path begins with the prefix of the collection, so it has the permissions
+ * and the shard of the records.
  *
  * @module
  */
@@ -35,7 +35,7 @@ export class Checkpoint {
   #modRevision = 0;
 
   /**
-   * `requests` has the prefix of the view.
+   * `requests` has the prefix of the collection.
    *
    * @throws {DkvError} CROSS_SHARD if that prefix doesn't determine the shard.
    */

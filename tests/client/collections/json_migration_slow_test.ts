@@ -1,4 +1,4 @@
-/** What views and queues do with old and invalid values, and how `migrate` rewrites them. */
+/** What collections and queues do with old and invalid values, and how `migrate` rewrites them. */
 
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
@@ -24,7 +24,7 @@ const storedTexts = (kv: Client) =>
 clientSteps("values", {
   "an invalid record is in lists, pages, mirrors and watches, with its error":
     async (kv) => {
-      const users = kv.json("user/", User);
+      const users = kv.collection("user/", User);
       await using watch = users.watch();
       await watch.started();
       await putAll(kv, {
@@ -57,8 +57,8 @@ clientSteps("values", {
       );
     },
 
-  "a view reads the same bytes as JSON as an index does": async (kv) => {
-    const users = kv.json("bytes/", undefined, { indexes: { name: {} } });
+  "a collection reads the same bytes as JSON as an index does": async (kv) => {
+    const users = kv.collection("bytes/", undefined, { indexes: { name: {} } });
     await users.keys.put("marked", '\ufeff{"name":"Ann"}');
     await users.keys.put("latin1", fromLatin1('{"name":"Zo\xeb"}'));
     assertEquals(await users.by("name").count(), 1);
@@ -72,7 +72,7 @@ clientSteps("values", {
   "migrate covers all shards, also with a deeply nested record": inEachKind(
     async (kv) => {
       const keys = [..."abcdef"].map((tenant) => `${tenant}/ann`);
-      const users = kv.json<{ logins?: number }>("t");
+      const users = kv.collection<{ logins?: number }>("t");
       await Promise.all(keys.map((key) => users.put(key, {})));
       await kv.put("tb/deep", "[".repeat(50_000) + "]".repeat(50_000));
       const { rewritten, failures } = await users.migrate(
@@ -87,7 +87,7 @@ clientSteps("values", {
     kv,
   ) => {
     await putAll(kv, { a: "null", b: '"bob"' });
-    using mirror = await kv.json(
+    using mirror = await kv.collection(
       "user/",
       z.any().transform((name) => name.trim()),
     ).mirror();
@@ -100,10 +100,10 @@ clientSteps("values", {
   "writes return what they store, and updates keep unknown fields": async (
     kv,
   ) => {
-    const users = kv.json("user/", User);
+    const users = kv.collection("user/", User);
     const { value } = await users.put("a", { logins: 0 });
     assertEquals(value, { logins: 0, plan: "free" });
-    const older = kv.json("user/", User.pick({ logins: true }));
+    const older = kv.collection("user/", User.pick({ logins: true }));
     await older.update("a", () => ({ logins: 1 }));
     await kv.transaction((tx) =>
       older.in(tx).update("a", () => ({ logins: 2 }))
@@ -116,7 +116,7 @@ clientSteps("values", {
   "migrate stores defaults and conversions once, and keeps TTLs and unknown fields":
     async (kv) => {
       const schema = User.extend({ born: z.coerce.date().optional() });
-      const users = kv.json("user/", schema);
+      const users = kv.collection("user/", schema);
       await kv.put("user/a", '{"logins":1,"team":"red"}', { ttlMs: HOUR_MS });
       await putAll(kv, {
         b: '{"plan":"paid", "logins":1}',
@@ -137,7 +137,7 @@ clientSteps("values", {
   "migrate repairs and deletes invalid records, and reports the others": async (
     kv,
   ) => {
-    const users = kv.json("user/", User);
+    const users = kv.collection("user/", User);
     await putAll(kv, {
       a: '{"logins":"7","team":"red"}',
       b: "not JSON",
@@ -162,7 +162,7 @@ clientSteps("values", {
 
   "migrate overwrites no other write, and brings no deleted record back":
     async (kv) => {
-      const users = kv.json("user/", User);
+      const users = kv.collection("user/", User);
       await putAll(kv, {
         a: '{"logins":1}',
         b: '{"logins":1}',
@@ -182,7 +182,7 @@ clientSteps("values", {
 
   "migrate changes each record once across a limit, an abort and an error":
     async (kv) => {
-      const users = kv.json("user/", User);
+      const users = kv.collection("user/", User);
       const keys = Array.from({ length: 220 }, (_, i) => `${1000 + i}`);
       await Promise.all(keys.map((key) => users.put(key, { logins: 0 })));
       const count = (user: z.output<typeof User>) => ({
@@ -221,7 +221,7 @@ clientSteps("values", {
       fields: ["email"],
       unique: true,
     });
-    const logins = kv.json<{ email: string }>("login/");
+    const logins = kv.collection<{ email: string }>("login/");
     for (const email of ["A", "B", "a"]) await logins.put(email, { email });
     const { rewritten, failures } = await logins.migrate(({ email }) => ({
       email: email.toLowerCase(),
@@ -234,9 +234,9 @@ clientSteps("values", {
 
   "every key below the prefix is a record, also a binary key": async (kv) => {
     await kv.put(fromLatin1("user/\xff\x01"), "1");
-    const view = kv.json("user/", z.number());
-    await view.migrate((value) => value + 1);
-    assertEquals([await view.count(), await storedTexts(kv)], [1, ["2"]]);
+    const collection = kv.collection("user/", z.number());
+    await collection.migrate((value) => value + 1);
+    assertEquals([await collection.count(), await storedTexts(kv)], [1, ["2"]]);
   },
 
   "a queue stores the output of its schema, also of an asynchronous one":

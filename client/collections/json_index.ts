@@ -1,6 +1,6 @@
 /**
- * The indexes that a JSON view declares, and the steps that make sure that the store has them. The
- * store builds the indexes and keeps them up to date; a view only creates missing indexes.
+ * The indexes that a collection declares, and the steps that make sure that the store has them. The
+ * store builds the indexes and keeps them up to date; a collection only creates missing indexes.
  *
  * @see docs/transactions.md#add-change-and-drop-an-index
  * @module
@@ -22,28 +22,32 @@ import {
 import { Indexes, type IndexInfo } from "../indexes.ts";
 import { Requests } from "../requests.ts";
 import {
+  type CollectionIndexes,
   REQUIRED_INDEXES,
   type RequiredIndexes,
-  type ViewIndexes,
 } from "../required_indexes.ts";
 import type { Shards } from "../shards.ts";
 import type { Deadline } from "../transport/deadline.ts";
 import { keepRequestAlive } from "../transport/worker_requests.ts";
 import type { IndexOptions } from "./json_index_types.ts";
 
-/** An index of a view, with the defaults filled in. Its prefix is the view's own. @internal */
+/**
+ * An index of a collection, with the defaults filled in. Its prefix is the collection's own.
+ * @internal
+ */
 export interface Declaration extends IndexDefinition {
   readonly prefix: "";
   readonly fields: readonly string[];
   readonly unique: boolean;
 }
 
-/** How the store gets the indexes of a view. @internal */
+/** How the store gets the indexes of a collection. @internal */
 export interface IndexSupply {
   /** True if writes can assume that the indexes are ready, until the store refuses a write. */
   readonly seemsReady: boolean;
   /**
-   * Creates the missing indexes, and returns the states of all. `indexes` has the view's prefix.
+   * Creates the missing indexes, and returns the states of all. `indexes` has the collection's
+   * prefix.
    */
   provide(indexes: Indexes, limits: CallOptions): Promise<readonly IndexInfo[]>;
 }
@@ -55,8 +59,9 @@ const KNOWN_MAX = 10_000;
 const PAUSE_MS = { first: 10, max: 250 };
 
 /**
- * What each client knows about the indexes of its views, by their prefix and their declarations.
- * Without it, a program that makes a view for each request would check its indexes each time.
+ * What each client knows about the indexes of its collections, by their prefix and their
+ * declarations. Without it, a program that makes a collection for each request would check its
+ * indexes each time.
  *
  * @internal
  */
@@ -89,7 +94,7 @@ const known = new KnownIndexes((requests, declarations) =>
 );
 
 /**
- * Checks the option `indexes` of the view whose keys `requests` reaches.
+ * Checks the option `indexes` of the collection whose keys `requests` reaches.
  *
  * @throws {TypeError} for a wrong declaration.
  * @throws {DkvError} CROSS_SHARD if there are indexes, and the prefix doesn't determine the shard.
@@ -105,7 +110,7 @@ export function declareIndexes(
   return known.get(requests, declarations);
 }
 
-/** Checks the option `indexes` of a view. @throws {TypeError} @internal */
+/** Checks the option `indexes` of a collection. @throws {TypeError} @internal */
 export function declarationsOf(indexes: object): Declaration[] {
   return Object.entries(indexes).map(
     ([name, options]: [string, IndexOptions]) => {
@@ -148,11 +153,11 @@ export function declarationsOf(indexes: object): Declaration[] {
 
 /**
  * Creates the declared indexes that the store lacks, and remembers that it has. All
- * views of a client that have the same prefix and declarations share one such object.
+ * collections of a client that have the same prefix and declarations share one such object.
  *
  * @internal
  */
-export class DeclaredIndexes implements ViewIndexes {
+export class DeclaredIndexes implements CollectionIndexes {
   readonly required: RequiredIndexes;
   readonly #declarations: readonly Declaration[];
   readonly #requests: Requests;
@@ -200,11 +205,11 @@ export class DeclaredIndexes implements ViewIndexes {
     this.#obstacle = error.message;
   }
 
-  /** @throws {TypeError} if the view has no index with this name. */
+  /** @throws {TypeError} if the collection has no index with this name. */
   named(name: string): Declaration {
     const found = this.#declarations.find((index) => index.name === name);
     if (found !== undefined) return found;
-    throw new TypeError(`The view has no index ${describe(name)}`);
+    throw new TypeError(`The collection has no index ${describe(name)}`);
   }
 
   /**
@@ -264,8 +269,8 @@ export class DeclaredIndexes implements ViewIndexes {
   }
 
   /**
-   * Creates the missing indexes, and returns the states of the view's indexes. Returns an empty
-   * list once the view no longer needs to check them. With `after`, an earlier value of
+   * Creates the missing indexes, and returns the states of the collection's indexes. Returns an
+   * empty list once the collection no longer needs to check them. With `after`, an earlier value of
    * `checksBegun`, only the confirmation by a later check counts.
    */
   async check(
@@ -273,7 +278,7 @@ export class DeclaredIndexes implements ViewIndexes {
     { after = -1 }: { after?: number } = {},
   ): Promise<readonly IndexInfo[]> {
     const isKnown = () => this.isConfirmed && this.#lastAnsweredCheck > after;
-    const failure = "The store did not confirm the view's indexes";
+    const failure = "The store did not confirm the collection's indexes";
     // A check that is already running may have read the states before the caller repaired a record.
     if (this.#checking && !isKnown()) {
       await deadline.wait(this.#checking.catch(() => {}), failure);
@@ -319,8 +324,8 @@ export class DeclaredIndexes implements ViewIndexes {
 }
 
 /**
- * Creates the indexes under the view's own prefix. It reads before it writes, so that a user who
- * may only read, and a cluster with a full disk, can use the indexes that exist.
+ * Creates the indexes under the collection's own prefix. It reads before it writes, so that a user
+ * who may only read, and a cluster with a full disk, can use the indexes that exist.
  */
 function ownSupply(declarations: readonly Declaration[]): IndexSupply {
   const provide: IndexSupply["provide"] = async (indexes, limits) => {
@@ -350,8 +355,8 @@ function ownSupply(declarations: readonly Declaration[]): IndexSupply {
 }
 
 /**
- * The listed index that serves a view. A tenant can have an index of its own and also inherit it;
- * the store then uses the one that is ready.
+ * The listed index that serves a collection. A tenant can have an index of its own and also inherit
+ * it; the store then uses the one that is ready.
  *
  * @internal
  */
