@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Operation, OperationResult } from "../client/client.ts";
+import type { Operation, OperationResult } from "../client/operation.ts";
 import { type Flags, toggle, type ValuesOf } from "./flags.ts";
 import type { DeclaredFlags, Invocation } from "./invocation.ts";
 

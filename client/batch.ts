@@ -1,5 +1,5 @@
 /**
- * Several independent operations in one call.
+ * Reads and deletes several keys in one call.
  *
  * @module
  */
@@ -8,82 +8,18 @@ import { DkvError } from "../base/errors.ts";
 import { toLatin1 } from "../base/latin1.ts";
 import { LIMITS } from "../base/limits.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
-import { type CallOptions, checkBytes } from "./arguments.ts";
+import { checkBytes } from "./arguments.ts";
 import { allDeleted, sumOf } from "./deletes.ts";
 import { type Key, nameOf, toBytes } from "./keys.ts";
-import type {
-  DeleteOptions,
-  DeleteResult,
-  GetOptions,
-  OperationResult,
-} from "./operation.ts";
+import type { DeleteOptions, DeleteResult, GetOptions } from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
-import type { BatchOperation, Requests } from "./requests.ts";
+import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 
 /**
  * The most bytes that a transaction needs for the delete or comparison of a key, besides the key.
  */
 const OPERATION_OVERHEAD_BYTES = 32;
-
-/**
- * Thrown by `Client.batch` if some of its operations failed. The other operations were applied.
- * `errors` contains only the errors, `results` the outcome of every operation.
- *
- * ```ts
- * import { BatchError, connect } from "@dkv/dkv";
- *
- * await using kv = await connect("127.0.0.1:50051");
- * try {
- *   await kv.batch([
- *     { type: "put", key: "user/ann", value: "Ann" },
- *     { type: "put", key: "", value: "nobody" },
- *   ]);
- * } catch (error) {
- *   if (!(error instanceof BatchError)) throw error;
- *   for (const result of error.results) {
- *     console.log(result instanceof Error ? result.message : "done");
- *   }
- * }
- * ```
- */
-export class BatchError extends AggregateError {
-  /** The name of the class, as in stack traces. */
-  override name = "BatchError";
-  /** The result or the error of each operation, in order. */
-  readonly results: readonly unknown[];
-
-  /** Creates the error from the outcomes of all operations and the number of failures. */
-  constructor(results: readonly unknown[], failed: number) {
-    const errors = results.filter((result) => result instanceof Error);
-    super(errors, `${failed} of ${results.length} operations failed`);
-    this.results = results;
-  }
-}
-
-/**
- * Runs all operations and waits until all are settled.
- *
- * @internal
- */
-export async function batch(
-  requests: Requests,
-  operations: readonly BatchOperation[],
-  options: CallOptions,
-): Promise<OperationResult[]> {
-  const settled = await Promise.allSettled(
-    operations.map(async (operation) => ({
-      type: operation.type,
-      ...await requests.run({ ...operation, ...options }),
-    })),
-  );
-  const results = settled.map((outcome) =>
-    outcome.status === "fulfilled" ? outcome.value : outcome.reason as unknown
-  );
-  const failed = settled.filter(({ status }) => status === "rejected");
-  if (failed.length > 0) throw new BatchError(results, failed.length);
-  return results as OperationResult[];
-}
 
 /**
  * Reads several keys. Keys with the same shard key are read at one revision.

@@ -1,5 +1,5 @@
 /**
- * Empties a database, for `Client.clear`. It uses only ordinary writes. So each step is applied
+ * Empties a database, for `Admin.clear`. It uses only ordinary writes. So each step is applied
  * once, the store checks the user's permissions, and watches, caches and mirrors see the deletes.
  *
  * The price is that it isn't atomic. Deleting and creating the database instead would end all its
@@ -28,7 +28,7 @@ const CONCURRENCY = 32;
 /** The range of all keys. */
 const ALL = { start: NO_BYTES, end: NO_BYTES };
 
-/** Empties all shards, as `Client.clear` describes. `requests` has no prefix. */
+/** Empties all shards, as `Admin.clear` describes. `requests` has no prefix. */
 export async function clearDatabase(
   requests: Requests,
   options: CallOptions,

@@ -11,7 +11,7 @@
  * ```
  *
  * The client sends writes to the leader and distributes reads over the other nodes. It batches the
- * operations that a program issues together, so use `Promise.all` or `batch` instead of awaiting
+ * operations that a program issues together, so use `Promise.all` instead of awaiting
  * each one. Calls on the same key still take effect in the order in which they were made. If a node
  * fails, the client retries the operation on another node until the timeout; a write that it
  * retries is applied only once. Errors are {@linkcode DkvError}s with stable codes.
@@ -23,16 +23,7 @@ import { DkvError } from "../base/errors.ts";
 import type { ClientMethod } from "../base/protobuf.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
-import {
-  CLUSTER_TRANSFER_LEADERSHIP,
-  KEY_VALUE_COMPACT,
-} from "../proto/generated/kvstore_client.ts";
-import {
-  CALL_OPTIONS,
-  type CallOptions,
-  checkArgument,
-  checkOptions,
-} from "./arguments.ts";
+import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
 import {
   CONNECT_OPTIONS,
   type ConnectOptions,
@@ -44,7 +35,6 @@ import {
 } from "./transport/connect_target.ts";
 import { Connections } from "./transport/connections.ts";
 import type { CallLimits } from "./transport/channel.ts";
-import { clearDatabase } from "./clear.ts";
 import { Databases } from "./databases.ts";
 import {
   type Endpoint,
@@ -58,8 +48,6 @@ import { Tenants } from "./tenants/tenants.ts";
 import { Tracing } from "./transport/tracing.ts";
 
 export { Keyspace } from "./keyspace.ts";
-export type { KeyReader } from "./key_reader.ts";
-export type { KeyValue, NumberLike } from "./key_value.ts";
 export type {
   CreateDatabaseOptions,
   DatabaseInfo,
@@ -72,38 +60,24 @@ export type {
 export type {
   FieldValue,
   IndexDefinition,
-  IndexFilter,
   QueryDeleteResult,
-  QueryOperation,
-  QueryResult,
 } from "./index_query.ts";
 export type {
   CreateIndexOptions,
   Indexes,
   IndexInfo,
   ListIndexesOptions,
-  QueryCountOptions,
-  QueryOptions,
 } from "./indexes.ts";
-export { BatchError } from "./batch.ts";
-export type { BatchOperation } from "./requests.ts";
-export type {
-  GrantOptions,
-  Lease,
-  LeaseOptions,
-  LeaseStatus,
-} from "./lease.ts";
+export type { Lease, LeaseOptions } from "./lease.ts";
 export type {
   CampaignOptions,
   Election,
   Leadership,
 } from "./recipes/election.ts";
-export type { Holding, WaitOptions } from "./recipes/candidate.ts";
 export type { Lock, LockOptions } from "./recipes/lock.ts";
 export {
   InvalidValueError,
   type SchemaIssue,
-  type SchemaResult,
   type StandardSchema,
 } from "./collections/json_schema.ts";
 export {
@@ -141,16 +115,10 @@ export type {
   MessagePart,
   MessageState,
   QueueMessage,
-  QueueTarget,
 } from "./queue_message.ts";
 export type { ListQueuesOptions } from "./queues/queue_list.ts";
 export type { ResultOptions } from "./queues/queue_result.ts";
-export type {
-  CompletedMessage,
-  PlainResults,
-  ResultTypes,
-  TypedResults,
-} from "./queues/result_types.ts";
+export type { CompletedMessage, TypedResults } from "./queues/result_types.ts";
 export type {
   MessageDefaults,
   QueueConfiguration,
@@ -166,28 +134,12 @@ export type {
 } from "./queues/handler_run.ts";
 export {
   DkvError,
-  type DkvErrorOptions,
   type ErrorCode,
   type IndexViolation,
   OutcomeUnknownError,
 } from "../base/errors.ts";
-export {
-  ERROR_TABLE,
-  type ErrorClass,
-  type ErrorDefinition,
-} from "../base/error_table.ts";
 export type { Change, Entry } from "./result.ts";
-export type {
-  IndexCounts,
-  MemberStatus,
-  NodeStatus,
-} from "../proto/formats/node_status.ts";
-export type {
-  Copy,
-  Header,
-  Shard,
-  StatusResponse,
-} from "../proto/generated/kvstore_client.ts";
+export type { MemberStatus, NodeStatus } from "../proto/formats/node_status.ts";
 export type { CountOptions, ListOptions, Page, PageOptions } from "./list.ts";
 export type { CallOptions } from "./arguments.ts";
 export type { ConnectOptions, TlsOptions } from "./transport/connect_target.ts";
@@ -203,65 +155,31 @@ export type {
   Atomic,
   AtomicResult,
   Compare,
-  DeleteOperation,
   DeleteOptions,
   DeleteResult,
-  EnqueueOperation,
   Expected,
   Expiry,
-  GetOperation,
   GetOptions,
-  Increment,
   IncrementOptions,
-  KeyProperty,
-  ListingOptions,
-  ListOperation,
-  ModifyOperation,
   ModifyResult,
-  Operation,
-  OperationResult,
   PutIfAbsentOptions,
-  PutOperation,
   PutOptions,
   PutResult,
-  Relation,
-  Transaction,
-  TransactResult,
 } from "./operation.ts";
 export type { Cache, CacheOptions } from "./recipes/cache.ts";
-export type { LocalOptions } from "./recipes/feed.ts";
 export type { Mirror, MirrorOptions } from "./recipes/mirror.ts";
 export type { Tx, TxFunction, TxListOptions } from "./transaction.ts";
 export type {
-  CheckedIndex,
-  CheckedIndexes,
-  CheckedOptions,
-  CheckedPath,
-  ElementOf,
-  Equals,
-  EqualsOption,
   IndexDeclarations,
-  IndexedAs,
-  IndexEquals,
-  IndexName,
   IndexOptions,
   IndexRange,
   IndexValue,
-  IndexValues,
-  LeadingValues,
-  NativeValue,
-  NextValues,
-  NullAt,
-  QueryValue,
-  ValueAt,
   ValueRange,
 } from "./collections/json_index_types.ts";
 export type {
   CollectionIndex,
-  CollectionReader,
   CollectionTx,
   IndexListOptions,
-  NoReadOptions,
 } from "./collections/json_records.ts";
 export type {
   Collection,
@@ -279,16 +197,6 @@ export type {
 export type { Tenants } from "./tenants/tenants.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";
-
-/** Options of {@linkcode Client.compact}. */
-export interface CompactOptions extends CallOptions {
-  /**
-   * If the store's revision is lower than the given revision, raise it to that revision. Do this
-   * before you import the data of another cluster, so that no revision or lock token of that
-   * cluster is used a second time.
-   */
-  readonly raise?: boolean;
-}
 
 /**
  * Connects to a cluster. Pass the addresses of all its nodes, so that the client can switch to
@@ -450,59 +358,6 @@ export class Client extends Keyspace implements AsyncDisposable {
   }
 
   /**
-   * Empties the client's database, for example between tests. It removes all keys, leases, locks,
-   * elections, indexes and names of migrations, and the messages, schedules and settings of all
-   * queues. Users, quotas and the history stay. Clients, watches, caches and listeners go on
-   * working.
-   *
-   * It takes several writes, each with the timeout of `options`. So what programs write meanwhile
-   * may stay.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using admin = await connect("127.0.0.1:50051");
-   * await admin.databases.create("scratch");
-   * await using kv = await connect("127.0.0.1:50051", { database: "scratch" });
-   * await kv.queue("mail").enqueue("to ann");
-   * await kv.clear();
-   * console.log((await kv.queue("mail").status()).ready); // 0
-   * ```
-   *
-   * @throws {DkvError} PERMISSION_DENIED, and changes nothing, unless the user may read and write
-   *   all keys.
-   * @throws {OutcomeUnknownError} if it fails after a part has been removed. Call it again then.
-   */
-  async clear(options: CallOptions = {}): Promise<void> {
-    checkOptions(options, CALL_OPTIONS);
-    await clearDatabase(this.#requests, options);
-  }
-
-  /**
-   * Deletes the history before a revision. Current values are kept; reads and watches at older
-   * revisions fail with `REVISION_COMPACTED`. By default, the cluster does this after an hour, so a
-   * program rarely needs to.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * const { revision } = await kv.put("user/ann", "Ann");
-   * await kv.compact(revision);
-   * ```
-   *
-   * @throws {DkvError} REVISION_COMPACTED if that has been done already; REVISION_FUTURE;
-   *   PERMISSION_DENIED unless the user has the role root. A sharded database needs a client for
-   *   each shard.
-   */
-  async compact(revision: number, options: CompactOptions = {}): Promise<void> {
-    checkArgument("revision", { kind: "integer", value: revision });
-    checkOptions(options, { ...CALL_OPTIONS, raise: "boolean" });
-    const request = { revision, raise: options.raise === true };
-    await this.#endpoints.write(KEY_VALUE_COMPACT, request, options);
-  }
-
-  /**
    * Returns the status of a node: its role, revision, size and members. `address` is one of
    * `endpoints`. Its node may be in another cluster. Default: the node that this client sends its
    * writes to. With an address, `timeoutMs` is how long that node may be silent, and a login has
@@ -552,30 +407,6 @@ export class Client extends Keyspace implements AsyncDisposable {
   }
 
   /**
-   * Moves the leadership of the cluster to another node, for example before maintenance. Returns
-   * the id of the new leader. Default: the follower with the most recent log.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * console.log(`${await kv.transferLeadership()} leads`);
-   * ```
-   *
-   * @throws {DkvError} MEMBERSHIP_REFUSED if the node isn't a voter of the cluster;
-   * OUTCOME_UNKNOWN if the leadership didn't move in time, but still may.
-   */
-  async transferLeadership(
-    nodeId = "",
-    options: CallOptions = {},
-  ): Promise<string> {
-    checkArgument("nodeId", { kind: "text", value: nodeId });
-    checkOptions(options, CALL_OPTIONS);
-    const method = CLUSTER_TRANSFER_LEADERSHIP;
-    return (await this.#endpoints.write(method, { nodeId }, options)).leader;
-  }
-
-  /**
    * Calls a gRPC method that has no method of its own in the client, with retries. With the option
    * `write`, the request is applied only once, and an error says if it may have had an effect.
    *
@@ -600,28 +431,6 @@ export class Client extends Keyspace implements AsyncDisposable {
     options: RetryOptions,
   ): Promise<Result> {
     return this.#endpoints.retry(attempt, options);
-  }
-
-  /**
-   * Runs an atomic write of Deno KV, in a database without shards. Its keys are without the prefix
-   * of their database.
-   *
-   * @internal
-   */
-  atomicWrite(write: api.AtomicWriteRequest): Promise<api.AtomicWriteResponse> {
-    const requests = this.#requests.within(`denokv/${write.database}/`);
-    const { prefix } = requests;
-    const keys = [...write.checks, ...write.mutations].map(({ key }) =>
-      prefix.key(key)
-    );
-    const shardHash = requests.shardHashOf("");
-    const { pipeline } = requests.shards.at(shardHash);
-    return pipeline.submit({ type: "atomicWrite", ...write }, {
-      write: true,
-      shardHash,
-      targets: keys.concat(write.enqueues?.[0]?.queue ?? []),
-      convert: (response) => response,
-    });
   }
 
   /**

@@ -5,7 +5,9 @@
  * @module
  */
 
+import { DkvError } from "../base/errors.ts";
 import { isBytes } from "../base/is_bytes.ts";
+import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import {
   encodeExtendedJson,
   isPlainObject,
@@ -27,7 +29,7 @@ import {
   describe,
   type OptionKinds,
 } from "./arguments.ts";
-import { type Key, nameOf } from "./keys.ts";
+import { fromBase64Url, type Key, nameOf, toBase64Url } from "./keys.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 
@@ -294,4 +296,16 @@ function isFieldValue(value: unknown): boolean {
   return typeof value === "string" || typeof value === "boolean" ||
     typeof value === "bigint" || value === null ||
     isBytes(value);
+}
+
+/** Turns a position in an index into a text that fits into a URL. @internal */
+export function cursorOf(position: string): string {
+  return toBase64Url(fromLatin1(position));
+}
+
+/** Reverses {@linkcode cursorOf}. @throws {DkvError} MALFORMED @internal */
+export function positionOf(cursor: string): string {
+  const bytes = fromBase64Url(cursor);
+  if (bytes !== null) return toLatin1(bytes);
+  throw new DkvError("MALFORMED", "The cursor doesn't come from a page");
 }

@@ -1,11 +1,11 @@
 /**
- * Creates, lists, queries and drops the indexes of the store, for {@linkcode Keyspace.indexes}.
+ * Creates, lists and drops the indexes of the store, for {@linkcode Keyspace.indexes}.
  *
  * @module
  */
 
 import { DkvError, hasCode } from "../base/errors.ts";
-import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import { fromLatin1 } from "../base/latin1.ts";
 import { afterChange, LeftoverError } from "../base/outcome.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { delay } from "../base/timer.ts";
@@ -27,26 +27,16 @@ import {
 } from "./arguments.ts";
 import { writeInEveryShard } from "./every_shard.ts";
 import {
-  checkDefined,
-  checkHasFilter,
   checkIndex,
-  checkQuery,
   type FieldValue,
-  FILTER,
   type IndexDefinition,
-  type IndexFilter,
   isSameDefinition,
-  type QueryDeleteResult,
-  type QueryOperation,
   toIndex,
 } from "./index_query.ts";
-import { fromBase64Url, type Key, nameOf, toBase64Url } from "./keys.ts";
-import type { Page } from "./list.ts";
-import { GET_OPTIONS, type GetOptions } from "./operation.ts";
+import { type Key, nameOf } from "./keys.ts";
+import type { GetOptions } from "./operation.ts";
 import type { Owner } from "./owner.ts";
-import { deleteMatches } from "./query_delete.ts";
 import type { Requests } from "./requests.ts";
-import type { Entry } from "./result.ts";
 import type { Shard } from "./shards.ts";
 import { Deadline } from "./transport/deadline.ts";
 import type { RetryOptions } from "./transport/endpoints.ts";
@@ -91,28 +81,6 @@ export interface ListIndexesOptions extends Omit<GetOptions, "revision"> {
   readonly name?: string | undefined;
 }
 
-/** Options of {@linkcode Indexes.count}. */
-export interface QueryCountOptions extends IndexFilter, GetOptions {}
-
-/** Options of {@linkcode Indexes.query} and {@linkcode Indexes.page}. */
-export interface QueryOptions extends QueryCountOptions {
-  /** Return at most this many records. Default: all; 100 for a page. */
-  readonly limit?: number | undefined;
-  /** Start at the last record. */
-  readonly reverse?: boolean | undefined;
-  /** The cursor of the previous page. Default, or if null or empty: start at the first record. */
-  readonly cursor?: string | null | undefined;
-}
-
-const COUNT_OPTIONS = { ...GET_OPTIONS, ...FILTER } as const;
-
-const QUERY_OPTIONS = {
-  ...COUNT_OPTIONS,
-  limit: "number",
-  reverse: "boolean",
-  cursor: "cursor",
-} as const satisfies OptionKinds<QueryOptions>;
-
 const LIST_OPTIONS = {
   ...CALL_OPTIONS,
   allowStale: "boolean",
@@ -120,7 +88,6 @@ const LIST_OPTIONS = {
   name: "name",
 } as const satisfies OptionKinds<ListIndexesOptions>;
 
-const PAGE_LIMIT = 100;
 /** The pause before `create` asks again whether the build has ended. It doubles each time. */
 const PAUSE_MS = { first: 10, max: 250 };
 
@@ -133,12 +100,11 @@ const PAUSE_MS = { first: 10, max: 250 };
  * its shard.
  *
  * ```ts
- * import { connect, json } from "@dkv/dkv";
+ * import { connect } from "@dkv/dkv";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const byCity = await kv.indexes.create({ prefix: "resident/", name: "city" });
- * await kv.put("resident/ann", json({ city: "Oslo" }));
- * for await (const { key } of kv.indexes.query(byCity, { equals: ["Oslo"] })) console.log(key);
+ * console.log(byCity.state); // ready
  * await kv.indexes.drop(byCity);
  * ```
  */
@@ -296,83 +262,6 @@ export class Indexes {
     return all.map((info) => this.#infoOf(info));
   }
 
-  /**
-   * Iterates over the matching records in the order of the index, all at one revision. A record
-   * comes once, at the first matching element of an array. Like a list, the query sees the writes
-   * that were awaited. The timeout applies to each 1000 records.
-   *
-   * @throws {DkvError} INDEX_NOT_FOUND; INDEX_NOT_READY during the build; the error of a failed
-   *   build; INDEX_INVALID; RANGE_INVERTED; PERMISSION_DENIED unless the user may read the prefix.
-   */
-  async *query(
-    index: IndexDefinition,
-    options: QueryOptions = {},
-  ): AsyncGenerator<Entry, void, undefined> {
-    checkOptions(options, QUERY_OPTIONS);
-    for await (
-      const page of this.#requests.queryPages(queryOf(index, options))
-    ) {
-      for (const entry of page.entries) {
-        options.signal?.throwIfAborted();
-        yield entry;
-      }
-    }
-  }
-
-  /**
-   * Like {@linkcode Indexes.query}, for one page and the cursor of the next. A cursor contains the
-   * indexed values and the key of the page's last record. It may come back from an untrusted user:
-   * no cursor reaches beyond the query.
-   *
-   * @throws {DkvError} also MALFORMED for the cursor of another index, filter or direction.
-   */
-  async page(
-    index: IndexDefinition,
-    options: QueryOptions = {},
-  ): Promise<Page> {
-    checkOptions(options, { ...QUERY_OPTIONS, limit: "count" });
-    const query = queryOf(index, {
-      ...options,
-      limit: options.limit ?? PAGE_LIMIT,
-    });
-    const entries: Entry[] = [];
-    let cursor = null;
-    for await (const page of this.#requests.queryPages(query)) {
-      entries.push(...page.entries);
-      cursor = page.more ? cursorOf(page.positions.at(-1)!) : null;
-    }
-    return { entries, cursor };
-  }
-
-  /** Counts the records that {@linkcode Indexes.query} would return, without reading them. */
-  async count(
-    index: IndexDefinition,
-    options: QueryCountOptions = {},
-  ): Promise<number> {
-    checkOptions(options, COUNT_OPTIONS);
-    const query = { ...queryOf(index, options), countOnly: true };
-    return (await this.#requests.query(query)).count;
-  }
-
-  /**
-   * Deletes the matching records, however many, in atomic batches that each have the whole timeout.
-   * It ends when no record matches, so it also deletes records that begin to match meanwhile. To
-   * delete all records of the index, pass `{ range: {} }`.
-   *
-   * @throws {DkvError} like {@linkcode Indexes.query}; PERMISSION_DENIED unless the user may also
-   * write the prefix; OUTCOME_UNKNOWN if some
-   *   records may have been deleted. Call it again to delete the rest.
-   */
-  async delete(
-    index: IndexDefinition,
-    options: IndexFilter & CallOptions,
-  ): Promise<QueryDeleteResult> {
-    checkOptions(options, { ...CALL_OPTIONS, ...FILTER });
-    checkDefined(options);
-    checkHasFilter(options);
-    return await deleteMatches(this.#requests, queryOf(index, options));
-  }
-
   #infoOf(
     { index, state, entries, progress, error, isInherited }: api.IndexInfo,
   ): IndexInfo {
@@ -422,26 +311,4 @@ async function listShard(
     cursor = page.cursor;
   } while (cursor.length > 0);
   return all;
-}
-
-function queryOf(
-  index: IndexDefinition,
-  { cursor, ...options }: QueryOptions,
-): QueryOperation & GetOptions {
-  const after = cursor ? positionOf(cursor) : undefined;
-  const query = { ...options, type: "query", index, after } as const;
-  checkQuery(query);
-  return query;
-}
-
-/** Turns a position in an index into a text that fits into a URL. @internal */
-export function cursorOf(position: string): string {
-  return toBase64Url(fromLatin1(position));
-}
-
-/** Reverses {@linkcode cursorOf}. @throws {DkvError} MALFORMED @internal */
-export function positionOf(cursor: string): string {
-  const bytes = fromBase64Url(cursor);
-  if (bytes !== null) return toLatin1(bytes);
-  throw new DkvError("MALFORMED", "The cursor doesn't come from a page");
 }

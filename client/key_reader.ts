@@ -31,6 +31,21 @@ import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
 
+/** The key under which a client has its requests, for the other entry points of the library. */
+const REQUESTS: unique symbol = Symbol("requests");
+
+/**
+ * The requests behind a client, with the client's prefix.
+ *
+ * @throws {TypeError} if the argument is no client.
+ * @internal
+ */
+export function requestsOf(client: KeyReader): Requests {
+  const requests = client?.[REQUESTS];
+  if (requests !== undefined) return requests;
+  throw new TypeError("Expected a client: pass the result of await connect()");
+}
+
 /**
  * Reads, lists and watches keys. Every {@linkcode Client} has these methods.
  *
@@ -44,6 +59,11 @@ export class KeyReader {
   /** @internal */
   constructor(requests: Requests) {
     this.#requests = requests;
+  }
+
+  /** @internal */
+  get [REQUESTS](): Requests {
+    return this.#requests;
   }
 
   /**

@@ -5,14 +5,6 @@
  * @module
  */
 
-import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
-import { NO_BYTES } from "../base/protobuf.ts";
-import {
-  KEY_VALUE_GRANT,
-  KEY_VALUE_KEEP_ALIVE,
-  KEY_VALUE_REVOKE,
-  KEY_VALUE_TIME_TO_LIVE,
-} from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -21,9 +13,8 @@ import {
   checkOptions,
   splitOptions,
 } from "./arguments.ts";
-import { batch, deleteMany } from "./batch.ts";
-import type { Owner } from "./owner.ts";
-import { callOf } from "./transport/endpoints.ts";
+import { deleteMany } from "./batch.ts";
+import { LeaseCalls } from "./lease_calls.ts";
 import {
   checkTarget,
   isKey,
@@ -31,23 +22,13 @@ import {
   type Key,
   type Keys,
   TARGET,
-  toBytes,
   type Value,
 } from "./keys.ts";
-import {
-  type GrantOptions,
-  Lease,
-  type LeaseOptions,
-  type LeaseStatus,
-  randomLeaseId,
-} from "./lease.ts";
+import { Lease, type LeaseOptions } from "./lease.ts";
 import { KeyReader } from "./key_reader.ts";
-import { errorOf, toInteger } from "./transport/messages.ts";
 import {
   Atomic,
   type AtomicResult,
-  checkOperation,
-  checkTransaction,
   DELETE_OPTIONS,
   type DeleteOptions,
   type DeleteResult,
@@ -55,15 +36,12 @@ import {
   INCREMENT,
   type IncrementOptions,
   type ModifyResult,
-  type OperationResult,
   PUT_OPTIONS,
   type PutIfAbsentOptions,
   type PutOptions,
   type PutResult,
-  type Transaction,
-  type TransactResult,
 } from "./operation.ts";
-import type { BatchOperation, Requests } from "./requests.ts";
+import type { Requests } from "./requests.ts";
 import { REQUIRED_INDEXES, type RequiredIndexes } from "./required_indexes.ts";
 import { transaction, type TxFunction } from "./transaction.ts";
 import { update, type Updater } from "./update.ts";
@@ -207,35 +185,6 @@ export class KeyValue extends KeyReader {
   }
 
   /**
-   * Runs a transaction: `then` if all comparisons hold, otherwise `else`, atomically and in one
-   * revision. {@linkcode Client.atomic} is shorter if you don't need `else`.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * const { succeeded } = await kv.transact({
-   *   compares: [{ key: "seat/12A", version: 0 }],
-   *   then: [{ type: "put", key: "seat/12A", value: "ann" }],
-   *   else: [{ type: "get", key: "seat/12A" }],
-   * });
-   * console.log(succeeded ? "booked" : "taken");
-   * ```
-   *
-   * @throws {OutcomeUnknownError} if the transaction may or may not have been applied.
-   * @throws {DkvError} DUPLICATE_KEY if it changes a key twice; TOO_MANY_OPERATIONS above 10,000 in
-   *   one list; CROSS_SHARD if the keys have different shard keys.
-   */
-  async transact(
-    transaction: Transaction,
-    options: CallOptions = {},
-  ): Promise<TransactResult> {
-    checkTransaction(transaction);
-    checkOptions(options, CALL_OPTIONS);
-    return await this.#requests.transact(transaction, options);
-  }
-
-  /**
    * Runs a function as a strictly serializable transaction, and returns its result. The writes of
    * the function are applied together when it returns, and not at all if it throws. If anything
    * that it has read has changed by then, it runs again. `timeoutMs` is for all attempts together.
@@ -282,43 +231,11 @@ export class KeyValue extends KeyReader {
    * console.log(ok ? "booked" : "taken");
    * ```
    */
-  atomic(): Atomic<CallOptions> {
+  atomic(): Atomic {
     return new Atomic(async (transaction, options = {}) => {
       checkOptions(options, CALL_OPTIONS);
       return await this.#requests.transact(transaction, options);
     });
-  }
-
-  /**
-   * Runs several independent operations at the same time, which is much faster than awaiting one
-   * after the other. Returns their results in the order of the operations. They may be in any
-   * shards. Operations on different keys are applied in any order, and some may fail; use
-   * {@linkcode Client.atomic} if you need all or nothing.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * const [put, got] = await kv.batch([
-   *   { type: "put", key: "user/ann", value: "Ann" },
-   *   { type: "get", key: "user/bob" },
-   * ]);
-   * console.log(put, got);
-   * ```
-   *
-   * @throws {BatchError} if any operation failed, once all of them are done.
-   */
-  async batch(
-    operations: readonly BatchOperation[],
-    options: CallOptions = {},
-  ): Promise<OperationResult[]> {
-    checkArgument("operations", { kind: "array", value: operations });
-    operations.forEach(checkOperation);
-    checkOptions(options, CALL_OPTIONS);
-    if (operations.some(({ type }) => !/^(put|get|delete)$/.test(type))) {
-      throw new TypeError("A batch takes only the types put, get and delete");
-    }
-    return await batch(this.#requests, operations, options);
   }
 
   /**
@@ -521,12 +438,14 @@ export class KeyValue extends KeyReader {
     options: CallOptions = {},
   ): Promise<boolean> {
     checkArgument("ttlMs", { kind: "ttl", value: ttlMs });
+    checkBytes("key", key);
+    checkOptions(options, CALL_OPTIONS);
     const ttl = ttlMs === null ? {} : { ttlMs };
-    const { ok } = await this.atomic()
-      .guard({ key, version: 0, relation: "greater" })
-      .add({ type: "modify", function: "keep", key, lease: 0n, ...ttl })
-      .commit(options);
-    return ok;
+    const { succeeded } = await this.#requests.transact({
+      compares: [{ key, version: 0, relation: "greater" }],
+      then: [{ type: "modify", function: "keep", key, lease: 0n, ...ttl }],
+    }, options);
+    return succeeded;
   }
 
   // ---------------------------------------------------------------- leases
@@ -549,110 +468,9 @@ export class KeyValue extends KeyReader {
   async lease(options: LeaseOptions): Promise<Lease> {
     checkOptions(options, { ...CALL_OPTIONS, ttlMs: "number" });
     const sentMs = performance.now();
-    const { lease: id, ttlMs } = await this.grant(options);
-    return new Lease(this, { id, ttlMs, sentMs }, this.#requests.connections);
-  }
-
-  /**
-   * Creates a lease that is not renewed automatically: it expires `ttlMs` after this call or the
-   * last `keepAlive`. {@linkcode Client.lease} returns a lease that renews itself.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * const { lease } = await kv.grant({ ttlMs: 60_000 });
-   * await kv.put("session/7", "ann", { lease });
-   * await kv.keepAlive(lease);
-   * const { remainingMs, keys } = await kv.timeToLive(lease, { withKeys: true });
-   * console.log(remainingMs, keys.length);
-   * await kv.revoke(lease);
-   * ```
-   *
-   * @throws {DkvError} LEASE_INVALID if `ttlMs` is out of range; LEASE_EXISTS if the id is taken.
-   */
-  async grant(
-    options: GrantOptions,
-  ): Promise<{ lease: bigint; ttlMs: number }> {
-    checkOptions(options, { ...CALL_OPTIONS, ttlMs: "number", lease: "lease" });
-    // The client chooses a random id. The store's own ids would start over if the database were
-    // created again, and an old holder could then renew or revoke another program's lease.
-    const { ttlMs, lease = randomLeaseId(), ...call } = options;
-    // The key binds the lease to its shard key, so that a split keeps the lease with its keys.
-    const { shards, home } = this.#requests;
-    const key = shards.isSharded && home !== null ? toBytes(home) : undefined;
-    const request = { lease, ttlMs: toInteger(ttlMs), key };
-    await this.#leaseOwner().write(KEY_VALUE_GRANT, request, call);
-    return { lease, ttlMs };
-  }
-
-  /**
-   * Ends a lease and deletes its keys, in one revision.
-   *
-   * @throws {DkvError} LEASE_NOT_FOUND if it has already ended.
-   */
-  async revoke(lease: bigint, options: CallOptions = {}): Promise<void> {
-    checkArgument("lease", { kind: "lease", value: lease });
-    checkOptions(options, CALL_OPTIONS);
-    await this.#leaseOwner().write(KEY_VALUE_REVOKE, { lease }, options);
-  }
-
-  /**
-   * Renews a lease once, for its full TTL from now on. Returns that TTL.
-   *
-   * @throws {DkvError} LEASE_NOT_FOUND if it has ended.
-   */
-  async keepAlive(
-    lease: bigint,
-    options: CallOptions = {},
-  ): Promise<{ ttlMs: number }> {
-    checkArgument("lease", { kind: "lease", value: lease });
-    checkOptions(options, CALL_OPTIONS);
-    const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
-    return await this.#leaseOwner().retry(async (endpoint, attempt) => {
-      const { ttlMs, error } = await endpoint.call(call, attempt);
-      if (error !== null) throw errorOf(error);
-      return { ttlMs };
-    }, { ...options, write: true }).catch((error) => {
-      // A renewal has no stored result. But once the lease is gone, so is the effect of any copy.
-      const last = lastFailureOf(error);
-      throw hasCode(last, "LEASE_NOT_FOUND", "DATABASE_REPLACED")
-        ? last
-        : error;
-    });
-  }
-
-  /**
-   * Returns the remaining time of a lease, and with `withKeys` the keys that are attached to it.
-   *
-   * @throws {DkvError} LEASE_NOT_FOUND if it has ended.
-   */
-  async timeToLive(
-    lease: bigint,
-    options: CallOptions & { readonly withKeys?: boolean } = {},
-  ): Promise<LeaseStatus> {
-    checkArgument("lease", { kind: "lease", value: lease });
-    checkOptions(options, { ...CALL_OPTIONS, withKeys: "boolean" });
-    const { prefix } = this.#requests;
-    const request = { lease, withKeys: !!options.withKeys, key: NO_BYTES };
-    const { grantedTtlMs: ttlMs, remainingMs, keys: all } = await this
-      .#leaseOwner().call(KEY_VALUE_TIME_TO_LIVE, request, options);
-    const keys = all.filter((key) => prefix.includes(key))
-      .map((key) => prefix.strip(key));
-    return { lease, ttlMs, remainingMs, keys };
-  }
-
-  /**
-   * The way to the shard that keeps this client's leases.
-   *
-   * @throws {DkvError} CROSS_SHARD unless all keys of this client are in one shard.
-   */
-  #leaseOwner(): Owner {
-    const { home } = this.#requests;
-    if (home !== null) return this.#requests.ownerOf(home);
-    const text =
-      'A lease belongs to one shard. Create and use it with a client for a prefix, such as kv.prefix("ann/")';
-    throw new DkvError("CROSS_SHARD", text);
+    const calls = new LeaseCalls(this.#requests);
+    const { lease: id, ttlMs } = await calls.grant(options);
+    return new Lease(calls, { id, ttlMs, sentMs }, this.#requests.connections);
   }
 }
 

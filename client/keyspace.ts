@@ -96,7 +96,7 @@ export class Keyspace extends KeyValue {
     return new Collection(requests, { schema, indexes });
   }
 
-  /** The indexes below the prefix of this client, to create, list, query and drop them. */
+  /** The indexes below the prefix of this client, to create, list and drop them. */
   get indexes(): Indexes {
     return new Indexes(this.#requests);
   }

@@ -16,6 +16,7 @@
 import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
+import type { LeaseCalls } from "./lease_calls.ts";
 import { backoffMs } from "./transport/retry.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 
@@ -28,13 +29,13 @@ export interface LeaseOptions extends CallOptions {
   readonly ttlMs: number;
 }
 
-/** Options of {@linkcode Client.grant}. */
+/** Options of {@linkcode LowLevel.grant}. */
 export interface GrantOptions extends LeaseOptions {
   /** The id of the new lease. Default: a random id. */
   readonly lease?: bigint;
 }
 
-/** The state of a lease, as {@linkcode Client.timeToLive} returns it. */
+/** The state of a lease, as {@linkcode LowLevel.timeToLive} returns it. */
 export interface LeaseStatus {
   /** The id of the lease. */
   readonly lease: bigint;
@@ -46,11 +47,7 @@ export interface LeaseStatus {
   readonly keys: readonly Uint8Array[];
 }
 
-/** The methods of the client that a {@linkcode Lease} calls. @internal */
-export interface LeaseCalls {
-  keepAlive(lease: bigint, options: CallOptions): Promise<unknown>;
-  revoke(lease: bigint, options: CallOptions): Promise<void>;
-}
+type Renewals = Pick<LeaseCalls, "keepAlive" | "revoke">;
 
 /** A lease is renewed when this fraction of its TTL has passed, which leaves time for retries. */
 const RENEW_SHARE = 1 / 3;
@@ -73,7 +70,7 @@ export class Lease implements AsyncDisposable {
   readonly id: bigint;
   /** Milliseconds until the lease expires if this program stops renewing it. */
   readonly ttlMs: number;
-  readonly #keys: LeaseCalls;
+  readonly #calls: Renewals;
   readonly #dependents: Connections["dependents"];
   readonly #dependent = { close: () => this.fail(closedError()) };
   readonly #lost = new AbortController();
@@ -102,11 +99,11 @@ export class Lease implements AsyncDisposable {
    * @internal
    */
   constructor(
-    keys: LeaseCalls,
+    calls: Renewals,
     lease: { id: bigint; ttlMs: number; sentMs: number },
     { dependents }: Pick<Connections, "dependents">,
   ) {
-    this.#keys = keys;
+    this.#calls = calls;
     this.#dependents = dependents.add(this.#dependent);
     this.id = lease.id;
     this.ttlMs = lease.ttlMs;
@@ -124,7 +121,7 @@ export class Lease implements AsyncDisposable {
     this.#stop();
     if (this.signal.aborted) return;
     try {
-      await this.#keys.revoke(this.id, options);
+      await this.#calls.revoke(this.id, options);
     } catch (error) {
       if (
         hasCode(lastFailureOf(error), "LEASE_NOT_FOUND", "DATABASE_REPLACED")
@@ -170,7 +167,7 @@ export class Lease implements AsyncDisposable {
     const sentMs = performance.now();
     try {
       const timeoutMs = Math.max(1, this.#expiresMs - sentMs);
-      await this.#keys.keepAlive(this.id, { timeoutMs });
+      await this.#calls.keepAlive(this.id, { timeoutMs });
       if (this.#isRenewing) this.#renewed(sentMs);
     } catch (error) {
       if (!this.#isRenewing) return;
@@ -194,15 +191,4 @@ export class Lease implements AsyncDisposable {
     clearTimeout(this.#expiry);
     this.#dependents.delete(this.#dependent);
   }
-}
-
-/**
- * A random positive id below 2^53. Other programs see the id in entries, and some generated clients
- * throw on a number that JavaScript can't hold exactly.
- *
- * @internal
- */
-export function randomLeaseId(): bigint {
-  const [bits = 0n] = crypto.getRandomValues(new BigUint64Array(1));
-  return (bits >> 11n) | 1n;
 }

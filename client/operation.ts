@@ -811,9 +811,9 @@ export type CheckedTransaction = Transaction & {
 };
 
 /** @internal */
-type Transact<Options> = (
+type Transact = (
   transaction: CheckedTransaction,
-  options?: Options,
+  options?: CallOptions,
 ) => Promise<TransactResult>;
 
 /**
@@ -833,8 +833,8 @@ type Transact<Options> = (
  * console.log(ok ? "closed" : "someone else changed it: read it again");
  * ```
  */
-export class Atomic<CommitOptions> {
-  readonly #transact: Transact<CommitOptions>;
+export class Atomic {
+  readonly #transact: Transact;
   readonly #compares: Compare[] = [];
   readonly #then: Operation[] = [];
   /** The enqueues in `#then` whose values an asynchronous schema computes. */
@@ -845,7 +845,7 @@ export class Atomic<CommitOptions> {
    *
    * @internal
    */
-  constructor(transact: Transact<CommitOptions>) {
+  constructor(transact: Transact) {
     this.#transact = transact;
   }
 
@@ -864,46 +864,46 @@ export class Atomic<CommitOptions> {
   /** Stores a value. The options mean the same as in `Client.put`. */
   put(key: Key, value: Value, options: Expiry = {}): this {
     checkOptions(options, WRITE_OPTIONS);
-    return this.add({ type: "put", key, value, ...options });
+    return this.#add({ type: "put", key, value, ...options });
   }
 
   /** Deletes a key, or all keys in a `{ prefix }` or `{ range }`. */
   delete(target: Key | Target): this {
     const keys = isKey(target) ? { key: target } : target;
-    return this.add({ type: "delete", ...keys });
+    return this.#add({ type: "delete", ...keys });
   }
 
   /** Adds to a decimal number. A missing key counts as 0. */
   increment(key: Key, options: Increment = {}): this {
     checkOptions(options, INCREMENT);
     const { by: operand = 1, ...ttl } = options;
-    return this.add({ type: "modify", key, function: "add", operand, ...ttl });
+    return this.#add({ type: "modify", key, function: "add", operand, ...ttl });
   }
 
   /** Lowers a decimal number to `limit` if it is larger. A missing key is set to `limit`. */
   min(key: Key, limit: number | bigint): this {
     checkArgument("limit", { kind: "operand", value: limit });
-    return this.add({ type: "modify", key, function: "min", operand: limit });
+    return this.#add({ type: "modify", key, function: "min", operand: limit });
   }
 
   /** Raises a decimal number to `limit` if it is smaller. A missing key is set to `limit`. */
   max(key: Key, limit: number | bigint): this {
     checkArgument("limit", { kind: "operand", value: limit });
-    return this.add({ type: "modify", key, function: "max", operand: limit });
+    return this.#add({ type: "modify", key, function: "max", operand: limit });
   }
 
   /** Appends to the end of a value. A missing key counts as empty. */
   append(key: Key, value: Value): this {
     const operand = value;
     checkBytes("value", operand);
-    return this.add({ type: "modify", key, function: "append", operand });
+    return this.#add({ type: "modify", key, function: "append", operand });
   }
 
   /**
    * Moves a value to another key, with its TTL or lease. If `from` doesn't exist, the commit fails.
    */
   rename(from: Key, to: Key): this {
-    return this.add({ type: "rename", from, to });
+    return this.#add({ type: "rename", from, to });
   }
 
   /**
@@ -929,14 +929,13 @@ export class Atomic<CommitOptions> {
         ...options,
       } as const;
       (this.#lateValues ??= new Map()).set(enqueue, stored);
-      return this.add(enqueue);
+      return this.#add(enqueue);
     }
     checkBytes("value", stored);
-    return this.add({ type: "enqueue", queue, value: stored, ...options });
+    return this.#add({ type: "enqueue", queue, value: stored, ...options });
   }
 
-  /** Adds any other operation, for example a `get`, whose result `commit` returns. */
-  add(operation: Operation): this {
+  #add(operation: Operation): this {
     checkOperation(operation);
     this.#then.push(operation);
     return this;
@@ -951,7 +950,7 @@ export class Atomic<CommitOptions> {
    *   TOO_MANY_OPERATIONS above 10,000 checks or changes; CROSS_SHARD if the keys have different
    *   shard keys; and the errors of each change.
    */
-  async commit(options?: CommitOptions): Promise<AtomicResult> {
+  async commit(options?: CallOptions): Promise<AtomicResult> {
     const then = withoutReplaced(this.#then);
     const lateMessages = this.#lateValues && Promise.all(
       Array.from(this.#lateValues, async ([enqueue, value]) => ({

@@ -120,7 +120,7 @@ export class TransactionRun {
   /** The requests for the whole database. */
   readonly requests: Requests;
   /** Builds the commit. Messages are added to it at once; checks and writes only in `commit`. */
-  readonly atomic: Atomic<CallOptions>;
+  readonly atomic: Atomic;
   /**
    * The comparisons of `Tx.guard`, such as that a lock is held. If one of them fails, the
    * transaction throws, because running it again wouldn't help.

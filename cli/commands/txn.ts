@@ -16,7 +16,8 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
-import type { Compare, Operation, Relation } from "../../client/client.ts";
+import type { Compare } from "../../client/client.ts";
+import type { Operation, Relation } from "../../client/operation.ts";
 import {
   fits,
   lookUp,

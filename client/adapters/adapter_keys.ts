@@ -1,6 +1,5 @@
 /**
- * What all adapters share: access to their keys, and checks of their options. Adapters import only
- * the types of the client, so that the bundle of each stays small.
+ * What all adapters share: access to their keys, and checks of their options.
  *
  * @module
  */

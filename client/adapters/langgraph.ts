@@ -157,10 +157,15 @@ export class DkvSaver extends BaseCheckpointSaver {
       if (!Object.hasOwn(newVersions, name)) continue;
       values.set(keyOf(place, ["channel", name, newVersions[name]!]), value);
     }
-    const puts = await Promise.all(Array.from(values, async ([key, value]) => (
-      { type: "put" as const, key, value: await this.#dump(value) }
-    )));
-    await (await this.#keys()).transact({ then: puts });
+    const dumps = await Promise.all(
+      Array.from(
+        values,
+        async ([key, value]) => ({ key, value: await this.#dump(value) }),
+      ),
+    );
+    const write = (await this.#keys()).atomic();
+    for (const { key, value } of dumps) write.put(key, value);
+    await write.commit();
     return { configurable: place };
   }
 

@@ -6,6 +6,7 @@
  */
 
 import type { CallOptions, Entry, Keyspace } from "../client.ts";
+import { LowLevel } from "../low_level.ts";
 
 /** The hits of the current window. */
 export interface Hits {
@@ -25,10 +26,12 @@ export async function addHits(
     & Pick<CallOptions, "signal">,
 ): Promise<Hits> {
   const ttl = windowMs > 0 ? { ttlMs: Math.ceil(windowMs) } : {};
-  const { results: [, read] } = await keys.atomic()
-    .increment(key, { by, ...ttl }).add({ type: "get", key }).commit({
-      signal,
-    });
+  const { results: [, read] } = await new LowLevel(keys).transact({
+    then: [{ type: "modify", key, function: "add", operand: by, ...ttl }, {
+      type: "get",
+      key,
+    }],
+  }, { signal });
   const entry = read?.type === "get" ? read.entry : null;
   return entry === null ? { count: by, endMs: Date.now() } : hitsOf(entry);
 }

@@ -12,10 +12,10 @@ import {
   checkHasFilter,
   type FieldValue,
   FILTER as INDEX_FILTER,
+  positionOf,
   type QueryDeleteResult,
   type QueryOperation,
 } from "../index_query.ts";
-import { positionOf } from "../indexes.ts";
 import type { GetOptions } from "../operation.ts";
 import { deleteMatches } from "../query_delete.ts";
 import type { Requests } from "../requests.ts";

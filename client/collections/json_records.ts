@@ -12,8 +12,7 @@ import {
   checkOptions,
   type Kinds,
 } from "../arguments.ts";
-import type { QueryDeleteResult } from "../index_query.ts";
-import { cursorOf } from "../indexes.ts";
+import { cursorOf, type QueryDeleteResult } from "../index_query.ts";
 import { checkKeys, isKeyList, KEYS } from "../keys.ts";
 import {
   type ListOptions,
@@ -104,7 +103,7 @@ export interface CollectionIndex<
   /** Counts the records that `list` would return. */
   count(options?: IndexRange<Values> & Read): Promise<number>;
   /**
-   * Deletes the records that `list` would return, in batches, like `Indexes.delete`. In a
+   * Deletes the records that `list` would return, in batches, like `IndexQueries.delete`. In a
    * transaction, each record is one of its writes; await the call before you use these records.
    */
   delete(

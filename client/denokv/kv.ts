@@ -21,8 +21,13 @@ import {
   DENO_KV_QUEUE,
   DENO_KV_QUEUES,
 } from "../../proto/formats/queue_path.ts";
+import type {
+  AtomicWriteRequest,
+  AtomicWriteResponse,
+} from "../../proto/generated/kvstore_client.ts";
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { type Client, connect } from "../client.ts";
+import { requestsOf } from "../key_reader.ts";
 import { AtomicOperation, COMMIT_VERSIONSTAMP } from "./atomic.ts";
 import { checkConsistency, fromEntry, toKey } from "./codec.ts";
 import { KvListIterator } from "./list.ts";
@@ -276,7 +281,7 @@ export class Kv implements Disposable, AsyncDisposable {
       write: (
         write,
       ) => (this.#checkOpen(),
-        this.#client.atomicWrite({ ...write, database })),
+        atomicWrite(this.#client, { ...write, database })),
     });
   }
 
@@ -397,4 +402,27 @@ export class Kv implements Disposable, AsyncDisposable {
     );
     throw Object.assign(error, { name: "BadResource" });
   }
+}
+
+/**
+ * Runs an atomic write of Deno KV, in a database without shards. Its keys are without the prefix
+ * of their database.
+ */
+function atomicWrite(
+  client: Client,
+  write: AtomicWriteRequest,
+): Promise<AtomicWriteResponse> {
+  const requests = requestsOf(client).within(`denokv/${write.database}/`);
+  const { prefix } = requests;
+  const keys = [...write.checks, ...write.mutations].map(({ key }) =>
+    prefix.key(key)
+  );
+  const shardHash = requests.shardHashOf("");
+  const { pipeline } = requests.shards.at(shardHash);
+  return pipeline.submit({ type: "atomicWrite", ...write }, {
+    write: true,
+    shardHash,
+    targets: keys.concat(write.enqueues?.[0]?.queue ?? []),
+    convert: (response) => response,
+  });
 }

@@ -32,7 +32,7 @@ import { failureKindOf } from "./refused_messages.ts";
 import type { RunningHandlers } from "./running_handlers.ts";
 
 /** The builder that a handler's `atomic()` returns. */
-export interface HandlerAtomic<Input = Value> extends Atomic<CallOptions> {
+export interface HandlerAtomic<Input = Value> extends Atomic {
   /**
    * Makes the commit complete the message, so that its writes happen exactly once. `result` is as
    * in {@linkcode MessageContext.complete}.
@@ -288,7 +288,7 @@ export class HandlerRun {
   #atomic(): HandlerAtomic<unknown> {
     let change: Change = this.#report();
     const atomic: HandlerAtomic<unknown> = Object.assign(
-      new Atomic<CallOptions>((transaction, options) =>
+      new Atomic((transaction, options) =>
         this.#commit(change, { transaction, options })
       ),
       {

@@ -17,7 +17,7 @@ import { hasCode } from "../../base/errors.ts";
 import { after, delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_GET_MESSAGE } from "../../proto/generated/kvstore_client.ts";
-import { randomLeaseId } from "../lease.ts";
+import { randomLeaseId } from "../lease_calls.ts";
 import type { Requests } from "../requests.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { DeliveryAges, TOLERANCE_MS } from "./delivery_ages.ts";

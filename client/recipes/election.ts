@@ -150,11 +150,9 @@ export class Leadership extends Holding {
   async proclaim(value: Value, options: CallOptions = {}): Promise<void> {
     checkBytes("value", value);
     const { contest: { candidates }, key } = this.#candidate;
-    const { succeeded } = await candidates.transact({
-      compares: [this.guard],
-      then: [{ type: "put", key, value, lease: this.lease }],
-    }, options);
-    if (succeeded) return;
+    const { ok } = await candidates.atomic().guard(this.guard)
+      .put(key, value, { lease: this.lease }).commit(options);
+    if (ok) return;
     const text = `The leadership of ${this.name} is lost`;
     throw new DkvError("LEASE_NOT_FOUND", text);
   }

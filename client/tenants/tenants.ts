@@ -97,7 +97,7 @@ export class Tenants {
   /**
    * The indexes that are declared for all tenants, with prefixes such as `member/`. These calls
    * need the permission for all keys. They go to every shard, which isn't atomic: after an error,
-   * repeat the call. To query an index, use `kv.tenants.of(tenant).indexes`.
+   * repeat the call.
    */
   get indexes(): Pick<Indexes, "create" | "drop" | "list"> {
     return new Indexes(this.#requests.within(keyOf(EVERY_TENANT)));

@@ -9,12 +9,8 @@ import {
 } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import {
-  BatchError,
-  type Client,
-  connect,
-  type PageOptions,
-} from "../../client/client.ts";
+import { type Client, connect, type PageOptions } from "../../client/client.ts";
+import { BatchError } from "../../client/low_level.ts";
 import { eventually } from "../harness/cluster.ts";
 import { clientSteps, inEachKind, keysOf, rejectsWith } from "./helpers.ts";
 

@@ -8,6 +8,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { READABLE_VARIABLES } from "../../cli/launch/launcher.ts";
+import { CLIENT_ENTRIES } from "../../scripts/client_entries.ts";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { resolved } from "../harness/imports.ts";
@@ -43,14 +44,8 @@ export async function run(place: string, load: () => Promise<unknown>) {
 const METHODS_WITHOUT: readonly string[] = [
   // Internal.
   "constructor",
-  // The example of `grant` shows them.
-  "revoke",
-  "keepAlive",
-  "timeToLive",
-  // Internal.
   "constructor",
   "constructor",
-  "atomicWrite",
   // Every example closes its client with `await using`.
   "close",
 ];
@@ -88,7 +83,12 @@ function exporters(path: string): string[] {
 }
 
 function modules(): string[] {
-  return ["mod.ts", "client/denokv/kv.ts"].flatMap(exporters);
+  const entries = Object.values(CLIENT_ENTRIES).filter((path) =>
+    !path.includes("/adapters/")
+  );
+  // The client inherits most of its methods from these two modules, whose classes aren't exported.
+  const bases = ["client/key_reader.ts", "client/key_value.ts"];
+  return [...new Set(["mod.ts", ...bases, ...entries].flatMap(exporters))];
 }
 
 function read(path: string): string {
@@ -155,7 +155,10 @@ function sourceOf({ place, text }: Example, cluster: TestCluster): string {
     )
     .replace(/"data\/\w+"/, JSON.stringify(data))
     .replace(/"(@dkv\/dkv|@dkv\/client|dkv)"/g, `"./mod.ts"`)
-    .replace('"@dkv/dkv/kv"', '"./client/denokv/kv.ts"')
+    .replace(
+      /"@dkv\/\w+\/([\w-]+)"/g,
+      (_, entry: keyof typeof CLIENT_ENTRIES) => `"./${CLIENT_ENTRIES[entry]}"`,
+    )
     .replace(
       /"\.\/([\w/]+\.ts)"/g,
       (_, path) =>

@@ -5,12 +5,8 @@
  */
 
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
-import {
-  BatchError,
-  type Client,
-  connect,
-  DkvError,
-} from "../../../client/client.ts";
+import { type Client, connect, DkvError } from "../../../client/client.ts";
+import { BatchError } from "../../../client/low_level.ts";
 import { Users } from "../../../client/users.ts";
 import { ONE_NODE, TestCluster } from "../../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
