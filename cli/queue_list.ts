@@ -9,6 +9,7 @@ import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { counted, formatDuration, printable } from "../base/text.ts";
 import type { Client, QueueStatus, TenantQueues } from "../client/client.ts";
 import { toBytes } from "../client/keys.ts";
+import { QUEUE_PATH } from "../client/queue_message.ts";
 import { bytesField } from "../client/result.ts";
 import { MESSAGE_STATES, shownQueue } from "../proto/formats/queue_path.ts";
 import { EVERY_TENANT, shownPath } from "../proto/formats/tenant.ts";
@@ -125,7 +126,9 @@ async function* queuesIn(
     ? client.prefix(prefix).queues()
     : client.queues({ skipDeclared: true });
   for await (const queue of others) {
-    const prefix = fromLatin1(shownQueue(toLatin1(toBytes(queue.path))).prefix);
+    const prefix = fromLatin1(
+      shownQueue(toLatin1(toBytes(queue[QUEUE_PATH]))).prefix,
+    );
     yield { name: queue.name, prefix, status: await queue.status() };
   }
 }

@@ -189,7 +189,8 @@ export class Keyspace extends KeyValue {
   }
 
   /**
-   * Iterates over the queues that are in use, also below longer prefixes, sorted by their `path`.
+   * Iterates over the queues that are in use, also below longer prefixes, sorted by prefix and
+   * name.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";

@@ -45,9 +45,11 @@ import { toTtlMs } from "./transport/messages.ts";
 import type { Prefix } from "./prefix.ts";
 import {
   checkQueueName,
+  ENCODE,
   enqueueRequest,
   MESSAGE_OPTIONS,
   type MessageOptions,
+  QUEUE_PATH,
   type QueueTarget,
 } from "./queue_message.ts";
 import { REQUIRED_INDEXES, type RequiredIndexes } from "./required_indexes.ts";
@@ -246,7 +248,7 @@ export interface EnqueueOperation extends MessageOptions {
   /** The kind of operation. */
   readonly type: "enqueue";
   /** The queue, or its name. */
-  readonly queue: string | Pick<QueueTarget<never>, "path">;
+  readonly queue: string | Pick<QueueTarget<never>, typeof QUEUE_PATH>;
   /** What the queue stores. No schema checks it. */
   readonly value: Value;
 }
@@ -520,14 +522,15 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
   enqueue: {
     fields: { queue: "any", value: "bytes", ...MESSAGE_OPTIONS },
     check({ queue, value }) {
-      if (typeof queue === "object") checkBytes("queue.path", queue?.path);
-      else checkQueueName(queue);
+      if (typeof queue === "object") {
+        checkBytes("The path of queue", queue?.[QUEUE_PATH]);
+      } else checkQueueName(queue);
       checkBytes("value", value);
     },
     writes: true,
     request({ queue, ...message }, prefix) {
       const isName = typeof queue === "string";
-      const path = isName ? prefix.add(queuePath(queue)) : queue.path;
+      const path = isName ? prefix.add(queuePath(queue)) : queue[QUEUE_PATH];
       return { type: "enqueue", ...enqueueRequest(path, message) };
     },
     targets: ({ queue }) => [queue],
@@ -919,7 +922,7 @@ export class Atomic {
     options: MessageOptions = {},
   ): this {
     checkOptions(options, MESSAGE_OPTIONS);
-    const stored = typeof queue === "object" ? queue.encode(value) : value;
+    const stored = typeof queue === "object" ? queue[ENCODE](value) : value;
     if (typeof queue === "object" && stored instanceof Promise) {
       stored.catch(() => {}); // `commit` throws the error.
       const enqueue = {

@@ -71,18 +71,22 @@ export const MESSAGE_OPTIONS = {
   rerun: "boolean",
 } as const satisfies OptionKinds<MessageOptions>;
 
+/** The keys of the members of a queue that only the library uses. */
+export const QUEUE_PATH: unique symbol = Symbol("path");
+export const ENCODE: unique symbol = Symbol("encode");
+
 /** What a transaction needs of a {@linkcode Queue}. */
 export interface QueueTarget<Input> {
   /**
    * The prefix of the queue's client, followed by `queue:NAME/`. Permissions and the choice of the
    * shard treat this path like a key.
    */
-  readonly path: Key;
+  readonly [QUEUE_PATH]: Key;
   /**
    * Checks a value, and returns what the queue stores for it; a promise only if the schema is
    * asynchronous.
    */
-  encode(value: Input): Value | Promise<Value>;
+  [ENCODE](value: Input): Value | Promise<Value>;
 }
 
 /**
@@ -159,6 +163,8 @@ export class QueueMessage {
   readonly ranMs: number | null;
   /** Only in the handler and in `onError` of a listener for all tenants: the message's tenant. */
   declare readonly tenant?: string;
+  /** The bytes of the result, also after `Queue.result` has parsed `result` with a schema. */
+  readonly #result: Uint8Array | null;
 
   /** @internal */
   constructor(
@@ -188,7 +194,7 @@ export class QueueMessage {
     );
     this.lastError = this.error && String(this.error);
     this.progress = message.progress ?? null;
-    this.result = message.result ?? null;
+    this.result = this.#result = message.result ?? null;
     this.timeLimitMs = message.timeoutMs ?? 0;
     this.deliveredAtMs = message.deliveredAtMs ?? null;
     this.waitedMs = spanMs(message.enqueuedAtMs, message.deliveredAtMs);
@@ -204,11 +210,10 @@ export class QueueMessage {
    */
   text(part: MessagePart = "value"): string {
     checkArgument("part", { kind: "part", value: part });
-    if (part === "result" && this.result === null) {
+    if (part === "result" && this.#result === null) {
       throw missingPart(this, part);
     }
-    const bytes = this[part] ?? undefined;
-    return DECODER.decode(bytes);
+    return DECODER.decode(this.#bytes(part) ?? undefined);
   }
 
   /**
@@ -219,8 +224,12 @@ export class QueueMessage {
    * @throws {DkvError} MESSAGE_NOT_KEPT for a result or a progress that doesn't exist.
    */
   json<Type = unknown>(part: MessagePart = "value"): Type {
-    if (this[part] === null) throw missingPart(this, part);
+    if (this.#bytes(part) === null) throw missingPart(this, part);
     return JSON.parse(this.text(part));
+  }
+
+  #bytes(part: MessagePart): Uint8Array | null {
+    return part === "result" ? this.#result : this[part];
   }
 }
 

@@ -44,7 +44,9 @@ import {
 import type { Prefix } from "./prefix.ts";
 import {
   checkQueueName,
+  ENCODE,
   type MessageOptions,
+  QUEUE_PATH,
   type QueueTarget,
 } from "./queue_message.ts";
 import type { Requests } from "./requests.ts";
@@ -250,7 +252,7 @@ export class Tx {
   ): void {
     const { run } = this;
     const target = typeof queue === "object" ? queue : this.#queue(queue);
-    run.use(target.path);
+    run.use(target[QUEUE_PATH]);
     run.atomic.enqueue(target, value, options);
     run.changesQueue = true;
   }
@@ -294,7 +296,10 @@ export class Tx {
       checkBytes("value", stored);
       return stored;
     };
-    return { path: this.#prefix.add(queuePath(name)), encode };
+    return {
+      [QUEUE_PATH]: this.#prefix.add(queuePath(name)),
+      [ENCODE]: encode,
+    };
   }
 
   #full(key: Key): Key {

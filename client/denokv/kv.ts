@@ -28,6 +28,7 @@ import type {
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { type Client, connect } from "../client.ts";
 import { requestsOf } from "../key_reader.ts";
+import { QUEUE_PATH } from "../queue_message.ts";
 import { AtomicOperation, COMMIT_VERSIONSTAMP } from "./atomic.ts";
 import { checkConsistency, fromEntry, toKey } from "./codec.ts";
 import { KvListIterator } from "./list.ts";
@@ -277,7 +278,7 @@ export class Kv implements Disposable, AsyncDisposable {
     const { name: database, serializer } = this.#options;
     return new AtomicOperation({
       serializer,
-      queue: toBytes(this.#queue.path),
+      queue: toBytes(this.#queue[QUEUE_PATH]),
       write: (
         write,
       ) => (this.#checkOpen(),

@@ -8,6 +8,7 @@
 import { OutcomeUnknownError } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
 import type { ClientMethod } from "../../base/protobuf.ts";
+import { decodeUtf8 } from "../../base/text.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   QUEUES_GET_MESSAGE,
@@ -22,7 +23,7 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
-import type { Key, Value } from "../keys.ts";
+import { type Key, toBytes, type Value } from "../keys.ts";
 import type { Requests } from "../requests.ts";
 import { parseJson, type StandardSchema } from "../collections/json_schema.ts";
 import { routeOfQueue } from "./listener_route.ts";
@@ -33,11 +34,13 @@ import {
   QueueListener,
 } from "./queue_listener.ts";
 import {
+  ENCODE,
   enqueueRequest,
   MESSAGE_OPTIONS,
   type MessageOptions,
   type MessageState,
   missingPart,
+  QUEUE_PATH,
   QueueMessage,
   type QueueTarget,
 } from "../queue_message.ts";
@@ -165,7 +168,7 @@ const ENQUEUE_OPTIONS = { ...MESSAGE_OPTIONS, ...CALL_OPTIONS } as const;
  * Each message is delivered at least once, and to one handler at a time. It is delivered again if
  * the handler throws, or if its program crashes or is cut off. In a sharded database, a queue is in
  * one shard. Every method throws PERMISSION_DENIED unless the user may use the keys that begin with
- * its `path`.
+ * `queue:NAME/`, after the prefix of its client.
  */
 export class Queue<
   Input = Value,
@@ -174,8 +177,8 @@ export class Queue<
 > implements QueueTarget<Input> {
   /** The name that was passed to `Client.queue`. */
   readonly name: string;
-  /** See {@linkcode QueueTarget.path}. */
-  readonly path: Key;
+  /** The prefix of the queue's client, followed by `queue:NAME/`. */
+  readonly [QUEUE_PATH]: Key;
   readonly #requests: Requests;
   readonly #schema: StandardSchema<Input, Output> | undefined;
   readonly #resultSchema: StandardSchema | undefined;
@@ -187,20 +190,28 @@ export class Queue<
    */
   constructor(
     requests: Requests,
-    { name, path, schema, resultSchema }: Pick<Queue, "name" | "path"> & {
+    { name, path, schema, resultSchema }: {
+      name: string;
+      path: Key;
       schema?: StandardSchema<Input, Output> | undefined;
       resultSchema?: StandardSchema | undefined;
     },
   ) {
     this.name = name;
-    this.path = path;
+    this[QUEUE_PATH] = path;
     this.#requests = requests;
     this.#schema = schema;
     this.#resultSchema = resultSchema;
   }
 
-  /** See {@linkcode QueueTarget.encode}. With a schema, the queue stores the schema's output. */
-  encode(value: Input): Value | Promise<Value> {
+  /** The whole prefix of the queue, such as `acme/`. It is text, unless it isn't valid UTF-8. */
+  get prefix(): Key {
+    const bytes = toBytes(this.#requests.prefix.add(""));
+    return decodeUtf8(bytes) ?? bytes.slice();
+  }
+
+  /** Checks a value. With a schema, the queue stores the schema's output. */
+  [ENCODE](value: Input): Value | Promise<Value> {
     if (this.#schema === undefined) {
       checkBytes("value", value);
       return value;
@@ -222,14 +233,17 @@ export class Queue<
     options: MessageOptions & CallOptions = {},
   ): Promise<string> {
     checkOptions(options, ENQUEUE_OPTIONS);
-    const stored = this.encode(value);
+    const stored = this[ENCODE](value);
     const isLate = stored instanceof Promise;
     const message = { ...options, value: isLate ? "" : stored };
-    return await this.#requests.enqueue(enqueueRequest(this.path, message), {
-      timeoutMs: options.timeoutMs,
-      signal: options.signal,
-      lateValue: isLate ? stored : undefined,
-    });
+    return await this.#requests.enqueue(
+      enqueueRequest(this[QUEUE_PATH], message),
+      {
+        timeoutMs: options.timeoutMs,
+        signal: options.signal,
+        lateValue: isLate ? stored : undefined,
+      },
+    );
   }
 
   /**
@@ -250,7 +264,7 @@ export class Queue<
       resultSchema: this.#resultSchema,
     });
     checkOptions(options, LISTEN_OPTIONS);
-    const routes = [routeOfQueue(this.#requests, this.path)];
+    const routes = [routeOfQueue(this.#requests, this[QUEUE_PATH])];
     return await QueueListener.start(this.#requests, {
       ...options,
       ...bound,
@@ -274,20 +288,24 @@ export class Queue<
   ): Promise<CompletedMessage<Results["output"]>> {
     checkArgument("id", { kind: "name", value: id });
     checkOptions(options, { ...CALL_OPTIONS, onProgress: "callback" });
-    const owner = this.#requests.ownerOf(this.path);
-    const request = { queue: this.path, id };
+    const owner = this.#requests.ownerOf(this[QUEUE_PATH]);
+    const request = { queue: this[QUEUE_PATH], id };
     const message = await awaitResult(owner, { ...options, request });
     const { result } = message;
-    const output = result && this.#resultSchema
-      ? await parseJson({ key: this.name, value: result }, this.#resultSchema)
-      : result;
+    if (this.#resultSchema === undefined) return message;
+    if (result !== null) {
+      const stored = { key: this.name, value: result };
+      return Object.assign(message, {
+        result: await parseJson(stored, this.#resultSchema),
+      });
+    }
     // Not enumerable, so that copying or printing a message without a result doesn't throw.
-    return Object.defineProperty(message, "output", {
+    return Object.defineProperty(message, "result", {
+      enumerable: false,
       get() {
-        if (result === null) throw missingPart(message, "result");
-        return output;
+        throw missingPart(message, "result");
       },
-    }) as CompletedMessage<Results["output"]>;
+    });
   }
 
   /**
@@ -354,7 +372,7 @@ export class Queue<
     if ((options.everyMs === undefined) === (options.cron === undefined)) {
       throw new TypeError("A schedule needs one of everyMs and cron");
     }
-    const encoded = this.encode(value);
+    const encoded = this[ENCODE](value);
     const stored = encoded instanceof Promise ? await encoded : encoded;
     await this.#schedule(name, { ...options, value: stored });
   }
@@ -391,7 +409,7 @@ export class Queue<
     options: CallOptions = {},
   ): Promise<QueueMessage | null> {
     checkArgument("id", { kind: "name", value: id });
-    const request = { queue: this.path, id };
+    const request = { queue: this[QUEUE_PATH], id };
     const { message } = await this.#read(QUEUES_GET_MESSAGE, request, options);
     return message && new QueueMessage(message);
   }
@@ -410,7 +428,13 @@ export class Queue<
     const { newestFirst, ...call } = options;
     let start: Key = "";
     do {
-      const request = { queue: this.path, state, start, limit: 0, newestFirst };
+      const request = {
+        queue: this[QUEUE_PATH],
+        state,
+        start,
+        limit: 0,
+        newestFirst,
+      };
       const page: api.ListMessagesResponse = await this.#read(
         QUEUES_LIST_MESSAGES,
         request,
@@ -419,15 +443,6 @@ export class Queue<
       for (const message of page.messages) yield new QueueMessage(message);
       start = page.next;
     } while (start.length > 0);
-  }
-
-  /**
-   * Iterates over the messages that have failed too often. They stay until you retry or drop them.
-   */
-  deadLetters(
-    options: CallOptions = {},
-  ): AsyncGenerator<QueueMessage, void, undefined> {
-    return this.messages("dead", options);
   }
 
   /**
@@ -493,7 +508,7 @@ export class Queue<
       throw new TypeError("Expected the id of a message, or { all: true }");
     }
     const allThrough = id === "" ? (await this.#describe(options)).sequence : 0;
-    const queue = this.path;
+    const queue = this[QUEUE_PATH];
     const request = { queue, action, id, allThrough };
     for (let total = 0, start: Key = "";;) {
       const change: api.Operation = {
@@ -521,10 +536,13 @@ export class Queue<
   ): Promise<number> {
     checkArgument("name", { kind: "name", value: name });
     const { everyMs = 0, cron = "", timeZone = "", pileUp = false } = options;
-    const message = enqueueRequest(this.path, options);
+    const message = enqueueRequest(this[QUEUE_PATH], options);
     const request = { message, name, everyMs, cron, timeZone, pileUp };
     const change = { type: "schedule", ...request } as const;
-    return (await this.#requests.changeQueue(this.path, { ...options, change }))
+    return (await this.#requests.changeQueue(this[QUEUE_PATH], {
+      ...options,
+      change,
+    }))
       .count;
   }
 
@@ -533,13 +551,13 @@ export class Queue<
     options: CallOptions,
   ): Promise<void> {
     checkOptions(options, CALL_OPTIONS);
-    const queue = this.path;
+    const queue = this[QUEUE_PATH];
     const change = { type: "configureQueue", queue, ...changes } as const;
     await this.#requests.changeQueue(queue, { ...options, change });
   }
 
   #describe(options: CallOptions): Promise<api.GetQueueResponse> {
-    return this.#read(QUEUES_GET_QUEUE, { queue: this.path }, options);
+    return this.#read(QUEUES_GET_QUEUE, { queue: this[QUEUE_PATH] }, options);
   }
 
   #read<Request, Response>(
@@ -548,6 +566,10 @@ export class Queue<
     options: CallOptions,
   ): Promise<Response> {
     checkOptions(options, CALL_OPTIONS);
-    return this.#requests.ownerOf(this.path).call(method, request, options);
+    return this.#requests.ownerOf(this[QUEUE_PATH]).call(
+      method,
+      request,
+      options,
+    );
   }
 }

@@ -21,8 +21,8 @@ export interface ResultTypes {
 export interface PlainResults extends ResultTypes {
   /** Text or bytes. */
   readonly input: Value;
-  /** The stored bytes. */
-  readonly output: Uint8Array;
+  /** The stored bytes; null if there are none. */
+  readonly output: Uint8Array | null;
 }
 
 /** The results of a queue with a schema for them. */
@@ -36,11 +36,12 @@ export interface TypedResults<Input, Output = Input> extends ResultTypes {
 }
 
 /** A message whose job has succeeded. */
-export interface CompletedMessage<Output = Uint8Array> extends QueueMessage {
+export interface CompletedMessage<Result = Uint8Array | null>
+  extends Omit<QueueMessage, "result"> {
   /**
-   * The result: the output of its schema, or else its bytes.
+   * The output of the schema for results. Without such a schema, the bytes, or null.
    *
-   * @throws {DkvError} MESSAGE_NOT_KEPT if `result` is null.
+   * @throws {DkvError} MESSAGE_NOT_KEPT if there is a schema, but the result is no longer kept.
    */
-  readonly output: Output;
+  readonly result: Result;
 }

@@ -171,7 +171,7 @@ async function failedJobs(kv) {
   const id = await queue.enqueue("", { timeLimitMs: 50, backoffMs: [] });
   expect(await codeOf(queue.result(id)), "MESSAGE_FAILED");
   await listener.stop();
-  const [{ error }] = await all(queue.deadLetters());
+  const [{ error }] = await all(queue.messages("dead"));
   expect(error.name, "TimeoutError");
 }
 
