@@ -32,18 +32,18 @@ import { failureKindOf } from "./refused_messages.ts";
 import type { RunningHandlers } from "./running_handlers.ts";
 
 /** The builder that a handler's `atomic()` returns. */
-export interface HandlerAtomic<Input = Value> extends Atomic {
+export interface HandlerAtomic<Input = Value | void> extends Atomic {
   /**
    * Makes the commit complete the message, so that its writes happen exactly once. `result` is as
    * in {@linkcode MessageContext.complete}.
    */
-  complete(result?: Input): this;
+  complete(result: Input): this;
 }
 
 /** What the function of a handler's `transaction` gets. */
-export interface HandlerTx<Input = Value> extends Tx {
-  /** Like {@linkcode HandlerAtomic.complete}. */
-  complete(result?: Input): void;
+export interface HandlerTx<Input = Value | void> extends Tx {
+  /** Like {@linkcode HandlerAtomic.complete}. Returns `result`. */
+  complete(result: Input): Input;
 }
 
 /**
@@ -51,7 +51,7 @@ export interface HandlerTx<Input = Value> extends Tx {
  * the message is lost, has exceeded its time limit, or is completed already. Without a `timeoutMs`
  * of its own, a commit waits for the end of an outage of the store.
  */
-export interface MessageContext<Input = Value> {
+export interface MessageContext<Input = Value | void> {
   /**
    * Aborted when the handler should stop: it has exceeded `timeLimitMs` or the timeout of `stop`,
    * or another listener may have got the message. The handler then has `graceMs` to settle. A
@@ -74,9 +74,9 @@ export interface MessageContext<Input = Value> {
   /**
    * Completes the message now, with a result of at most 1 MiB. The result is text or bytes, or
    * the input of the queue's schema for results. A message with an `orderingKey` keeps the key, and
-   * counts as running, until the handler settles.
+   * counts as running, until the handler settles. Returns `result`, for the handler to return.
    */
-  readonly complete: (result?: Input, options?: CallOptions) => Promise<void>;
+  readonly complete: (result: Input, options?: CallOptions) => Promise<Input>;
 }
 
 /** The fields by which the store recognizes one delivery of a message to one listener. */
@@ -272,6 +272,7 @@ export class HandlerRun {
       },
       complete: async (result, options) => {
         await this.#commit(this.#completion(result), { options });
+        return result;
       },
     });
   }
@@ -315,6 +316,7 @@ export class HandlerRun {
         tx.run.use(this.#name.queue);
         change = this.#completion(result);
         tx.run.changesQueue = true;
+        return result;
       };
       return body(Object.assign(tx, { complete }));
     };

@@ -97,18 +97,30 @@ export interface ListenerStatus {
   readonly running: number;
 }
 
-/** When a message recurs. It needs either `everyMs` or `cron`. */
-export interface ScheduleOptions extends
+/** When a message recurs, and how it is delivered. */
+export type ScheduleOptions =
+  & OccurrenceOptions
+  & (
+    {
+      /** At the multiples of this many milliseconds in Unix time; at least 100. */
+      readonly everyMs: number;
+      readonly cron?: never;
+      readonly timeZone?: never;
+    } | {
+      /** A cron expression of five fields, or of six with seconds first. Sunday is 0 or 7. */
+      readonly cron: string;
+      /** The zone of `cron`, such as `Europe/Berlin` or `+05:30`. Default: UTC. */
+      readonly timeZone?: string;
+      readonly everyMs?: never;
+    }
+  );
+
+/** The options of each occurrence of a schedule. */
+export interface OccurrenceOptions extends
   Pick<
     MessageOptions,
     "priority" | "orderingKey" | "backoffMs" | "timeLimitMs"
   > {
-  /** At the multiples of this many milliseconds in Unix time; at least 100. */
-  readonly everyMs?: number;
-  /** A cron expression of five fields, or of six with seconds first. Sunday is 0 or 7. */
-  readonly cron?: string;
-  /** The zone of `cron`, such as `Europe/Berlin` or `+05:30`. Default: UTC. */
-  readonly timeZone?: string;
   /**
    * Also enqueue an occurrence while the previous one still waits for its first delivery. Default:
    * skip it.
@@ -117,8 +129,13 @@ export interface ScheduleOptions extends
 }
 
 /** A schedule of a queue. The options that it doesn't have are 0 or empty. */
-export interface Schedule
-  extends Required<Pick<ScheduleOptions, "everyMs" | "cron" | "timeZone">> {
+export interface Schedule {
+  /** Its interval in milliseconds. */
+  readonly everyMs: number;
+  /** Its cron expression. */
+  readonly cron: string;
+  /** The zone of `cron`. */
+  readonly timeZone: string;
   /** The name that was passed to {@linkcode Queue.schedule}. */
   readonly name: string;
   /** Its next occurrence, as Unix time in milliseconds; 0 if it has none. */
@@ -532,7 +549,7 @@ export class Queue<
 
   async #schedule(
     name: string,
-    options: ScheduleOptions & CallOptions & { value: Value },
+    options: Partial<ScheduleOptions> & CallOptions & { value: Value },
   ): Promise<number> {
     checkArgument("name", { kind: "name", value: name });
     const { everyMs = 0, cron = "", timeZone = "", pileUp = false } = options;

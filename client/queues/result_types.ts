@@ -19,8 +19,8 @@ export interface ResultTypes {
 
 /** The results of a queue without a schema for them. What a handler returns is ignored. */
 export interface PlainResults extends ResultTypes {
-  /** Text or bytes. */
-  readonly input: Value;
+  /** Text, bytes or nothing. */
+  readonly input: Value | void;
   /** The stored bytes; null if there are none. */
   readonly output: Uint8Array | null;
 }
@@ -29,8 +29,8 @@ export interface PlainResults extends ResultTypes {
 export interface TypedResults<Input, Output = Input> extends ResultTypes {
   /** The input of the schema. */
   readonly input: Input;
-  /** The result, or nothing if the handler has called `complete`. */
-  readonly returned: Input | void | PromiseLike<Input | void>;
+  /** The result. It is ignored if the handler has called `complete`. */
+  readonly returned: Input | PromiseLike<Input>;
   /** The output of the schema. */
   readonly output: Output;
 }

@@ -47,7 +47,8 @@ import { declaredPath, ShardRoute } from "./shard_route.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
 
 /** The context of a handler for all tenants. Its transactions have the prefix of the tenant. */
-export interface TenantContext<Input = Value> extends MessageContext<Input> {
+export interface TenantContext<Input = Value | void>
+  extends MessageContext<Input> {
   /** The tenant whose queue has the message. */
   readonly tenant: string;
 }
