@@ -181,24 +181,26 @@ export function checkQuery({ index, range }: QueryOperation): void {
  * Refuses a filter that may select more than the program means, because a value is undefined: a
  * program that has lost a customer's name must not get, or delete, the orders of everyone.
  */
-export function checkDefined(
-  filter: { readonly range?: object | undefined },
-): void {
-  const parts = Object.entries(filter).filter(([name]) =>
-    name in FILTER && name !== "range"
-  );
-  for (
-    const [name, value] of [...parts, ...Object.entries(filter.range ?? {})]
-  ) {
+export function checkDefined(filter: object): void {
+  for (const [name, value] of Object.entries(filter)) {
+    if (!(name in FILTER) || name === "range") continue;
     if (value !== undefined) continue;
     throw new TypeError(`The option ${name} of a query is undefined`);
   }
 }
 
-/** Refuses to delete all records of an index, unless the program says so with an empty range. */
+/**
+ * Refuses to delete all records of an index, unless the program says so with an empty range. An
+ * undefined bound, which a read ignores, is refused too: the program may have lost its value.
+ */
 export function checkHasFilter(
   { equals = [], anyOf, range, startsWith }: IndexFilter,
 ): void {
+  for (const [name, bound] of Object.entries(range ?? {})) {
+    if (bound === undefined) {
+      throw new TypeError(`The option ${name} of a delete is undefined`);
+    }
+  }
   if (equals.length > 0 || (anyOf ?? range ?? startsWith) !== undefined) return;
   throw new TypeError(
     "A delete needs equals, anyOf, range or startsWith. For all records, pass { range: {} }",

@@ -45,12 +45,15 @@ export function json(value: unknown): string {
   throw new DkvError("MALFORMED", message, { cause });
 }
 
-/** The keys from `start` (inclusive) to `end` (exclusive), in byte order. */
+/**
+ * The keys from `start` (inclusive) to `end` (exclusive), in byte order. In a read, an undefined
+ * bound is no bound. A delete refuses it with a `TypeError`, because it would delete more.
+ */
 export interface KeyRange {
   /** The first key of the range. Default: the first key of the store. */
-  readonly start?: Key;
+  readonly start?: Key | undefined;
   /** The first key after the range. Default: none, so that the range extends to the last key. */
-  readonly end?: Key;
+  readonly end?: Key | undefined;
 }
 
 /** Several keys: all with a prefix, or all in a range. */
@@ -89,7 +92,8 @@ export function checkTarget(
   const { range }: { range?: KeyRange } = target;
   if (range === undefined) return;
   checkOptions(range, RANGE);
-  checkPresent(range, RANGE);
+  // A read may cover all keys anyway.
+  if (!optional) checkPresent(range, RANGE);
 }
 
 /**

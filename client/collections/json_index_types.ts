@@ -165,9 +165,9 @@ export type IndexValues<Output, Declared, Name> = Name extends keyof Declared
 /** The values of a field from `start` (inclusive) to `end` (exclusive). */
 export interface ValueRange<Value> {
   /** The first value. Default: the lowest value with the type of `end`. */
-  readonly start?: Value;
+  readonly start?: Value | undefined;
   /** The value after the last. Default: beyond the highest value with the type of `start`. */
-  readonly end?: Value;
+  readonly end?: Value | undefined;
 }
 
 /** The values of the first fields of an index. A single value needs no tuple. */
