@@ -89,17 +89,34 @@ export async function toCollectionChange<Output>(
       Object.assign(change, { [errorName]: record.error });
       const get = () => record.value;
       Object.defineProperty(change, name, { get, enumerable: true });
+      Object.defineProperty(change, "toJSON", { value: withoutInvalidValues });
     }
   }
   return change as CollectionChange<Output>;
 }
 
 function invalidRecord(key: string, error: unknown): CollectionRecord<never> {
-  return {
+  const record = {
     key,
     error,
     get value(): never {
       throw error;
     },
   };
+  return Object.defineProperty(record, "toJSON", {
+    value: withoutInvalidValues,
+  });
+}
+
+/**
+ * A record or a change for `JSON.stringify`, with the text of each error and without the invalid
+ * values. Reading those would throw, and one record would fail the response with a whole page.
+ */
+function withoutInvalidValues(this: object): object {
+  const fields = Object.entries(Object.getOwnPropertyDescriptors(this))
+    .filter(([, { enumerable, get }]) => enumerable && get === undefined)
+    .map((
+      [name, { value }],
+    ) => [name, value instanceof Error ? value.message : value]);
+  return Object.fromEntries(fields);
 }
