@@ -79,6 +79,7 @@ export {
   InvalidValueError,
   type SchemaIssue,
   type StandardSchema,
+  unchecked,
 } from "./collections/json_schema.ts";
 export {
   DELETE_RECORD,
@@ -180,6 +181,8 @@ export type {
   CollectionIndex,
   CollectionTx,
   IndexListOptions,
+  IndexPageOptions,
+  UniqueIndex,
 } from "./collections/json_records.ts";
 export type {
   Collection,

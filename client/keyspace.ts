@@ -83,7 +83,7 @@ export class Keyspace extends KeyValue {
   collection<
     Input = unknown,
     Output = Input,
-    const Declared extends IndexDeclarations = never,
+    const Declared extends IndexDeclarations = Record<never, never>,
   >(
     prefix: string,
     schema?: StandardSchema<Input, Output>,

@@ -130,7 +130,7 @@ function sourceOf(requests: Requests, indexes: DeclaredIndexes): Source {
  * has its values of a unique index, INDEX_VALUE_INVALID if an index can't hold the value. If the
  * build of a declared unique index has failed, puts and updates throw the error of the build.
  */
-export class Collection<Input, Output = Input, Declared = never>
+export class Collection<Input, Output = Input, Declared = unknown>
   extends CollectionReader<Output, Declared> {
   /** The same keys as plain text and bytes. Writes through it bypass the schema. */
   readonly raw: KeyValue;

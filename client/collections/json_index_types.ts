@@ -49,28 +49,23 @@ export interface IndexOptions {
   readonly where?: { readonly [path: string]: IndexValue | null };
 }
 
-/**
- * The indexes of a collection, as a type: their declarations by name. If no index has `fields`, the
- * union of their names will do, such as `"email" | "score"`.
- */
-export type IndexDeclarations = string | {
+/** The indexes of a collection, as a type: their declarations by name. */
+export interface IndexDeclarations {
   readonly [name: string]: IndexOptions;
+}
+
+/**
+ * The type of the option `indexes`: the declarations if `Output` has their paths, and otherwise
+ * what they should be. With an intersection of both, the compiler's error would only say "never".
+ */
+export type CheckedIndexes<Output, Declared> = [Declared] extends
+  [ValidIndexes<Output, Declared>] ? Declared
+  : NoInfer<ValidIndexes<Output, Declared>>;
+
+/** What each of the declarations must be assignable to. */
+export type ValidIndexes<Output, Declared> = {
+  readonly [Name in keyof Declared]: CheckedIndex<Output, Name, Declared[Name]>;
 };
-
-/** The names of the indexes of a collection. */
-export type IndexName<Declared> = Declared extends string ? Declared
-  : keyof Declared & string;
-
-/** The type of the option `indexes`. Only declarations whose paths `Output` has are assignable. */
-export type CheckedIndexes<Output, Declared> = [Declared] extends [string]
-  ? { readonly [Name in Declared]: CheckedIndex<Output, Name, unknown> }
-  :
-    & Declared
-    & {
-      readonly [Name in keyof Declared]: NoInfer<
-        CheckedIndex<Output, Name, Declared[Name]>
-      >;
-    };
 
 /**
  * What the declaration `Options` of the index `Name` must be assignable to. For a wrong path, that
@@ -78,23 +73,22 @@ export type CheckedIndexes<Output, Declared> = [Declared] extends [string]
  */
 export type CheckedIndex<Output, Name, Options> = Options extends
   { readonly fields: infer Fields extends readonly string[] } ? {
-    readonly fields:
-      & { readonly [At in keyof Fields]: CheckedPath<Output, Fields[At]> }
-      & (Fields extends readonly [] ? never : unknown);
+    readonly fields: Fields extends readonly [] ? "An index needs a field"
+      : { readonly [At in keyof Fields]: CheckedPath<Output, Fields[At]> };
   } & CheckedOptions<Output, Options>
   : [ValueAt<Output, Name>] extends [never] ? CheckedPath<Output, Name>
   : { readonly fields?: never } & CheckedOptions<Output, Options>;
 
-/**
- * The options of a declaration besides its fields. If the collection's type has only the names of
- * its indexes, a condition can't name a nested field.
- */
+/** The options of a declaration besides its fields. */
 export interface CheckedOptions<Output, Options>
   extends Pick<IndexOptions, "unique" | "ignoreCase"> {
   /** Each condition needs a path of the records, and a value that this field can have. */
-  readonly where?: Options extends { readonly where: infer Where }
-    ? { readonly [Path in keyof Where]: QueryValue<Output, Path> }
-    : { readonly [Path in keyof Output]?: QueryValue<Output, Path> };
+  readonly where?: Options extends { readonly where: infer Where } ? {
+      readonly [Path in keyof Where]: [QueryValue<Output, Path>] extends [never]
+        ? CheckedPath<Output, Path>
+        : QueryValue<Output, Path>;
+    }
+    : IndexOptions["where"];
 }
 
 /** `Path` if an index can sort by that field of `Output`; otherwise a sentence that says so. */
@@ -223,12 +217,7 @@ export type IndexRange<
     readonly startsWith?: never;
   };
 
-/**
- * What a lookup can search for in an index whose fields have the types `Values`. Taking this type
- * from `IndexRange` would give the compiler too large a union when it compares two collections.
- */
+/** What a lookup searches for: a value for each field of an index, whose types are `Values`. */
 export type IndexEquals<Values extends readonly unknown[]> = number extends
   Values["length"] ? IndexValue | readonly (IndexValue | null)[]
-  : Values extends readonly [...infer Before, unknown]
-    ? NonNullable<Equals<Values>> | IndexEquals<Before>
-  : never;
+  : NonNullable<Equals<Values>>;

@@ -34,7 +34,6 @@ import type { Tracing } from "../transport/tracing.ts";
 import type { DeclaredIndexes } from "./json_index.ts";
 import type {
   IndexEquals,
-  IndexName,
   IndexRange,
   IndexValues,
 } from "./json_index_types.ts";
@@ -73,6 +72,18 @@ export type IndexListOptions<
   & Pick<ListOptions, "limit" | "reverse">
   & Read;
 
+/** Options of {@linkcode CollectionIndex.page}. */
+export type IndexPageOptions<
+  Values extends readonly unknown[],
+  Read = GetOptions,
+> = IndexListOptions<Values, Read> & Pick<PageOptions, "cursor">;
+
+/** Options of {@linkcode CollectionIndex.count}. */
+export type IndexCountOptions<
+  Values extends readonly unknown[],
+  Read = GetOptions,
+> = IndexRange<Values> & Read;
+
 /**
  * The records in the order of an index's fields, whose types are `Values`, and then of their keys.
  * A record comes once, at the first matching element of an array. Each call reads one revision.
@@ -85,31 +96,42 @@ export interface CollectionIndex<
   Values extends readonly unknown[],
   Read = GetOptions,
 > {
-  /** The first record with this value, or with these values of the first fields; null if none. */
-  get(value: IndexEquals<Values>, options?: Read): Promise<Output | null>;
-  /** Like `get`, but returns the record with its key. */
-  getRecord(
-    value: IndexEquals<Values>,
-    options?: Read,
-  ): Promise<CollectionRecord<Output> | null>;
   /** Iterates over the records. */
   list(
     options?: IndexListOptions<Values, Read>,
   ): AsyncGenerator<CollectionRecord<Output>, void, undefined>;
   /** Returns a page of records, like `Client.page`. Another query's cursor throws MALFORMED. */
   page(
-    options?: IndexListOptions<Values, Read> & Pick<PageOptions, "cursor">,
+    options?: IndexPageOptions<Values, Read>,
   ): Promise<Page<CollectionRecord<Output>>>;
   /** Counts the records that `list` would return. */
-  count(options?: IndexRange<Values> & Read): Promise<number>;
+  count(options?: IndexCountOptions<Values, Read>): Promise<number>;
   /**
    * Deletes the records that `list` would return, in batches, like `IndexQueries.delete`. In a
    * transaction, each record is one of its writes; await the call before you use these records.
    */
   delete(
-    options: IndexRange<Values> & Omit<Read, "revision" | "allowStale">,
+    options: IndexCountOptions<Values, Omit<Read, "revision" | "allowStale">>,
   ): Promise<QueryDeleteResult>;
 }
+
+/** An index in which a value belongs to one record at most, so that it can be looked up. */
+export interface UniqueIndex<
+  Output,
+  Values extends readonly unknown[],
+  Read = GetOptions,
+> extends CollectionIndex<Output, Values, Read> {
+  /** The record with this value, or with these values of all fields; null if none. */
+  get(value: IndexEquals<Values>, options?: Read): Promise<Output | null>;
+  /** Like `get`, but returns the record with its key. */
+  getRecord(
+    value: IndexEquals<Values>,
+    options?: Read,
+  ): Promise<CollectionRecord<Output> | null>;
+}
+
+/** The key of a property that exists only as a type. */
+declare const DECLARED: unique symbol;
 
 /** A {@linkcode CollectionIndex} at run time, when its arguments can be anything. */
 interface UncheckedIndex<Output> {
@@ -164,9 +186,14 @@ const PUT = { ...EXPIRY, keepTtl: "boolean" } as const;
  */
 export class CollectionReader<
   Output,
-  Declared = never,
+  Declared = unknown,
   Read extends GetOptions = GetOptions,
 > {
+  /**
+   * The declarations, for `by`. If its signature used `Declared` itself, a collection with indexes
+   * wouldn't be assignable to a `Collection<Input, Output>`.
+   */
+  declare readonly [DECLARED]: Declared;
   readonly #source: Source;
   readonly #definition: Definition<unknown, Output>;
   /** The options that reads accept, for `checkOptions`; none in a transaction. */
@@ -239,13 +266,17 @@ export class CollectionReader<
   }
 
   /**
-   * Returns a declared index, to query it.
+   * Returns a declared index, to query it. Only a unique index has `get`; in any other, take the
+   * first record of `page({ equals, limit: 1 })`.
    *
    * @throws {TypeError} if the collection declares no index with this name.
    */
-  by<Name extends IndexName<Declared>>(
+  by<Indexes, Name extends keyof Indexes & string>(
+    this: { readonly [DECLARED]: Indexes },
     name: Name,
-  ): CollectionIndex<Output, IndexValues<Output, Declared, Name>, Read>;
+  ): Indexes[Name] extends { readonly unique: true }
+    ? UniqueIndex<Output, IndexValues<Output, Indexes, Name>, Read>
+    : CollectionIndex<Output, IndexValues<Output, Indexes, Name>, Read>;
   by(name: string): UncheckedIndex<Output> {
     const index = this.#definition.indexes.named(name);
     const source = this.#source.indexes;
@@ -377,7 +408,7 @@ export class CollectionReader<
  * collection. An error that the function doesn't await fails the transaction. The commit waits for
  * the unique indexes.
  */
-export class CollectionTx<Input, Output = Input, Declared = never>
+export class CollectionTx<Input, Output = Input, Declared = unknown>
   extends CollectionReader<Output, Declared, NoReadOptions> {
   readonly #tx: Tx;
   readonly #definition: Definition<Input, Output>;

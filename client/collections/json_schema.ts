@@ -44,6 +44,23 @@ export interface StandardSchema<Input = unknown, Output = Input> {
   };
 }
 
+/**
+ * A schema that accepts every value as a `Type`. It gives a collection or a queue its type without
+ * a library of schemas, and lets TypeScript infer the indexes.
+ *
+ * ```ts
+ * import { connect, unchecked } from "@dkv/dkv";
+ *
+ * await using kv = await connect("127.0.0.1:50051");
+ * const crew = kv.collection("crew/", unchecked<{ base: string }>(), { indexes: { base: {} } });
+ * await crew.put("ann", { base: "OSL" });
+ * console.log(await crew.by("base").count({ equals: "OSL" })); // 1
+ * ```
+ */
+export function unchecked<Type>(): StandardSchema<Type> {
+  return { "~standard": { validate: (value) => ({ value: value as Type }) } };
+}
+
 /** What a {@linkcode StandardSchema} says about a value. */
 export type SchemaResult<Output> =
   | { readonly value: Output; readonly issues?: undefined }

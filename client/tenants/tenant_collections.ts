@@ -19,7 +19,7 @@ const known = new KnownIndexes((requests, declarations) =>
 );
 
 /** The same collection in every tenant. `kv.tenants.collection` returns this object. */
-export class TenantCollections<Input, Output = Input, Declared = never> {
+export class TenantCollections<Input, Output = Input, Declared = unknown> {
   readonly #root: Requests;
   readonly #prefix: string;
   readonly #schema: StandardSchema<Input, Output> | undefined;

@@ -81,7 +81,7 @@ export class Tenants {
   collection<
     Input = unknown,
     Output = Input,
-    const Declared extends IndexDeclarations = never,
+    const Declared extends IndexDeclarations = Record<never, never>,
   >(
     prefix: string,
     schema?: StandardSchema<Input, Output>,

@@ -16,6 +16,7 @@ import {
   type Entry,
   type Keyspace,
   type StandardSchema,
+  unchecked,
 } from "../../client/client.ts";
 import { PATIENT } from "../harness/cluster.ts";
 import "../harness/seed.ts";
@@ -90,7 +91,7 @@ function viewsOf(keys: Keyspace) {
     plain: keys.prefix("note/"),
     collection: keys.collection<Note>("note/"),
     slowCollection: keys.collection("note/", slowSchema),
-    indexed: keys.collection<Note, Note, "seat">("note/", undefined, {
+    indexed: keys.collection("note/", unchecked<Note>(), {
       indexes: { seat: { unique: true } },
     }),
     keys,

@@ -4,12 +4,7 @@
  * @module
  */
 
-import {
-  type Client,
-  DkvError,
-  type Collection,
-  type Tx,
-} from "../../client/client.ts";
+import { type Client, DkvError, type Collection, type Tx, unchecked } from "../../client/client.ts";
 import { textOf, toDocument } from "./bson.ts";
 import {
   DUPLICATE,
@@ -28,7 +23,7 @@ export class DkvSide {
 
   constructor(kv: Client) {
     this.#kv = kv;
-    this.#collection = kv.collection<Fields, Fields, typeof INDEXES>(PREFIX, undefined, {
+    this.#collection = kv.collection(PREFIX, unchecked<Fields>(), {
       indexes: INDEXES,
     });
   }

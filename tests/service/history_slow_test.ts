@@ -14,7 +14,12 @@ import {
   HISTORY_METHODS,
   KEY_VALUE_METHODS,
 } from "../../proto/generated/kvstore_client.ts";
-import { type Client, connect, DkvError } from "../../client/client.ts";
+import {
+  type Client,
+  connect,
+  DkvError,
+  unchecked,
+} from "../../client/client.ts";
 import { CommandLine } from "../cli/command_line.ts";
 import { untilCandidates } from "../client/helpers.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
@@ -306,7 +311,7 @@ clusterTest(
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     const dkv = new CommandLine(cluster);
     const hourMs = 3_600_000;
-    const users = kv.collection<User, User, "email">("user/", undefined, {
+    const users = kv.collection("user/", unchecked<User>(), {
       indexes: { email: { unique: true } },
     });
     await using lease = await kv.lease({ ttlMs: hourMs });

@@ -7,7 +7,13 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
-import { connect, json, type Keyspace, type Tx } from "../../client/client.ts";
+import {
+  connect,
+  json,
+  type Keyspace,
+  type Tx,
+  unchecked,
+} from "../../client/client.ts";
 import { Random } from "../sim/random.ts";
 import { keysOf } from "./keyspaces.ts";
 
@@ -47,13 +53,9 @@ export interface Member {
 }
 
 export function membersOf(kv: Keyspace) {
-  return kv.collection<Member, Member, "email" | "score">(
-    "member/",
-    undefined,
-    {
-      indexes: { email: { unique: true }, score: {} },
-    },
-  );
+  return kv.collection("member/", unchecked<Member>(), {
+    indexes: { email: { unique: true }, score: {} },
+  });
 }
 
 /** A read or a write of one key is logged as a range with that key. */

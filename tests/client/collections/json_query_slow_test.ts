@@ -2,7 +2,7 @@
 
 import { assertEquals, assertRejects } from "@std/assert";
 import { z } from "zod";
-import type { Client, Tx } from "../../../client/client.ts";
+import { type Client, type Tx, unchecked } from "../../../client/client.ts";
 import { INDEXES_DELETE_MATCHES } from "../../../proto/generated/kvstore_client.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
@@ -245,7 +245,7 @@ export function mistakes(kv: Client, tx: Tx): void {
   })
     .by("a.b").list({ equals: null });
   type Plain = { n: number; isGone: boolean };
-  kv.collection<Plain, Plain, "n">("", undefined, {
+  kv.collection("", unchecked<Plain>(), {
     indexes: { n: { where: { isGone: false } } },
   });
   kv.collection("", undefined, {

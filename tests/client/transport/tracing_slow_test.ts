@@ -1,7 +1,7 @@
 /** Spans, as the SDK of OpenTelemetry exports them. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { connect } from "../../../client/client.ts";
+import { connect, unchecked } from "../../../client/client.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
 
 type User = { age: number };
@@ -93,13 +93,9 @@ clusterTest(
 
     // The calls run at once, and the updates of one key wait for each other.
     const indexes = { age: {} };
-    const users = kv.collection<User, User, typeof indexes>(
-      "secret:",
-      undefined,
-      {
-        indexes,
-      },
-    );
+    const users = kv.collection("secret:", unchecked<User>(), {
+      indexes,
+    });
     await users.put("ann", { age: 1 });
     await users.by("age").get(1);
     const calls = [
