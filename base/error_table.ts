@@ -39,7 +39,10 @@ export interface ErrorDefinition {
   readonly grpc: number;
   /** The HTTP status. */
   readonly http: number;
-  /** What to do, as a phrase that fits after a colon. */
+  /**
+   * What to do, as a phrase after a colon. It must fit all errors with this code that have no
+   * advice of their own.
+   */
   readonly advice: string;
 }
 
@@ -71,7 +74,8 @@ export const ERROR_TABLE = {
     class: "tooLarge",
     grpc: 3,
     http: 413,
-    advice: "split the value across several keys",
+    advice:
+      "use a smaller value: keep its parts in several keys, or a reference to it",
   },
   /**
    * The stored value isn't a number, the result doesn't fit in 64 bits, or a collection or queue
@@ -81,7 +85,7 @@ export const ERROR_TABLE = {
     class: "precondition",
     grpc: 9,
     http: 409,
-    advice: "check the stored value, and put a number there",
+    advice: "correct the stored value, or the operand",
   },
   /** A request or its response is too large. */
   REQUEST_TOO_LARGE: {
@@ -123,7 +127,8 @@ export const ERROR_TABLE = {
     class: "precondition",
     grpc: 11,
     http: 410,
-    advice: "open a new watch without `from`, then read all keys again",
+    advice:
+      "use a later revision; after a watch, read all keys again, as `withCurrent` does",
   },
   /**
    * The lease expired or was revoked, which deleted its keys; a lock or leadership that used it is
@@ -179,7 +184,7 @@ export const ERROR_TABLE = {
     grpc: 3,
     http: 400,
     advice:
-      "split it, or use `batch` if the operations don't depend on each other",
+      "split it, or make separate calls if the operations don't depend on each other",
   },
   /** A transaction changes the same key twice. */
   DUPLICATE_KEY: {
@@ -276,15 +281,14 @@ export const ERROR_TABLE = {
     class: "unsupported",
     grpc: 3,
     http: 400,
-    advice:
-      "correct the request, or use a client and a node of the same version",
+    advice: "correct the argument that the message names",
   },
   /** The client was closed, or the call was canceled. */
   CANCELLED: {
     class: "precondition",
     grpc: 1,
     http: 499,
-    advice: "connect again, unless you closed the client yourself",
+    advice: "repeat the call, unless you have cancelled it yourself",
   },
   /** The operation took longer than its timeout. */
   DEADLINE_EXCEEDED: {
@@ -328,7 +332,7 @@ export const ERROR_TABLE = {
     grpc: 14,
     http: 503,
     advice:
-      "check that the nodes are running and that the addresses are correct, then retry",
+      "check the addresses, and that the nodes are running; `npx dkv cluster` starts a local cluster",
   },
   /** Too many operations are in flight, or there are too many leases or watches. */
   OVERLOADED: {

@@ -51,6 +51,8 @@ export interface IndexViolation {
 
 /** The options of a {@linkcode DkvError}. */
 export interface DkvErrorOptions extends ErrorOptions {
+  /** What to do about this very error. Default: what fits all errors with its code. */
+  readonly advice?: string | undefined;
   /** Gives the error the properties `index`, `key` and `otherKey`. */
   readonly violation?: IndexViolation | undefined;
   /** True if the store keeps this error as the result of the write. Default: false. */
@@ -78,6 +80,8 @@ export class DkvError extends Error {
   override name = "DkvError";
   /** Stable across versions. */
   readonly code: ErrorCode;
+  /** What to do about this error, in a phrase such as "pass a non-empty key". */
+  readonly advice: string;
   /** For UNIQUE_VIOLATION and INDEX_VALUE_INVALID: the name of the index. */
   declare readonly index?: string;
   /** With `index`: the key of the record that the index has refused, as text. */
@@ -91,6 +95,8 @@ export class DkvError extends Error {
   constructor(code: ErrorCode, message: string, options?: DkvErrorOptions) {
     super(message, options);
     this.code = code;
+    this.advice = options?.advice ?? ERROR_TABLE[code].advice;
+    if ("Deno" in globalThis) showAdviceInStack(this);
     this.#isStored = options?.isStored ?? false;
     const violation = this.#violation = options?.violation;
     if (violation === undefined) return;
@@ -112,7 +118,8 @@ export class DkvError extends Error {
     },
   ): DkvError {
     const known = isErrorCode(code) ? code : "INTERNAL";
-    return new DkvError(known, message, { violation, isStored });
+    // If the class named itself here, esbuild would rename it, and Node would print `_DkvError`.
+    return new this(known, message, { violation, isStored });
   }
 
   /** `index`, `key` and `otherKey`, with the exact bytes of keys that aren't UTF-8. */
@@ -134,11 +141,24 @@ export class DkvError extends Error {
   get noEffect(): boolean {
     return ERROR_TABLE[this.code].class !== "unknown";
   }
+}
 
-  /** What to do about this error, in a phrase such as "pass a non-empty key". */
-  get advice(): string {
-    return ERROR_TABLE[this.code].advice;
-  }
+/**
+ * Node and Bun print the properties of an uncaught error, but Deno 2.9.3 doesn't. It prints a
+ * replaced `stack`, though only if the original was never read. So the frames are captured anew,
+ * and formatted when someone reads them.
+ */
+function showAdviceInStack(error: DkvError): void {
+  const origin = { stack: "" };
+  Error.captureStackTrace(origin, error.constructor);
+  let stack: string | undefined;
+  const format = () =>
+    `${error} (${error.code})\nAdvice: ${error.advice}` +
+    origin.stack.replace(/^.*/, "");
+  Object.defineProperty(error, "stack", {
+    get: () => stack ??= format(),
+    set: (text) => stack = text,
+  });
 }
 
 /**
@@ -167,8 +187,12 @@ export function attemptText(cause: unknown): string {
  */
 export function errorOfStep(error: unknown): unknown {
   if (!(error instanceof DkvError)) return error;
-  const { code, violation } = error;
-  return new DkvError(code, attemptText(error), { cause: error, violation });
+  const { code, violation, advice } = error;
+  return new DkvError(code, attemptText(error), {
+    cause: error,
+    violation,
+    advice,
+  });
 }
 
 /** The words with which messages say that the outcome of a write is unknown. */

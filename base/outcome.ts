@@ -14,6 +14,7 @@ import { attemptText, DkvError, OutcomeUnknownError } from "./errors.ts";
 export class LeftoverError extends DkvError {
   constructor(cause: DkvError) {
     super(cause.code, attemptText(cause), {
+      advice: cause.advice,
       cause,
       violation: cause.violation,
     });

@@ -399,7 +399,9 @@ export class Client extends Keyspace implements AsyncDisposable {
     if (endpoint === undefined) {
       const known = this.endpoints.join(", ");
       const text = `${address} isn't an endpoint of this client: ${known}`;
-      throw new DkvError("UNREACHABLE", text);
+      throw new DkvError("UNREACHABLE", text, {
+        advice: "pass one of `endpoints`, or no address",
+      });
     }
     try {
       signal?.throwIfAborted();

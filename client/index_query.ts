@@ -5,7 +5,6 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
 import { isBytes } from "../base/is_bytes.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import {
@@ -29,7 +28,13 @@ import {
   describe,
   type OptionKinds,
 } from "./arguments.ts";
-import { fromBase64Url, type Key, nameOf, toBase64Url } from "./keys.ts";
+import {
+  foreignCursor,
+  fromBase64Url,
+  type Key,
+  nameOf,
+  toBase64Url,
+} from "./keys.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 
@@ -309,5 +314,5 @@ export function cursorOf(position: string): string {
 export function positionOf(cursor: string): string {
   const bytes = fromBase64Url(cursor);
   if (bytes !== null) return toLatin1(bytes);
-  throw new DkvError("MALFORMED", "The cursor doesn't come from a page");
+  throw foreignCursor();
 }

@@ -195,3 +195,11 @@ function isAscii(text: string): boolean {
 export function describeKey(name: string): string {
   return `the key ${JSON.stringify(textOfKey(name.slice(0, 200)))}`;
 }
+
+/** The error for a text that is no cursor. @internal */
+export function foreignCursor(): DkvError {
+  return new DkvError("MALFORMED", "The cursor doesn't come from a page", {
+    advice:
+      "pass the cursor of the previous page unchanged, or none for the first page",
+  });
+}

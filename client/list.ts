@@ -10,7 +10,6 @@
  */
 
 import { compareBytes } from "../base/byte_order.ts";
-import { DkvError } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
@@ -22,6 +21,7 @@ import type { OptionKinds } from "./arguments.ts";
 import { type CallLimits, cannotReach } from "./transport/channel.ts";
 import type { Endpoint, Endpoints } from "./transport/endpoints.ts";
 import {
+  foreignCursor,
   fromBase64Url,
   keyAfter,
   type KeyRange,
@@ -281,7 +281,7 @@ export async function page<Item extends Pick<Entry, "keyBytes">>(
 export function keyOfCursor(cursor: string): Uint8Array {
   const key = fromBase64Url(cursor);
   if (key !== null) return key;
-  throw new DkvError("MALFORMED", "The cursor doesn't come from a page");
+  throw foreignCursor();
 }
 
 /**

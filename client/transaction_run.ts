@@ -256,7 +256,9 @@ export class TransactionRun {
   use(target: FullTarget): void {
     if (this.isOver) {
       const text = "The transaction is over: await all calls in its function";
-      throw new DkvError("CANCELLED", text);
+      throw new DkvError("CANCELLED", text, {
+        advice: "use `tx` only inside its function, and await its reads there",
+      });
     }
     this.requests.shards.checkShardKeys([this.#first ??= target, target]);
   }

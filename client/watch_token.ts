@@ -103,7 +103,9 @@ export function replacedHistory(cause?: unknown): DkvError {
 /** The error for a token that doesn't fit the watch. */
 export function foreignToken(): DkvError {
   const text = "The token doesn't come from a watch of the same keys";
-  return new DkvError("MALFORMED", text);
+  return new DkvError("MALFORMED", text, {
+    advice: "pass the token of a watch of the same keys, or none",
+  });
 }
 
 /** The name of the shard for a part without a name: the shard as its database was created. */

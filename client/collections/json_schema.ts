@@ -98,7 +98,6 @@ export class InvalidValueError extends DkvError {
   override readonly key: string;
   /** The issues as the schema has reported them, or one issue of dkv that names the field. */
   readonly issues: readonly SchemaIssue[];
-  readonly #advice: string;
 
   /** @internal */
   constructor(key: string, { problem, issues, advice, ...options }: Refusal) {
@@ -107,15 +106,12 @@ export class InvalidValueError extends DkvError {
     const message = advice === undefined
       ? what
       : `${what}. To fix it, ${advice}`;
-    super("VALUE_INVALID", message, options);
+    super("VALUE_INVALID", message, {
+      ...options,
+      advice: advice ?? "correct the fields that the message names",
+    });
     this.key = key;
     this.issues = issues;
-    this.#advice = advice ?? "correct the fields that the message names";
-  }
-
-  /** What to do about this error, in a phrase. */
-  override get advice(): string {
-    return this.#advice;
   }
 }
 

@@ -41,7 +41,12 @@ export async function awaitResult(
   const stopForwarding = forwardAbort(options.signal, ended);
   const timer = after(timeoutMs, () => {
     const text = `${name} was not completed within ${timeoutMs} ms`;
-    ended.abort(new DkvError("DEADLINE_EXCEEDED", text));
+    ended.abort(
+      new DkvError("DEADLINE_EXCEEDED", text, {
+        advice:
+          "the job goes on: check that a listener runs and that the queue isn't paused, then wait again",
+      }),
+    );
   });
   let reported: Uint8Array | undefined;
   const onChange = (message: api.QueueMessage) => {

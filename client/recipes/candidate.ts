@@ -116,7 +116,11 @@ export async function win(
   const stopForwarding = forwardAbort(signal, waiting);
   const timer = after(waitMs, () => {
     const text = `${contest.name} was not free within ${waitMs} ms`;
-    waiting.abort(new DkvError("DEADLINE_EXCEEDED", text));
+    waiting.abort(
+      new DkvError("DEADLINE_EXCEEDED", text, {
+        advice: "try again later, or with a longer `waitMs`",
+      }),
+    );
   });
   try {
     return await enter(contest, { ...options, signal: waiting.signal });

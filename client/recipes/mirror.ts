@@ -168,7 +168,9 @@ export class Mirror implements Disposable {
     if (bytes <= this.#bytesMax) return;
     const text =
       `The mirror is too large: ${bytes} bytes, but bytesMax is ${this.#bytesMax}`;
-    throw new MirrorTooLargeError("QUOTA_EXCEEDED", text);
+    throw new MirrorTooLargeError("QUOTA_EXCEEDED", text, {
+      advice: "raise `bytesMax`, mirror a longer prefix, or use a cache",
+    });
   }
 
   #isAlive(entry: Entry): boolean {

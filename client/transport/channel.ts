@@ -366,7 +366,10 @@ export function statusError(
       return null;
     case "3": // INVALID_ARGUMENT
     case "12": // UNIMPLEMENTED
-      return new DkvError("MALFORMED", `${address}: ${message}`);
+      return new DkvError("MALFORMED", `${address}: ${message}`, {
+        advice:
+          "check that this address has a dkv node of the same version as the client",
+      });
     case "4": // DEADLINE_EXCEEDED
       return noResponse(address);
     case undefined:

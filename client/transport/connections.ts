@@ -327,5 +327,8 @@ function checkTls(address: string, read: () => TlsOptions): void {
 
 /** The error of every operation of a closed client. */
 export function closedError(): DkvError {
-  return new DkvError("CANCELLED", "The client is closed");
+  return new DkvError("CANCELLED", "The client is closed", {
+    advice:
+      "await all calls before `close`, or before the scope of `await using` ends",
+  });
 }
