@@ -58,13 +58,19 @@ export interface IndexDeclarations {
  * The type of the option `indexes`: the declarations if `Output` has their paths, and otherwise
  * what they should be. With an intersection of both, the compiler's error would only say "never".
  */
-export type CheckedIndexes<Output, Declared> = [Declared] extends
-  [ValidIndexes<Output, Declared>] ? Declared
+export type CheckedIndexes<Output, Declared> = [keyof Declared] extends [never]
+  ? Record<
+    string,
+    "With indexes, pass a schema or unchecked<Type>() instead of a type argument"
+  >
+  : [Declared] extends [ValidIndexes<Output, Declared>] ? Declared
   : NoInfer<ValidIndexes<Output, Declared>>;
 
 /** What each of the declarations must be assignable to. */
 export type ValidIndexes<Output, Declared> = {
-  readonly [Name in keyof Declared]: CheckedIndex<Output, Name, Declared[Name]>;
+  readonly [Name in keyof Declared]: [keyof Declared[Name]] extends
+    [keyof IndexOptions] ? CheckedIndex<Output, Name, Declared[Name]>
+    : "The options of an index are fields, unique, ignoreCase and where";
 };
 
 /**

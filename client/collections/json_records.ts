@@ -130,6 +130,14 @@ export interface UniqueIndex<
   ): Promise<CollectionRecord<Output> | null>;
 }
 
+/**
+ * The type of the index `Name`. If `unique` is only known at run time, the index has `get`, too.
+ */
+export type IndexNamed<Output, Declared, Name extends keyof Declared, Read> =
+  true extends Declared[Name]["unique" & keyof Declared[Name]]
+    ? UniqueIndex<Output, IndexValues<Output, Declared, Name>, Read>
+    : CollectionIndex<Output, IndexValues<Output, Declared, Name>, Read>;
+
 /** The key of a property that exists only as a type. */
 declare const DECLARED: unique symbol;
 
@@ -190,8 +198,8 @@ export class CollectionReader<
   Read extends GetOptions = GetOptions,
 > {
   /**
-   * The declarations, for `by`. If its signature used `Declared` itself, a collection with indexes
-   * wouldn't be assignable to a `Collection<Input, Output>`.
+   * Makes a collection assignable to the type of a collection with fewer indexes. For the same
+   * reason, `by` has `Declared` only as a default, which the compiler doesn't compare.
    */
   declare readonly [DECLARED]: Declared;
   readonly #source: Source;
@@ -271,12 +279,9 @@ export class CollectionReader<
    *
    * @throws {TypeError} if the collection declares no index with this name.
    */
-  by<Indexes, Name extends keyof Indexes & string>(
-    this: { readonly [DECLARED]: Indexes },
+  by<Name extends keyof Indexes & string, Indexes = Declared>(
     name: Name,
-  ): Indexes[Name] extends { readonly unique: true }
-    ? UniqueIndex<Output, IndexValues<Output, Indexes, Name>, Read>
-    : CollectionIndex<Output, IndexValues<Output, Indexes, Name>, Read>;
+  ): IndexNamed<Output, Indexes, Name, Read>;
   by(name: string): UncheckedIndex<Output> {
     const index = this.#definition.indexes.named(name);
     const source = this.#source.indexes;
