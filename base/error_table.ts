@@ -332,7 +332,7 @@ export const ERROR_TABLE = {
     grpc: 14,
     http: 503,
     advice:
-      "check the addresses, and that the nodes are running; `npx dkv cluster` starts a local cluster",
+      "check the addresses, and that the nodes are running; `dkv cluster` starts a local cluster",
   },
   /** Too many operations are in flight, or there are too many leases or watches. */
   OVERLOADED: {

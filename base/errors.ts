@@ -153,7 +153,7 @@ function showAdviceInStack(error: DkvError): void {
   Error.captureStackTrace(origin, error.constructor);
   let stack: string | undefined;
   const format = () =>
-    `${error} (${error.code})\nAdvice: ${error.advice}` +
+    `${error}\n${error.code}: ${error.advice}` +
     origin.stack.replace(/^.*/, "");
   Object.defineProperty(error, "stack", {
     get: () => stack ??= format(),

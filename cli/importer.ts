@@ -22,6 +22,7 @@ import { allWrites } from "../base/outcome.ts";
 import { writeAccepted, writeRefused } from "../base/refused_writes.ts";
 import { counted } from "../base/text.ts";
 import type { Client } from "../client/client.ts";
+import { LowLevel } from "../client/low_level.ts";
 import { leaseOfDeadline } from "../proto/formats/deadline.ts";
 import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
 import { CommandError, UsageError } from "./exit.ts";
@@ -458,7 +459,7 @@ export class BatchWriter implements AsyncDisposable {
     const { key, value, lease } = puts[0]!;
     if (puts.length === 1) await this.#client.put(key, value, { lease });
     else {
-      await this.#client.transact({
+      await new LowLevel(this.#client).transact({
         then: puts.map(({ line: _, ...put }) => put),
       });
     }

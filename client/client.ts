@@ -22,7 +22,6 @@
 import { DkvError } from "../base/errors.ts";
 import type { ClientMethod } from "../base/protobuf.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
-import type * as api from "../proto/generated/kvstore_client.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
 import {
   CONNECT_OPTIONS,

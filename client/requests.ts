@@ -260,7 +260,7 @@ export class Requests {
     let left = query.limit ?? Infinity;
     for (let rest = query; left > 0; expected = Infinity) {
       const limit = toInteger(Math.max(1, Math.min(left, expected)));
-      const page = await (query.stale
+      const page = await (query.allowStale
         ? this.#queryCurrentNode({ ...rest, limit })
         : this.query({ ...rest, limit }));
       yield page;

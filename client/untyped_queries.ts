@@ -4,7 +4,6 @@
  * @module
  */
 
-import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,

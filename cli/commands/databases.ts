@@ -8,6 +8,7 @@ import { format } from "@std/fmt/bytes";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { counted } from "../../base/text.ts";
+import { Admin } from "../../client/admin.ts";
 import type {
   Client,
   DatabaseInfo,
@@ -81,7 +82,7 @@ const ACTIONS: Actions<Action> = {
       shard: name,
       timeoutMs: TIMEOUT_MS,
     });
-    await client.clear();
+    await new Admin(client).clear();
   },
   "del NAME --yes": ({ databases }, name, { flags }) => {
     if (flags.yes) return databases.delete(name);

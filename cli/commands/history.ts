@@ -7,8 +7,10 @@
 import { hasCode } from "../../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { counted, formatTime, printable, shortened } from "../../base/text.ts";
+import { Admin } from "../../client/admin.ts";
 import type { Client } from "../../client/client.ts";
 import { rangeOf, type Target, toRange } from "../../client/keys.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { bytesField, Entry } from "../../client/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import {
@@ -364,8 +366,8 @@ export const compact = command({
  */
 async function compactAll(client: Client): Promise<number> {
   // Get the current revision from a transaction. The status of a node could be behind.
-  const { revision } = await client.transact({});
-  await client.compact(revision).catch((error) => {
+  const { revision } = await new LowLevel(client).transact({});
+  await new Admin(client).compact(revision).catch((error) => {
     // REVISION_COMPACTED isn't an error here. It means that nothing has changed since the last
     // compaction.
     if (!hasCode(error, "REVISION_COMPACTED")) throw error;

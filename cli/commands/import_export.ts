@@ -10,6 +10,7 @@ import { replaceFile } from "../../base/files.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
 import { toRange } from "../../client/keys.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import {
   KEY_VALUE_METHODS,
   type Range,
@@ -81,7 +82,10 @@ export const exporting = command({
       if (allowStale) return status;
       // Take the revision from an empty transaction. The node that has sent the status may be
       // behind, or have no replica.
-      return { ...status, revision: (await shard.transact({})).revision };
+      return {
+        ...status,
+        revision: (await new LowLevel(shard).transact({})).revision,
+      };
     }, { client, ...PATIENT });
     const current = Math.max(...stores.map(({ revision }) => revision));
     const count = stores.reduce((sum, { keys }) => sum + keys, 0);
@@ -266,7 +270,7 @@ async function continueAfter(
   const selection = { client, ...PATIENT };
   const revisions = await mapShards(
     cli,
-    async (shard) => (await shard.transact({})).revision,
+    async (shard) => (await new LowLevel(shard).transact({})).revision,
     selection,
   );
   // An interrupted attempt of this import may have raised some of the shards.

@@ -18,6 +18,7 @@ import {
 } from "../../client/index_query.ts";
 import type { IndexInfo } from "../../client/indexes.ts";
 import { type Key, keyOf, nameOf } from "../../client/keys.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { bytesField } from "../../client/result.ts";
 import { encodeExtendedJson } from "../../proto/formats/extended_json.ts";
 import {
@@ -298,11 +299,11 @@ async function query(cli: Cli, name: string) {
   }
   await using client = await connect(cli);
   if (cli.flags.count) {
-    const count = await client.indexes.count(definition, filter);
+    const count = await new LowLevel(client).indexes.count(definition, filter);
     return await cli.print({ count }, String(count));
   }
   const options = { ...filter, reverse, limit };
-  const entries = client.indexes.query(definition, options);
+  const entries = new LowLevel(client).indexes.query(definition, options);
   const keysOnly = cli.flags["keys-only"];
   const count = await printEntries(cli, { entries, keysOnly });
   return count > 0 ? EXIT.done : EXIT.notFound;
@@ -319,7 +320,10 @@ async function del(cli: Cli, name: string) {
   const definition = indexOf(cli, name);
   const filter = filterOf(cli);
   await using client = await connect(cli);
-  const { deleted } = await client.indexes.delete(definition, filter);
+  const { deleted } = await new LowLevel(client).indexes.delete(
+    definition,
+    filter,
+  );
   await cli.print({ deleted }, `${counted(deleted, "record")} deleted`);
   return deleted > 0 ? EXIT.done : EXIT.notFound;
 }

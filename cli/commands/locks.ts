@@ -7,6 +7,7 @@
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { printable } from "../../base/text.ts";
 import type { Client, Entry, Keyspace, Lock } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { holderName } from "../../client/transport/runtime.ts";
 import { bytesField } from "../../client/result.ts";
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
@@ -101,7 +102,9 @@ function leasesOf(client: Client, { flags }: LeaseInvocation): Keyspace {
 async function grant(cli: LeaseInvocation, time: string): Promise<void> {
   const requested = { ttlMs: parseDurationMs(time, "lease grant") };
   await using client = await connect(cli);
-  const { lease, ttlMs } = await leasesOf(client, cli).grant(requested);
+  const { lease, ttlMs } = await new LowLevel(leasesOf(client, cli)).grant(
+    requested,
+  );
   // Prints only the id, for scripts: id=$(dkv lease grant 60s).
   await cli.print({ lease: `${lease}`, ttlMs }, `${lease}`);
 }
@@ -109,7 +112,7 @@ async function grant(cli: LeaseInvocation, time: string): Promise<void> {
 async function revoke(cli: LeaseInvocation, id: string): Promise<void> {
   const lease = parseLeaseId(id, "lease revoke");
   await using client = await connect(cli);
-  await leasesOf(client, cli).revoke(lease);
+  await new LowLevel(leasesOf(client, cli)).revoke(lease);
   await cli.print({ lease: `${lease}` }, `lease ${lease} revoked`);
 }
 
@@ -119,7 +122,10 @@ async function keepAlive(cli: LeaseInvocation, id: string): Promise<void> {
   await using client = await connect(cli, { stop });
   const signal = stop.abortSignal;
   do {
-    const { ttlMs } = await leasesOf(client, cli).keepAlive(lease, { signal })
+    const { ttlMs } = await new LowLevel(leasesOf(client, cli)).keepAlive(
+      lease,
+      { signal },
+    )
       .catch((error) => {
         // After Ctrl-C, it makes no difference whether the last renewal was applied.
         throw signal.aborted ? signal.reason : error;
@@ -135,7 +141,9 @@ async function timeToLive(cli: LeaseInvocation, id: string): Promise<void> {
   const lease = parseLeaseId(id, "lease ttl");
   const withKeys = cli.flags.keys;
   await using client = await connect(cli);
-  const status = await leasesOf(client, cli).timeToLive(lease, { withKeys });
+  const status = await new LowLevel(leasesOf(client, cli)).timeToLive(lease, {
+    withKeys,
+  });
   const { ttlMs: grantedTtlMs, remainingMs } = status;
   const keys = withKeys
     ? status.keys.map((key) => bytesField("key", key))

@@ -7,6 +7,7 @@
 import { format } from "@std/fmt/bytes";
 import { DkvError } from "../../base/errors.ts";
 import { formatTime } from "../../base/text.ts";
+import { Admin } from "../../client/admin.ts";
 import type { NodeStatus } from "../../client/client.ts";
 import {
   hasReason,
@@ -349,7 +350,7 @@ export const transferLeader = command({
     if (nodeId === "") throw new UsageError("NODE is empty");
     await using client = await connect(cli);
     if (nodeId !== undefined) checkCanLead(nodeId, await client.status());
-    const leader = await client.transferLeadership(nodeId);
+    const leader = await new Admin(client).transferLeadership(nodeId);
     await cli.print({ leader }, `${leader} is the leader`);
   },
 });

@@ -17,6 +17,7 @@
 
 import { LIMITS } from "../../base/limits.ts";
 import type { Compare } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import type { Operation, Relation } from "../../client/operation.ts";
 import {
   fits,
@@ -104,11 +105,12 @@ export const txn = command({
   async run(cli) {
     const clauses = await clausesOf(cli);
     await using client = await connect(cli);
-    const { succeeded, revision, results } = await client.transact({
-      compares: clauses.if,
-      then: clauses.then.map(({ operation }) => operation),
-      else: clauses.else.map(({ operation }) => operation),
-    });
+    const { succeeded, revision, results } = await new LowLevel(client)
+      .transact({
+        compares: clauses.if,
+        then: clauses.then.map(({ operation }) => operation),
+        else: clauses.else.map(({ operation }) => operation),
+      });
     const steps = succeeded ? clauses.then : clauses.else;
     const reports = results.flatMap((result, at) =>
       steps[at]?.definition.report(result) ?? []

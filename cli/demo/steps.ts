@@ -5,6 +5,7 @@
  * @module
  */
 
+import { LowLevel } from "../../client/low_level.ts";
 import { bold, green, red, yellow } from "../terminal.ts";
 import type { Watch } from "../../client/client.ts";
 import type { DemoCluster, DemoNode } from "./cluster.ts";
@@ -106,7 +107,9 @@ export async function compete(cluster: DemoCluster): Promise<MadeChange> {
     "if seat/12A does not exist, put my name; otherwise, read whose it is\n",
   );
   const book = async (name: string, { id, client }: DemoNode) => {
-    const { succeeded, revision, results: [result] } = await client.transact({
+    const { succeeded, revision, results: [result] } = await new LowLevel(
+      client,
+    ).transact({
       compares: [{ key, version: 0 }],
       then: [{ type: "put", key, value: name }],
       else: [{ type: "get", key }],

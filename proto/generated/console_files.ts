@@ -71,7 +71,6 @@ import client_list_ts from "../../client/list.ts" with { type: "text" };
 import client_operation_ts from "../../client/operation.ts" with { type: "text" };
 import client_owner_ts from "../../client/owner.ts" with { type: "text" };
 import client_prefix_ts from "../../client/prefix.ts" with { type: "text" };
-import client_query_delete_ts from "../../client/query_delete.ts" with { type: "text" };
 import client_queue_limits_ts from "../../client/queue_limits.ts" with { type: "text" };
 import client_queue_message_ts from "../../client/queue_message.ts" with { type: "text" };
 import client_requests_ts from "../../client/requests.ts" with { type: "text" };
@@ -202,7 +201,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/operation.ts": client_operation_ts,
   "client/owner.ts": client_owner_ts,
   "client/prefix.ts": client_prefix_ts,
-  "client/query_delete.ts": client_query_delete_ts,
   "client/queue_limits.ts": client_queue_limits_ts,
   "client/queue_message.ts": client_queue_message_ts,
   "client/requests.ts": client_requests_ts,

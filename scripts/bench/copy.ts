@@ -7,6 +7,7 @@
 
 import { delay } from "../../base/timer.ts";
 import { closedLoop } from "../../cli/load.ts";
+import { Admin } from "../../client/admin.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
 import type { Proxy } from "../../tests/harness/proxy.ts";
@@ -119,7 +120,9 @@ async function disturb(
     }
     if (ms >= (transfers + 1) * transferMs) {
       transfers++;
-      await kv.transferLeadership(SENDERS.find((id) => id !== leader));
+      await new Admin(kv).transferLeadership(
+        SENDERS.find((id) => id !== leader),
+      );
     }
   }
   throw new Error(`No copy arrived within ${msMax} ms\n${cluster.output()}`);

@@ -26,7 +26,7 @@ clusterTest(
 
 async function reads(dkv: CommandLine): Promise<void> {
   await dkv.prints("put user/1 ann", /^revision \d+, version 1\n$/);
-  const [{ revision, version }] = await dkv.collection("put user/2 5");
+  const [{ revision, version }] = await dkv.json("put user/2 5");
   assertEquals(version, 1);
   await dkv.prints("put user/3 -- -");
   // A pipe receives the value without a newline.
@@ -48,7 +48,7 @@ async function bytes(dkv: CommandLine, cluster: TestCluster): Promise<void> {
   await dkv.with({ input, inProcess: false }).prints("put raw -");
   const env = endpoints(cluster);
   assertEquals((await runRaw(["get", "raw"], { env })).out, input);
-  const [{ value, valueBase64 }] = await dkv.collection("get raw");
+  const [{ value, valueBase64 }] = await dkv.json("get raw");
   assertEquals(valueBase64, btoa(String.fromCharCode(...input)));
   assertEquals(value, undefined);
   await dkv.prints(`put file --file '${ROOT}LICENSE'`);
@@ -57,7 +57,7 @@ async function bytes(dkv: CommandLine, cluster: TestCluster): Promise<void> {
 }
 
 async function changes(dkv: CommandLine): Promise<void> {
-  assertEquals((await dkv.collection("incr visits 41"))[0].value, "41");
+  assertEquals((await dkv.json("incr visits 41"))[0].value, "41");
   await dkv.prints("incr visits", "42\n");
   await dkv.exits("incr user/3", 4, /VALUE_INVALID/);
   await dkv.prints("del user/1", /^1 key deleted/);
@@ -73,11 +73,11 @@ async function changes(dkv: CommandLine): Promise<void> {
   const watch = "watch --revision 1 --limit 3";
   const all = await dkv.prints(watch, /^(\d+\tput\t.*\n){3}$/);
   await dkv.prints(`${watch} --prefix ''`, all);
-  assertEquals((await dkv.collection("del --prefix user/"))[0].deleted, 2);
+  assertEquals((await dkv.json("del --prefix user/"))[0].deleted, 2);
 }
 
 async function transactions(dkv: CommandLine): Promise<void> {
-  const watching = dkv.collection(
+  const watching = dkv.json(
     "watch --prefix seat/ --revision 1 --limit 2",
   );
   const book =
@@ -93,7 +93,7 @@ async function transactions(dkv: CommandLine): Promise<void> {
 
     then add seats/free 1
     then list seats/`;
-  const [{ succeeded, results }] = await dkv.with({ input }).collection(
+  const [{ succeeded, results }] = await dkv.with({ input }).json(
     "txn -",
   );
   const [del, add, list] = results;
@@ -166,7 +166,7 @@ async function databases(dkv: CommandLine): Promise<void> {
   assertMatch(all, /^default +1 +all +\d+ +0$/m);
   assertMatch(all, /^orders +1 +node1 +1 +\d+ % .*B +0 +2 kiB, 5 keys$/m);
   assertMatch(all, /^node1 is draining: .* left: 4, none of them moving yet$/m);
-  assertEquals((await dkv.collection("database list"))[0].databases.length, 3);
+  assertEquals((await dkv.json("database list"))[0].databases.length, 3);
   await dkv.prints("user list", await dkv.prints("user"));
   await dkv.prints("member drain node1 --undo");
   await dkv.exits("database del orders", 2, /messages of the database orders/);

@@ -122,7 +122,7 @@ test("help and version", async () => {
   await dkv.prints("help --all", /transfer-leader +make[^]*Exit codes/);
   const get = await dkv.prints("get --help", /Examples:\n +dkv get greeting\n/);
   await dkv.prints("help get", get);
-  const [{ version, deno }] = await dkv.collection("version");
+  const [{ version, deno }] = await dkv.json("version");
   assertMatch(version, /^\d+\.\d+\.\d+$/);
   // `deno task dkv -- --version` passes on the two dashes.
   for (const line of ["version", "--version", "-- --version"]) {

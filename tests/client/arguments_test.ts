@@ -1,8 +1,10 @@
 /** Invalid arguments from plain JavaScript fail with a `TypeError` that names the argument. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import { Admin } from "../../client/admin.ts";
 import { CALL_OPTIONS, checkOptions } from "../../client/arguments.ts";
 import { Client, Keyspace } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { Connections } from "../../client/transport/connections.ts";
 import { Endpoints } from "../../client/transport/endpoints.ts";
 import { KeyReader } from "../../client/key_reader.ts";
@@ -105,18 +107,27 @@ const WRONG: readonly (readonly [string, Call])[] = [
   ["limit", (kv) => kv.min("k", 1.5)],
   ["value", (kv) => kv.append("k", 1 as never)],
   ["keys", (kv) => kv.getMany("k" as never)],
-  ["operations", (kv) => kv.batch({} as never)],
-  ["value", (kv) => kv.batch([{ type: "put", key: "k" } as never])],
-  ["type", (kv) => kv.batch([{ type: "set", key: "k" } as never])],
-  ["then", (kv) => kv.transact({ then: {} as never })],
-  ["key", (kv) => kv.transact({ then: [{ type: "get" } as never] })],
+  ["operations", (kv) => new LowLevel(kv).batch({} as never)],
+  [
+    "value",
+    (kv) => new LowLevel(kv).batch([{ type: "put", key: "k" } as never]),
+  ],
+  [
+    "type",
+    (kv) => new LowLevel(kv).batch([{ type: "set", key: "k" } as never]),
+  ],
+  ["then", (kv) => new LowLevel(kv).transact({ then: {} as never })],
+  [
+    "key",
+    (kv) => new LowLevel(kv).transact({ then: [{ type: "get" } as never] }),
+  ],
   ["relation", (kv) => {
     const compare = { key: "k", relation: "=", version: 1 };
-    return kv.transact({ compares: [compare as never] });
+    return new LowLevel(kv).transact({ compares: [compare as never] });
   }],
   ["operand", (kv) => {
     const modify = { type: "modify", key: "k", function: "add", operand: "1" };
-    return kv.transact({ then: [modify as never] });
+    return new LowLevel(kv).transact({ then: [modify as never] });
   }],
   ["value", (kv) => kv.atomic().put("k", 42 as never)],
   ["lese", (kv) => kv.atomic().put("k", "v", { lese: 1n } as never)],
@@ -135,16 +146,24 @@ const WRONG: readonly (readonly [string, Call])[] = [
   ["timeout", (kv) => kv.election("e").leader({ timeout: 5 } as never)],
   ["timeout", (kv) => kv.election("e").observe({ timeout: 5 } as never).next()],
   ["ttlMs", (kv) => kv.lease({ ttlMs: "5s" as never })],
-  ["lease", (kv) => kv.revoke(5 as never)],
-  ["revision", (kv) => kv.compact("5" as never)],
-  ["nodeId", (kv) => kv.transferLeadership(5 as never)],
+  ["lease", (kv) => new LowLevel(kv).revoke(5 as never)],
+  ["revision", (kv) => new Admin(kv).compact("5" as never)],
+  ["nodeId", (kv) => new Admin(kv).transferLeadership(5 as never)],
   ["prefix", (kv) => kv.indexes.create({ name: "n" } as never)],
   ["uniq", (kv) => kv.indexes.create({ ...INDEX, uniq: true } as never)],
   ["field", (kv) => kv.indexes.drop({ ...INDEX, fields: [5 as never] })],
   ["timeout", (kv) => kv.indexes.list({ timeout: 5 } as never)],
-  ["equals", (kv) => kv.indexes.query(INDEX, { equals: "a" as never }).next()],
-  ["strat", (kv) => kv.indexes.count(INDEX, { range: { strat: 1 } as never })],
-  ["limit", (kv) => kv.indexes.page(INDEX, { limit: 0 })],
+  [
+    "equals",
+    (kv) =>
+      new LowLevel(kv).indexes.query(INDEX, { equals: "a" as never }).next(),
+  ],
+  [
+    "strat",
+    (kv) =>
+      new LowLevel(kv).indexes.count(INDEX, { range: { strat: 1 } as never }),
+  ],
+  ["limit", (kv) => new LowLevel(kv).indexes.page(INDEX, { limit: 0 })],
   ["name", (kv) => kv.databases.create(5 as never)],
   ["shards", (kv) => kv.databases.create("a", { shards: 0 })],
   ["byte", (kv) => kv.databases.setQuota("a", { byte: 5 } as never)],
@@ -186,7 +205,10 @@ Deno.test("arguments: operands and lease ids that don't fit in 64 bits are refus
         { type: "put", key: "a", value: "", lease: 2n ** 63n },
       ] as const
     ) {
-      await assertRejects(() => kv.transact({ then: [operation] }), RangeError);
+      await assertRejects(
+        () => new LowLevel(kv).transact({ then: [operation] }),
+        RangeError,
+      );
     }
   }));
 

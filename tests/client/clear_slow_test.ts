@@ -1,6 +1,8 @@
 /** `Client.clear` and `Queue.clear`, in every kind of database. */
 
 import { assert, assertEquals } from "@std/assert";
+import { Admin } from "../../client/admin.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import {
   type Client,
   connect,
@@ -32,7 +34,9 @@ async function fill(queue: Queue): Promise<void> {
   for (const id of ["kept", "dead"]) await queue.enqueue("", { id });
   await finished(ids.length + 2);
   await listener.stop();
-  await Promise.all(ids.map(() => queue.enqueue("", { key: "blocks" })));
+  await Promise.all(
+    ids.map(() => queue.enqueue("", { orderingKey: "blocks" })),
+  );
   await queue.enqueue("", { delayMs: HOUR_MS });
   await queue.schedule("hourly", "", { everyMs: HOUR_MS });
   await queue.pause();
@@ -45,9 +49,9 @@ async function isEmpty(kv: Client): Promise<boolean> {
 }
 
 async function leavesNoState(kv: Client): Promise<void> {
-  await kv.clear();
+  await new Admin(kv).clear();
   await kv.queue("only settings").pause();
-  await kv.clear();
+  await new Admin(kv).clear();
   assert(await isEmpty(kv));
 
   const ann = kv.prefix("ann/");
@@ -61,9 +65,9 @@ async function leavesNoState(kv: Client): Promise<void> {
   await using lease = await ann.lease({ ttlMs: HOUR_MS });
   await using lock = await kv.lock("jobs/nightly");
 
-  await kv.clear();
+  await new Admin(kv).clear();
   assert(await isEmpty(kv));
-  await rejectsWith("LEASE_NOT_FOUND", ann.keepAlive(lease.id));
+  await rejectsWith("LEASE_NOT_FOUND", new LowLevel(ann).keepAlive(lease.id));
   const guarded = kv.atomic().guard(lock.guard).put("jobs/report", "");
   assertEquals((await guarded.commit()).ok, false);
   await using again = await kv.tryLock("jobs/nightly");
@@ -89,7 +93,7 @@ async function keepsCachesAndListeners(kv: Client): Promise<void> {
   await eventually("the job runs", () => seen.length === 1);
   await queue.enqueue("successor", { id: "a", rerun: true });
 
-  await kv.clear().finally(cleared.resolve);
+  await new Admin(kv).clear().finally(cleared.resolve);
   assertEquals(await cache.get("pear"), null);
   const { running, blocked, ready, listeners } = await queue.status();
   assertEquals([running, blocked, ready, listeners], [0, 0, 0, 1]);
@@ -121,7 +125,7 @@ clusterTest(
     await using kv = await connect(cluster.addresses, { timeoutMs: 60_000 });
     await kv.put("ann/key", "");
     await kv.prefix("ann/").queue("mail").enqueue("");
-    await kv.grant({ ttlMs: HOUR_MS });
+    await new LowLevel(kv).grant({ ttlMs: HOUR_MS });
     const admin = new Users(kv);
     await admin.addRole("app");
     await admin.grantPermission("app", "read", { prefix: "" });
@@ -130,13 +134,13 @@ clusterTest(
     await admin.grantRole("app", "app");
     await admin.enableAuth();
     await using app = await logIn("app");
-    await rejectsWith("PERMISSION_DENIED", app.clear());
+    await rejectsWith("PERMISSION_DENIED", new Admin(app).clear());
     assertEquals(await app.count({ prefix: "" }), 1);
     assertEquals((await app.prefix("ann/").queue("mail").status()).ready, 1);
 
     await using root = await logIn("root");
     await new Users(root).grantPermission("app", "readWrite", { prefix: "" });
-    await app.clear();
+    await new Admin(app).clear();
     assert(await isEmpty(root));
   },
 );

@@ -18,6 +18,7 @@ import {
   DkvError,
   OutcomeUnknownError,
 } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { EtcdClient } from "../service/etcd/client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
@@ -110,8 +111,8 @@ clientSteps("client", {
       assertEquals(entry?.text(), "in orders");
       break;
     }
-    const { lease } = await orders.grant({ ttlMs: 60_000 });
-    await rejectsWith("LEASE_NOT_FOUND", kv.keepAlive(lease));
+    const { lease } = await new LowLevel(orders).grant({ ttlMs: 60_000 });
+    await rejectsWith("LEASE_NOT_FOUND", new LowLevel(kv).keepAlive(lease));
     const lock = await orders.lock("jobs");
     assertEquals(await kv.election("jobs").leader(), null);
     await lock.release();

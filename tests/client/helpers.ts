@@ -13,6 +13,7 @@ import {
   type Keyspace,
   type ListOptions,
 } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import {
   eventually,
@@ -126,7 +127,7 @@ export async function countCandidates(
 export async function untilRenewed(kv: Keyspace, lease: bigint): Promise<void> {
   let lastMs = Infinity;
   await eventually("a renewal", async () => {
-    const { remainingMs } = await kv.timeToLive(lease);
+    const { remainingMs } = await new LowLevel(kv).timeToLive(lease);
     return lastMs < (lastMs = remainingMs);
   });
 }

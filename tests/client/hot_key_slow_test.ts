@@ -6,6 +6,7 @@ import { z } from "zod";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { type Client, connect } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { eventually } from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";
 import { clientSteps, create, inEachKind, rejectsWith } from "./helpers.ts";
@@ -28,7 +29,7 @@ clientSteps("hot key", {
         kv.put("k", `${at}`),
         kv.get("k"),
         kv.get("k"),
-        kv.transact({ compares: [{ key: "k", value: `${at}` }] }),
+        new LowLevel(kv).transact({ compares: [{ key: "k", value: `${at}` }] }),
       ])));
     assertEquals(
       seen.map(([, a, b, c]) => [a?.text(), b?.text(), c.succeeded]),
@@ -43,7 +44,7 @@ clientSteps("hot key", {
       Promise.all([
         kv.put("a", `${at}`),
         kv.put("b", `${at}`),
-        kv.transact({
+        new LowLevel(kv).transact({
           compares: ["a", "b"].map((key) => ({ key, value: `${at}` })),
         }),
       ])));

@@ -2,6 +2,7 @@
 
 import { assertEquals, assertRejects } from "@std/assert";
 import { type Client, connect, type Entry, json } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { clientSteps, inEachKind, rejectsWith } from "./helpers.ts";
 
 function keysOf(
@@ -61,7 +62,7 @@ clientSteps("indexes", {
         await keysOf(rest.entries),
         rest.cursor,
       ], [["o/0", "o/3"], ["o/2"], null]);
-      const { results: [result] } = await shop.transact({
+      const { results: [result] } = await new LowLevel(shop).transact({
         then: [{ type: "query", index: named, equals: ["bob"] }],
       });
       assertEquals(result?.type === "query" && await keysOf(result.entries), [
@@ -89,13 +90,16 @@ clientSteps("indexes", {
     ) {
       await kv.put("o/2099", json(records.at(-1)));
       const found = [];
-      for await (const entry of client.indexes.query(index, { allowStale })) {
+      for await (
+        const entry of new LowLevel(client).indexes.query(index, { allowStale })
+      ) {
         if (found.push(entry.json()) === 1) await kv.delete("o/2099");
       }
       assertEquals(found, records);
     }
     assertEquals(
-      (await keysOf(kv.indexes.query(index, { limit: 1500 }))).length,
+      (await keysOf(new LowLevel(kv).indexes.query(index, { limit: 1500 })))
+        .length,
       1500,
     );
     await kv.indexes.drop(index);
@@ -110,10 +114,10 @@ clientSteps("indexes", {
     });
     const slowPut = slow.put("b", { n: 1 });
     await kv.put("o/a", json({ n: 1 }));
-    assertEquals(await kv.indexes.count(index), 1);
+    assertEquals(await new LowLevel(kv).indexes.count(index), 1);
     resolve();
     await slowPut;
-    assertEquals(await kv.indexes.count(index), 2);
+    assertEquals(await new LowLevel(kv).indexes.count(index), 2);
     await kv.indexes.drop(index);
   },
 
@@ -121,21 +125,27 @@ clientSteps("indexes", {
     await putAll(kv, [{ n: 1 }, { n: 1 }]);
     const index = { prefix: "o/", name: "n", fields: ["n"], unique: true };
     await rejectsWith("UNIQUE_VIOLATION", kv.indexes.create(index));
-    await rejectsWith("UNIQUE_VIOLATION", kv.indexes.count(index));
+    await rejectsWith(
+      "UNIQUE_VIOLATION",
+      new LowLevel(kv).indexes.count(index),
+    );
     assertEquals((await kv.indexes.list())[0]?.error?.index, "n");
     await kv.delete("o/1");
     await kv.indexes.create(index);
     await rejectsWith(
       "INDEX_INVALID",
-      kv.indexes.count(index, { equals: [1, 2] }),
+      new LowLevel(kv).indexes.count(index, { equals: [1, 2] }),
     );
     await rejectsWith(
       "RANGE_INVERTED",
-      kv.indexes.count(index, { range: { start: 2, end: 1 } }),
+      new LowLevel(kv).indexes.count(index, { range: { start: 2, end: 1 } }),
     );
-    await rejectsWith("MALFORMED", kv.indexes.page(index, { cursor: "?" }));
+    await rejectsWith(
+      "MALFORMED",
+      new LowLevel(kv).indexes.page(index, { cursor: "?" }),
+    );
     await assertRejects(
-      () => kv.indexes.count(index, { equals: [NaN] }),
+      () => new LowLevel(kv).indexes.count(index, { equals: [NaN] }),
       TypeError,
     );
     await kv.indexes.drop(index);

@@ -9,8 +9,9 @@ import {
 } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { Admin } from "../../client/admin.ts";
 import { type Client, connect, type PageOptions } from "../../client/client.ts";
-import { BatchError } from "../../client/low_level.ts";
+import { BatchError, LowLevel } from "../../client/low_level.ts";
 import { eventually } from "../harness/cluster.ts";
 import { clientSteps, inEachKind, keysOf, rejectsWith } from "./helpers.ts";
 
@@ -61,8 +62,8 @@ const CALLS = {
   all: async (kv: Client) => void await Promise.all([kv.put("", "")]),
   atomic: async (kv: Client) => void await kv.atomic().put("", "").commit(),
   prefix: async (kv: Client) => void await kv.prefix("a").put("", ""),
-  revoke: async (kv: Client) => void await kv.revoke(5n),
-  compact: async (kv: Client) => void await kv.compact(999_999),
+  revoke: async (kv: Client) => void await new LowLevel(kv).revoke(5n),
+  compact: async (kv: Client) => void await new Admin(kv).compact(999_999),
   count: async (kv: Client) => void await kv.count(FUTURE),
   list: async (kv: Client) => {
     for await (const _ of kv.list(FUTURE));
@@ -166,7 +167,7 @@ clientSteps("keyspace", {
 
   "transactions, leases, compaction, status": async (kv, cluster) => {
     const seat = (name: string) =>
-      kv.transact({
+      new LowLevel(kv).transact({
         compares: [{ key: "seat", version: 0 }],
         then: [{ type: "put", key: "seat", value: name }],
         else: [{ type: "get", key: "seat" }],
@@ -176,29 +177,29 @@ clientSteps("keyspace", {
     const [taken] = bob.results;
     assert(taken?.type === "get");
     assertEquals(taken.entry?.text(), "ann");
-    const { lease } = await kv.grant({ ttlMs: 60_000 });
+    const { lease } = await new LowLevel(kv).grant({ ttlMs: 60_000 });
     await kv.put("leased", "x", { lease });
     assertEquals((await kv.get("leased"))?.lease, lease);
-    assertEquals((await kv.keepAlive(lease)).ttlMs, 60_000);
-    const left = await kv.timeToLive(lease, { withKeys: true });
+    assertEquals((await new LowLevel(kv).keepAlive(lease)).ttlMs, 60_000);
+    const left = await new LowLevel(kv).timeToLive(lease, { withKeys: true });
     assertEquals(left.ttlMs, 60_000);
     assertGreaterOrEqual(left.remainingMs, 50_000);
     assertEquals(left.keys.map((key) => new TextDecoder().decode(key)), [
       "leased",
     ]);
-    await kv.revoke(lease);
+    await new LowLevel(kv).revoke(lease);
     assertEquals(await kv.get("leased"), null);
-    await rejectsWith("LEASE_NOT_FOUND", kv.keepAlive(lease));
-    await rejectsWith("LEASE_NOT_FOUND", kv.timeToLive(lease));
-    await rejectsWith("LEASE_NOT_FOUND", kv.revoke(lease));
+    await rejectsWith("LEASE_NOT_FOUND", new LowLevel(kv).keepAlive(lease));
+    await rejectsWith("LEASE_NOT_FOUND", new LowLevel(kv).timeToLive(lease));
+    await rejectsWith("LEASE_NOT_FOUND", new LowLevel(kv).revoke(lease));
     const exact = 2n ** 63n - 2n;
-    await kv.grant({ ttlMs: 60_000, lease: exact });
-    const again = kv.grant({ ttlMs: 60_000, lease: exact });
+    await new LowLevel(kv).grant({ ttlMs: 60_000, lease: exact });
+    const again = new LowLevel(kv).grant({ ttlMs: 60_000, lease: exact });
     await rejectsWith("LEASE_EXISTS", again);
 
     const { revision } = await kv.put("a", "1");
     await kv.put("a", "2");
-    await kv.compact(revision + 1);
+    await new Admin(kv).compact(revision + 1);
     await rejectsWith("REVISION_COMPACTED", kv.get("a", { revision }));
     const late = kv.watch({ key: "a", from: 1 });
     await rejectsWith("REVISION_COMPACTED", late.next());
@@ -233,8 +234,10 @@ clientSteps("keyspace", {
         function: "add",
         encoding: "uint64le",
       } as const;
-      await kv.transact({ then: [{ ...add, operand: 2n ** 64n - 1n }] });
-      const { results: [sum] } = await kv.transact({
+      await new LowLevel(kv).transact({
+        then: [{ ...add, operand: 2n ** 64n - 1n }],
+      });
+      const { results: [sum] } = await new LowLevel(kv).transact({
         compares: [
           { key: "k", relation: "notEqual", version: 0 },
           { key: "k", createRevision: revision },
@@ -267,17 +270,22 @@ clientSteps("keyspace", {
     await rejectsWith("REVISION_FUTURE", kv.get("k", { revision: 1_000_000 }));
     await rejectsWith("LEASE_NOT_FOUND", kv.put("k", "x", { lease: 12345n }));
     for (const ttlMs of [1, -1, Infinity]) {
-      await rejectsWith("LEASE_INVALID", kv.grant({ ttlMs }));
+      await rejectsWith("LEASE_INVALID", new LowLevel(kv).grant({ ttlMs }));
     }
     const range = { start: "b", end: "a" };
     await rejectsWith("RANGE_INVERTED", kv.delete({ range }));
     await rejectsWith("RANGE_INVERTED", kv.list({ range }).next());
     await rejectsWith("RANGE_INVERTED", kv.watch({ range }).next());
     const put = { type: "put", key: "k", value: "x" } as const;
-    await rejectsWith("DUPLICATE_KEY", kv.transact({ then: [put, put] }));
+    await rejectsWith(
+      "DUPLICATE_KEY",
+      new LowLevel(kv).transact({ then: [put, put] }),
+    );
     await rejectsWith(
       "TOO_MANY_OPERATIONS",
-      kv.transact({ then: Array(10_001).fill({ type: "get", key: "k" }) }),
+      new LowLevel(kv).transact({
+        then: Array(10_001).fill({ type: "get", key: "k" }),
+      }),
     );
     // The stream that all these operations shared still works.
     assertEquals((await kv.put("k", "x")).version, 1);
@@ -352,7 +360,7 @@ clientSteps("keyspace", {
   "each operation has its own result or error": async (kv) => {
     await kv.put("seat/12B", "ann");
     await kv.put("log/ann", "booked");
-    const results = await kv.batch([
+    const results = await new LowLevel(kv).batch([
       { type: "put", key: "b/1", value: "one", returnPrevious: true },
       { type: "get", key: "seat/12B" },
       { type: "delete", prefix: "log/" },
@@ -362,7 +370,7 @@ clientSteps("keyspace", {
     assertEquals([results[1].entry?.text(), results[2].deleted], ["ann", 1]);
     const failed = await assertRejects(
       () =>
-        kv.batch([
+        new LowLevel(kv).batch([
           { type: "put", key: "", value: "no key" },
           { type: "put", key: "b/2", value: "two" },
         ]),
@@ -424,9 +432,14 @@ clientSteps("keyspace", {
 
       await kv.atomic().put("b", "1", { ttlMs: 60_000 })
         .increment("c", { ttlMs: 120_000 }).commit();
-      await kv.batch([{ type: "put", key: "d", value: "1", ttlMs: 180_000 }]);
+      await new LowLevel(kv).batch([{
+        type: "put",
+        key: "d",
+        value: "1",
+        ttlMs: 180_000,
+      }]);
       assertEquals(await Promise.all(["b", "c", "d"].map(left)), [1, 2, 3]);
-      const { lease } = await kv.grant({ ttlMs: 60_000 });
+      const { lease } = await new LowLevel(kv).grant({ ttlMs: 60_000 });
       await rejectsWith("LEASE_INVALID", kv.put("a", "", { lease, ttlMs: 5 }));
       await rejectsWith("LEASE_INVALID", kv.put("a", "", { ttlMs: 0 }));
       const computed = kv.increment("n", { ttlMs: NaN });
@@ -494,7 +507,7 @@ clientSteps("keyspace", {
 
   "the stack of an error contains the caller": async (kv) => {
     const { revision } = await kv.put("text", "x");
-    await kv.compact(revision);
+    await new Admin(kv).compact(revision);
     const missing: string[] = [];
     for (const [name, call] of Object.entries(CALLS)) {
       const error = await call(kv).then(() => null, (error) => error);

@@ -6,7 +6,9 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { KeyvDkv } from "../../client/adapters/keyv6.ts";
 import { DkvError } from "../../base/errors.ts";
+import { Admin } from "../../client/admin.ts";
 import { type Client, connect } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { serveFake, stopClock } from "./fake_node.ts";
@@ -26,18 +28,18 @@ const CASES: Record<string, Case> = {
   lock: [(kv) => kv.lock("a"), {}],
   tryLock: [(kv) => kv.tryLock("a"), {}],
   campaign: [(kv) => kv.election("a").campaign("b"), {}],
-  grant: [(kv) => kv.grant({ ttlMs: 5000 }), UNAVAILABLE],
-  keepAlive: [(kv) => kv.keepAlive(1n), UNAVAILABLE],
-  revoke: [(kv) => kv.revoke(1n), UNAVAILABLE],
-  compact: [(kv) => kv.compact(1), UNAVAILABLE],
-  transferLeadership: [(kv) => kv.transferLeadership(), UNAVAILABLE],
+  grant: [(kv) => new LowLevel(kv).grant({ ttlMs: 5000 }), UNAVAILABLE],
+  keepAlive: [(kv) => new LowLevel(kv).keepAlive(1n), UNAVAILABLE],
+  revoke: [(kv) => new LowLevel(kv).revoke(1n), UNAVAILABLE],
+  compact: [(kv) => new Admin(kv).compact(1), UNAVAILABLE],
+  transferLeadership: [(kv) => new Admin(kv).transferLeadership(), UNAVAILABLE],
   "databases.create": [(kv) => kv.databases.create("a"), {}],
   "databases.delete": [(kv) => kv.databases.delete("a"), UNAVAILABLE],
   "databases.setQuota": [(kv) => kv.databases.setQuota("a", {}), UNAVAILABLE],
   "databases.drain": [(kv) => kv.databases.drain("a"), UNAVAILABLE],
   "users.add": [(kv) => new Users(kv).add("ann", "secret"), UNAVAILABLE],
   "a grant that a proxy cuts off": [
-    (kv) => kv.grant({ ttlMs: 5000 }),
+    (kv) => new LowLevel(kv).grant({ ttlMs: 5000 }),
     RESOURCE_EXHAUSTED,
   ],
   "a retry at a node with a lower limit": [

@@ -2,6 +2,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import type { Client, Keyspace } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { keysOf, open, rejectsWith } from "./helpers.ts";
 
@@ -43,7 +44,7 @@ async function changes(kv: Client, a: Keyspace): Promise<void> {
   assertEquals((await kv.get("a/k"))?.text(), "23");
   const many = await a.getMany(["k", "none", "n"]);
   assertEquals(many.map((entry) => entry?.key), ["k", undefined, "n"]);
-  const [, got, deleted] = await a.batch([
+  const [, got, deleted] = await new LowLevel(a).batch([
     { type: "put", key: "x", value: "" },
     { type: "get", key: "k" },
     { type: "delete", key: "n", returnPrevious: true },
@@ -57,7 +58,7 @@ async function changes(kv: Client, a: Keyspace): Promise<void> {
 }
 
 async function transactions(kv: Client, a: Keyspace): Promise<void> {
-  const { succeeded, results } = await a.transact({
+  const { succeeded, results } = await new LowLevel(a).transact({
     compares: [{ key: "k", value: "23" }, { key: "b", version: 0 }],
     then: [
       { type: "get", key: "k" },
@@ -110,7 +111,9 @@ async function leases(kv: Client, a: Keyspace): Promise<void> {
   await using lease = await a.lease({ ttlMs: 10_000 });
   await a.put("leased", "", { lease: lease.id });
   await kv.put("other", "", { lease: lease.id });
-  const { keys } = await a.timeToLive(lease.id, { withKeys: true });
+  const { keys } = await new LowLevel(a).timeToLive(lease.id, {
+    withKeys: true,
+  });
   const decoder = new TextDecoder();
   assertEquals(keys.map((key) => decoder.decode(key)), ["leased"]);
   await using lock = await a.lock("job");

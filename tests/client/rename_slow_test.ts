@@ -4,6 +4,7 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
+import { LowLevel } from "../../client/low_level.ts";
 import { shardOf } from "../../proto/formats/shard_key.ts";
 import {
   clientSteps,
@@ -41,14 +42,14 @@ clientSteps("rename", {
   ),
 
   async "keeps the lease, and the order of calls"(kv) {
-    const lease = await kv.grant({ ttlMs: 60_000 });
+    const lease = await new LowLevel(kv).grant({ ttlMs: 60_000 });
     await Promise.all([
       kv.put("a", "1", { lease: lease.lease }),
       kv.rename("a", "b"),
       kv.rename("b", "c"),
     ]);
     assertEquals(await keysOf(kv, ""), ["c"]);
-    await kv.revoke(lease.lease);
+    await new LowLevel(kv).revoke(lease.lease);
     assertEquals(await keysOf(kv, ""), []);
   },
 

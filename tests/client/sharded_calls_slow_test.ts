@@ -1,6 +1,7 @@
 /** A sharded database through the client, on real nodes. */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
+import { LowLevel } from "../../client/low_level.ts";
 import { shardOf } from "../../proto/formats/shard_key.ts";
 import type { Change, Client } from "../../client/client.ts";
 import { clientSteps, create, keysOf, rejectsWith } from "./helpers.ts";
@@ -70,7 +71,9 @@ async function checkTogether(events: Client): Promise<void> {
   const transaction = events.atomic().put("ann/1", "").put("bob/1", "");
   assertMatch(await refused(transaction.commit()), /"ann\/1" and "bob\/1"/);
   const cached = USERS.map((user) => `cache:${user}`);
-  await events.batch(cached.map((key) => ({ type: "put", key, value: key })));
+  await new LowLevel(events).batch(
+    cached.map((key) => ({ type: "put", key, value: key })),
+  );
   const read = await events.getMany(["missing", ...cached]);
   assertEquals(read.map((one) => one?.text()), [undefined, ...cached]);
   await refused(events.getMany(cached, { revision }));
@@ -88,7 +91,9 @@ async function checkCoordination(events: Client): Promise<void> {
   {
     await using lease = await ann.lease({ ttlMs: 60_000 });
     await ann.put("online", "yes", { lease: lease.id });
-    const { keys } = await ann.timeToLive(lease.id, { withKeys: true });
+    const { keys } = await new LowLevel(ann).timeToLive(lease.id, {
+      withKeys: true,
+    });
     assertEquals(keys.length, 1);
   }
   assertEquals(await ann.get("online"), null);

@@ -1,7 +1,9 @@
 /** What a program does with the client goes on while the shards of its database split. */
 
 import { assert, assertEquals, assertGreater } from "@std/assert";
+import { Admin } from "../../client/admin.ts";
 import { type Client, connect } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import {
   layoutOf,
   ownerOf,
@@ -139,7 +141,7 @@ clientSteps("split", {
     ]));
     await admin.databases.split("holders", { shards: 2 });
     await Promise.all(checks.map((check) => check()));
-    await events.clear();
+    await new Admin(events).clear();
     assertEquals(await events.count(), 0);
   },
 
@@ -188,7 +190,7 @@ const FIRST_CALLS: readonly ((kv: Client) => Promise<void>)[] = [
     assertEquals((await Array.fromAsync(kv.queues())).length, USERS.length);
   },
   async (kv) => assertEquals((await kv.indexes.list()).length, 1),
-  async (kv) => assertEquals(await kv.indexes.count(INDEX), 0),
+  async (kv) => assertEquals(await new LowLevel(kv).indexes.count(INDEX), 0),
   async (kv) => {
     assertEquals((await jobsOf(kv, LEAVES).status()).ready, 1);
   },
@@ -279,19 +281,20 @@ type Check = () => Promise<void>;
 async function holdLease(events: Client, user: string): Promise<Check> {
   const kv = events.prefix(`${user}/`);
   const other = events.prefix(`${user === STAYS ? LEAVES : STAYS}/`);
-  const { lease } = await kv.grant({ ttlMs: timeoutMs });
-  const { lease: unused } = await kv.grant({ ttlMs: timeoutMs });
+  const { lease } = await new LowLevel(kv).grant({ ttlMs: timeoutMs });
+  const { lease: unused } = await new LowLevel(kv).grant({ ttlMs: timeoutMs });
   await kv.put("leased", "", { lease });
   return async () => {
-    await kv.keepAlive(lease);
-    await rejectsWith("LEASE_NOT_FOUND", other.keepAlive(unused));
+    await new LowLevel(kv).keepAlive(lease);
+    await rejectsWith("LEASE_NOT_FOUND", new LowLevel(other).keepAlive(unused));
     assertEquals(
-      (await kv.timeToLive(lease, { withKeys: true })).keys.length,
+      (await new LowLevel(kv).timeToLive(lease, { withKeys: true })).keys
+        .length,
       1,
     );
-    await kv.revoke(lease);
+    await new LowLevel(kv).revoke(lease);
     assertEquals(await kv.get("leased"), null);
-    await rejectsWith("LEASE_NOT_FOUND", kv.keepAlive(lease));
+    await rejectsWith("LEASE_NOT_FOUND", new LowLevel(kv).keepAlive(lease));
   };
 }
 

@@ -27,7 +27,7 @@ const User = z.object({
   born: z.date().optional(),
 });
 const INDEXES = { email: { unique: true }, score: {}, born: {} };
-const usersOf = (kv: Pick<Client, "json">) =>
+const usersOf = (kv: Pick<Client, "collection">) =>
   kv.collection("user/", User, { indexes: INDEXES });
 const keysOf = (items: AsyncIterable<{ key: string }>) =>
   Array.fromAsync(items, ({ key }) => key);

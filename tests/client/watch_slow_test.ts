@@ -2,6 +2,7 @@
 
 import { assertEquals, assertGreater, assertRejects } from "@std/assert";
 import { type Change, connect } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { clientSteps, inEachKind, rejectsWith } from "./helpers.ts";
 
@@ -70,7 +71,7 @@ clientSteps("watch", {
   "withCurrent delivers the current entries, then every change": inEachKind(
     async (client) => {
       const kv = client.prefix("ann/");
-      await kv.batch(
+      await new LowLevel(kv).batch(
         ["a", "b", "c"].map((key) => ({ type: "put", key, value: "old" })),
       );
       for (

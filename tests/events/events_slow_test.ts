@@ -1,6 +1,7 @@
 /** Every call of `calls.ts`, across every event, in every kind of database. */
 
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { Admin } from "../../client/admin.ts";
 import { withTimeout } from "../harness/timeout.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
@@ -430,7 +431,7 @@ clusterTest(
       async () => await cluster.metric(cutOff, "dkv_watchers") === 0,
     );
     await root.put("k", "");
-    await root.compact((await root.put("k", "")).revision);
+    await new Admin(root).compact((await root.put("k", "")).revision);
     cluster.reconnect(cutOff);
     for (const call of calls) {
       await call!.finish();

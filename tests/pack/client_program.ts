@@ -16,6 +16,7 @@ import {
   type Entry,
   type ErrorCode,
 } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 
 /** More than the first call of a list returns. */
 const KEYS = 1500;
@@ -67,7 +68,9 @@ async function listsAndBatches(kv: Client): Promise<void> {
     { length: KEYS },
     (_, at) => `${PREFIX}list/${String(at).padStart(5, "0")}`,
   );
-  await kv.batch(keys.map((key) => ({ type: "put", key, value: key })));
+  await new LowLevel(kv).batch(
+    keys.map((key) => ({ type: "put", key, value: key })),
+  );
   const seen: string[] = [];
   for await (const { key } of kv.list({ prefix: `${PREFIX}list/` })) {
     seen.push(key);
@@ -86,7 +89,7 @@ async function compares(kv: Client): Promise<void> {
     kv.atomic().check(key, null).put(key, name).commit();
   const both = await Promise.all([book("ann"), book("bob")]);
   equal(both.filter((result) => result.ok).length, 1);
-  const { succeeded, results } = await kv.transact({
+  const { succeeded, results } = await new LowLevel(kv).transact({
     compares: [{ key, version: 2 }],
     then: [{ type: "delete", key }],
     else: [{ type: "get", key }],
@@ -121,7 +124,7 @@ async function leases(kv: Client): Promise<void> {
   {
     await using lease = await kv.lease({ ttlMs: 5000 });
     await kv.put(key, "busy", { lease: lease.id });
-    const { keys, remainingMs } = await kv.timeToLive(lease.id, {
+    const { keys, remainingMs } = await new LowLevel(kv).timeToLive(lease.id, {
       withKeys: true,
     });
     equal(keys.length, 1);

@@ -3,6 +3,7 @@
 import { assertEquals } from "@std/assert";
 import { encode } from "../../base/protobuf.ts";
 import { type Client, connect } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { Connections } from "../../client/transport/connections.ts";
 import { callOf, Endpoint } from "../../client/transport/endpoints.ts";
 import {
@@ -70,7 +71,9 @@ async function checkReplacement(
 ): Promise<void> {
   await using old = await open();
   await old.put("account/ann", "500");
-  const { lease } = await old.prefix("account/").grant({ ttlMs: 600_000 });
+  const { lease } = await new LowLevel(old.prefix("account/")).grant({
+    ttlMs: 600_000,
+  });
   let replaced: Promise<void> | undefined;
   const withdrawal = old.prefix("account/").transaction(async (tx) => {
     for await (const { key } of tx.list({ prefix: "" })) tx.put(key, "499");
@@ -81,7 +84,7 @@ async function checkReplacement(
   await rejectsWith("DATABASE_REPLACED", old.count());
   await rejectsWith(
     "DATABASE_REPLACED",
-    old.prefix("account/").keepAlive(lease),
+    new LowLevel(old.prefix("account/")).keepAlive(lease),
   );
   // These keys include one of a shard that the client hasn't used yet.
   for (const key of "abcd") {

@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import {
   clusterTest,
   eventually,
@@ -162,11 +163,13 @@ clusterTest(
     });
     await using ann = await connect([cluster.address(behind)], login);
     await ann.put("a", "");
-    const { lease } = await owner.grant({ ttlMs: 600_000 });
+    const { lease } = await new LowLevel(owner).grant({ ttlMs: 600_000 });
     // The node can still forward writes, but receives no entries.
     cluster.proxy(leader, behind).pause();
     await owner.put("b", "of root", { lease });
-    await assertRejects(() => ann.revoke(lease, { timeoutMs: 500 }));
+    await assertRejects(() =>
+      new LowLevel(ann).revoke(lease, { timeoutMs: 500 })
+    );
     cluster.reconnect(behind);
     assertEquals((await owner.get("b"))?.text(), "of root");
   },
@@ -222,17 +225,17 @@ clusterTest(
       database,
     });
     await using ann = await connect(cluster.addresses, { ...login, database });
-    const { lease } = await owner.grant({ ttlMs: 600_000 });
+    const { lease } = await new LowLevel(owner).grant({ ttlMs: 600_000 });
     await owner.put("b", "");
     await root.databases.setQuota(database, { requestsPerSecond: 1 });
     const writes = [
-      () => ann.grant({ ttlMs: 5000 }),
-      () => ann.keepAlive(lease),
-      () => ann.revoke(lease),
+      () => new LowLevel(ann).grant({ ttlMs: 5000 }),
+      () => new LowLevel(ann).keepAlive(lease),
+      () => new LowLevel(ann).revoke(lease),
     ];
     const reads = [
-      () => ann.timeToLive(lease),
-      () => ann.transact({}),
+      () => new LowLevel(ann).timeToLive(lease),
+      () => new LowLevel(ann).transact({}),
       () => ann.count(),
     ];
     for (const call of [...writes, ...reads]) {

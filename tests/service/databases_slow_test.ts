@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { existsSync } from "node:fs";
+import { Admin } from "../../client/admin.ts";
 import { shardOf } from "../../proto/formats/shard_key.ts";
 import { connect } from "../../client/client.ts";
 import {
@@ -239,7 +240,7 @@ clusterTest(
     assertMatch((await cluster.page("node1", "/health")).text, /NOSPACE/);
 
     // Too few for the node to remove their rows without need.
-    await kv.compact((await kv.delete({ prefix: "2/" })).revision);
+    await new Admin(kv).compact((await kv.delete({ prefix: "2/" })).revision);
     await eventually("puts succeed", () => other.put("a", ""));
   },
 );

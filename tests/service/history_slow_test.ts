@@ -8,6 +8,7 @@ import {
   assertRejects,
 } from "@std/assert";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { Admin } from "../../client/admin.ts";
 import { encodeKey } from "../../proto/formats/denokv_key.ts";
 import { Random } from "../sim/random.ts";
 import {
@@ -490,7 +491,7 @@ clusterTest(
     );
     assertEquals(error.code, "REVISION_COMPACTED");
     assertEquals(await densitySince(kv, timeMs), 1);
-    await kv.compact((await kv.put("b", "")).revision);
+    await new Admin(kv).compact((await kv.put("b", "")).revision);
     await kv.put("c", "");
     assertEquals(await densitySince(kv, startMs), 1);
   },

@@ -68,7 +68,7 @@ async function send(
     for (let message = start; message < end; message++) {
       const key = keyOf(message);
       if (Number(key) % SENDERS !== sender) continue;
-      await queue.enqueue(`${message}`, { key });
+      await queue.enqueue(`${message}`, { orderingKey: key });
     }
   }));
 }

@@ -29,7 +29,7 @@ const kv = keysOf(client, database);
 let runs = 0;
 
 /** Prints the start of a run, and its end on disposal. */
-function record({ id, key, error }: QueueMessage): Disposable {
+function record({ id, orderingKey: key, error }: QueueMessage): Disposable {
   const run = {
     pid: Deno.pid,
     run: runs++,
@@ -63,7 +63,7 @@ const jobs = await kv.queue("jobs").listen(
   async (message, { atomic, signal }) => {
     await work(message, signal);
     await atomic().increment("handled")
-      .append(`order/${message.key}`, `${message.text()} `)
+      .append(`order/${message.orderingKey}`, `${message.text()} `)
       .complete().commit();
   },
   { ...OPTIONS, concurrency: 64 },

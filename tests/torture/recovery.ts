@@ -17,6 +17,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { type Client, connect } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { isTransient } from "../../client/transport/retry.ts";
 import { liveKeys, savedKeys } from "../cluster/backup/contents.ts";
 import {
@@ -79,14 +80,16 @@ async function change(
   const value = random.hex(8);
   const held = keys[first]?.lease ?? 0n;
   if (held !== "ttl" && held !== 0n && random.chance(400)) {
-    await kv.revoke(held);
+    await new LowLevel(kv).revoke(held);
     for (const key in keys) if (keys[key]!.lease === held) delete keys[key];
     return;
   }
   const lease = random.pick([0n, "ttl", hasLeases ? ++lastLease : 0n] as const);
-  if (lease !== "ttl" && lease !== 0n) await kv.grant({ lease, ttlMs });
+  if (lease !== "ttl" && lease !== 0n) {
+    await new LowLevel(kv).grant({ lease, ttlMs });
+  }
   const expiry = lease === "ttl" ? { ttlMs } : lease === 0n ? {} : { lease };
-  const { succeeded, revision } = await kv.transact({
+  const { succeeded, revision } = await new LowLevel(kv).transact({
     compares: [{ key: first, modRevision: keys[first]?.modRevision ?? 0 }],
     then: [
       { type: "put", key: first, value, ...expiry },

@@ -12,6 +12,7 @@
 
 import { connect, type Keyspace } from "../../client/client.ts";
 import type { Settings } from "../../base/config.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { ROOT as CHECKOUT, tempDir } from "../harness/needs.ts";
 import type { Random } from "../sim/random.ts";
@@ -350,7 +351,7 @@ class Checks {
     const kv = await this.#connect(this.#parts.cluster.addresses, database);
     const at = performance.now();
     this.#parts.record({ t: "call", database, op, at, request });
-    const { revision, results } = await kv.transact({
+    const { revision, results } = await new LowLevel(kv).transact({
       then: keys.map((key) => ({ type: "put", key, value: op })),
     });
     const [put] = results;

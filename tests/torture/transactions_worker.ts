@@ -14,6 +14,7 @@ import {
   type Tx,
   unchecked,
 } from "../../client/client.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { Random } from "../sim/random.ts";
 import { keysOf } from "./keyspaces.ts";
 
@@ -92,7 +93,7 @@ async function randomStep(
 }
 
 async function transact(kv: Keyspace, random: Random): Promise<void> {
-  const { revision: after } = await kv.transact({});
+  const { revision: after } = await new LowLevel(kv).transact({});
   const key = `log/${crypto.randomUUID()}`;
   const writes = random.below(4) > 0;
   const logged = await kv.transaction(async (tx) => {

@@ -18,6 +18,7 @@ import {
   type Mirror,
 } from "../../client/client.ts";
 import { unreachable } from "../../base/errors.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { databaseOf, keyspaceOf } from "./keyspaces.ts";
 import { Random } from "../sim/random.ts";
 import {
@@ -342,7 +343,7 @@ async function compareAndPut(
     : request.expected === ""
     ? { key, version: 0 }
     : { key, value: request.expected };
-  const { revision, succeeded, results } = await kv.transact({
+  const { revision, succeeded, results } = await new LowLevel(kv).transact({
     compares: [compare],
     then: [{ type: "put", key, value }],
   });
@@ -379,7 +380,7 @@ async function readBalances(
     );
     return { type: "balances", revision: 0, accounts };
   }
-  const read = await kv.transact({
+  const read = await new LowLevel(kv).transact({
     then: keysOf(bank).map((key) => ({ type: "get", key })),
   });
   const { revision } = read;
@@ -394,7 +395,7 @@ async function transfer(
 ): Promise<Response> {
   const { bank, accounts, modRevisions, values } = request;
   const keys = accounts.map((account) => accountKey(bank, account));
-  const result = await kv.transact({
+  const result = await new LowLevel(kv).transact({
     compares: keys.flatMap((key, at) => {
       const modRevision = modRevisions[at]!;
       if (!compareMore) return [{ key, modRevision }];

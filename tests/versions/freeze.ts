@@ -12,6 +12,7 @@ import { Buffer } from "node:buffer";
 import { fetchBackup } from "../../cli/backup.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
 import { FULL_BACKUP } from "../../cluster/backup/request.ts";
 import { saveBackup } from "../../cluster/backup/save.ts";
@@ -61,8 +62,8 @@ async function fill(
       async () => (await mail.status()).dead === 1,
     );
   }
-  await mail.enqueue("ready", { id: "ready", key: "order" });
-  await mail.enqueue("blocked", { id: "blocked", key: "order" });
+  await mail.enqueue("ready", { id: "ready", orderingKey: "order" });
+  await mail.enqueue("blocked", { id: "blocked", orderingKey: "order" });
   await mail.enqueue("delayed", { id: "delayed", delayMs: CENTURY_MS });
   await kv.queue("reports").schedule("rare", "sales", { everyMs: CENTURY_MS });
 }
@@ -110,10 +111,12 @@ async function makeReplayableCalls(events: Client): Promise<void> {
   await kv.put("user/2", '{"email":"a@b.c"}').catch(() => {});
   await kv.queue("new").enqueue("work", { id: "job", priority: 3 });
   await kv.queue("mail").status();
-  await kv.keepAlive((await kv.get("leased"))!.lease);
+  await new LowLevel(kv).keepAlive((await kv.get("leased"))!.lease);
   await kv.tryLock("lock");
   await Array.fromAsync(
-    kv.indexes.query({ prefix: "user/", name: "email" }, { equals: ["a@b.c"] }),
+    new LowLevel(kv).indexes.query({ prefix: "user/", name: "email" }, {
+      equals: ["a@b.c"],
+    }),
   );
   await Array.fromAsync(events.list());
   await events.count();

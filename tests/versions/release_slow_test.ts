@@ -12,6 +12,7 @@ import { assertEquals, assertGreater } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
 import { CommandLine } from "../cli/command_line.ts";
 import {
@@ -42,14 +43,17 @@ async function checkShardKey(root: Client, prefix: string): Promise<void> {
   ]);
   assertEquals(key?.text(), prefix);
   assertEquals(new Date(expiring!.expiresAtMs!).getUTCFullYear(), 2124);
-  await kv.keepAlive(leased!.lease);
+  await new LowLevel(kv).keepAlive(leased!.lease);
   assertEquals(await kv.tryLock("lock"), null);
   // The store rebuilds an index that has an older format.
   await eventually(
     "the index",
     async () => (await kv.indexes.list())[0]?.state === "ready",
   );
-  const records = kv.indexes.query({ prefix: "user/", name: "email" }, {
+  const records = new LowLevel(kv).indexes.query({
+    prefix: "user/",
+    name: "email",
+  }, {
     equals: ["a@b.c"],
   });
   assertEquals(await Array.fromAsync(records, ({ key }) => key), ["user/1"]);

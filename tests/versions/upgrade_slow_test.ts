@@ -4,6 +4,7 @@
 
 import { assert, assertEquals, assertRejects, fail } from "@std/assert";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { openLoop } from "../../scripts/bench/open_loop.ts";
 import { Users } from "../../client/users.ts";
 import { EtcdClient } from "../service/etcd/client.ts";
@@ -141,7 +142,7 @@ async function administer(
     await users.grantPermission(`${name}-${id}`, "read", { prefix: "a/" });
     await using kv = await database.connect({ addresses });
     await kv.put(id, "brief", { ttlMs: 600_000 });
-    const { succeeded } = await kv.transact({
+    const { succeeded } = await new LowLevel(kv).transact({
       compares: [{ key: id, version: 1 }],
       then: [{ type: "delete", key: id }],
     });

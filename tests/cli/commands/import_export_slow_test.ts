@@ -117,7 +117,7 @@ async function sharded(dkv: CommandLine, cluster: TestCluster) {
   await events.prints("list", listed);
   // So no fencing token from before recurs.
   assertGreater(
-    (await events.collection("put a 1"))[0].revision,
+    (await events.json("put a 1"))[0].revision,
     1_000_000_000,
   );
   await dkv.prints("database create orders");
@@ -127,7 +127,7 @@ async function sharded(dkv: CommandLine, cluster: TestCluster) {
     assertMatch((await orders.run(line)).out, /^{"revision":6000000001,/);
   }
 
-  const [{ lease }] = await events.collection("lease grant 60s --prefix ann/");
+  const [{ lease }] = await events.json("lease grant 60s --prefix ann/");
   await events.prints(`put ann/online yes --lease ${lease}`);
   await events.prints("put ann/code 4711 --ttl 1h");
   await events.exits(
@@ -173,7 +173,7 @@ async function interrupted(dkv: CommandLine, cluster: TestCluster) {
   await dkv.prints("database create other");
   await dkv.exits(`${resume} --database other`, 4, /into database default/);
   await dkv.exits("list --database other", 1, "");
-  assertEquals((await dkv.collection(resume))[0].records, count - upTo);
+  assertEquals((await dkv.json(resume))[0].records, count - upTo);
   assertEquals(await keys(), before + count);
   await dkv.exits(resume, 4, /Nothing to resume: /);
 }
@@ -204,10 +204,10 @@ async function leftOut(dkv: CommandLine, cluster: TestCluster) {
   assertMatch(await notes("carl/"), /^0 records exported .*\n$/);
 
   // The keys of a lease expire together, also if a key has left the lease since the revision.
-  const [{ lease }] = await shop.collection("lease grant 1h --prefix ann/");
+  const [{ lease }] = await shop.json("lease grant 1h --prefix ann/");
   await shop.prints(`put ann/1 a --lease ${lease}`);
   await shop.prints(`put ann/${BigInt(lease).toString(16)} a --lease ${lease}`);
-  const [{ revision }] = await shop.collection(`put ann/2 a --lease ${lease}`);
+  const [{ revision }] = await shop.json(`put ann/2 a --lease ${lease}`);
   await shop.prints("put ann/1 forever");
   const { out, err } = await shop.run(`export ann/ --revision ${revision}`);
   const [, first, second] = jsonLines(out);
@@ -231,7 +231,7 @@ async function leftOut(dkv: CommandLine, cluster: TestCluster) {
  * wrong clock.
  */
 async function wrongClock(dkv: CommandLine) {
-  const [{ lease }] = await dkv.collection("lease grant 60s");
+  const [{ lease }] = await dkv.json("lease grant 60s");
   await dkv.prints(`put leased yes --lease ${lease}`);
   const { now } = Date;
   Date.now = () => now() - 5 * 3_600_000;

@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { type Client, connect, json } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import {
   clusterTest,
   eventually,
@@ -53,7 +54,7 @@ async function createQueryAndDrop({ kv, dkv }: Setting): Promise<void> {
   await dkv.exits("index create city --prefix p/ --unique", 4, duplicates);
   await dkv.prints("index", duplicates);
   assertEquals(
-    (await dkv.collection("index list")).map((
+    (await dkv.json("index list")).map((
       { name, state, entries },
     ) => [name, state, entries]),
     [["city", "failed", 0], ["code", "ready", 3], ["place", "ready", 3]],
@@ -67,7 +68,7 @@ async function showNoEntries({ cluster, kv, dkv }: Setting): Promise<void> {
   await dkv.prints("browse", /^ +3 .* p\/\n$/);
   await dkv.prints("diff --prefix p/ --revision 1", /^(created\tp\/.*\n){3}$/);
   await dkv.prints("status", new RegExp(`${database}: 1 index failed`));
-  const [status] = await dkv.collection("status");
+  const [status] = await dkv.json("status");
   const counts = status.databases?.at(-1) ?? status;
   assertEquals([counts.keys, counts.indexes], [3, {
     ready: 2,
@@ -108,7 +109,7 @@ async function queryAndDeletePartially({ kv, dkv }: Setting): Promise<void> {
   await dkv.exits(`index create ${name} --where goneAt`, 2, /FIELD=VALUE/);
   await dkv.prints(`index create ${index}`);
   await dkv.prints("index list", /ignores case, where goneAt=null/);
-  const [{ ignoreCase, where }] = await dkv.collection("index list");
+  const [{ ignoreCase, where }] = await dkv.json("index list");
   assertEquals([ignoreCase, where], [true, { goneAt: null }]);
   const finds = (words: string, keys: string) =>
     dkv.prints(`index query ${name} ${words} --keys-only`, keys);
@@ -147,7 +148,7 @@ async function setRanks(kv: Client, ranks: readonly number[]): Promise<number> {
 /** The numbers of the keys, in the order of the index. */
 function ranking(kv: Client): Promise<number[]> {
   return Array.fromAsync(
-    kv.indexes.query(BY_RANK),
+    new LowLevel(kv).indexes.query(BY_RANK),
     ({ key }) => Number(key.slice(2)) - 100,
   );
 }
@@ -240,7 +241,7 @@ clusterTest(
       "the end of the build",
       async () => (await copy.indexes.list())[0]?.state === "ready",
     );
-    assertEquals(await copy.indexes.count(BY_RANK), records);
+    assertEquals(await new LowLevel(copy).indexes.count(BY_RANK), records);
 
     // The new name would change the key of this record, but not its entry.
     await kv.indexes.create({ prefix: "denokv/", name: "rank" });

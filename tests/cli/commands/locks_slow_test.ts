@@ -17,10 +17,10 @@ clusterTest("cli: lease, lock and elect", ONE_NODE, async (cluster) => {
 });
 
 async function leases(dkv: CommandLine): Promise<void> {
-  const [{ lease, ttlMs }] = await dkv.collection("lease grant 60s");
+  const [{ lease, ttlMs }] = await dkv.json("lease grant 60s");
   assertEquals([typeof lease, ttlMs], ["string", 60_000]);
   await dkv.prints(`put worker busy --lease ${lease}`);
-  const [{ remainingMs, ...rest }] = await dkv.collection(
+  const [{ remainingMs, ...rest }] = await dkv.json(
     `lease ttl ${lease} --keys`,
   );
   assertEquals(rest, { lease, grantedTtlMs: ttlMs, keys: [{ key: "worker" }] });
@@ -37,7 +37,7 @@ async function leases(dkv: CommandLine): Promise<void> {
 /** A renewal without a response must not delay the end of the command. */
 async function renewals(dkv: CommandLine, address: string): Promise<void> {
   await using proxy = new Proxy(address);
-  const [{ lease }] = await dkv.collection("lease grant 6s");
+  const [{ lease }] = await dkv.json("lease grant 6s");
   const options = `--timeout 30s --endpoints ${proxy.address}`;
   const keeping = dkv.start(`lease keep-alive ${lease} ${options}`);
   const renewed = keeping.out.until(/expires in 6000 ms\n/).then(() => true);
@@ -78,10 +78,10 @@ async function locks(dkv: CommandLine, address: string): Promise<void> {
   const holder = dkv.start(`lock jobs/a -- sh -c '${sleeper}'`);
   await holder.out.until(/\d+\n/);
   assertGreater(Number(holder.out.text), Number(first.out));
-  const [held] = await dkv.collection("locks jobs/");
+  const [held] = await dkv.json("locks jobs/");
   await dkv.exits("lock jobs/a --wait 200ms", 1, /not free within 200 ms/);
   // A waiting command says who holds the lock. When it is terminated, it leaves the queue.
-  const queued = async () => (await dkv.collection("locks jobs/")).length;
+  const queued = async () => (await dkv.json("locks jobs/")).length;
   const patient = dkv.start("lock jobs/a -- true");
   await patient.err.until(/\n/);
   assertEquals(await queued(), 2);

@@ -87,7 +87,7 @@ async function jobs(dkv: CommandLine, kv: Client): Promise<void> {
     `queue show reports ${id}`,
     /^waited +\d+m?s\nran +\d+m?s$/m,
   );
-  const [{ result, attempts }] = await dkv.collection(
+  const [{ result, attempts }] = await dkv.json(
     `queue show reports ${id}`,
   );
   assertEquals([result, attempts], ["42 euros", 1]);

@@ -211,7 +211,7 @@ clusterTest(
       4,
       /^dkv: node9 cannot lead: the cluster has no such node\. Running nodes: .*node3.*\(MEMBERSHIP_REFUSED\)\n$/,
     );
-    const [{ leader }] = await dkv.collection("transfer-leader");
+    const [{ leader }] = await dkv.json("transfer-leader");
     assert(leader !== target && cluster.ids.includes(leader), leader);
 
     const clean = { code: 0, signal: null };

@@ -1,6 +1,7 @@
 /** What an operator sees of tenants in a sharded database: lists, metrics, and the erase. */
 
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { Admin } from "../../../client/admin.ts";
 import {
   type Client,
   GiveUpError,
@@ -73,7 +74,7 @@ async function clearDeclarations(dkv: CommandLine, kv: Client): Promise<void> {
   await dkv.prints("queue undeclare a --all-tenants");
   await dkv.exits("queue undeclare a --all-tenants", 1, /No queue a/);
   await dkv.prints("queue --all-tenants", /^NAME .*\nb .*\n$/);
-  await kv.clear();
+  await new Admin(kv).clear();
   await dkv.exits("queue list", 1, /No queue is in use/);
 }
 

@@ -102,13 +102,13 @@ clientSteps("exact records", {
     await fc.assert(
       fc.asyncProperty(record, schemas, async (text, schema) => {
         const collection = kv.collection<Counted>("random/", schema);
-        await collection.keys.put("a", text.replace("COUNT", "0.0"));
+        await collection.raw.put("a", text.replace("COUNT", "0.0"));
         await collection.update("a", count);
         await kv.transaction((tx) => collection.in(tx).update("a", count));
         assertEquals((await collection.migrate(count)).failures, []);
         assertEquals((await collection.migrate()).unchanged, 1);
         assertEquals(
-          (await collection.keys.get("a"))?.text(),
+          (await collection.raw.get("a"))?.text(),
           text.replace("COUNT", "3"),
         );
       }),

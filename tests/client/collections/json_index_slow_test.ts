@@ -27,12 +27,15 @@ const Order = z.object({
   cents: z.number().default(0),
   tags: z.array(z.string()).default([]),
 });
-const ordersOf = (kv: Pick<Client, "json">, prefix: string) =>
+const ordersOf = (kv: Pick<Client, "collection">, prefix: string) =>
   kv.collection(prefix, Order, {
     indexes: { newest: { fields: ["customer", "createdAt"] }, tags: {} },
   });
-const usersOf = (kv: Pick<Client, "json">, prefix: string, unique = true) =>
-  kv.collection(prefix, undefined, { indexes: { email: { unique } } });
+const usersOf = (
+  kv: Pick<Client, "collection">,
+  prefix: string,
+  unique = true,
+) => kv.collection(prefix, undefined, { indexes: { email: { unique } } });
 const day = (number: number) => new Date(Date.UTC(2026, 0, number));
 const keysOf = (items: AsyncIterable<{ key: string }>) =>
   Array.fromAsync(items, ({ key }) => key);

@@ -59,8 +59,8 @@ clientSteps("values", {
 
   "a collection reads the same bytes as JSON as an index does": async (kv) => {
     const users = kv.collection("bytes/", undefined, { indexes: { name: {} } });
-    await users.keys.put("marked", '\ufeff{"name":"Ann"}');
-    await users.keys.put("latin1", fromLatin1('{"name":"Zo\xeb"}'));
+    await users.raw.put("marked", '\ufeff{"name":"Ann"}');
+    await users.raw.put("latin1", fromLatin1('{"name":"Zo\xeb"}'));
     assertEquals(await users.by("name").count(), 1);
     assertEquals(await users.by("name").get("Ann"), { name: "Ann" });
     await rejectsWith("VALUE_INVALID", users.get("latin1"));

@@ -3,6 +3,7 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { z } from "zod";
 import { type Client, type Tx, unchecked } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { INDEXES_DELETE_MATCHES } from "../../../proto/generated/kvstore_client.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
@@ -170,7 +171,9 @@ clientSteps("queries of collections", {
       deleted: 4,
     });
     assertEquals(await batch(3), [0, false, "3"]);
-    assertEquals(await kv.indexes.delete(board, { range: {} }), { deleted: 1 });
+    assertEquals(await new LowLevel(kv).indexes.delete(board, { range: {} }), {
+      deleted: 1,
+    });
   },
 
   "cursors and deletes work after a split, and with a full quota": async (
@@ -209,7 +212,10 @@ clientSteps("queries of collections", {
       }]
     ) {
       await assertRejects(() => byOwner.delete(filter as never), TypeError);
-      await assertRejects(() => kv.indexes.delete(index, filter), TypeError);
+      await assertRejects(
+        () => new LowLevel(kv).indexes.delete(index, filter),
+        TypeError,
+      );
     }
     const anyOf = numbers(1000).map(String);
     assertEquals(await byOwner.count({ anyOf }), 0);
@@ -223,7 +229,7 @@ clientSteps("queries of collections", {
     ) {
       await rejectsWith(
         "INDEX_INVALID",
-        kv.indexes.count({ ...index, name: "board" }, filter),
+        new LowLevel(kv).indexes.count({ ...index, name: "board" }, filter),
       );
     }
     await rejectsWith(

@@ -1,6 +1,7 @@
 /** A migration with a name changes each record once. */
 
 import { assertEquals, assertRejects } from "@std/assert";
+import { Admin } from "../../../client/admin.ts";
 import { type Client, connect, DELETE_RECORD } from "../../../client/client.ts";
 import { Users } from "../../../client/users.ts";
 import { clientSteps, create, open, rejectsWith } from "../helpers.ts";
@@ -112,7 +113,7 @@ clientSteps("named migrations", {
     const users = kv.collection("user/", undefined, {
       indexes: { id: { unique: true } },
     });
-    for (const key of "ab") await users.keys.put(key, '{"id":1}');
+    for (const key of "ab") await users.raw.put(key, '{"id":1}');
     await rejectsWith("UNIQUE_VIOLATION", users.put("c", { id: "c" }));
     await users.migrate((_, { key }) => ({ id: key }), { name: "repair" });
     await users.put("c", { id: "c" });
@@ -152,7 +153,7 @@ clientSteps("named migrations", {
     assertEquals(await putAndMigrate(), collections.map(() => 1));
     await admin.databases.split("tenants", { shard: 0 });
     assertEquals(await putAndMigrate(), collections.map(() => 0));
-    await kv.clear();
+    await new Admin(kv).clear();
     assertEquals(await putAndMigrate(), collections.map(() => 1));
   },
 

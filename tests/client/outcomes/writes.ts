@@ -11,6 +11,7 @@ import { KeyvDkv as Keyv5 } from "../../../client/adapters/keyv5.ts";
 import { KeyvDkv as Keyv6 } from "../../../client/adapters/keyv6.ts";
 import { RateLimiterDkv } from "../../../client/adapters/rate_limiter_flexible.ts";
 import { dkvDriver } from "../../../client/adapters/unstorage.ts";
+import { Admin } from "../../../client/admin.ts";
 import {
   type Client,
   connect,
@@ -21,6 +22,7 @@ import {
 } from "../../../client/client.ts";
 import { Kv } from "../../../client/denokv/kv.ts";
 import { defaultSerializer } from "../../../client/denokv/serializer.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { Users } from "../../../client/users.ts";
 import { KEY_VALUE_LIST_LEASES } from "../../../proto/generated/kvstore_client.ts";
 import { smallerLimits } from "../../harness/limits.ts";
@@ -84,13 +86,13 @@ const KEYS = scenarios(async ({ kv }) => {
   "KeyValue.putIfAbsent": (kv) => kv.putIfAbsent("c", ""),
   "KeyValue.delete": (kv) => kv.delete(["a", "b"]),
   "KeyValue.transact": (kv) =>
-    kv.transact({ then: [{ type: "delete", key: "a" }] }),
+    new LowLevel(kv).transact({ then: [{ type: "delete", key: "a" }] }),
   "KeyValue.transaction": (kv) =>
     kv.transaction(async (tx) =>
       tx.put("a", `${(await tx.get("a"))?.text()}0`)
     ),
   "KeyValue.batch": (kv) =>
-    kv.batch([{ type: "delete", key: "a" }, {
+    new LowLevel(kv).batch([{ type: "delete", key: "a" }, {
       type: "put",
       key: "b",
       value: "",
@@ -161,7 +163,10 @@ const QUERY_DELETE = scenarios(async ({ kv, cleanup }) => {
   cleanup.use(smallerLimits({ queryDeleteBatchKeys: 1 }));
   for (const n of [1, 2]) await kv.put(`${n}`, `{"n":${n}}`);
   return [kv, () => keysOf(kv)];
-}, { "Indexes.delete": (kv) => kv.indexes.delete(UNIQUE, { range: {} }) });
+}, {
+  "Indexes.delete": (kv) =>
+    new LowLevel(kv).indexes.delete(UNIQUE, { range: {} }),
+});
 
 const ERASING = scenarios(async ({ client, kv, cleanup }) => {
   // Each key is a step of its own, because the node runs in this process.
@@ -184,12 +189,14 @@ const LEASES = scenarios(async ({ kv, client, cleanup }) => {
 }, {
   "KeyValue.lease": async (_, { kv, cleanup }) =>
     cleanup.use(await kv.lease({ ttlMs })),
-  "KeyValue.grant": (_, { kv }) => kv.grant({ ttlMs }),
-  "KeyValue.revoke": ({ id }, { kv }) => kv.revoke(id),
-  "KeyValue.revoke fails with LEASE_NOT_FOUND": (_, { kv }) => kv.revoke(2n),
-  "KeyValue.keepAlive leaves no trace": ({ id }, { kv }) => kv.keepAlive(id),
+  "KeyValue.grant": (_, { kv }) => new LowLevel(kv).grant({ ttlMs }),
+  "KeyValue.revoke": ({ id }, { kv }) => new LowLevel(kv).revoke(id),
+  "KeyValue.revoke fails with LEASE_NOT_FOUND": (_, { kv }) =>
+    new LowLevel(kv).revoke(2n),
+  "KeyValue.keepAlive leaves no trace": ({ id }, { kv }) =>
+    new LowLevel(kv).keepAlive(id),
   "KeyValue.keepAlive fails with LEASE_NOT_FOUND": (_, { kv }) =>
-    kv.keepAlive(2n),
+    new LowLevel(kv).keepAlive(2n),
   "Lease.revoke": (lease) => lease.revoke(),
 });
 
@@ -567,11 +574,11 @@ const DATABASES = [
 ];
 
 const CLEARING = scenarios(async ({ client, kv, cleanup }) => {
-  cleanup.defer(() => client.clear());
+  cleanup.defer(() => new Admin(client).clear());
   await Promise.all([
     kv.put("a", ""),
     kv.queue("q").enqueue(""),
-    kv.grant({ ttlMs }),
+    new LowLevel(kv).grant({ ttlMs }),
     kv.indexes.create(UNIQUE),
   ]);
   return [
@@ -579,7 +586,7 @@ const CLEARING = scenarios(async ({ client, kv, cleanup }) => {
     () =>
       Promise.all([keysOf(kv), stateOfQueue(kv.queue("q")), kv.indexes.list()]),
   ];
-}, { "Client.clear": (client) => client.clear() });
+}, { "Client.clear": (client) => new Admin(client).clear() });
 
 const HISTORY = scenarios(async ({ kv }) => {
   const [{ revision }, last] = await Promise.all([
@@ -591,9 +598,10 @@ const HISTORY = scenarios(async ({ kv }) => {
     () => kv.get("a", { revision }).then(() => "kept", codeOf),
   ];
 }, {
-  "Client.compact": (revision, { client }) => client.compact(revision),
+  "Client.compact": (revision, { client }) =>
+    new Admin(client).compact(revision),
   "Client.transferLeadership leaves no trace": (_, { client }) =>
-    client.transferLeadership("node1"),
+    new Admin(client).transferLeadership("node1"),
 });
 
 /**

@@ -103,7 +103,7 @@ clientSteps("handler_run", {
       for (const end of ["return", "throw", "crash"]) {
         const queue = kv.queue(end);
         await queue.configure({ keep: { ageMs: DAY_MS, bytes: 10_000 } });
-        const id = await queue.enqueue("", { key: "ann" });
+        const id = await queue.enqueue("", { orderingKey: "ann" });
         const completed = Promise.withResolvers<MessageContext>();
         const settled = Promise.withResolvers<void>();
         await using client = await connect(cluster.addresses);
@@ -114,7 +114,7 @@ clientSteps("handler_run", {
         }, { ...PATIENT, leaseTtlMs: end === "crash" ? 1000 : DAY_MS });
         const context = await completed.promise;
         await queue.pause();
-        const next = await queue.enqueue("", { key: "ann" });
+        const next = await queue.enqueue("", { orderingKey: "ann" });
         assertEquals((await queue.get(next))?.state, "blocked");
         await rejectsWith("MESSAGE_NOT_HELD", context.complete("again"));
         await rejectsWith("MESSAGE_NOT_HELD", context.progress("more"));

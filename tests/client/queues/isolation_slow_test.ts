@@ -2,6 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { isolation, runIsolated } from "../../../client/queues/isolation.ts";
 import { encode } from "../../../base/protobuf.ts";
 import { QUEUES_LISTEN } from "../../../proto/generated/kvstore_client.ts";
@@ -35,7 +36,7 @@ clusterTest(
           "the delivery",
           async () => (await queue.status()).running === 1,
         );
-        await kv.revoke(lease);
+        await new LowLevel(kv).revoke(lease);
         call.cancel();
       }
     }

@@ -49,7 +49,7 @@ clientSteps("queue_refusal", {
       await using kv = await create(cluster, "paused");
       const queue = kv.queue("reports");
       for (const text of "abc") {
-        await queue.enqueue(text, { ...NO_RETRIES, key: "ann" });
+        await queue.enqueue(text, { ...NO_RETRIES, orderingKey: "ann" });
       }
       // The rest of the margin has room for the listener, but not for the commit of a job.
       for (let at = MIB; at < LIMITS.listenerMarginBytes; at += MIB) {

@@ -49,7 +49,7 @@ clientSteps("queue results", {
     const job = await queue.result(await queue.enqueue("", { id: "id" }));
     assertEquals(job.state, "completed");
     assertThrows(() => job.json("result"), DkvError, "has no result");
-    assertThrows(() => job.output, DkvError, "has no result");
+    assertThrows(() => job.result, DkvError, "has no result");
   },
 
   async "a wait ends although each run is followed by a rerun"(kv) {
@@ -85,7 +85,7 @@ clientSteps("queue results", {
       const run = async (way: string, length: number) =>
         await queue.result(await queue.enqueue({ way, length }));
       for (const way of ["return", "complete", "atomic", "tx"]) {
-        assertEquals((await run(way, 1)).output.at, at);
+        assertEquals((await run(way, 1)).result.at, at);
         await rejectsWith("MESSAGE_FAILED", run(way, 0));
       }
       await rejectsWith("MESSAGE_FAILED", run("return", 2 ** 20));

@@ -7,6 +7,8 @@ import {
   type MessageContext,
   type Queue,
 } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
+import { QUEUE_PATH } from "../../../client/queue_message.ts";
 import { holderName } from "../../../client/transport/runtime.ts";
 import { QUEUES_GET_QUEUE } from "../../../proto/generated/kvstore_client.ts";
 import { eventually } from "../../harness/cluster.ts";
@@ -84,7 +86,7 @@ clientSteps("queue", {
     const queue = kv.queue("restart");
     await eventually("the node has noticed", async () => {
       const { listeners } = await kv.request(QUEUES_GET_QUEUE, {
-        queue: queue.path,
+        queue: queue[QUEUE_PATH],
       });
       return listeners[0]?.concurrency === 0;
     });
@@ -97,12 +99,12 @@ clientSteps("queue", {
     async (kv) => {
       const queue = kv.queue("keys");
       await queue.enqueue("a1", {
-        key: "a",
+        orderingKey: "a",
         id: "first",
         backoffMs: [600_000],
       });
-      await queue.enqueue("a2", { key: "a", priority: 9 });
-      await queue.enqueue("b1", { key: "b" });
+      await queue.enqueue("a2", { orderingKey: "a", priority: 9 });
+      await queue.enqueue("b1", { orderingKey: "b" });
       const seen: string[] = [];
       await using _ = await queue.listen((one) => {
         if (seen.push(one.text()) === 1) throw new Error("Later");
@@ -421,7 +423,9 @@ clientSteps("queue", {
         "Lease.LeaseLeases",
         {},
       );
-      for (const { ID } of leases) await kv.revoke(BigInt(`${ID}`));
+      for (const { ID } of leases) {
+        await new LowLevel(kv).revoke(BigInt(`${ID}`));
+      }
     }
     await untilCounts(queue, [0, 0, 0, 0]);
     assertEquals(running, [1, 1, 1]);

@@ -8,8 +8,10 @@ import {
   assertThrows,
 } from "@std/assert";
 import { setImmediate } from "node:timers/promises";
+import { Admin } from "../../../client/admin.ts";
 import { type Cache, connect, type Mirror } from "../../../client/client.ts";
 import { toRange } from "../../../client/keys.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { Users } from "../../../client/users.ts";
 import { HISTORY_METHODS } from "../../../proto/generated/kvstore_client.ts";
 import { eventually } from "../../harness/cluster.ts";
@@ -54,7 +56,7 @@ clientSteps("local reads", {
     const own = kv.prefix("ann/");
     using cache = kv.cache("an", PATIENT);
     using mirror = await kv.mirror("an", PATIENT);
-    const { lease } = await own.grant({ ttlMs: 60_000 });
+    const { lease } = await new LowLevel(own).grant({ ttlMs: 60_000 });
     const writes: [() => Promise<unknown>, string?][] = [
       [() => own.put("k", "1"), "1"],
       [() => own.increment("k"), "2"],
@@ -62,7 +64,7 @@ clientSteps("local reads", {
       [() => own.rename("other", "k"), "2"],
       [() => kv.delete({ prefix: "a" })],
       [() => own.atomic().put("k", "3", { lease }).commit(), "3"],
-      [() => own.revoke(lease)],
+      [() => new LowLevel(own).revoke(lease)],
       [() => own.update("k", () => "4"), "4"],
     ];
     for (const [write, expected] of writes) {
@@ -222,7 +224,7 @@ clientSteps("local reads", {
     using cache = kv.cache("f/", PATIENT);
     using mirror = await kv.mirror("f/", PATIENT);
     const { revision: fromRevision } = await kv.put("f/a", "old");
-    await kv.compact(fromRevision);
+    await new Admin(kv).compact(fromRevision);
     const { revision: toRevision } = await kv.put("f/a", "new");
     await cached(cache, "a");
     const range = toRange({ prefix: "f/" });

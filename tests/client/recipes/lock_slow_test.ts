@@ -7,6 +7,7 @@ import {
   assertRejects,
 } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { Proxy } from "../../harness/proxy.ts";
 import {
@@ -46,7 +47,7 @@ clientSteps("lock", {
       assertEquals(lease.signal.aborted, false);
 
       const other = await kv.lease({ ttlMs: TTL_MS });
-      await kv.revoke(other.id);
+      await new LowLevel(kv).revoke(other.id);
       await untilLost(other);
       await other.revoke();
 
@@ -92,7 +93,7 @@ clientSteps("lock", {
     assertEquals(await countCandidates(kv, "jobs"), 0);
 
     const taken = await kv.lock("jobs");
-    await kv.revoke(taken.lease);
+    await new LowLevel(kv).revoke(taken.lease);
     await untilLost(taken);
     await taken.release();
   },

@@ -3,6 +3,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { z } from "zod";
 import { fromLatin1 } from "../../../base/latin1.ts";
+import { Admin } from "../../../client/admin.ts";
 import { type Client, connect, json } from "../../../client/client.ts";
 import { Users } from "../../../client/users.ts";
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
@@ -57,7 +58,7 @@ clientSteps("tenant collections", {
         "member/email ready 6",
         "member/team ready 6",
       ]);
-      await kv.clear();
+      await new Admin(kv).clear();
       assertEquals(await kv.indexes.list(), []);
       await members.of("new").put("1", ANN);
       await rejectsWith("UNIQUE_VIOLATION", members.of("new").put("2", ANN));
@@ -65,7 +66,7 @@ clientSteps("tenant collections", {
         "MALFORMED",
         kv.put(fromLatin1(`${EVERY_TENANT}member/1`), ""),
       );
-      await kv.clear();
+      await new Admin(kv).clear();
     }),
 
   "old duplicates stop only their tenant, also after a split, until they are repaired":

@@ -6,6 +6,8 @@ import { hasCode } from "../../../base/errors.ts";
 import { encode } from "../../../base/protobuf.ts";
 import { delay } from "../../../base/timer.ts";
 import { type Client, connect, type Queue } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
+import { QUEUE_PATH } from "../../../client/queue_message.ts";
 import { Users } from "../../../client/users.ts";
 import { layoutOf, ownerOf } from "../../../proto/formats/shard_layout.ts";
 import { QUEUES_LISTEN } from "../../../proto/generated/kvstore_client.ts";
@@ -21,7 +23,7 @@ const keep = { ageMs: 600_000, bytes: 100_000 };
 /** Lets a listener take the only message of a queue, and be lost. `kv` is for the queue's shard. */
 async function loseMessage(kv: Client, queue: Queue): Promise<void> {
   const listen = {
-    queue: queue.path,
+    queue: queue[QUEUE_PATH],
     lease: 1n,
     ttlMs: 600_000,
     concurrency: 1,
@@ -40,7 +42,7 @@ async function loseMessage(kv: Client, queue: Queue): Promise<void> {
     "the delivery",
     async () => (await queue.status()).running === 1,
   );
-  await kv.revoke(listen.lease);
+  await new LowLevel(kv).revoke(listen.lease);
   call.cancel();
 }
 
@@ -93,7 +95,7 @@ clientSteps("tenant_queues", {
       { concurrency: 2 },
     );
     for (const tenant of TENANTS) {
-      assertEquals((await jobs.of(tenant).result("same")).output, tenant);
+      assertEquals((await jobs.of(tenant).result("same")).result, tenant);
       assertEquals((await kv.get(`${tenant}/sum`))?.text(), "7");
     }
     assertEquals([runningMax, (await jobs.listeners()).length], [2, 3]);

@@ -10,6 +10,7 @@ import {
 } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import { connect, type NodeStatus } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { ClusterChoice } from "../../../client/transport/cluster_choice.ts";
 import {
   clusterTest,
@@ -155,7 +156,10 @@ clusterTest(
     await dkv("restore", cluster.path("all.backup"));
     await rejectsWith("IDENTITY_MISMATCH", kv.put("a", "lost"));
     await rejectsWith("IDENTITY_MISMATCH", admin.databases.create("lost"));
-    await rejectsWith("IDENTITY_MISMATCH", leases.grant({ ttlMs: 5000 }));
+    await rejectsWith(
+      "IDENTITY_MISMATCH",
+      new LowLevel(leases).grant({ ttlMs: 5000 }),
+    );
     await using moved = await connect(addresses, options);
     assertEquals((await moved.get("a"))?.text(), "old");
 

@@ -3,6 +3,7 @@
 import { assertEquals, assertLess } from "@std/assert";
 import { fetchBackup } from "../../../cli/backup.ts";
 import { type Client, connect } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import type { Channel } from "../../../client/transport/channel.ts";
 import { NodeConnection } from "../../../client/transport/connections.ts";
 import { callOf, Endpoint } from "../../../client/transport/endpoints.ts";
@@ -51,7 +52,7 @@ function openQuietStream(
  * function returns how the call has ended.
  */
 async function waitForLock(kv: Client, connection: NodeConnection) {
-  const { lease } = await kv.grant({ ttlMs: 10 * timeoutMs });
+  const { lease } = await new LowLevel(kv).grant({ ttlMs: 10 * timeoutMs });
   const call = callOf(KEY_VALUE_LOCK, {
     ...{ name: "taken", lease, holder: "", value: "" },
     ...{ ifFree: false, revision: 0 },
@@ -59,7 +60,7 @@ async function waitForLock(kv: Client, connection: NodeConnection) {
   const ended = new Endpoint(connection).call(call, { timeoutMs: Infinity })
     .catch((error) => error.code);
   return async () => {
-    await kv.revoke(lease);
+    await new LowLevel(kv).revoke(lease);
     return await ended;
   };
 }

@@ -19,6 +19,7 @@ import {
 } from "../../../client/client.ts";
 import { DkvError, hasCode } from "../../../base/errors.ts";
 import type { CallOptions } from "../../../client/arguments.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { watchDeadlines } from "../../../client/transport/deadline_watcher.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
@@ -617,7 +618,8 @@ testThree(
           ? operations.map(({ id }) => ({ id, query: { count: 2 } }))
           : [{ id, statement: { value: "a" } }];
     }
-    const count = () => kv.indexes.count({ prefix: "", name: "n" });
+    const count = () =>
+      new LowLevel(kv).indexes.count({ prefix: "", name: "n" });
     await eventually(
       "the leader's result counts",
       async () => await count() === 1,

@@ -1,7 +1,9 @@
 /** Writes whose first response is lost, and copies of writes that arrive late, on a real node. */
 
 import { assertEquals } from "@std/assert";
+import { Admin } from "../../../client/admin.ts";
 import { type Client, connect } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { Connections } from "../../../client/transport/connections.ts";
 import { callOf, Endpoint } from "../../../client/transport/endpoints.ts";
 import { Users } from "../../../client/users.ts";
@@ -79,7 +81,7 @@ clusterTest(
     await using kv = await connect(proxy.address, { timeoutMs: 30_000 });
     // Each write of one client evicts the session of the other client.
     for (let count = 1; count <= 3; count++) {
-      await kv.grant({ ttlMs: 600_000 });
+      await new LowLevel(kv).grant({ ttlMs: 600_000 });
       await direct.put("other", "");
       await new Users(kv).addRole(`role${count}`);
       await direct.put("other", "");
@@ -127,7 +129,7 @@ clusterTest(
     // client that couldn't ask for the index would be refused until its timeout.
     for (const address of [...cluster.addresses, ...cluster.addresses]) {
       await using kv = await connect(address, options);
-      await kv.grant({ ttlMs: 600_000 });
+      await new LowLevel(kv).grant({ ttlMs: 600_000 });
       proxies.push((await kv.status()).proxies);
     }
     assertEquals(proxies.filter(Boolean).length, 2);
@@ -170,12 +172,13 @@ async function retriedAdministration(
   direct: Client,
   lose: Lose,
 ): Promise<void> {
-  const grant = (kv: Client) => kv.grant({ lease: 7n, ttlMs: 600_000 });
+  const grant = (kv: Client) =>
+    new LowLevel(kv).grant({ lease: 7n, ttlMs: 600_000 });
   const { revision } = await direct.put("a", "1");
   const twice = [
     ["LEASE_EXISTS", grant],
-    ["LEASE_NOT_FOUND", (kv) => kv.revoke(7n)],
-    ["REVISION_COMPACTED", (kv) => kv.compact(revision)],
+    ["LEASE_NOT_FOUND", (kv) => new LowLevel(kv).revoke(7n)],
+    ["REVISION_COMPACTED", (kv) => new Admin(kv).compact(revision)],
     ["ROLE_EXISTS", (kv) => new Users(kv).addRole("staff")],
     ["DATABASE_EXISTS", (kv) => kv.databases.create("shop")],
     ["DATABASE_NOT_FOUND", (kv) => kv.databases.delete("shop")],

@@ -11,6 +11,7 @@ import { toLatin1 } from "../../../base/latin1.ts";
 import { fetchBackup } from "../../../cli/backup.ts";
 import { Source } from "../../../cli/importer.ts";
 import { type Client, connect } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { isTransient } from "../../../client/transport/retry.ts";
 import { Users } from "../../../client/users.ts";
 import { openDenoKvFile } from "../../../cluster/backup/denokv_file.ts";
@@ -43,7 +44,7 @@ function filesIn(directory: string): string[] {
 }
 
 async function fill(kv: Client, round: number): Promise<void> {
-  const { lease } = await kv.grant({ ttlMs: DAY_MS });
+  const { lease } = await new LowLevel(kv).grant({ ttlMs: DAY_MS });
   await Promise.all(Array.from({ length: KEYS / 3 }, (_, at) => {
     const options = [{ lease }, { ttlMs: DAY_MS }][at % 10] ?? {};
     return kv.put(`users/${round * 70 + at}`, valueOf(at), options);

@@ -1,5 +1,6 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { connect } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { Users } from "../../../client/users.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { eventually, TestCluster } from "../../harness/cluster.ts";
@@ -43,7 +44,7 @@ async function prepare(
   const token = await new Users(root).addTokenUser("app", {
     database: "orders",
   });
-  const { lease } = await root.grant({ ttlMs: HOUR_MS });
+  const { lease } = await new LowLevel(root).grant({ ttlMs: HOUR_MS });
   await root.put("leased", "", { lease });
   for (const database of DATABASES) {
     await using kv = await open(source, database);
@@ -88,7 +89,7 @@ async function prepare(
     });
     assertEquals(response.status, 200, await response.text());
     await using kv = await open(target);
-    await kv.revoke(lease);
+    await new LowLevel(kv).revoke(lease);
     assertEquals(await kv.get("leased"), null);
   };
 }

@@ -12,6 +12,7 @@ import {
   type QueueMessage,
 } from "../../../client/client.ts";
 import { openKv } from "../../../client/denokv/kv.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { Users } from "../../../client/users.ts";
 import { encodeKey } from "../../../proto/formats/denokv_key.ts";
 import { eventually, type TestCluster } from "../../harness/cluster.ts";
@@ -69,7 +70,15 @@ function messages(state: string, create: Kind["create"]): Kind {
 
 function describeMessage(message: QueueMessage | null) {
   if (message === null) return null;
-  const { state, value, attempt, priority, key, dueAtMs, lastError } = message;
+  const {
+    state,
+    value,
+    attempt,
+    priority,
+    orderingKey: key,
+    dueAtMs,
+    lastError,
+  } = message;
   return {
     state,
     value: [...value],
@@ -168,7 +177,9 @@ export const KINDS: Readonly<Record<string, Kind>> = {
     async observe({ kv, name }) {
       const entry = await kv.get(name);
       const renewed = entry &&
-        await orCode(kv.prefix(`${name}/`).keepAlive(entry.lease));
+        await orCode(
+          new LowLevel(kv.prefix(`${name}/`)).keepAlive(entry.lease),
+        );
       return [entry?.text(), entry?.lease, renewed];
     },
     notice: /1 lease, whose keys|1 left alone because of a lease/,
@@ -204,7 +215,9 @@ export const KINDS: Readonly<Record<string, Kind>> = {
       // An import brings no index, so create it as a program would. An existing index stays as it
       // is.
       await kv.indexes.create(BY_EMAIL);
-      const records = kv.indexes.query(BY_EMAIL, { equals: ["a@b.c"] });
+      const records = new LowLevel(kv).indexes.query(BY_EMAIL, {
+        equals: ["a@b.c"],
+      });
       return await Array.fromAsync(
         records,
         ({ key }) => key === `user/${name}`,
@@ -226,8 +239,8 @@ export const KINDS: Readonly<Record<string, Kind>> = {
   "Ready messages": messages("ready", (place) => enqueue(place)),
 
   "Blocked messages": messages("blocked", async (place) => {
-    await enqueue(place, { id: "earlier", key: "ann" });
-    await enqueue(place, { key: "ann" });
+    await enqueue(place, { id: "earlier", orderingKey: "ann" });
+    await enqueue(place, { orderingKey: "ann" });
   }),
 
   "Delayed messages": messages(

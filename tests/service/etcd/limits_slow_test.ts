@@ -5,6 +5,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { connect } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { clusterTest, eventually } from "../../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../harness/grpc_client.ts";
 import { createDatabase } from "../../harness/kinds.ts";
@@ -132,7 +133,7 @@ async function checkObserver(client: GrpcClient, addresses: string[]) {
     "data",
     ({ kv }) => observed.push(kv.value),
   );
-  const { lease } = await kv.grant({ ttlMs: 600_000 });
+  const { lease } = await new LowLevel(kv).grant({ ttlMs: 600_000 });
   await kv.put("e/a", "first", { lease });
   await eventually("a leader", () => observed.length === 1);
   await kv.delete({ prefix: "e/" });

@@ -3,6 +3,7 @@
 import type { ServiceError } from "@grpc/grpc-js";
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError, json } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { Users } from "../../../client/users.ts";
 import { parseViolation } from "../../../proto/formats/violation_trailer.ts";
 import { rejectsWith } from "../../client/helpers.ts";
@@ -63,7 +64,8 @@ kindsTest(
     );
 
     // A delete by a query reads and writes the whole prefix.
-    const deleteSecret = () => kv.indexes.delete(index, { equals: [1] });
+    const deleteSecret = () =>
+      new LowLevel(kv).indexes.delete(index, { equals: [1] });
     const whole = { prefix: index.prefix };
     for (const access of ["read", "write"] as const) {
       await users.grantPermission(name, access, whole, { database: name });

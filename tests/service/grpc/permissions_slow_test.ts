@@ -8,6 +8,7 @@ import { assert, assertEquals, assertMatch } from "@std/assert";
 import { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
 import type { KeyPair, Owner } from "../../../base/tls/issuer.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import {
   clusterTest,
   ONE_NODE,
@@ -165,7 +166,7 @@ clusterTest(
       const { tls } = cluster;
       await using orders = await connect(address, { tls, database: "orders" });
       for (const client of [root, orders]) {
-        await client.grant({ lease: 1n, ttlMs: 60_000 });
+        await new LowLevel(client).grant({ lease: 1n, ttlMs: 60_000 });
         await client.put("k", "v", { lease: 1n });
       }
     }
@@ -377,7 +378,9 @@ clusterTest(
       await users.grantPermission("r", "write", { prefix: "w" });
       await users.add("ann");
       await users.grantRole("ann", "r");
-      for (const lease of [1n, 2n]) await root.grant({ lease, ttlMs: 60_000 });
+      for (const lease of [1n, 2n]) {
+        await new LowLevel(root).grant({ lease, ttlMs: 60_000 });
+      }
       await root.put("k", "v", { lease: 1n });
     }
     const ann = await userClient(cluster, "ann");

@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertStringIncludes, fail } from "@std/assert";
 import { connect } from "../../../client/client.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { RUN_BUF } from "../../../scripts/generate/descriptors.ts";
 import { ONE_NODE, TestCluster } from "../../harness/cluster.ts";
 import { linesOf } from "../../harness/lines.ts";
@@ -138,7 +139,7 @@ needs(
     await rpc.call("Indexes.CreateIndexes", {
       indexes: [{ name: "by_name", fields: ["name"] }],
     });
-    const { lease } = await kv.grant({ ttlMs: 600_000 });
+    const { lease } = await new LowLevel(kv).grant({ ttlMs: 600_000 });
     await kv.put("leased", '{"name":"a"}', { lease });
     await kv.put("ttl", '{"name":"b"}', { ttlMs: 600_000 });
     const expiresAtMs = (await kv.get("ttl"))?.expiresAtMs;
@@ -155,7 +156,7 @@ needs(
     }
     assertEquals(withLease, { lease: Number(lease), expiresAtMs: 0 });
     // Fails unless the number is exactly the id of the lease.
-    await kv.revoke(BigInt(grantedLease));
+    await new LowLevel(kv).revoke(BigInt(grantedLease));
   },
 );
 

@@ -5,6 +5,7 @@
 
 import { assertEquals, assertRejects } from "@std/assert";
 import { Subprocess } from "../../../cli/launch/launcher.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { start } from "../denokv/process.ts";
 import { clusterTest, eventually, TestCluster } from "../../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../harness/grpc_client.ts";
@@ -85,7 +86,7 @@ async function streams(database: TestDatabase, { address, stack }: Front) {
   const kv = stack.use(await database.connect({ addresses: [address] }));
   const lock = await kv.lock("job", { ttlMs: 15_000 });
   const checkLock = async () => {
-    await kv.keepAlive(lock.lease);
+    await new LowLevel(kv).keepAlive(lock.lease);
     assertEquals(lock.signal.reason, undefined);
   };
   if (missingProgram("etcdctl") !== null) return checkLock;
@@ -93,7 +94,7 @@ async function streams(database: TestDatabase, { address, stack }: Front) {
     stack.use(
       new Subprocess("etcdctl", { args: [`--endpoints=${address}`, ...args] }),
     );
-  const { lease } = await kv.grant({ ttlMs: 15_000 });
+  const { lease } = await new LowLevel(kv).grant({ ttlMs: 15_000 });
   await kv.put("go", "before");
   const watch = etcdctl("watch", "go", "--rev=1");
   const keepAlive = etcdctl("lease", "keep-alive", lease.toString(16));
