@@ -79,19 +79,19 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
   console: {
     test: [
       "does in Chromium what people do in the console; with a word, only the scenarios that have it",
-      "run tests/browser/main.ts test",
+      "run tests/projects/browser/main.ts test",
     ],
     client: [
       "runs the client over fetch in Chromium and workerd",
-      "run tests/browser/main.ts client",
+      "run tests/projects/browser/main.ts client",
     ],
     screenshots: [
       "replaces the pictures in docs/; with a folder, saves all pages there",
-      "run tests/browser/main.ts screenshots",
+      "run tests/projects/browser/main.ts screenshots",
     ],
     measure: [
       "measures the download, puts beside an open page, and the tree with this many keys: 2000000",
-      "run tests/browser/main.ts measure",
+      "run tests/projects/browser/main.ts measure",
     ],
   },
   diff: {
@@ -125,7 +125,7 @@ const FLAGS = [
  * so that nobody else downloads it, and the binary doesn't contain it.
  */
 const BROWSER_FLAGS = [
-  "--lock=tests/browser/deno.lock",
+  "--lock=tests/projects/browser/deno.lock",
   "--allow-all",
   "--check",
 ];

@@ -17,7 +17,7 @@ const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
 /**
  * The globals and members outside of ECMAScript that the client uses. Before you add a name, look
  * up in MDN whether the browsers in docs/runtimes.md have it, and use it in
- * `tests/runtimes/project/features.js`, which runs on the other runtimes.
+ * `tests/projects/runtimes/features.js`, which runs on the other runtimes.
  */
 const WEB_APIS = `
   AbortController AbortController.abort AbortController.signal

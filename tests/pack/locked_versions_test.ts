@@ -6,7 +6,7 @@ import { needs, ROOT } from "../harness/needs.ts";
 const LOCK_FILES = [
   "deno.lock",
   "scripts/bench/deno.lock",
-  "tests/etcd3/deno.lock",
+  "tests/projects/etcd3/deno.lock",
 ];
 /** Before 7.6.1, a message could exhaust the stack or change prototypes (CVE-2026-44289). */
 const PROTOBUFJS_MIN = [7, 6, 1];

@@ -10,7 +10,7 @@ import { PackedProject } from "../harness/packed.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { programTest } from "../harness/programs.ts";
 
-const SOURCE = `${ROOT}tests/runtimes/project`;
+const SOURCE = `${ROOT}tests/projects/runtimes`;
 /** `web.js`, gzipped. docs/decisions.md says why a bundler can drop nothing of it. */
 const WEB_BYTES_MAX = 104_000;
 const CONCURRENT_REQUESTS = 20;

@@ -1,6 +1,6 @@
 /**
- * The adapters of the npm package, with the real libraries. `adapters/` has the project that uses
- * them.
+ * The adapters of the npm package, with the real libraries. `tests/projects/adapters/` has the
+ * project that uses them.
  */
 
 import { assertEquals } from "@std/assert";
@@ -14,7 +14,7 @@ import { PackedProject } from "../../harness/packed.ts";
 import { freeAddresses } from "../../harness/ports.ts";
 import { missingProgram } from "../../harness/programs.ts";
 
-const SOURCE = `${ROOT}tests/adapters`;
+const SOURCE = `${ROOT}tests/projects/adapters`;
 const TEST_MS = 120_000;
 
 /** Deno's own client, and ours on Node and on Deno, each read what all of them write. */

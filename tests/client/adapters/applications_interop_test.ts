@@ -1,6 +1,6 @@
 /**
  * Better Auth and LangGraph on the npm package, and on nodes with default settings.
- * `adapters/applications/` has their project.
+ * `tests/projects/adapters/applications/` has their project.
  */
 
 import { assertEquals } from "@std/assert";
@@ -11,7 +11,7 @@ import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../../harness/needs.ts";
 import { outputOf } from "../../harness/outcome.ts";
 import { PackedProject } from "../../harness/packed.ts";
 
-const SOURCE = `${ROOT}tests/adapters/applications`;
+const SOURCE = `${ROOT}tests/projects/adapters/applications`;
 const TEST_MS = 120_000;
 
 /** Checks the types of the entry points that `deno.json` excludes, with the project's libraries. */

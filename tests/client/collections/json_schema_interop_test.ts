@@ -7,9 +7,9 @@ import { cannotFetch, outcomeOf } from "../../harness/outcome.ts";
 /** The libraries are large and only needed here, so they have their own lock file. */
 const PROGRAM = [
   "-q",
-  "--config=tests/schemas/deno.json",
+  "--config=tests/projects/schemas/deno.json",
   "--frozen",
-  "tests/schemas/libraries.ts",
+  "tests/projects/schemas/libraries.ts",
 ];
 
 needs(CLUSTER_NEEDS, "schemas: Valibot, ArkType and Effect", async (t) => {

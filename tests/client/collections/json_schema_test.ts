@@ -10,7 +10,7 @@ import {
   type StandardSchema,
   toStored,
 } from "../../../client/collections/json_schema.ts";
-import { RULES, type Schemas } from "../../schemas/rules.ts";
+import { RULES, type Schemas } from "./schema_rules.ts";
 
 /** `object` either removes unknown fields, or lets them through. */
 function schemasOf(object: typeof z.object | typeof z.looseObject): Schemas {

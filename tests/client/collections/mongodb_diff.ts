@@ -1,6 +1,6 @@
 /**
  * `deno task diff mongodb`: starts a node and a real MongoDB, and runs the comparison in
- * `tests/mongodb/` on them.
+ * `tests/projects/mongodb/` on them.
  *
  * @module
  */
@@ -47,12 +47,12 @@ Deno.exitCode = await runInForeground([
   ...[
     "run",
     "-q",
-    "--config=tests/mongodb/deno.json",
+    "--config=tests/projects/mongodb/deno.json",
     "--frozen",
     "--no-prompt",
   ],
   ...[`--allow-net=${host}`, "--allow-env", "--allow-read", "--allow-sys"],
-  "tests/mongodb/compare.ts",
+  "tests/projects/mongodb/compare.ts",
   ...[cluster.address("node1"), database.name, mongodbAddress],
   ...[seed, seconds, steps].map(String),
 ]);

@@ -13,9 +13,9 @@ programTest(
     const checked = await outcomeOf([
       "check",
       "-q",
-      "--config=tests/mongodb/deno.json",
+      "--config=tests/projects/mongodb/deno.json",
       "--frozen",
-      "tests/mongodb/compare.ts",
+      "tests/projects/mongodb/compare.ts",
     ]);
     if (await cannotFetch(t, checked)) return;
     const output = await outputOf([

@@ -1,4 +1,4 @@
-/** The console and the client in a real browser. `tests/browser/` has the scenarios. */
+/** The console and the client in a real browser. `tests/projects/browser/` has the scenarios. */
 
 import { assertEquals } from "@std/assert";
 import { ROOT } from "../../harness/needs.ts";

@@ -48,11 +48,15 @@ needs(
   CLUSTER_NEEDS,
   "docs/etcd.md: the program with etcd3 works",
   async (t) => {
-    const config = ["-q", "--config=tests/etcd3/deno.json", "--frozen"];
+    const config = [
+      "-q",
+      "--config=tests/projects/etcd3/deno.json",
+      "--frozen",
+    ];
     const cached = await outcomeOf([
       "cache",
       ...config,
-      "tests/etcd3/program.ts",
+      "tests/projects/etcd3/program.ts",
     ]);
     if (await cannotFetch(t, cached)) return;
     await using cluster = await TestCluster.start({ inProcess: true });

@@ -11,9 +11,9 @@ import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
 import { cannotFetch, outcomeOf, spawn } from "../../harness/outcome.ts";
 import { linesOf } from "../../harness/lines.ts";
 
-const PROGRAM = "tests/etcd3/program.ts";
+const PROGRAM = "tests/projects/etcd3/program.ts";
 /** etcd3 is only needed here, so it has its own lock file. */
-const CONFIG = ["-q", "--config=tests/etcd3/deno.json", "--frozen"];
+const CONFIG = ["-q", "--config=tests/projects/etcd3/deno.json", "--frozen"];
 const KILL = "kill the leader";
 const RUN_MS_MAX = 60_000;
 
@@ -52,7 +52,7 @@ needs(
     if (await isMissing(t)) return;
     await using cluster = await TestCluster.start({ secure: true });
     const { code, stdout, stderr } = await outcomeOf([
-      ...["run", ...CONFIG, "-A", "tests/etcd3/login.ts"],
+      ...["run", ...CONFIG, "-A", "tests/projects/etcd3/login.ts"],
       ...[cluster.addresses.join(), cluster.path("data/certs/admin")],
     ]);
     const expected = "pizza\nEtcdPermissionDeniedError\norders/2\npasta\n";

@@ -19,7 +19,7 @@ import { Rpc } from "../../harness/rpc.ts";
 /** ts-proto is only needed here, so it has its own lock file. */
 const TS_PROTO = [
   "-q",
-  `--config=${ROOT}tests/ts_proto/deno.json`,
+  `--config=${ROOT}tests/projects/ts_proto/deno.json`,
   "--frozen",
 ];
 const KEY = btoa("key");
@@ -146,7 +146,7 @@ needs(
 
     const { withTtl, withLease, grantedLease } = JSON.parse(
       await outputOf([
-        ...["run", ...TS_PROTO, "-A", "tests/ts_proto/program.ts"],
+        ...["run", ...TS_PROTO, "-A", "tests/projects/ts_proto/program.ts"],
         ...[`${dir.path}/kvstore.ts`, address],
       ]),
     );

@@ -57,7 +57,9 @@ async function checkOwnClient(url: string): Promise<void> {
   );
 }
 
-/** Installs `tests/grpc_web/`, generates its messages from the .proto file, and runs it. */
+/**
+ * Installs `tests/projects/grpc_web/`, generates its messages from the .proto file, and runs it.
+ */
 async function checkOfficialClients(
   cwd: string,
   urls: readonly string[],
@@ -65,8 +67,8 @@ async function checkOfficialClients(
   Deno.mkdirSync(cwd);
   for (
     const file of [
-      "tests/grpc_web/package.json",
-      "tests/grpc_web/clients.js",
+      "tests/projects/grpc_web/package.json",
+      "tests/projects/grpc_web/clients.js",
       "proto/kvstore.proto",
     ]
   ) {

@@ -62,7 +62,9 @@ for await (const response of watch) {
 
 const { nodes } = await call("KeyValue.browse", {});
 const { versions } = await call("History.versions", { key });
-const { entries } = await call("Indexes.query", { range: { index: { name: "by_name" } } });
+const { entries } = await call("Indexes.query", {
+  range: { index: { name: "by_name" } },
+});
 const granted = await call("KeyValue.grant", { ttlMs: 60_000 });
 const leased = await call("KeyValue.get", { key: Buffer.from("leased") });
 

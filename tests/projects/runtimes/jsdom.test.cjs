@@ -18,7 +18,9 @@ test("the client works", async () => {
   await kv.put(Buffer.from("jsdom"), Buffer.from("value"));
   expect((await kv.get("jsdom")).value).toBeInstanceOf(Uint8Array);
   await kv.collection("jsdom/").put("a", { bytes: Buffer.of(1) });
-  expect(await kv.collection("jsdom/").get("a")).toEqual({ bytes: Uint8Array.of(1) });
+  expect(await kv.collection("jsdom/").get("a")).toEqual({
+    bytes: Uint8Array.of(1),
+  });
   await kv.close();
 }, 120_000);
 

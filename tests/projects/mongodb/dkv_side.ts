@@ -4,7 +4,13 @@
  * @module
  */
 
-import { type Client, DkvError, type Collection, type Tx, unchecked } from "../../client/client.ts";
+import {
+  type Client,
+  type Collection,
+  DkvError,
+  type Tx,
+  unchecked,
+} from "../../../client/client.ts";
 import { textOf, toDocument } from "./bson.ts";
 import {
   DUPLICATE,
@@ -30,7 +36,9 @@ export class DkvSide {
 
   /** Without this call, an import as the first step would meet no unique index. */
   async createIndexes(): Promise<void> {
-    for (const name of Object.keys(INDEXES)) await this.#collection.by(name).count();
+    for (const name of Object.keys(INDEXES)) {
+      await this.#collection.by(name).count();
+    }
   }
 
   /** Builds an index again, from the records that are stored now. */
@@ -71,7 +79,10 @@ export class DkvSide {
         );
         return null;
       case "update":
-        await collection.update(step.key, (old) => ({ ...old, ...step.fields }));
+        await collection.update(
+          step.key,
+          (old) => ({ ...old, ...step.fields }),
+        );
         return null;
       case "delete":
         await collection.delete(step.key);

@@ -7,11 +7,11 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import GRPC_WEB from "npm:grpc-web@2.1.1/index.js" with { type: "text" };
-import { encode, Reader } from "../../base/protobuf.ts";
-import { type Client, connect } from "../../client/client.ts";
-import { KEY_VALUE_GET } from "../../proto/generated/kvstore_client.ts";
-import { TestCluster } from "../harness/cluster.ts";
-import FEATURES from "../runtimes/project/features.js" with { type: "text" };
+import { encode, Reader } from "../../../base/protobuf.ts";
+import { type Client, connect } from "../../../client/client.ts";
+import { KEY_VALUE_GET } from "../../../proto/generated/kvstore_client.ts";
+import { TestCluster } from "../../harness/cluster.ts";
+import FEATURES from "../runtimes/features.js" with { type: "text" };
 import type { Browser } from "./browser.ts";
 
 interface Setting {

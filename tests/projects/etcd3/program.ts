@@ -3,7 +3,8 @@
  * and elections. `tests/service/etcd/etcd3_interop_test.ts` runs it on etcd and on dkv, where it
  * must print the same lines.
  *
- *     deno run -A --config tests/etcd3/deno.json tests/etcd3/program.ts HOST:PORT,… [failover]
+ *     deno run -A --config tests/projects/etcd3/deno.json tests/projects/etcd3/program.ts
+ *     HOST:PORT,… [failover]
  *
  * With `failover` it then prints the request to kill the leader, waits for a line on its standard
  * input, and goes on.

@@ -2,7 +2,8 @@
  * A program for etcd that uses the npm package etcd3 over TLS. An administrator with a certificate
  * adds a user, who logs in with a password. `tests/service/etcd/etcd3_interop_test.ts` runs it.
  *
- *     deno run -A --config tests/etcd3/deno.json tests/etcd3/login.ts HOST:PORT,… FOLDER
+ *     deno run -A --config tests/projects/etcd3/deno.json tests/projects/etcd3/login.ts HOST:PORT,…
+ *     FOLDER
  *
  * The folder contains `ca.crt`, and `client.crt` and `client.key` of the administrator.
  *

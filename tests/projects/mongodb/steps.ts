@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { IndexOptions, IndexValue } from "../../client/client.ts";
+import type { IndexOptions, IndexValue } from "../../../client/client.ts";
 
 export type Value = IndexValue | null;
 export type Fields = Record<string, unknown>;

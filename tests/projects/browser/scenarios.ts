@@ -6,13 +6,13 @@
 
 import { serialize } from "node:v8";
 import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
-import { LIMITS } from "../../base/limits.ts";
-import { encodeKey } from "../../proto/formats/denokv_key.ts";
-import { encodeStoredValue } from "../../proto/formats/denokv_value.ts";
-import { type Client, connect } from "../../client/client.ts";
-import { eventually, TestCluster } from "../harness/cluster.ts";
-import { run } from "../harness/dkv.ts";
-import { bytes } from "../harness/load.ts";
+import { LIMITS } from "../../../base/limits.ts";
+import { encodeKey } from "../../../proto/formats/denokv_key.ts";
+import { encodeStoredValue } from "../../../proto/formats/denokv_value.ts";
+import { type Client, connect } from "../../../client/client.ts";
+import { eventually, TestCluster } from "../../harness/cluster.ts";
+import { run } from "../../harness/dkv.ts";
+import { bytes } from "../../harness/load.ts";
 import { type Browser, Tab } from "./browser.ts";
 
 interface Setting {

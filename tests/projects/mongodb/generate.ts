@@ -5,8 +5,8 @@
  */
 
 import { Buffer } from "node:buffer";
-import type { IndexValue } from "../../client/client.ts";
-import type { Random } from "../sim/random.ts";
+import type { IndexValue } from "../../../client/client.ts";
+import type { Random } from "../../sim/random.ts";
 import {
   type Fields,
   type Filter,

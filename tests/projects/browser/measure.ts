@@ -6,8 +6,8 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import { type Client, connect } from "../../client/client.ts";
-import { TestCluster } from "../harness/cluster.ts";
+import { type Client, connect } from "../../../client/client.ts";
+import { TestCluster } from "../../harness/cluster.ts";
 import { type Browser, Tab } from "./browser.ts";
 
 const ROUNDS = 15;

@@ -6,10 +6,10 @@
  * @module
  */
 
-import { Random } from "../sim/random.ts";
+import { Random } from "../../sim/random.ts";
 import { deepStrictEqual } from "node:assert/strict";
 import { MongoClient } from "mongodb";
-import { connect } from "../../client/client.ts";
+import { connect } from "../../../client/client.ts";
 import { DkvSide } from "./dkv_side.ts";
 import { randomStep } from "./generate.ts";
 import { MongodbSide } from "./mongodb_side.ts";

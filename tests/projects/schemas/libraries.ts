@@ -1,5 +1,5 @@
 /**
- * Checks `rules.ts` with Valibot, ArkType and Effect. Prints each library that has passed.
+ * Checks `schema_rules.ts` with Valibot, ArkType and Effect. Prints each library that has passed.
  *
  * @module
  */
@@ -7,7 +7,7 @@
 import { type } from "arktype";
 import { Effect, Schema, SchemaTransformation } from "effect";
 import * as v from "valibot";
-import { RULES, type Schemas } from "./rules.ts";
+import { RULES, type Schemas } from "../../client/collections/schema_rules.ts";
 
 const toCents = (euros: number) => 100 * euros;
 

@@ -5,10 +5,10 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import { type Client, connect, json } from "../../client/client.ts";
-import { eventually, TestCluster } from "../harness/cluster.ts";
-import { runOn } from "../harness/dkv.ts";
-import { ROOT } from "../harness/needs.ts";
+import { type Client, connect, json } from "../../../client/client.ts";
+import { eventually, TestCluster } from "../../harness/cluster.ts";
+import { runOn } from "../../harness/dkv.ts";
+import { ROOT } from "../../harness/needs.ts";
 import { type Browser, Tab } from "./browser.ts";
 
 const NAMES = ["ann", "bob", "cem", "dora", "eli"];

@@ -335,9 +335,16 @@ test("the values of a request get the types of their columns", async () => {
   const ann = await signUp("ann"), eve = await signUp("eve");
   const update = ({ headers }, body) => api.updateUser({ headers, body });
   const find = (...where) => adapter.findMany({ model: "user", where });
-  await update(eve, { name: { toString: 1 }, handle: ["7"], age: "7", news: "false" });
+  await update(eve, {
+    name: { toString: 1 },
+    handle: ["7"],
+    age: "7",
+    news: "false",
+  });
   expect(await find(is("name", "ann", "contains"))).toHaveLength(1);
-  expect(await find(is("age", 7), is("news", false))).toMatchObject([{ handle: '["7"]' }]);
+  expect(await find(is("age", 7), is("news", false))).toMatchObject([{
+    handle: '["7"]',
+  }]);
   await update(ann, { handle: 7 });
   for (const handle of [7, "7"]) {
     expect(await find(is("handle", handle))).toMatchObject([{ name: "ann" }]);
