@@ -3,7 +3,7 @@
  * {@linkcode startNode} to run a node of the cluster inside a program.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053");
  * await kv.put("greeting", "hello");
@@ -100,7 +100,7 @@ export interface RunningNode extends AsyncDisposable {
  * free port of this machine, and stopping it deletes its data.
  *
  * ```ts
- * import { connect, startNode } from "@dkv/dkv";
+ * import { connect, startNode } from "dkv";
  *
  * Deno.test("the second visitor doesn't get the seat", async () => {
  *   await using node = await startNode();
@@ -115,7 +115,7 @@ export interface RunningNode extends AsyncDisposable {
  * or has to wait for others: a new cluster starts when all of its nodes are running.
  *
  * ```ts
- * import { connect, startNode } from "@dkv/dkv";
+ * import { connect, startNode } from "dkv";
  *
  * const nodes = [{ id: "node1", address: "127.0.0.1:50051" }];
  * await using node = await startNode({ nodes, id: "node1", directory: "data/node1" });

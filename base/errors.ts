@@ -63,7 +63,7 @@ export interface DkvErrorOptions extends ErrorOptions {
  * An error that a program can handle, with a stable code and a message for people.
  *
  * ```ts
- * import { connect, DkvError } from "@dkv/dkv";
+ * import { connect, DkvError } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * try {
@@ -204,7 +204,7 @@ const DOUBT = "may or may not";
  * again, however, is a second write. If the write must not be applied twice, add a check:
  *
  * ```ts
- * import { connect, OutcomeUnknownError } from "@dkv/dkv";
+ * import { connect, OutcomeUnknownError } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const sale = kv.atomic().check("order/17", null).put("order/17", "ann").increment("sold");

@@ -56,8 +56,8 @@ export class Admin {
    * may stay.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
-   * import { Admin } from "@dkv/dkv/admin";
+   * import { connect } from "@dkv/client";
+   * import { Admin } from "@dkv/client/admin";
    *
    * await using root = await connect("127.0.0.1:50051");
    * await root.databases.create("scratch");
@@ -82,8 +82,8 @@ export class Admin {
    * program rarely needs to.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
-   * import { Admin } from "@dkv/dkv/admin";
+   * import { connect } from "@dkv/client";
+   * import { Admin } from "@dkv/client/admin";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const { revision } = await kv.put("user/ann", "Ann");
@@ -106,8 +106,8 @@ export class Admin {
    * the id of the new leader. Default: the follower with the most recent log.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
-   * import { Admin } from "@dkv/dkv/admin";
+   * import { connect } from "@dkv/client";
+   * import { Admin } from "@dkv/client/admin";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * console.log(`${await new Admin(kv).transferLeadership()} leads`);

@@ -2,7 +2,7 @@
  * The client of dkv, a distributed key-value store.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053");
  * await kv.put("greeting", "hello");
@@ -213,7 +213,7 @@ export type { Watch, WatchOptions } from "./watch.ts";
  * to 50053. Options take precedence over the URL and the variables.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
  *
  * await using kv = await connect(["127.0.0.1:50051", "127.0.0.1:50052"], { timeoutMs: 2000 });
  * console.log(kv.endpoints);
@@ -366,7 +366,7 @@ export class Client extends Keyspace implements AsyncDisposable {
    * the client's timeout.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * for (const address of kv.endpoints) {

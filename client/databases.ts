@@ -154,7 +154,7 @@ const SPLIT_OPTIONS = {
  * The databases of a cluster. Each has its own keys, revisions, leases and locks.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * await kv.databases.create("orders");

@@ -100,7 +100,7 @@ const PAUSE_MS = { first: 10, max: 250 };
  * its shard.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const byCity = await kv.indexes.create({ prefix: "resident/", name: "city" });

@@ -71,7 +71,7 @@ export class KeyReader {
    * that completed before it began.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const entry = await kv.get("user/ann", { timeoutMs: 1000 });
@@ -91,7 +91,7 @@ export class KeyReader {
    * in a sharded database, only keys with the same shard key.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const [ann, bob] = await kv.getMany(["user/ann", "user/bob"]);
@@ -114,7 +114,7 @@ export class KeyReader {
    * `Infinity` if it has none, `null` if the key doesn't exist.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await kv.put("code/ann", "4711", { ttlMs: 60_000 });
@@ -160,7 +160,7 @@ export class KeyReader {
    * own. Memory use stays constant, no matter how many there are.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * for await (const entry of kv.list({ prefix: "user/" })) console.log(entry.key);
@@ -179,7 +179,7 @@ export class KeyReader {
    * cursor is safe to use in a URL, and to accept from one.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const url = new URL("http://localhost/users?cursor=");
@@ -206,7 +206,7 @@ export class KeyReader {
    * Counts the keys in a `prefix` or `range`, or all keys. Shards are counted at different moments.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * console.log(await kv.count({ prefix: "user/" }), "users");
@@ -227,7 +227,7 @@ export class KeyReader {
    * database, only the changes of each shard are in order.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const { revision } = await kv.put("user/ann", "Ann");

@@ -76,7 +76,7 @@ export class KeyValue extends KeyReader {
    * afterwards.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const { revision, version } = await kv.put("user/ann", "Ann");
@@ -128,7 +128,7 @@ export class KeyValue extends KeyReader {
    * it.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const isFirst = await kv.putIfAbsent("payment/17", "seen", { ttlMs: 86_400_000 });
@@ -159,7 +159,7 @@ export class KeyValue extends KeyReader {
    * has the limits of a transaction, so `returnPrevious` throws REQUEST_TOO_LARGE above 8 MiB.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const { deleted } = await kv.delete({ prefix: "session/" });
@@ -191,7 +191,7 @@ export class KeyValue extends KeyReader {
    * Later calls don't wait for a transaction, so await it.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const isBooked = await kv.transaction(async (tx) => {
@@ -221,7 +221,7 @@ export class KeyValue extends KeyReader {
    * changes if all checks hold, and otherwise none.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const { ok } = await kv.atomic()
@@ -251,7 +251,7 @@ export class KeyValue extends KeyReader {
    * succeeds. Each update is a write of its own: for a busy counter, `increment` is much faster.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await kv.update("motto", (old) => new TextDecoder().decode(old ?? undefined).toUpperCase());
@@ -282,7 +282,7 @@ export class KeyValue extends KeyReader {
    * `RangeError`.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const sold = await kv.increment("sold");
@@ -294,7 +294,7 @@ export class KeyValue extends KeyReader {
    * prolong it. So this counts the requests of each minute:
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const requests = await kv.increment("requests/ann", { ttlMs: 60_000 });
@@ -320,7 +320,7 @@ export class KeyValue extends KeyReader {
    * set to `limit`. The result is a bigint if `limit` is.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const lowest = await kv.min("price/lowest", 250);
@@ -344,7 +344,7 @@ export class KeyValue extends KeyReader {
    * set to `limit`. The result is a bigint if `limit` is.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const highest = await kv.max("price/highest", 250);
@@ -368,7 +368,7 @@ export class KeyValue extends KeyReader {
    * concurrent append is lost. A missing key counts as empty.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const { value } = await kv.append("visitors", "ann\n");
@@ -393,7 +393,7 @@ export class KeyValue extends KeyReader {
    * of `to`.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await kv.put("cart/guest", "3 pears", { ttlMs: 60_000 });
@@ -422,7 +422,7 @@ export class KeyValue extends KeyReader {
    * deliver nothing. Adding, shortening or removing a TTL is a write of the same value.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await kv.put("cart/ann", "3 pears", { ttlMs: 60_000 });
@@ -455,7 +455,7 @@ export class KeyValue extends KeyReader {
    * ends, which is at most `ttlMs` after a crash of this program.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await using lease = await kv.lease({ ttlMs: 10_000 });

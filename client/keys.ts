@@ -20,7 +20,7 @@ export type Value = string | Uint8Array;
  * Converts a JavaScript value to JSON text, to store it; `Entry.json` parses it again.
  *
  * ```ts
- * import { connect, json } from "@dkv/dkv";
+ * import { connect, json } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * await kv.put("flight/7", json({ seats: 180 }));

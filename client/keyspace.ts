@@ -47,7 +47,7 @@ export class Keyspace extends KeyValue {
    * keys and names don't include the prefix. It can't read or change other keys.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const orders = kv.prefix("order/");
@@ -68,7 +68,7 @@ export class Keyspace extends KeyValue {
    * With `indexes`, `by` finds records by their fields.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const flights = kv.collection<{ seats: number }>("flight/"); // Or kv.collection("flight/", schema).
@@ -107,7 +107,7 @@ export class Keyspace extends KeyValue {
    * linearizable.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * using users = kv.cache("user/", { bytesMax: 64 * 1024 * 1024 });
@@ -126,7 +126,7 @@ export class Keyspace extends KeyValue {
    * the mirror.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * using flags = await kv.mirror("flag/");
@@ -149,7 +149,7 @@ export class Keyspace extends KeyValue {
    * typed objects, pass a schema.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await kv.queue("reminders").enqueue("ann", { delayMs: 60_000 });
@@ -193,7 +193,7 @@ export class Keyspace extends KeyValue {
    * name.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * for await (const queue of kv.queues()) console.log(queue.name, await queue.status());
@@ -213,7 +213,7 @@ export class Keyspace extends KeyValue {
    * acquire it one after the other, in the order of their calls.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await using lock = await kv.lock("jobs/nightly");
@@ -236,7 +236,7 @@ export class Keyspace extends KeyValue {
    * Acquires a lock if it is free. Returns null if another program holds it or waits for it.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await using lock = await kv.tryLock("jobs/nightly");
@@ -260,7 +260,7 @@ export class Keyspace extends KeyValue {
    * iterates over the leaders.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await using leadership = await kv.election("leader").campaign("worker 7");
@@ -276,7 +276,7 @@ export class Keyspace extends KeyValue {
    * sends nothing, so it tells only what earlier calls and connections have shown.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const banner = kv.seemsDown("banner") ? null : await kv.get("banner");

@@ -56,7 +56,7 @@ const RENEW_SHARE = 1 / 3;
  * A lease that renews itself until you revoke it. `Client.lease` creates one.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const lease = await kv.lease({ ttlMs: 10_000 });

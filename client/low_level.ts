@@ -75,8 +75,8 @@ export class LowLevel {
    * revision. {@linkcode Client.atomic} is shorter if you don't need `else`.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
-   * import { LowLevel } from "@dkv/dkv/low-level";
+   * import { connect } from "@dkv/client";
+   * import { LowLevel } from "@dkv/client/low-level";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const { succeeded } = await new LowLevel(kv).transact({
@@ -107,8 +107,8 @@ export class LowLevel {
    * {@linkcode Client.atomic} if you need all or nothing.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
-   * import { LowLevel } from "@dkv/dkv/low-level";
+   * import { connect } from "@dkv/client";
+   * import { LowLevel } from "@dkv/client/low-level";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const [put, got] = await new LowLevel(kv).batch([
@@ -149,8 +149,8 @@ export class LowLevel {
    * last `keepAlive`. {@linkcode Client.lease} returns a lease that renews itself.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
-   * import { LowLevel } from "@dkv/dkv/low-level";
+   * import { connect } from "@dkv/client";
+   * import { LowLevel } from "@dkv/client/low-level";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const lowLevel = new LowLevel(kv);
@@ -222,8 +222,8 @@ export class LowLevel {
  * `errors` contains only the errors, `results` the outcome of every operation.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
- * import { BatchError, LowLevel } from "@dkv/dkv/low-level";
+ * import { connect } from "@dkv/client";
+ * import { BatchError, LowLevel } from "@dkv/client/low-level";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * try {

@@ -824,7 +824,7 @@ type Transact = (
  * `Client.atomic` creates the builder. A put or delete of a key replaces an earlier put or delete.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const account = await kv.get("account/ann");

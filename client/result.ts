@@ -22,7 +22,7 @@ type Inspect = (value: unknown, options: object) => string;
  * A key with its value, as it was at one revision.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * await kv.put("user/ann", JSON.stringify({ seats: 2 }));

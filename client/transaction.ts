@@ -102,7 +102,7 @@ export class Tx {
    * Reads several keys, and returns an entry, or null, for each. Each key counts as one read.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await kv.transaction(async (tx) => {
@@ -179,7 +179,7 @@ export class Tx {
    * before you use the key again.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await kv.transaction(async (tx) => {
@@ -207,7 +207,7 @@ export class Tx {
    * A later read of the key returns the sum, and makes other writes a conflict as any read does.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await kv.transaction((tx) => {

@@ -54,8 +54,8 @@ const QUERY_OPTIONS = {
  * Queries of any index, which return entries instead of typed records.
  *
  * ```ts
- * import { connect, json } from "@dkv/dkv";
- * import { LowLevel } from "@dkv/dkv/low-level";
+ * import { connect, json } from "@dkv/client";
+ * import { LowLevel } from "@dkv/client/low-level";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const byCity = await kv.indexes.create({ prefix: "resident/", name: "city" });

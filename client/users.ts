@@ -82,7 +82,8 @@ export interface UserList {
  * USER_EXISTS or ROLE_EXISTS for a name that is taken.
  *
  * ```ts
- * import { connect, Users } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
+ * import { Users } from "@dkv/client/users";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const users = new Users(kv);

@@ -8,6 +8,7 @@ export const CLIENT_ENTRIES = {
   "client": "client/client.ts",
   "admin": "client/admin.ts",
   "low-level": "client/low_level.ts",
+  "users": "client/users.ts",
   "kv": "client/denokv/kv.ts",
   "better-auth": "client/adapters/better_auth.ts",
   "express-rate-limit": "client/adapters/express_rate_limit.ts",

@@ -190,7 +190,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
    * Stores a value unless the key exists, and returns whether it has, like `Client.putIfAbsent`.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const flights = kv.collection<{ seats: number }>("flight/");
@@ -263,7 +263,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
    * new value is refused stay as they are, and the result reports them.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const flights = kv.collection<{ seats: number; gate?: string }>("flight/");

@@ -230,7 +230,7 @@ export class CollectionReader<
    * Reads several keys at one revision, like `Client.getMany`. Returns a value, or null, for each.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const flights = kv.collection<{ seats: number }>("flight/");

@@ -49,7 +49,7 @@ export interface StandardSchema<Input = unknown, Output = Input> {
  * a library of schemas, and lets TypeScript infer the indexes.
  *
  * ```ts
- * import { connect, unchecked } from "@dkv/dkv";
+ * import { connect, unchecked } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const crew = kv.collection("crew/", unchecked<{ base: string }>(), { indexes: { base: {} } });
@@ -80,7 +80,7 @@ export interface SchemaIssue {
  * The VALUE_INVALID of a collection, or of a queue with a schema.
  *
  * ```ts
- * import { connect, InvalidValueError } from "@dkv/dkv";
+ * import { connect, InvalidValueError } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * try {

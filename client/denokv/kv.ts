@@ -4,7 +4,7 @@
  * applies each write exactly once.
  *
  * ```ts
- * import { openKv } from "@dkv/dkv/kv";
+ * import { openKv } from "@dkv/client/kv";
  *
  * using kv = await openKv("127.0.0.1:50051");
  * await kv.set(["users", "ann"], { seats: 2 });

@@ -170,7 +170,7 @@ const ENQUEUE_OPTIONS = { ...MESSAGE_OPTIONS, ...CALL_OPTIONS } as const;
  * one.
  *
  * ```ts
- * import { connect, json } from "@dkv/dkv";
+ * import { connect, json } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const mail = kv.queue("mail");

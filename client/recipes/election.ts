@@ -31,7 +31,7 @@ export type CampaignOptions = WaitOptions;
  * An election among programs. `Client.election` returns one.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const election = kv.election("leader");
@@ -118,7 +118,7 @@ export class Election {
  * The leadership of a program that won an election. `Election.campaign` returns it.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const leadership = await kv.election("leader").campaign("worker 7");

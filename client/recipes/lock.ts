@@ -17,7 +17,7 @@ export interface LockOptions extends WaitOptions {
  * A lock that this program holds. `Client.lock` acquires one.
  *
  * ```ts
- * import { connect } from "@dkv/dkv";
+ * import { connect } from "@dkv/client";
  *
  * await using kv = await connect("127.0.0.1:50051");
  * const lock = await kv.lock("printer", { ttlMs: 5000, waitMs: 10_000 });

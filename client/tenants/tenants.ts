@@ -50,7 +50,7 @@ export class Tenants {
    * reach the keys of another tenant.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await kv.tenants.of("acme").put("plan", "free");
@@ -69,7 +69,7 @@ export class Tenants {
    * tenant.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const guests = kv.tenants.collection("guest/", undefined, { indexes: { email: { unique: true } } });
@@ -108,7 +108,7 @@ export class Tenants {
    * arguments are as in {@linkcode Client.queue}.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const greetings = kv.tenants.queue("greetings");
@@ -166,7 +166,7 @@ export class Tenants {
    * write to the tenant during and after the call, so stop them first.
    *
    * ```ts
-   * import { connect } from "@dkv/dkv";
+   * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await kv.tenants.of("initech").atomic().put("plan", "free").enqueue("mail", "hello").commit();

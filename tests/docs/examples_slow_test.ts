@@ -154,7 +154,7 @@ function sourceOf({ place, text }: Example, cluster: TestCluster): string {
       (_, nth) => isNode ? own : cluster.addresses[Number(nth) - 1] ?? "",
     )
     .replace(/"data\/\w+"/, JSON.stringify(data))
-    .replace(/"(@dkv\/dkv|@dkv\/client|dkv)"/g, `"./mod.ts"`)
+    .replace(/"(@dkv\/client|dkv)"/g, `"./mod.ts"`)
     .replace(
       /"@dkv\/\w+\/([\w-]+)"/g,
       (_, entry: keyof typeof CLIENT_ENTRIES) => `"./${CLIENT_ENTRIES[entry]}"`,
