@@ -6,7 +6,7 @@
  * A message `X` becomes the type `X` and the functions `readX(reader)` and `writeX(writer, x)`, for
  * `base/protobuf.ts`. A service `KeyValue` becomes `KEY_VALUE_METHODS`. Each method also has a
  * constant such as `KEY_VALUE_GET`, with which a bundler leaves out the codecs of the other
- * methods.
+ * methods. A codec that no method needs is written only if a module imports it.
  *
  * ```text
  *   in the .proto file               in TypeScript                          if absent
@@ -28,12 +28,11 @@
 
 import { generateConsoleFiles } from "./generate/console_files.ts";
 import { generateDescriptors } from "./generate/descriptors.ts";
-import { generate } from "./generate/module.ts";
-import { TARGETS } from "./generate/targets.ts";
+import { generateModules } from "./generate/used_codecs.ts";
 
-for (const target of TARGETS) {
-  const url = new URL(`../proto/generated/${target.name}.ts`, import.meta.url);
-  Deno.writeTextFileSync(url, generate(target));
+for (const [name, text] of generateModules()) {
+  const url = new URL(`../proto/generated/${name}.ts`, import.meta.url);
+  Deno.writeTextFileSync(url, text);
 }
 Deno.writeTextFileSync(
   new URL("../proto/generated/descriptors.ts", import.meta.url),

@@ -5,6 +5,7 @@
  */
 
 import * as pb from "../../base/protobuf.ts";
+import * as deadline from "../formats/deadline.ts";
 
 /**
  * Returns a backup of all databases, users and roles, or their changes since an earlier backup.
@@ -183,6 +184,62 @@ export function readHeader(reader: pb.Reader): Header {
   return { revision: $revision, nodeId: $nodeId, leader: $leader };
 }
 
+/**
+ * Identifies a write, so that retrying it is safe: the store applies each sequence number of a
+ * client once, and responds to retries with the first result. Every unary call that changes
+ * something takes it in the metadata `dkv-write-id`, as CLIENT/SEQUENCE/DONE_BELOW with the client
+ * in hex.
+ */
+export interface WriteId {
+  /** Random, 1 to 32 bytes, and new for each process. */
+  readonly client: string;
+  /** Starts at 1 and increases by 1 with each write of the client. */
+  readonly sequence: number;
+  /**
+   * The client has received the results of all writes with lower sequence numbers, so the store can
+   * discard them.
+   */
+  readonly doneBelow: number;
+  /**
+   * The sequence number of an earlier write that must take effect first. If the store hasn't
+   * applied that write, this write fails with OUT_OF_ORDER. A number below `done_below` counts as
+   * applied.
+   */
+  readonly after?: number | undefined;
+  /**
+   * Only nodes set this, if one request takes several commands, as a change of members does. The
+   * store skips such a command if the request already has a result, and doesn't save the command's
+   * result as the result of the request.
+   */
+  readonly isStep?: boolean | undefined;
+  /** Further writes that must take effect first, like `after`. */
+  readonly alsoAfter?: Sequences | undefined;
+  /**
+   * A log index that the write's database or shard had applied before the first attempt was sent:
+   * `applied_index` of a recent StatusResponse or PipelineResponse, or `default_applied_index` for
+   * changes of users, databases and members. All attempts of a write state the same index. In the
+   * metadata, it comes last, as ";since=INDEX". The store forgets idle clients, at the earliest
+   * after a minute. If it has forgotten any write after this index, and can't rule out that it was
+   * this write, the attempt fails with SESSION_EXPIRED. Send the write again with a newer index
+   * only if all its earlier attempts were refused; otherwise, its outcome is unknown. Without this
+   * field, the store takes a forgotten client for a new client, and applies a late copy of its
+   * write again.
+   */
+  readonly since?: number | undefined;
+  /**
+   * How many writes the client had given up, without knowing their outcome, when it sent this
+   * attempt. Once the store has seen a higher number, the attempt fails with OUT_OF_ORDER, and the
+   * client sends the write again if it still wants it. So a write that was given up never takes
+   * effect after a later write. In the metadata, the number follows as ";given-up=NUMBER".
+   */
+  readonly givenUp?: number | undefined;
+}
+
+/** Sequence numbers of one client. */
+export interface Sequences {
+  readonly all: readonly (number)[];
+}
+
 /** Empty for a full backup. */
 export interface BackupRequest {
   /** Where the previous backup ended, for an incremental one. */
@@ -269,6 +326,24 @@ export function readBackupResponse(reader: pb.Reader): BackupResponse {
   return { data: $data };
 }
 
+/** A key and its value. */
+export interface Entry {
+  readonly key: string;
+  /** Empty if only keys were requested. */
+  readonly value: string;
+  /** The revision of the put that created the key. */
+  readonly createRevision: number;
+  /** The revision of the last put. */
+  readonly modRevision: number;
+  /** The number of puts since the key was created: 1 for a new key. */
+  readonly version: number;
+  /**
+   * The lease that the key is attached to; 0 for none. This property also holds the field
+   * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
+  readonly lease: bigint;
+}
+
 /** A range of keys in byte order. */
 export interface Range {
   /** The first key; empty for no lower bound. */
@@ -303,6 +378,399 @@ export function writeRange(writer: pb.Writer, message: Range): void {
   if (message.end !== "") {
     writer.latin1(2, message.end);
   }
+}
+
+export interface PutRequest {
+  readonly key?: string | undefined;
+  readonly value?: string | undefined;
+  /**
+   * The lease to attach the key to; 0 removes its lease or TTL. This property also holds the field
+   * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
+  readonly lease?: bigint | undefined;
+  /** Return the entry that was replaced. */
+  readonly returnPrevious?: boolean | undefined;
+  /** Makes retries safe. Not allowed in a transaction or a pipeline, which have their own. */
+  readonly writeId?: WriteId | undefined;
+  /** Delete the key after this time, unless another write comes first. Not allowed with a lease. */
+  readonly ttlMs?: number | undefined;
+  /**
+   * Return the revision that created the key. A client then knows the whole new entry, and can
+   * cache it without a read.
+   */
+  readonly returnCreateRevision?: boolean | undefined;
+  /**
+   * Fail with INDEX_NOT_READY unless each of these indexes exists with exactly this definition, and
+   * is ready. Only a ready unique index refuses every duplicate. Each index must cover the key.
+   */
+  readonly requiredIndexes?: readonly (Index)[] | undefined;
+}
+
+export interface PutResponse {
+  readonly header: Header | null;
+  /** The revision of the put. */
+  readonly revision: number;
+  /** The version of the key after the put. */
+  readonly version: number;
+  /** The replaced entry, if requested. */
+  readonly previous: Entry | null;
+  /** The revision of the put that created the key, if requested. */
+  readonly createRevision?: number | undefined;
+}
+
+export interface GetRequest {
+  readonly key?: string | undefined;
+  /** The revision to read; 0 for the current one. */
+  readonly revision?: number | undefined;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly allowStale?: boolean | undefined;
+}
+
+export interface GetResponse {
+  readonly header: Header | null;
+  /** Absent if the key doesn't exist. */
+  readonly entry: Entry | null;
+}
+
+export interface DeleteRequest {
+  readonly key?: string | undefined;
+  readonly range?: Range | undefined;
+  /** Return the deleted entries. */
+  readonly returnPrevious?: boolean | undefined;
+  /** Makes retries safe. Not allowed in a transaction or a pipeline, which have their own. */
+  readonly writeId?: WriteId | undefined;
+}
+
+export interface DeleteResponse {
+  readonly header: Header | null;
+  /** The revision of the delete, or the current revision if there was nothing to delete. */
+  readonly revision: number;
+  /** The number of deleted keys. */
+  readonly deleted: number;
+  /** The deleted entries, if requested. */
+  readonly previous: readonly (Entry)[];
+}
+
+export interface ListRequest {
+  readonly range?: Range | undefined;
+  /** The revision to read; 0 for the current one. */
+  readonly revision?: number | undefined;
+  /** The maximum number of entries; 0 for no limit. */
+  readonly limit?: number | undefined;
+  /** Return entries without values. */
+  readonly keysOnly?: boolean | undefined;
+  /** Return entries in descending key order. */
+  readonly reverse?: boolean | undefined;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly allowStale?: boolean | undefined;
+  /**
+   * For a call that continues a list at its `revision`: the `hidden_until_ms` of the list's pages.
+   */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+/** One page. The last page of a stream may be empty. */
+export interface ListResponse {
+  readonly header: Header | null;
+  /** The revision of all pages. */
+  readonly revision: number;
+  readonly entries: readonly (Entry)[];
+  /** Only on the last page: true if keys were left out because of `limit`. */
+  readonly more: boolean;
+  /**
+   * Set if a stale list leaves out keys that `revision` still has, because their TTL had ended by
+   * this Unix time. A call that continues the list must pass it on, or it returns them.
+   */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+export interface CountRequest {
+  readonly range?: Range | undefined;
+  /** The revision to read; 0 for the current one. */
+  readonly revision?: number | undefined;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly allowStale?: boolean | undefined;
+}
+
+export interface CountResponse {
+  readonly header: Header | null;
+  /** The number of keys. */
+  readonly count: number;
+}
+
+/**
+ * Compares a property of a key. If the key doesn't exist, its version, revisions and lease are 0,
+ * and comparisons of its value are false.
+ */
+export interface Compare {
+  readonly key?: string | undefined;
+  /** The required relation of the key to the target. */
+  readonly relation?: CompareRelation | undefined;
+  readonly version?: number | undefined;
+  readonly createRevision?: number | undefined;
+  readonly modRevision?: number | undefined;
+  readonly value?: string | undefined;
+  /** The value 0 matches only a key that has neither a lease nor a TTL, or an absent key. */
+  readonly lease?: bigint | undefined;
+  /**
+   * Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are
+   * none, the comparison is made with a key that doesn't exist.
+   */
+  readonly end?: string | undefined;
+  /**
+   * The number of keys in the range. Together with a comparison of `mod_revision`, which catches
+   * puts, it proves that a range is unchanged, because it catches deletes.
+   */
+  readonly count?: number | undefined;
+  /**
+   * Holds if a query of an index would still have the same result. `key`, `end` and `relation` must
+   * not be set.
+   */
+  readonly queried?: QueriedRange | undefined;
+  /** The end of the key's TTL, as in Entry: 0 for a key without a TTL, and for an absent key. */
+  readonly expiresAtMs?: number | undefined;
+}
+
+export type CompareRelation = "equal" | "notEqual" | "less" | "greater";
+
+/**
+ * Computes the new value of a key from its current one, so clients don't have to read it first.
+ * Otherwise it works like a put: it creates the key if necessary and increases its version, even if
+ * the value stays the same. If the current value is unsuitable, the whole transaction fails.
+ */
+export interface ModifyRequest {
+  readonly key?: string | undefined;
+  readonly function?: ModifyRequestFunction | undefined;
+  /** How numbers are encoded. Only for ADD, MIN and MAX. */
+  readonly encoding?: ModifyRequestEncoding | undefined;
+  /** A number in that encoding, any bytes for APPEND and SET, or empty for KEEP. */
+  readonly operand?: string | undefined;
+  /**
+   * The lease to attach the key to; 0 removes its lease or TTL, absent keeps them. This property
+   * also holds the field `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
+  readonly lease?: bigint | undefined;
+  /** Return the entry that was replaced. */
+  readonly returnPrevious?: boolean | undefined;
+  /**
+   * Delete the key after this time. If `lease` is absent, a key that has a lease or a TTL keeps it:
+   * a counter then expires this long after the first addition. Not allowed with another lease.
+   */
+  readonly ttlMs?: number | undefined;
+  /** As in `PutRequest`. */
+  readonly requiredIndexes?: readonly (Index)[] | undefined;
+}
+
+/** How to compute the new value. A key that doesn't exist gets the operand. */
+export type ModifyRequestFunction = "add" | "min" | "max" | "append" | "keep" | "set" | "touch";
+
+/** How the value and the operand encode a number. Other values fail with VALUE_INVALID. */
+export type ModifyRequestEncoding = "decimal" | "uint64le";
+
+export interface ModifyResponse {
+  /** Absent in a transaction. */
+  readonly header: Header | null;
+  /** The revision of the transaction. */
+  readonly revision: number;
+  /** The new version of the key. */
+  readonly version: number;
+  /** The new value of the key. */
+  readonly value: string;
+  /** The replaced entry, if requested. */
+  readonly previous: Entry | null;
+}
+
+/**
+ * Moves the value of a key to another key, with its lease or TTL. If the key doesn't exist, the
+ * whole transaction fails with KEY_NOT_FOUND. The user must be allowed to read `from`, and to write
+ * both keys.
+ */
+export interface RenameRequest {
+  /** The key to delete. */
+  readonly from?: string | undefined;
+  /** The key to put. An existing entry is replaced. */
+  readonly to?: string | undefined;
+}
+
+export interface RenameResponse {
+  /** The revision of the transaction. */
+  readonly revision: number;
+  /** The new version of `to`: 1 if it didn't exist. */
+  readonly version: number;
+}
+
+/** Reads a range in a transaction, like Range of etcd 3.5. */
+export interface RangeRequest {
+  /** The keys to read. */
+  readonly range?: Range | undefined;
+  /**
+   * The revision to read; 0 for the current state, including earlier operations of the transaction.
+   */
+  readonly revision?: number | undefined;
+  /** The maximum number of entries; 0 for no limit. */
+  readonly limit?: number | undefined;
+  /** The order of the entries. */
+  readonly sortOrder?: RangeRequestOrder | undefined;
+  /** Any target except KEY sorts in ascending order if `sort_order` is NONE. */
+  readonly sortTarget?: RangeRequestTarget | undefined;
+  /** Return entries without values. */
+  readonly keysOnly?: boolean | undefined;
+  /** Return no entries. */
+  readonly countOnly?: boolean | undefined;
+  /** Only return entries changed at or after this revision; 0 for no bound. */
+  readonly modRevisionMin?: number | undefined;
+  /** Only return entries changed at or before this revision; 0 for no bound. */
+  readonly modRevisionMax?: number | undefined;
+  /** Only return entries created at or after this revision; 0 for no bound. */
+  readonly createRevisionMin?: number | undefined;
+  /** Only return entries created at or before this revision; 0 for no bound. */
+  readonly createRevisionMax?: number | undefined;
+}
+
+/** The order of the entries. */
+export type RangeRequestOrder = "none" | "ascend" | "descend";
+
+/** What to sort by. */
+export type RangeRequestTarget = "key" | "version" | "createRevision" | "modRevision" | "value";
+
+export interface RangeResponse {
+  /** The revision of the store at the time of the read. */
+  readonly revision: number;
+  /** In the requested order. */
+  readonly entries: readonly (Entry)[];
+  /** True if `limit` left entries out. */
+  readonly more: boolean;
+  /** The number of keys in the range, before filters and limit. */
+  readonly count: number;
+}
+
+/** An operation of a transaction. store/operations/ has a module for each. */
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest | { readonly type: "report" } & ReportRequest | { readonly type: "configureQueue" } & ConfigureQueueRequest;
+
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse;
+
+export interface TransactRequest {
+  readonly compares?: readonly (Compare)[] | undefined;
+  /** Runs if all comparisons are true. */
+  readonly then?: readonly (Operation)[] | undefined;
+  /** Runs otherwise. */
+  readonly else?: readonly (Operation)[] | undefined;
+  /** Makes retries safe. Not allowed in a pipeline, which has its own. */
+  readonly writeId?: WriteId | undefined;
+  /**
+   * For a read-only transaction whose revision the client will use for further reads. The node
+   * first waits until all expired keys are deleted, not only the keys that the transaction names.
+   * Otherwise, those further reads could see expired keys.
+   */
+  readonly isSnapshot?: boolean | undefined;
+}
+
+export interface TransactResponse {
+  readonly header: Header | null;
+  /** The revision of the transaction, or the current revision if it changed nothing. */
+  readonly revision: number;
+  /** True if all comparisons were true. */
+  readonly succeeded: boolean;
+  /** One for each operation that ran, in order. */
+  readonly results: readonly (OperationResult)[];
+}
+
+export type WatchRequest = { readonly type: "create" } & CreateWatch | { readonly type: "cancel" } & CancelWatch | { readonly type: "confirm" } & ConfirmWatch;
+
+export interface CreateWatch {
+  /** Chosen by the client, unique on this stream. */
+  readonly watchId: number;
+  readonly key?: string | undefined;
+  readonly range?: Range | undefined;
+  /** The revision of the first changes to deliver; 0 for new changes only. */
+  readonly fromRevision: number;
+  /** Deliver the previous entry with each change. */
+  readonly withPrevious: boolean;
+  /** Don't deliver puts. */
+  readonly noPuts: boolean;
+  /** Don't deliver deletes. */
+  readonly noDeletes: boolean;
+  /** To resume within a revision: how many events of `from_revision` have arrived already. */
+  readonly skipEvents: number;
+  /**
+   * Also send a WatchConfirmed once the watch has caught up, as if the client had sent a
+   * ConfirmWatch. This is for gRPC-Web, whose clients can't send a second request on a stream.
+   */
+  readonly andConfirm?: boolean | undefined;
+  /** Deliver entries without their values. */
+  readonly keysOnly?: boolean | undefined;
+}
+
+export interface CancelWatch {
+  readonly watchId: number;
+}
+
+/**
+ * Asks whether an open watch has delivered every change from before this request, deletions of
+ * expired keys included. Like a linearizable read, it needs a majority. If it fails, the watch is
+ * canceled.
+ */
+export interface ConfirmWatch {
+  readonly watchId: number;
+}
+
+/** A change of one key. */
+export interface Event {
+  readonly kind: EventKind;
+  /** The new entry. After a delete, only `key` and `mod_revision` are set. */
+  readonly entry: Entry;
+  /** The previous entry, if requested. Absent if the key is new or the entry was compacted. */
+  readonly previous: Entry | null;
+  /** True for a delete because the TTL or the lease of the key ran out. */
+  readonly isExpired?: boolean | undefined;
+}
+
+export type EventKind = "put" | "delete";
+
+export interface WatchResponse {
+  readonly header: Header;
+  readonly watchId: number;
+  readonly response: { readonly type: "created" } & WatchCreated | { readonly type: "events" } & WatchEvents | { readonly type: "cancelled" } & WatchCancelled | { readonly type: "confirmed" } & WatchConfirmed | null;
+}
+
+/** The first response of every watch that could be created. */
+export interface WatchCreated {
+  /** The first revision that will be delivered. */
+  readonly fromRevision: number;
+  /**
+   * Random, and new for each cluster. If it differs when a client resumes a watch, the nodes have
+   * started again without their data, so the revisions mean something else. Empty while the cluster
+   * is being bootstrapped. Outside of `default`, it ends in an id of the database or shard. Both
+   * shards of a split keep that id.
+   */
+  readonly clusterId: string;
+}
+
+/**
+ * Changes in order, each delivered once. All changes of a revision are in the same message, unless
+ * they are too many. They then come in several messages, and `through_revision` stays below their
+ * revision until the last of these messages, which may have no events.
+ */
+export interface WatchEvents {
+  readonly events: readonly (Event)[];
+  /** All changes up to this revision have been delivered. */
+  readonly throughRevision: number;
+}
+
+/** The response to ConfirmWatch. */
+export interface WatchConfirmed {
+  /** False if the watch is still catching up: ask again. */
+  readonly isCurrent: boolean;
+  /** The time of the cluster, as Unix time in milliseconds. */
+  readonly wallMs: number;
+}
+
+/** The last response of a watch. */
+export interface WatchCancelled {
+  /** Absent if the client canceled the watch. */
+  readonly error: Error | null;
+  /** If the requested history was compacted: the first revision that a new watch can start from. */
+  readonly compactRevision: number;
 }
 
 /** An error of one operation in a stream that continues. */
@@ -348,6 +816,601 @@ export function readError(reader: pb.Reader): Error {
     }
   }
   return { code: $code, message: $message, violation: $violation, isStored: $isStored };
+}
+
+export interface PipelineRequest {
+  /** The `client` of WriteId for all operations on this stream. */
+  readonly client?: string | undefined;
+  /** The `done_below` of WriteId. */
+  readonly doneBelow?: number | undefined;
+  readonly operations?: readonly (PipelineOperation)[] | undefined;
+  /**
+   * True if the client will send no more writes, and has none in flight. The store can then forget
+   * the results that it keeps for the client's retries.
+   */
+  readonly endsSession?: boolean | undefined;
+  /**
+   * For a linearizable get in one round trip. The client sends the get to the leader, with the
+   * get's id in this field. At the same time, it sends the same id without operations to a
+   * follower, which responds with a `statement`. See `confirmed_by` in PipelineResult.
+   */
+  readonly parallelGet?: number | undefined;
+  /** The `since` of WriteId: the lowest one among the writes in this request. */
+  readonly since?: number | undefined;
+  /** The `given_up` of WriteId. */
+  readonly givenUp?: number | undefined;
+}
+
+export interface PipelineOperation {
+  /** Chosen by the client, unique among its operations in flight on this stream. */
+  readonly id: number;
+  /** The `sequence` of WriteId; 0 if retries of this operation don't have to be recognized. */
+  readonly sequence: number;
+  /** 0 for the default timeout of the cluster. */
+  readonly timeoutMs: number;
+  readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | { readonly type: "query" } & QueryRequest | { readonly type: "enqueue" } & EnqueueRequest | null;
+  /**
+   * The sequence number of an earlier write that must take effect first. If the store hasn't
+   * applied that write, this operation fails with OUT_OF_ORDER. A number below `done_below` counts
+   * as applied. A read with `sequence` and `after` goes through the log like a write, so a later
+   * write can name the read in its own `after`.
+   */
+  readonly after: number;
+  /** Further operations that must take effect first, like `after`. */
+  readonly alsoAfter?: Sequences | undefined;
+}
+
+/** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
+export interface AtomicWriteRequest {
+  /** The name of the Deno KV database. Its entries have keys that begin with "denokv/NAME/". */
+  readonly database?: string | undefined;
+  /** The write changes nothing unless all of them hold. */
+  readonly checks?: readonly (AtomicCheck)[] | undefined;
+  /** Each sees the changes of the earlier ones. */
+  readonly mutations?: readonly (AtomicMutation)[] | undefined;
+  /** The queue of Deno KV is "denokv/NAME/\xffqueue:denokv/". Its values are in V8's format. */
+  readonly enqueues?: readonly (EnqueueRequest)[] | undefined;
+}
+
+/** Requires that an entry of Deno KV is unchanged. */
+export interface AtomicCheck {
+  /** As Deno encodes it. */
+  readonly key: string;
+  /** 10 bytes; empty if the entry must not exist. */
+  readonly versionstamp: string;
+}
+
+/** A change of an entry of Deno KV. */
+export interface AtomicMutation {
+  /** As Deno encodes it. */
+  readonly key: string;
+  /**
+   * "set", "delete", "sum", "min", "max", or "setSuffixed", which appends the versionstamp to the
+   * key.
+   */
+  readonly kind: string;
+  /** The value or the operand. */
+  readonly value: string;
+  /** "v8", "u64" or "bytes". */
+  readonly encoding: string;
+  /** The entry of a set expires after this time; absent for never. */
+  readonly ttlMs?: number | undefined;
+}
+
+export interface AtomicWriteResponse {
+  /** The revision of the write, which is the first 8 bytes of its versionstamp. */
+  readonly revision: number;
+  /** True if all checks held. */
+  readonly succeeded: boolean;
+  /**
+   * The last 2 bytes of the versionstamp; absent for 0. A write that only enqueues takes no
+   * revision, so this number makes its versionstamp higher than all earlier ones.
+   */
+  readonly stampCount?: number | undefined;
+}
+
+export interface PipelineResponse {
+  readonly header: Header | null;
+  readonly results: readonly (PipelineResult)[];
+  /**
+   * True if this node is a follower that makes a majority together with the leader. The client can
+   * then ask this node to confirm a `parallel_get`.
+   */
+  readonly isWitness?: boolean | undefined;
+  /**
+   * The index of the last log entry that the node has applied, for the `since` of later writes.
+   * Absent if the client may not use the database.
+   */
+  readonly appliedIndex?: number | undefined;
+}
+
+/** The result of one operation. The responses in it have no headers. */
+export interface PipelineResult {
+  /** The id of the operation. */
+  readonly id: number;
+  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "query" } & QueryResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "statement" } & Statement | null;
+  /**
+   * Only in the leader's result of a `parallel_get`: the statements of followers that would prove
+   * that it was still the leader, separated by spaces. If the field is present, the result counts
+   * only if the statement that the client got from the follower is among them. Otherwise, the
+   * client must repeat the get.
+   */
+  readonly confirmedBy?: string | undefined;
+}
+
+/** What a follower says about its term and its leader. */
+export interface Statement {
+  /** Opaque text without spaces. */
+  readonly value: string;
+}
+
+export interface GrantRequest {
+  /** The lease expires this long after it was last renewed. */
+  readonly ttlMs?: number | undefined;
+  /** The id of the lease; 0 lets the store choose one. */
+  readonly lease?: bigint | undefined;
+  /**
+   * In a sharded database: any key with the shard key of the keys that the lease will have. When
+   * the shard splits, the lease stays with that shard key. Absent: the first attached key decides.
+   */
+  readonly key?: string | undefined;
+}
+
+export interface GrantResponse {
+  readonly header: Header | null;
+  readonly lease: bigint;
+  readonly ttlMs: number;
+}
+
+export interface RevokeRequest {
+  readonly lease?: bigint | undefined;
+}
+
+export interface RevokeResponse {
+  readonly header: Header | null;
+  /** The number of keys deleted with the lease. */
+  readonly deleted: number;
+}
+
+export interface KeepAliveRequest {
+  readonly lease?: bigint | undefined;
+}
+
+export interface KeepAliveResponse {
+  readonly header: Header | null;
+  readonly lease: bigint;
+  /** The lease expires after this time unless renewed again. 0 if `error` is set. */
+  readonly ttlMs: number;
+  /** LEASE_NOT_FOUND if the lease has ended. The stream stays open. */
+  readonly error: Error | null;
+}
+
+export interface TimeToLiveRequest {
+  readonly lease?: bigint | undefined;
+  /** Return the keys of the lease. */
+  readonly withKeys?: boolean | undefined;
+  /** Instead of a lease: a key that is attached to one or has a TTL. */
+  readonly key?: string | undefined;
+}
+
+export interface TimeToLiveResponse {
+  readonly header: Header | null;
+  /**
+   * 0 if the requested key has no lease. This property also holds the field `expires_at_ms`, as an
+   * id of `proto/formats/deadline.ts`.
+   */
+  readonly lease: bigint;
+  /** The TTL that the lease was created with. */
+  readonly grantedTtlMs: number;
+  /** The lease expires after this time unless renewed. */
+  readonly remainingMs: number;
+  readonly keys: readonly (string)[];
+}
+
+export interface ListLeasesRequest {
+}
+
+export interface ListLeasesResponse {
+  readonly header: Header | null;
+  /** The lease that expires next comes first. */
+  readonly leases: readonly (ListedLease)[];
+}
+
+/** A lease in a ListLeasesResponse. */
+export interface ListedLease {
+  /** Its id. */
+  readonly lease: bigint;
+}
+
+export interface CompactRequest {
+  /** The first revision that can still be read and watched. */
+  readonly revision?: number | undefined;
+  /**
+   * If the store hasn't reached `revision` yet, raise its revision to that number. Without this
+   * flag, a future revision is an error.
+   */
+  readonly raise?: boolean | undefined;
+  /**
+   * Compact as the cluster's automatic compaction does: a watch may still start before `revision`,
+   * as long as it would miss no change.
+   */
+  readonly isAutomatic?: boolean | undefined;
+  /** Like `raise`, but only if no key was ever written to the store, so that no history is lost. */
+  readonly raiseIfUnused?: boolean | undefined;
+}
+
+export interface CompactResponse {
+  readonly header: Header | null;
+}
+
+export interface RestoreRequest {
+  /** Message RestoreStep of entry.proto, which may change between releases. */
+  readonly step?: string | undefined;
+}
+
+export interface RestoreResponse {
+  readonly header: Header | null;
+}
+
+export interface BrowseRequest {
+  /** Empty for the top level. */
+  readonly prefix?: string | undefined;
+  /** The `next` of the previous page. */
+  readonly start?: string | undefined;
+  /**
+   * Return no folders, but the keys at any depth that contain these bytes within 2 KiB after the
+   * prefix.
+   */
+  readonly search?: string | undefined;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly allowStale?: boolean | undefined;
+}
+
+export interface BrowseResponse {
+  readonly header: Header | null;
+  /** In key order. A page may be empty, although more follow. */
+  readonly nodes: readonly (TreeNode)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: string;
+}
+
+/** A key, or a folder: the keys with a prefix that ends in `/`, or with a part of a Deno KV key. */
+export interface TreeNode {
+  /** The whole key or prefix. */
+  readonly key: string;
+  /** True if `key` is a prefix. */
+  readonly isFolder: boolean;
+  /** The number of keys, at any depth. */
+  readonly keys: number;
+  /** The size of their values. */
+  readonly bytes: number;
+  /** True if `bytes` is extrapolated from the first keys. */
+  readonly isEstimate: boolean;
+  /**
+   * As in Entry; 0 for a folder. This property also holds the field `expires_at_ms`, as an id of
+   * `proto/formats/deadline.ts`.
+   */
+  readonly lease: bigint;
+}
+
+export interface LockRequest {
+  /** Permissions and the shard are the same as for keys that begin with the name and a `/`. */
+  readonly name?: string | undefined;
+  /**
+   * Each candidate needs a lease of its own. The call fails with LEASE_NOT_FOUND if the lease ends.
+   */
+  readonly lease?: bigint | undefined;
+  /** The candidate's host and process, for people. It must be the same in each call. */
+  readonly holder?: string | undefined;
+  /** What observers of an election see. Only the call that enters the queue stores it. */
+  readonly value?: string | undefined;
+  /** Enter the queue only if it is empty. */
+  readonly ifFree?: boolean | undefined;
+  /**
+   * The revision of the previous response, to go on waiting without a write; 0 in the first call.
+   */
+  readonly revision?: number | undefined;
+}
+
+export interface LockResponse {
+  readonly header: Header | null;
+  /** False if the candidate still waits, or hasn't entered the queue because of `if_free`. */
+  readonly isHeld: boolean;
+  /**
+   * The candidate's key. A transaction that compares its create_revision fails once the lock is
+   * lost.
+   */
+  readonly key: string;
+  /**
+   * The revision that created the key, which is the fencing token; 0 if the candidate hasn't
+   * entered.
+   */
+  readonly revision: number;
+}
+
+export interface EraseTenantRequest {
+  /** The part of the keys before their first "/". Not empty. */
+  readonly tenant?: string | undefined;
+  /** Makes retries safe. Each step needs its own. */
+  readonly writeId?: WriteId | undefined;
+}
+
+export interface EraseTenantResponse {
+  readonly header: Header | null;
+  /** How many keys, messages, schedules, settings, migrations and indexes this step has deleted. */
+  readonly deleted: number;
+  /** False if nothing was left of the tenant after this step. */
+  readonly more: boolean;
+}
+
+export interface ListLocksRequest {
+  /** Empty for all locks. */
+  readonly prefix?: string | undefined;
+}
+
+export interface ListLocksResponse {
+  readonly header: Header | null;
+  /** Sorted by name. */
+  readonly locks: readonly (LockQueue)[];
+  /**
+   * True if there are too many candidates to return all. Any holder or waiter may then be missing.
+   */
+  readonly more: boolean;
+}
+
+/** A lock or an election. */
+export interface LockQueue {
+  /** As in LockRequest, or in a request of etcd's API. */
+  readonly name: string;
+  /** The holder, then the candidates that wait, in order. */
+  readonly candidates: readonly (LockCandidate)[];
+}
+
+/** A program that holds a lock or waits for it. */
+export interface LockCandidate {
+  /** Its lease. */
+  readonly lease: bigint;
+  /** The revision that created its key, which is the holder's fencing token. */
+  readonly revision: number;
+  /** Its host and process; empty for a client of etcd's API. */
+  readonly holder: string;
+}
+
+/**
+ * A secondary index of the JSON objects below a prefix. The store changes its entries together with
+ * every change of such a record. Two indexes are the same only if all their fields are equal. A
+ * missing field and an empty array count as null. A record has one entry for each distinct element
+ * if a field is an array. Values sort as null < booleans < numbers of all kinds < text < dates <
+ * bytes < UUIDs < ObjectIds. What JSON lacks is written in MongoDB's Extended JSON. A prefix that
+ * begins with the byte 0xfe and `every-tenant/` declares the index for every tenant, which is the
+ * part of a key before its first `/`. Create and drop a declaration in every shard, with the
+ * permission for all keys. Each tenant then has the index under its own prefix, such as
+ * `acme/member/`, with its own unique values and its own state. A declaration can't be queried.
+ */
+export interface Index {
+  /**
+   * The index covers the keys that begin with these bytes. In a sharded database, these keys must
+   * have one shard key.
+   */
+  readonly prefix: string;
+  /** Any text that isn't empty. */
+  readonly name: string;
+  /**
+   * Paths into the value, such as `email` or `profile.city`. Entries sort by the first field, then
+   * by the next, and last by their key.
+   */
+  readonly fields: readonly (string)[];
+  /** Refuse a write after which two records have the same values, unless one of these is null. */
+  readonly unique: boolean;
+  /** Compare and sort the texts in `fields` by their full case folding in Unicode 17.0. */
+  readonly ignoreCase?: boolean | undefined;
+  /** Makes a partial index, which has only the records that meet all these conditions. */
+  readonly where?: readonly (IndexCondition)[] | undefined;
+}
+
+/**
+ * Holds if a field of a record has a value, or is an array with that value. Case always matters.
+ */
+export interface IndexCondition {
+  /** A path, as in `Index.fields`. */
+  readonly field: string;
+  /** A text in Extended JSON. `null` also matches a missing field. */
+  readonly equals: string;
+}
+
+/** An index and its state. */
+export interface IndexInfo {
+  /** The definition, with its fields. */
+  readonly index: Index;
+  /** Only a ready index can be queried. */
+  readonly state: IndexInfoState;
+  /** The number of entries. */
+  readonly entries: number;
+  /** How much of the build is done, in percent. */
+  readonly progress: number;
+  /** Why the build has failed, or is paused. */
+  readonly error?: Error | undefined;
+  /**
+   * True if a tenant has the index through a declaration, and so can't drop it. Such an index
+   * reports no progress. It has failed only while old records of this tenant are at fault, and
+   * still checks writes. The declaration itself has failed while the index of any tenant has.
+   */
+  readonly isInherited?: boolean | undefined;
+}
+
+/** Whether the index can be queried. */
+export type IndexInfoState = "building" | "ready" | "failed";
+
+/**
+ * One or several ranges of the entries of an index. Each value is a text in Extended JSON, such as
+ * `"ann"` with the quotes, `25` or `{"$date":"2026-01-01T00:00:00Z"}`.
+ */
+export interface IndexRange {
+  /** Without `fields`, the only index with that prefix and name. */
+  readonly index: Index;
+  /** The values of the first fields. `null` also finds the records that lack the field. */
+  readonly equals: readonly (string)[];
+  /**
+   * The lowest value of the field after `equals` and `any_of`. If only one of `start` and `end` is
+   * set, the range has only values of that bound's type.
+   */
+  readonly start?: string | undefined;
+  /** Exclusive. */
+  readonly end?: string | undefined;
+  /** The values that the fields after `equals` may have. */
+  readonly anyOf?: IndexAlternatives | undefined;
+  /** Instead of `start` and `end`: a text with which that field begins, such as `"an"`. */
+  readonly startsWith?: string | undefined;
+}
+
+/** A record must match one of the alternatives. If there are none, no record matches. */
+export interface IndexAlternatives {
+  /** At most 1000, in any order. All have the same number of values. */
+  readonly alternatives: readonly (IndexAlternative)[];
+}
+
+/** One alternative of a query. */
+export interface IndexAlternative {
+  /** The values of one or more successive fields, as in `IndexRange.equals`. */
+  readonly equals: readonly (string)[];
+}
+
+export interface CreateIndexesRequest {
+  /** 1 to 32 indexes. In a sharded database, they must be in one shard. */
+  readonly indexes?: readonly (Index)[] | undefined;
+}
+
+export interface CreateIndexesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** In the order of the request. */
+  readonly indexes: readonly (IndexInfo)[];
+}
+
+export interface DropIndexRequest {
+  /** Without `fields`, the only index with that prefix and name. */
+  readonly index?: Index | undefined;
+}
+
+export interface DropIndexResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+}
+
+export interface DeleteMatchesRequest {
+  /** The records to delete. Without a filter, it fails with INDEX_INVALID, unless `all` is set. */
+  readonly range?: IndexRange | undefined;
+  /** Makes retries safe. Each batch needs its own. */
+  readonly writeId?: WriteId | undefined;
+  /** Confirms that a range without a filter is meant to delete all records of the index. */
+  readonly all?: boolean | undefined;
+}
+
+export interface DeleteMatchesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** The revision of the batch, or the current revision if no record matched. */
+  readonly revision: number;
+  /**
+   * The number of deleted records. A batch ends with the record that brings it to 4000 records and
+   * index entries, or to 4 MiB of records.
+   */
+  readonly deleted: number;
+  /** True if records still match at `revision`. */
+  readonly more: boolean;
+}
+
+export interface QueryRequest {
+  /** The entries to read. */
+  readonly range?: IndexRange | undefined;
+  /**
+   * The maximum number of records; 0 for as many as fit into a response. A response has at most
+   * 1000 records and 512 KiB, unless its only record is larger.
+   */
+  readonly limit?: number | undefined;
+  /** Return the records in descending order. */
+  readonly reverse?: boolean | undefined;
+  /**
+   * Begin after this position, which an earlier response has returned; empty for the first page. A
+   * position from a query with another `range` or `reverse` fails with MALFORMED.
+   */
+  readonly cursor?: string | undefined;
+  /** The revision to read; 0 for the current one. */
+  readonly revision?: number | undefined;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly allowStale?: boolean | undefined;
+  /** Return no records, but the number of records after `cursor`, regardless of `limit`. */
+  readonly countOnly?: boolean | undefined;
+  /**
+   * For a call that continues a query at its `revision`: the `hidden_until_ms` of its first page.
+   */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+export interface QueryResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** The revision that was read. Pass it with the next cursor, so that all pages fit together. */
+  readonly revision: number;
+  /**
+   * The records in the order of the index. A record with several matching elements of an array
+   * comes once in all pages, at the first of these elements in the direction of the query.
+   */
+  readonly entries: readonly (Entry)[];
+  /** For each record: its position in the index, to be used as a `cursor`. */
+  readonly positions: readonly (string)[];
+  /** True if the range has further records. */
+  readonly more: boolean;
+  /** Only with `count_only`. */
+  readonly count: number;
+  /** As in ListResponse. */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+/**
+ * The part of an index that queries have returned. As a comparison, it holds if that part still has
+ * `count` records, and none of these records has changed after `revision`, in any field. It doesn't
+ * hold if the index has been dropped since.
+ */
+export interface QueriedRange {
+  /** As in the first query. */
+  readonly range: IndexRange | null;
+  /** As in the first query. */
+  readonly reverse: boolean;
+  /** As in the first query. */
+  readonly cursor: string;
+  /** The position of the last record that was read; empty if the range was read to its end. */
+  readonly last: string;
+  /** The number of records that were read. */
+  readonly count: number;
+  /**
+   * The revision of the queries. With 2^53 - 1, only `count` is compared, which takes as long as a
+   * query with `count_only`.
+   */
+  readonly revision: number;
+}
+
+export interface ListIndexesRequest {
+  /** List the indexes whose prefixes begin with these bytes. */
+  readonly prefix?: string | undefined;
+  /** List only the indexes that have this name, and exactly `prefix` as their prefix. */
+  readonly name?: string | undefined;
+  /** The `cursor` of the previous page; empty for the first page. */
+  readonly cursor?: string | undefined;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly allowStale?: boolean | undefined;
+}
+
+export interface ListIndexesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /**
+   * Sorted by prefix and name. If the requested prefix includes a tenant and its `/`, the list also
+   * has that tenant's inherited indexes, which sort like their declarations.
+   */
+  readonly indexes: readonly (IndexInfo)[];
+  /** Where the next page begins; empty if this is the last page. */
+  readonly cursor: string;
 }
 
 /** The number of indexes in each state, and their size. */
@@ -423,6 +1486,762 @@ export function readIndexViolation(reader: pb.Reader): IndexViolation {
     }
   }
   return { index: $index, key: $key, otherKey: $otherKey };
+}
+
+/** Adds a message. Needs the permission to write the queue. */
+export interface EnqueueRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** At most 1 MiB. */
+  readonly value?: string | undefined;
+  /**
+   * At most 255 bytes; empty lets the store choose one. While a message with this id is unfinished
+   * or dead, and for `keep_id_ms` after its completion, the request changes nothing, unless it has
+   * `rerun`.
+   */
+  readonly id?: string | undefined;
+  /** The message is due after this time. */
+  readonly delayMs?: number | undefined;
+  /**
+   * From -1,000,000 to 1,000,000. Among the messages that are due, the highest priority comes
+   * first, and then the message that became due first. Absent for the queue's default, or else 0.
+   */
+  readonly priority?: number | undefined;
+  /**
+   * At most 255 bytes. Messages with the same ordering key run one at a time, in the order of their
+   * enqueues, whatever their delays, priorities and retries. The next one runs when a message is
+   * completed or dead.
+   */
+  readonly orderingKey?: string | undefined;
+  /**
+   * Absent for the queue's default, or else 100, 1000, 5000, 30,000 and 60,000 ms, as in Deno KV.
+   */
+  readonly backoff?: Backoff | undefined;
+  /**
+   * Only with `id`. Absent for the queue's default. Without that, the id is in use for as long as
+   * the queue keeps the message, or for one hour if the queue doesn't have the setting `keep`.
+   */
+  readonly keepIdMs?: number | undefined;
+  /**
+   * Only in the queue of Deno KV, as Deno encodes them. Instead of becoming dead, the message is
+   * written to these keys.
+   */
+  readonly keysIfUndelivered?: readonly (string)[] | undefined;
+  /**
+   * How long each run may take; 0 for no limit. Absent for the queue's default, or else 0. The
+   * store only passes it on. The listener counts from the start of the job, aborts the job after
+   * this time, waits for its end, and sends `finish` with an error.
+   */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * Only with `id`: this value runs even if the id is in use. It replaces a dead, completed or
+   * waiting message, and is due after its own `delay_ms`. It takes a waiting message's place in
+   * line if both have the same ordering key. If the message is running, this value runs after that
+   * delivery, however the delivery ends, unless a later `rerun` replaces it.
+   */
+  readonly rerun?: boolean | undefined;
+  /** The span of the enqueue, as the header traceparent of W3C Trace Context. At most 255 bytes. */
+  readonly traceParent?: string | undefined;
+}
+
+/** How a message is retried. */
+export interface Backoff {
+  /** The pause before each retry, at most 100. A message that fails once more is dead. */
+  readonly pausesMs: readonly (number)[];
+}
+
+export interface EnqueueResponse {
+  /** The id of the message. */
+  readonly id: string;
+  /** False if the id was in use. */
+  readonly isNew: boolean;
+}
+
+/**
+ * Ends a delivery. If the listener no longer holds it, the whole transaction fails with
+ * MESSAGE_NOT_HELD. So the other writes of a transaction that completes a message happen exactly
+ * once.
+ */
+export interface FinishRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** The lease of the listener. */
+  readonly lease?: bigint | undefined;
+  /** The id of the message. */
+  readonly id?: string | undefined;
+  /** As in QueueMessage. */
+  readonly delivery?: number | undefined;
+  /**
+   * Empty completes the message. Otherwise, the message has failed: the error, then its causes,
+   * together at most 16 and 32,768 characters.
+   */
+  readonly errors?: readonly (Failure)[] | undefined;
+  /** Only with `errors`: the message is dead at once, whatever retries it has left. */
+  readonly giveUp?: boolean | undefined;
+  /**
+   * Only with `errors`, and not with `give_up`: deliver the message again after this time, instead
+   * of the pause of its backoff. This uses up no retry.
+   */
+  readonly retryAfterMs?: number | undefined;
+  /**
+   * Only without `errors`: what the job has produced, at most 1 MiB. Open calls of WatchMessage get
+   * it. The store keeps it only if the queue has the setting `keep`.
+   */
+  readonly result?: string | undefined;
+  /**
+   * Not with `errors` or `result`: the listener hasn't started the job, and gives the message back
+   * instead of completing it. The delivery counts neither as an attempt nor against a rate limit.
+   */
+  readonly isUnstarted?: boolean | undefined;
+  /**
+   * How long the message has waited in the listener before the job began, as after a prefetch. A
+   * completion adds it to `delivered_at_ms`, so that the wait doesn't count as time of the run.
+   */
+  readonly waitedMs?: number | undefined;
+  /**
+   * Only for a completion: the job's code still runs. The completion is final, but the message
+   * keeps its ordering key and counts as running, until a `finish` without this field, or until its
+   * listener leaves or is lost. Other requests for the message fail with MESSAGE_NOT_HELD.
+   */
+  readonly goesOn?: boolean | undefined;
+}
+
+/**
+ * Requires that a listener still holds a message, without ending the delivery. Otherwise, the whole
+ * transaction fails with MESSAGE_NOT_HELD. So a listener that has lost a message can't overwrite
+ * what the next listener writes.
+ */
+export interface ReportRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** The lease of the listener. */
+  readonly lease?: bigint | undefined;
+  /** The id of the message. */
+  readonly id?: string | undefined;
+  /** As in QueueMessage. */
+  readonly delivery?: number | undefined;
+  /** Replaces the progress of the message: any data, at most 4 KiB. */
+  readonly progress?: string | undefined;
+}
+
+/**
+ * Changes the settings of a queue. An absent field stays as it is, and an empty message removes the
+ * setting. Needs the permission to write the queue. With a full disk or quota, an existing queue
+ * can still be paused and resumed, and settings can be removed.
+ */
+export interface ConfigureQueueRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** As in QueueSettings. */
+  readonly isPaused?: boolean | undefined;
+  /** As in QueueSettings. */
+  readonly rateLimit?: RateLimit | undefined;
+  /** As in QueueSettings. Replaces all defaults. */
+  readonly defaults?: MessageDefaults | undefined;
+  /** As in QueueSettings. */
+  readonly keep?: Retention | undefined;
+  /**
+   * Only for a declaration, and without other changes: remove its settings, and let it end with its
+   * last listener. Any other ConfigureQueueRequest, and Listen, make a declaration last.
+   */
+  readonly undeclare?: boolean | undefined;
+}
+
+/** The settings of a queue. The store applies them, so they hold for all senders and listeners. */
+export interface QueueSettings {
+  /**
+   * A paused queue hands out no messages. Enqueues, delays and schedules go on, and listeners can
+   * finish the messages that they hold.
+   */
+  readonly isPaused: boolean;
+  /** Absent for no limit. */
+  readonly rateLimit: RateLimit | null;
+  /** Absent for none. */
+  readonly defaults: MessageDefaults | null;
+  /** Absent if the queue keeps no completed messages. */
+  readonly keep: Retention | null;
+}
+
+/**
+ * At most `count` deliveries of a queue, retries included, begin in any period of `per_ms`.
+ * ListenResponse says how a listener makes that true for the starts of its jobs.
+ */
+export interface RateLimit {
+  /** From 1 to 1,000,000. */
+  readonly count: number;
+  /** From 10 ms to a day. */
+  readonly perMs: number;
+}
+
+/**
+ * What the store fills in where an EnqueueRequest, or the message of a schedule, lacks a field. A
+ * change of the defaults doesn't affect the messages that exist already.
+ */
+export interface MessageDefaults {
+  /** As in EnqueueRequest. */
+  readonly backoff: Backoff | null;
+  /** As in EnqueueRequest. */
+  readonly priority?: number | undefined;
+  /** As in EnqueueRequest. */
+  readonly timeoutMs?: number | undefined;
+  /** As in EnqueueRequest. */
+  readonly keepIdMs?: number | undefined;
+}
+
+/**
+ * How long a queue keeps completed messages, with their values and results. The store removes the
+ * oldest ones when either bound is exceeded.
+ */
+export interface Retention {
+  /** The time since the completion, at least 1. */
+  readonly ageMs: number;
+  /**
+   * The size of all kept messages of the queue, from 1 byte to 256 MiB. Besides its value and its
+   * result, each message counts with a few hundred bytes.
+   */
+  readonly bytes: number;
+}
+
+/** An error of a handler, or a cause of that error. */
+export interface Failure {
+  /** Its class, such as TypeError. */
+  readonly name: string;
+  /** Its text. */
+  readonly message: string;
+  /** Where it was thrown. */
+  readonly stack: string;
+}
+
+/**
+ * Changes one message, or up to 256. A message that isn't in a state that the action names stays as
+ * it is.
+ */
+export interface ChangeMessagesRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** What to do. */
+  readonly action?: ChangeMessagesRequestAction | undefined;
+  /** The id of the message; empty with `all_through`. */
+  readonly id?: string | undefined;
+  /**
+   * The `sequence` of a GetQueueResponse. Changes many messages instead of the message `id`:
+   * cancels or clears the messages that existed at the time of that response, or drops or retries
+   * the messages that were dead then.
+   */
+  readonly allThrough?: number | undefined;
+  /**
+   * With `all_through`: the `next` of the previous response. Repeat the request until there is
+   * none.
+   */
+  readonly start?: string | undefined;
+}
+
+/** What to do. */
+export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule" | "clear";
+
+/**
+ * Ends the deliveries to a listener. Its messages that aren't in `started` become ready again, as
+ * if they had never been delivered, so the program must not start any more of them. Unlike the loss
+ * of a listener, this doesn't count against any message.
+ */
+export interface StopListeningRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** The lease of the listener. The request doesn't revoke it. */
+  readonly lease?: bigint | undefined;
+  /** Remove the listener. The started messages become ready, too, and their attempt counts. */
+  readonly leave?: boolean | undefined;
+  /**
+   * The `delivery` of each message that a handler has. The listener can still finish these
+   * messages, unless it leaves.
+   */
+  readonly startedDeliveries?: readonly (number)[] | undefined;
+}
+
+/**
+ * Declares a recurring message. Repeating a declaration changes nothing, so each occurrence is
+ * enqueued once. All occurrences that pass while the cluster is down become one message.
+ */
+export interface ScheduleRequest {
+  /** The queue, and the message of each occurrence. It must have no id and no delay. */
+  readonly message?: EnqueueRequest | undefined;
+  /** 1 to 200 bytes, unique in the queue. An occurrence has the id NAME@TIME. */
+  readonly name?: string | undefined;
+  /**
+   * Occur at the multiples of this interval in Unix time, at least 100. Without it and `cron`, the
+   * request removes the schedule.
+   */
+  readonly everyMs?: number | undefined;
+  /**
+   * Five fields, or six with seconds first; Sunday is 0 or 7. A transaction may have only one cron
+   * expression.
+   */
+  readonly cron?: string | undefined;
+  /**
+   * For `cron`: a name such as Europe/Berlin; empty for UTC. As in Vixie cron, a fixed time that
+   * the clocks skip occurs right after their jump, and a fixed time that they repeat occurs once.
+   */
+  readonly timeZone?: string | undefined;
+  /**
+   * Also enqueue an occurrence while the previous one still waits for its first delivery. Default:
+   * skip it.
+   */
+  readonly pileUp?: boolean | undefined;
+}
+
+export interface QueueChangeResponse {
+  /** The number of messages, schedules or queues that the operation has changed. */
+  readonly count: number;
+  /** Where the next ChangeMessagesRequest starts; absent after the last page. */
+  readonly next?: string | undefined;
+}
+
+/**
+ * Needs the permissions to read and write the queue. It works with a full disk or quota, too, until
+ * the margin for listeners is used up.
+ */
+export interface ListenRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /**
+   * The lease that identifies the listener in its queue. When the lease ends, the stream fails with
+   * LEASE_NOT_FOUND, and the listener's messages go to other listeners. A message that was lost
+   * twice may be what crashes the program, so it then runs alone on a listener. It is dead after 10
+   * listeners were lost while they held only that message, or got no new messages because of it.
+   */
+  readonly lease?: bigint | undefined;
+  /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
+  readonly ttlMs?: number | undefined;
+  /** How many messages the listener works on at a time, from 1 to 10,000. */
+  readonly concurrency?: number | undefined;
+  /** For people: the host and the process of the listener. At most 255 characters. */
+  readonly holder?: string | undefined;
+  /**
+   * How many further messages the listener holds, so that it can begin the next one without waiting
+   * for the commit of a `finish`. Together with `concurrency`, at most 10,000. These messages count
+   * as running: nobody can cancel them, and a higher priority doesn't overtake them.
+   */
+  readonly prefetch?: number | undefined;
+}
+
+export interface ListenResponse {
+  readonly header: Header | null;
+  /** In the order in which the store has handed them out. */
+  readonly messages: readonly (QueueMessage)[];
+  /**
+   * Only in the first response: the time of the store, by the clock of `delivered_at_ms`. This time
+   * plus the time since the listener sent its request is an upper bound of the store's present
+   * time, and so gives an upper bound of the age of each delivery.
+   */
+  readonly nowMs?: number | undefined;
+  /**
+   * Present if the queue has a rate limit. Each delivery then allows one start. If the delivery is
+   * over 100 ms old by then, not counting a delay that all deliveries have, send `finish` with
+   * `is_unstarted` instead. Otherwise, deliveries that were held up would start together.
+   */
+  readonly rateLimit: RateLimit | null;
+  /** Only for a declaration: where each of `messages` comes from, in the same order. */
+  readonly origins: readonly (MessageOrigin)[];
+}
+
+/** The tenant whose queue has a message. */
+export interface MessageOrigin {
+  /** The first part of the queue's path, with its "/". */
+  readonly prefix: string;
+  /** As in ListenResponse, for the messages of this tenant. */
+  readonly rateLimit: RateLimit | null;
+}
+
+/** A message of a queue. */
+export interface QueueMessage {
+  /** Unique in its queue. */
+  readonly id: string;
+  /** The payload. ListMessages may return only its beginning. */
+  readonly value: string;
+  /** The size of the whole value. */
+  readonly valueBytes: number;
+  /** The state of the message. */
+  readonly state: QueueMessageState;
+  /**
+   * The number of the running or next delivery, from 1. For a dead message, it is 1 more than the
+   * deliveries. For a completed message, it is the number of the delivery that completed it.
+   */
+  readonly attempt: number;
+  /** When it was enqueued. */
+  readonly enqueuedAtMs: number;
+  /** When it is or was due; for a dead or completed message, when it ended. */
+  readonly dueAtMs: number;
+  /** As in EnqueueRequest. */
+  readonly priority: number;
+  /** As in EnqueueRequest. */
+  readonly orderingKey: string;
+  /** Why the last delivery failed: the error, then its causes. */
+  readonly errors: readonly (Failure)[];
+  /**
+   * Only for a running message: a number that identifies the delivery. Later deliveries have higher
+   * numbers.
+   */
+  readonly delivery: number;
+  /**
+   * Only for a running message: the `holder` in the ListenRequest of its listener. Empty in a
+   * ListenResponse.
+   */
+  readonly holder: string;
+  /** The last `progress` of a ReportRequest. */
+  readonly progress?: string | undefined;
+  /**
+   * Only for a completed message: the `result` of its FinishRequest. ListMessages may return only
+   * its beginning.
+   */
+  readonly result?: string | undefined;
+  /** As in EnqueueRequest. */
+  readonly traceParent?: string | undefined;
+  /** How long each run may take, which the listener must measure; absent for no limit. */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * Only for a running or completed message: when its last delivery began. For a completed message,
+   * the `waited_ms` of its FinishRequest is added.
+   */
+  readonly deliveredAtMs?: number | undefined;
+  /**
+   * Only in a ListenResponse, for a message that runs alone because its listeners were lost
+   * repeatedly: how many crashes count against it. If this listener is lost, that is one more. So a
+   * process with several listeners should run only one such message at a time, and give the others
+   * back with a StopListeningRequest. The listener of a declaration may keep them instead, and must
+   * send `report` before it starts one: only from then on does its loss count as a crash.
+   */
+  readonly crashes?: number | undefined;
+}
+
+/** Where a message is. */
+export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead" | "completed";
+
+export interface ListQueuesRequest {
+  /** Empty for all queues. */
+  readonly prefix?: string | undefined;
+  /** The `next` of the previous page. */
+  readonly start?: string | undefined;
+  /**
+   * Leave out the tenants' queues that a declaration covers, if the user may read the declaration.
+   */
+  readonly skipDeclared?: boolean | undefined;
+}
+
+export interface ListQueuesResponse {
+  readonly header: Header | null;
+  /**
+   * In the order of `queue`. A queue exists while it has messages, listeners, schedules, settings
+   * or kept ids.
+   */
+  readonly queues: readonly (QueueStatus)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: string;
+}
+
+/** The number of messages in each state, at one moment. */
+export interface QueueStatus {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string;
+  /** See QueueMessage.State. */
+  readonly ready: number;
+  /** See QueueMessage.State. */
+  readonly blocked: number;
+  /** See QueueMessage.State. */
+  readonly delayed: number;
+  /** See QueueMessage.State. */
+  readonly running: number;
+  /** See QueueMessage.State. */
+  readonly dead: number;
+  /** How long the oldest ready message has been due; 0 if none is ready. */
+  readonly ageMs: number;
+  /** See QueueMessage.State. */
+  readonly completed: number;
+  /** As in QueueSettings. */
+  readonly isPaused: boolean;
+  /** The number of its listeners. */
+  readonly listeners: number;
+  /**
+   * The number of messages that were ever enqueued. The totals are for computing rates: they begin
+   * at 0 again when the queue has ceased to exist, and after a restore.
+   */
+  readonly enqueuedTotal: number;
+  /** The number of messages that were ever completed, kept or not. */
+  readonly completedTotal: number;
+  /** The number of deliveries that have ever failed. */
+  readonly failedTotal: number;
+  /**
+   * Only for a declaration, whose counts cover the queues of all tenants in the shard: the number
+   * of tenants with unfinished messages. Its totals also begin at 0 again after a split.
+   */
+  readonly tenants?: number | undefined;
+  /**
+   * True for a tenant's queue that a declaration covers. `listeners` counts only its own listeners.
+   */
+  readonly isDeclared?: boolean | undefined;
+  /** Only in a ListQueuesResponse: the number of the queue's schedules. */
+  readonly schedules?: number | undefined;
+  /**
+   * Only in a ListQueuesResponse: true if the queue has a pause or a setting that isn't inherited.
+   */
+  readonly hasOwnSettings?: boolean | undefined;
+}
+
+export interface GetQueueRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+}
+
+export interface GetQueueResponse {
+  readonly header: Header | null;
+  /** Its counts. */
+  readonly status: QueueStatus;
+  /** The first 1000 listeners of the queue. */
+  readonly listeners: readonly (QueueListener)[];
+  /** The first 1000 schedules of the queue, sorted by name. */
+  readonly schedules: readonly (QueueSchedule)[];
+  /** What ConfigureQueueRequests have set, for the queue or for its declaration. */
+  readonly settings: QueueSettings;
+  /** Marks the moment of this response, for `all_through` in a ChangeMessagesRequest. */
+  readonly sequence: number;
+  /**
+   * Only for a declaration: the 50 tenants' queues with the most dead letters, and the 50 whose
+   * ready messages have waited longest.
+   */
+  readonly backlogs: readonly (QueueStatus)[];
+  /** The defaults of the queue itself. `settings` also has the inherited defaults. */
+  readonly ownDefaults?: MessageDefaults | undefined;
+}
+
+/** A listener of a queue. */
+export interface QueueListener {
+  /** As in ListenRequest. */
+  readonly holder: string;
+  /** As in ListenRequest; 0 while it stops or has no stream. */
+  readonly concurrency: number;
+  /** The number of messages that it holds. */
+  readonly running: number;
+  /** As in ListenRequest. */
+  readonly prefetch: number;
+}
+
+/** A schedule, without its message. */
+export interface QueueSchedule {
+  /** As in ScheduleRequest. */
+  readonly name: string;
+  /** As in ScheduleRequest. */
+  readonly everyMs: number;
+  /** As in ScheduleRequest. */
+  readonly cron: string;
+  /** As in ScheduleRequest. */
+  readonly timeZone: string;
+  /** Its next occurrence; 0 until the leader has computed it, for which it needs the time zone. */
+  readonly nextAtMs: number;
+}
+
+export interface ListMessagesRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /**
+   * Ready and delayed messages come in the order of their delivery, dead and completed ones in the
+   * order in which they ended, blocked ones by ordering key, and running ones by `delivery`.
+   */
+  readonly state?: QueueMessageState | undefined;
+  /** The `next` of the previous page. */
+  readonly start?: string | undefined;
+  /** The maximum number of messages; 0 for 1000. A page also ends before it has read 3 MiB. */
+  readonly limit?: number | undefined;
+  /** Cut each value and each result after this many bytes; absent for whole ones. */
+  readonly valueBytesMax?: number | undefined;
+  /** Only for dead and completed messages: begin with the message that ended last. */
+  readonly newestFirst?: boolean | undefined;
+}
+
+export interface ListMessagesResponse {
+  readonly header: Header | null;
+  /** In the order that the request describes. */
+  readonly messages: readonly (QueueMessage)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: string;
+}
+
+export interface GetMessageRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** The id of the message. */
+  readonly id?: string | undefined;
+}
+
+export interface GetMessageResponse {
+  readonly header: Header | null;
+  /** Absent if the queue has no message with this id. */
+  readonly message: QueueMessage | null;
+}
+
+/** Has `message` or `progress`. With neither, the message doesn't exist, or was cancelled. */
+export interface WatchMessageResponse {
+  readonly header: Header | null;
+  /** In the first response, and after each change of the state. */
+  readonly message: QueueMessage | null;
+  /** True if `message` leaves out its value, because the previous `message` had the same value. */
+  readonly hasSameValue: boolean;
+  /** The new progress of the previous `message`. */
+  readonly progress?: string | undefined;
+}
+
+export interface LocateRequest {
+  /** The time to look up, as Unix time in milliseconds; 0 for now. */
+  readonly timeMs?: number | undefined;
+}
+
+export interface LocateResponse {
+  readonly header: Header | null;
+  /** The revision that was current at that time. */
+  readonly revision: number;
+  /** The first time that can be requested; 0 if the history has no times. */
+  readonly oldestMs: number;
+  /** The current time. */
+  readonly nowMs: number;
+}
+
+export interface LastChangeRequest {
+  /** Absent for all keys. */
+  readonly range?: Range | undefined;
+  /** Ignore later changes; 0 for the current revision. */
+  readonly revision?: number | undefined;
+}
+
+export interface LastChangeResponse {
+  readonly header: Header | null;
+  /**
+   * The revision of the last change; 0 if there is no change whose previous state can still be
+   * read.
+   */
+  readonly revision: number;
+  /** Its time; 0 if that is no longer known. */
+  readonly timeMs: number;
+}
+
+export interface DensityRequest {
+  /** Absent for all keys. */
+  readonly range?: Range | undefined;
+  /** The start of the period, as Unix time by the current clocks of the nodes. */
+  readonly fromMs?: number | undefined;
+  /** The end of the period. */
+  readonly untilMs?: number | undefined;
+}
+
+export interface DensityResponse {
+  readonly header: Header | null;
+  /**
+   * For 60 equal parts of the period, the number of keys that were put or deleted in the part.
+   * Compacted changes don't count.
+   */
+  readonly keys: readonly (number)[];
+}
+
+export interface VersionsRequest {
+  /** The key, which doesn't have to exist any more. */
+  readonly key?: string | undefined;
+  /** Begin with the version that was current at this revision; 0 for the newest. */
+  readonly revision?: number | undefined;
+}
+
+export interface VersionsResponse {
+  readonly header: Header | null;
+  /** The newest first. */
+  readonly versions: readonly (KeyVersion)[];
+  /** True if there are older ones. */
+  readonly more: boolean;
+}
+
+/** A put or a delete. */
+export interface KeyVersion {
+  /** Its revision. */
+  readonly revision: number;
+  /** Its time; 0 if that is no longer known. */
+  readonly timeMs: number;
+  /** Absent for a delete. */
+  readonly entry: Entry | null;
+}
+
+export interface DiffRequest {
+  /**
+   * The keys to compare. For a later page, the range starts at the `next` of the previous response.
+   */
+  readonly range?: Range | undefined;
+  /** The revision of the first state; 0 for the current revision. */
+  readonly fromRevision?: number | undefined;
+  /** The revision of the second state; 0 for the current revision. */
+  readonly toRevision?: number | undefined;
+  /** Return only the counts, for a much larger page. */
+  readonly countOnly?: boolean | undefined;
+}
+
+export interface DiffResponse {
+  readonly header: Header | null;
+  /** In key order. A page may be empty, although more follow. */
+  readonly differences: readonly (Difference)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: string;
+  /** The `to_revision` of the request, or the current revision if that was 0. */
+  readonly toRevision: number;
+  /** The number of keys of this page that exist only at `to_revision`. */
+  readonly created: number;
+  /** The number of keys of this page that exist at both revisions. */
+  readonly changed: number;
+  /** The number of keys of this page that exist only at `from_revision`. */
+  readonly deleted: number;
+}
+
+/** A key that differs between two revisions. */
+export interface Difference {
+  /** Absent if the key didn't exist at `from_revision`. */
+  readonly from: Entry | null;
+  /** Absent if it didn't exist at `to_revision`. */
+  readonly to: Entry | null;
+  /**
+   * True if Revert can undo this difference. False if either entry has a lease, the TTL of `from`
+   * has ended, or the key is too large for a transaction.
+   */
+  readonly mayRevert: boolean;
+}
+
+export interface RevertRequest {
+  /**
+   * The keys to compare. For a later page, the range starts at the `next` of the previous response.
+   */
+  readonly range?: Range | undefined;
+  /** The state to go back to. */
+  readonly fromRevision?: number | undefined;
+  /**
+   * The revision whose differences are undone, usually the `to_revision` of an earlier Diff. Keys
+   * that have changed since stay as they are. 0 means the current revision, and isn't allowed with
+   * a write id.
+   */
+  readonly toRevision?: number | undefined;
+  /**
+   * Change nothing, but respond as the revert would now. It needs the same permissions, but no
+   * quota. It doesn't find the old values that an index would refuse.
+   */
+  readonly dryRun?: boolean | undefined;
+  /**
+   * If not empty, the call undoes the differences of exactly these keys of the range, in one
+   * transaction, instead of a page. Use it for keys that exchange the values of a unique index. At
+   * most 9,999 keys, whose old values must fit into one request together.
+   */
+  readonly keys?: readonly (string)[] | undefined;
+}
+
+export interface RevertResponse {
+  readonly header: Header | null;
+  /** The number of keys that were put or deleted. */
+  readonly reverted: number;
+  /** The number of keys that have changed since `to_revision`. */
+  readonly conflicts: number;
+  /** The number of keys without `may_revert`. */
+  readonly skipped: number;
+  /** Where the next page starts; empty after the last one. */
+  readonly next: string;
 }
 
 export interface TopRequest {
@@ -1283,6 +3102,13 @@ export function readMember(reader: pb.Reader): Member {
     }
   }
   return { memberId: $memberId, nodeId: $nodeId, address: $address, suffrage: $suffrage, matchIndex: $matchIndex, progress: $progress, connected: $connected, shortfall: $shortfall };
+}
+
+export interface FinalizeUpgradeRequest {
+}
+
+export interface FinalizeUpgradeResponse {
+  readonly header: Header | null;
 }
 
 export interface TransferLeadershipRequest {

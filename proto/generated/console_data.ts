@@ -448,6 +448,44 @@ export function writeSequences(writer: pb.Writer, message: Sequences): void {
   }
 }
 
+/** Empty for a full backup. */
+export interface BackupRequest {
+  /** Where the previous backup ended, for an incremental one. */
+  readonly cursors?: readonly (BackupCursor)[] | undefined;
+  /** The call fails on a cluster with another id. Empty for any cluster. */
+  readonly clusterId?: string | undefined;
+  /**
+   * The number of this backup in a series of incremental backups. The node only copies it into the
+   * header of the backup.
+   */
+  readonly round?: number | undefined;
+  /**
+   * Between nodes: return only the section of this group, from this node's replica, one frame per
+   * response.
+   */
+  readonly group?: string | undefined;
+}
+
+/** The end of a group's section in a backup. */
+export interface BackupCursor {
+  /** The id of the group. */
+  readonly group: string;
+  /** The index of the last log entry that the section includes. */
+  readonly appliedIndex: number;
+  /**
+   * The position of the last put or delete that the section includes. A group numbers these changes
+   * from 1.
+   */
+  readonly position: number;
+  /** The revision of the group at the end of the section. */
+  readonly revision: number;
+}
+
+export interface BackupResponse {
+  /** The next bytes of the file, whose format cluster/backup/frame.ts describes. */
+  readonly data: string;
+}
+
 /** A key and its value. */
 export interface Entry {
   readonly key: string;
@@ -2304,6 +2342,195 @@ export function readError(reader: pb.Reader): Error {
   return { code: $code, message: $message, violation: $violation, isStored: $isStored };
 }
 
+export interface PipelineRequest {
+  /** The `client` of WriteId for all operations on this stream. */
+  readonly client?: string | undefined;
+  /** The `done_below` of WriteId. */
+  readonly doneBelow?: number | undefined;
+  readonly operations?: readonly (PipelineOperation)[] | undefined;
+  /**
+   * True if the client will send no more writes, and has none in flight. The store can then forget
+   * the results that it keeps for the client's retries.
+   */
+  readonly endsSession?: boolean | undefined;
+  /**
+   * For a linearizable get in one round trip. The client sends the get to the leader, with the
+   * get's id in this field. At the same time, it sends the same id without operations to a
+   * follower, which responds with a `statement`. See `confirmed_by` in PipelineResult.
+   */
+  readonly parallelGet?: number | undefined;
+  /** The `since` of WriteId: the lowest one among the writes in this request. */
+  readonly since?: number | undefined;
+  /** The `given_up` of WriteId. */
+  readonly givenUp?: number | undefined;
+}
+
+export interface PipelineOperation {
+  /** Chosen by the client, unique among its operations in flight on this stream. */
+  readonly id: number;
+  /** The `sequence` of WriteId; 0 if retries of this operation don't have to be recognized. */
+  readonly sequence: number;
+  /** 0 for the default timeout of the cluster. */
+  readonly timeoutMs: number;
+  readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | { readonly type: "query" } & QueryRequest | { readonly type: "enqueue" } & EnqueueRequest | null;
+  /**
+   * The sequence number of an earlier write that must take effect first. If the store hasn't
+   * applied that write, this operation fails with OUT_OF_ORDER. A number below `done_below` counts
+   * as applied. A read with `sequence` and `after` goes through the log like a write, so a later
+   * write can name the read in its own `after`.
+   */
+  readonly after: number;
+  /** Further operations that must take effect first, like `after`. */
+  readonly alsoAfter?: Sequences | undefined;
+}
+
+/** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
+export interface AtomicWriteRequest {
+  /** The name of the Deno KV database. Its entries have keys that begin with "denokv/NAME/". */
+  readonly database?: string | undefined;
+  /** The write changes nothing unless all of them hold. */
+  readonly checks?: readonly (AtomicCheck)[] | undefined;
+  /** Each sees the changes of the earlier ones. */
+  readonly mutations?: readonly (AtomicMutation)[] | undefined;
+  /** The queue of Deno KV is "denokv/NAME/\xffqueue:denokv/". Its values are in V8's format. */
+  readonly enqueues?: readonly (EnqueueRequest)[] | undefined;
+}
+
+/** Requires that an entry of Deno KV is unchanged. */
+export interface AtomicCheck {
+  /** As Deno encodes it. */
+  readonly key: string;
+  /** 10 bytes; empty if the entry must not exist. */
+  readonly versionstamp: string;
+}
+
+/** A change of an entry of Deno KV. */
+export interface AtomicMutation {
+  /** As Deno encodes it. */
+  readonly key: string;
+  /**
+   * "set", "delete", "sum", "min", "max", or "setSuffixed", which appends the versionstamp to the
+   * key.
+   */
+  readonly kind: string;
+  /** The value or the operand. */
+  readonly value: string;
+  /** "v8", "u64" or "bytes". */
+  readonly encoding: string;
+  /** The entry of a set expires after this time; absent for never. */
+  readonly ttlMs?: number | undefined;
+}
+
+export interface AtomicWriteResponse {
+  /** The revision of the write, which is the first 8 bytes of its versionstamp. */
+  readonly revision: number;
+  /** True if all checks held. */
+  readonly succeeded: boolean;
+  /**
+   * The last 2 bytes of the versionstamp; absent for 0. A write that only enqueues takes no
+   * revision, so this number makes its versionstamp higher than all earlier ones.
+   */
+  readonly stampCount?: number | undefined;
+}
+
+export interface PipelineResponse {
+  readonly header: Header | null;
+  readonly results: readonly (PipelineResult)[];
+  /**
+   * True if this node is a follower that makes a majority together with the leader. The client can
+   * then ask this node to confirm a `parallel_get`.
+   */
+  readonly isWitness?: boolean | undefined;
+  /**
+   * The index of the last log entry that the node has applied, for the `since` of later writes.
+   * Absent if the client may not use the database.
+   */
+  readonly appliedIndex?: number | undefined;
+}
+
+/** The result of one operation. The responses in it have no headers. */
+export interface PipelineResult {
+  /** The id of the operation. */
+  readonly id: number;
+  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "query" } & QueryResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "statement" } & Statement | null;
+  /**
+   * Only in the leader's result of a `parallel_get`: the statements of followers that would prove
+   * that it was still the leader, separated by spaces. If the field is present, the result counts
+   * only if the statement that the client got from the follower is among them. Otherwise, the
+   * client must repeat the get.
+   */
+  readonly confirmedBy?: string | undefined;
+}
+
+/** What a follower says about its term and its leader. */
+export interface Statement {
+  /** Opaque text without spaces. */
+  readonly value: string;
+}
+
+export interface GrantRequest {
+  /** The lease expires this long after it was last renewed. */
+  readonly ttlMs?: number | undefined;
+  /** The id of the lease; 0 lets the store choose one. */
+  readonly lease?: bigint | undefined;
+  /**
+   * In a sharded database: any key with the shard key of the keys that the lease will have. When
+   * the shard splits, the lease stays with that shard key. Absent: the first attached key decides.
+   */
+  readonly key?: string | undefined;
+}
+
+export interface GrantResponse {
+  readonly header: Header | null;
+  readonly lease: bigint;
+  readonly ttlMs: number;
+}
+
+export interface RevokeRequest {
+  readonly lease?: bigint | undefined;
+}
+
+export interface RevokeResponse {
+  readonly header: Header | null;
+  /** The number of keys deleted with the lease. */
+  readonly deleted: number;
+}
+
+export interface KeepAliveRequest {
+  readonly lease?: bigint | undefined;
+}
+
+export interface KeepAliveResponse {
+  readonly header: Header | null;
+  readonly lease: bigint;
+  /** The lease expires after this time unless renewed again. 0 if `error` is set. */
+  readonly ttlMs: number;
+  /** LEASE_NOT_FOUND if the lease has ended. The stream stays open. */
+  readonly error: Error | null;
+}
+
+export interface TimeToLiveRequest {
+  readonly lease?: bigint | undefined;
+  /** Return the keys of the lease. */
+  readonly withKeys?: boolean | undefined;
+  /** Instead of a lease: a key that is attached to one or has a TTL. */
+  readonly key?: string | undefined;
+}
+
+export interface TimeToLiveResponse {
+  readonly header: Header | null;
+  /**
+   * 0 if the requested key has no lease. This property also holds the field `expires_at_ms`, as an
+   * id of `proto/formats/deadline.ts`.
+   */
+  readonly lease: bigint;
+  /** The TTL that the lease was created with. */
+  readonly grantedTtlMs: number;
+  /** The lease expires after this time unless renewed. */
+  readonly remainingMs: number;
+  readonly keys: readonly (string)[];
+}
+
 export interface ListLeasesRequest {
 }
 
@@ -2358,6 +2585,36 @@ export function readListedLease(reader: pb.Reader): ListedLease {
     }
   }
   return { lease: $lease };
+}
+
+export interface CompactRequest {
+  /** The first revision that can still be read and watched. */
+  readonly revision?: number | undefined;
+  /**
+   * If the store hasn't reached `revision` yet, raise its revision to that number. Without this
+   * flag, a future revision is an error.
+   */
+  readonly raise?: boolean | undefined;
+  /**
+   * Compact as the cluster's automatic compaction does: a watch may still start before `revision`,
+   * as long as it would miss no change.
+   */
+  readonly isAutomatic?: boolean | undefined;
+  /** Like `raise`, but only if no key was ever written to the store, so that no history is lost. */
+  readonly raiseIfUnused?: boolean | undefined;
+}
+
+export interface CompactResponse {
+  readonly header: Header | null;
+}
+
+export interface RestoreRequest {
+  /** Message RestoreStep of entry.proto, which may change between releases. */
+  readonly step?: string | undefined;
+}
+
+export interface RestoreResponse {
+  readonly header: Header | null;
 }
 
 export interface BrowseRequest {
@@ -2487,6 +2744,56 @@ export function readTreeNode(reader: pb.Reader): TreeNode {
     }
   }
   return { key: $key, isFolder: $isFolder, keys: $keys, bytes: $bytes, isEstimate: $isEstimate, lease: deadline.joinExpiry($lease, $expiresAtMs) };
+}
+
+export interface LockRequest {
+  /** Permissions and the shard are the same as for keys that begin with the name and a `/`. */
+  readonly name?: string | undefined;
+  /**
+   * Each candidate needs a lease of its own. The call fails with LEASE_NOT_FOUND if the lease ends.
+   */
+  readonly lease?: bigint | undefined;
+  /** The candidate's host and process, for people. It must be the same in each call. */
+  readonly holder?: string | undefined;
+  /** What observers of an election see. Only the call that enters the queue stores it. */
+  readonly value?: string | undefined;
+  /** Enter the queue only if it is empty. */
+  readonly ifFree?: boolean | undefined;
+  /**
+   * The revision of the previous response, to go on waiting without a write; 0 in the first call.
+   */
+  readonly revision?: number | undefined;
+}
+
+export interface LockResponse {
+  readonly header: Header | null;
+  /** False if the candidate still waits, or hasn't entered the queue because of `if_free`. */
+  readonly isHeld: boolean;
+  /**
+   * The candidate's key. A transaction that compares its create_revision fails once the lock is
+   * lost.
+   */
+  readonly key: string;
+  /**
+   * The revision that created the key, which is the fencing token; 0 if the candidate hasn't
+   * entered.
+   */
+  readonly revision: number;
+}
+
+export interface EraseTenantRequest {
+  /** The part of the keys before their first "/". Not empty. */
+  readonly tenant?: string | undefined;
+  /** Makes retries safe. Each step needs its own. */
+  readonly writeId?: WriteId | undefined;
+}
+
+export interface EraseTenantResponse {
+  readonly header: Header | null;
+  /** How many keys, messages, schedules, settings, migrations and indexes this step has deleted. */
+  readonly deleted: number;
+  /** False if nothing was left of the tenant after this step. */
+  readonly more: boolean;
 }
 
 export interface ListLocksRequest {
@@ -2969,6 +3276,29 @@ export function readDropIndexResponse(reader: pb.Reader): DropIndexResponse {
   return { header: $header };
 }
 
+export interface DeleteMatchesRequest {
+  /** The records to delete. Without a filter, it fails with INDEX_INVALID, unless `all` is set. */
+  readonly range?: IndexRange | undefined;
+  /** Makes retries safe. Each batch needs its own. */
+  readonly writeId?: WriteId | undefined;
+  /** Confirms that a range without a filter is meant to delete all records of the index. */
+  readonly all?: boolean | undefined;
+}
+
+export interface DeleteMatchesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** The revision of the batch, or the current revision if no record matched. */
+  readonly revision: number;
+  /**
+   * The number of deleted records. A batch ends with the record that brings it to 4000 records and
+   * index entries, or to 4 MiB of records.
+   */
+  readonly deleted: number;
+  /** True if records still match at `revision`. */
+  readonly more: boolean;
+}
+
 export interface QueryRequest {
   /** The entries to read. */
   readonly range?: IndexRange | undefined;
@@ -3206,6 +3536,18 @@ export function readListIndexesResponse(reader: pb.Reader): ListIndexesResponse 
     }
   }
   return { header: $header, indexes: $indexes, cursor: $cursor };
+}
+
+/** The number of indexes in each state, and their size. */
+export interface IndexCounts {
+  /** The indexes that can be queried. */
+  readonly ready: number;
+  /** The indexes whose build hasn't ended. */
+  readonly building: number;
+  /** The indexes whose build has failed. */
+  readonly failed: number;
+  /** The entries of all indexes. Each counts as a key towards a quota. */
+  readonly entries: number;
 }
 
 /** The record that an index has refused. */
@@ -3958,6 +4300,62 @@ export interface QueueChangeResponse {
   readonly next?: string | undefined;
 }
 
+/**
+ * Needs the permissions to read and write the queue. It works with a full disk or quota, too, until
+ * the margin for listeners is used up.
+ */
+export interface ListenRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /**
+   * The lease that identifies the listener in its queue. When the lease ends, the stream fails with
+   * LEASE_NOT_FOUND, and the listener's messages go to other listeners. A message that was lost
+   * twice may be what crashes the program, so it then runs alone on a listener. It is dead after 10
+   * listeners were lost while they held only that message, or got no new messages because of it.
+   */
+  readonly lease?: bigint | undefined;
+  /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
+  readonly ttlMs?: number | undefined;
+  /** How many messages the listener works on at a time, from 1 to 10,000. */
+  readonly concurrency?: number | undefined;
+  /** For people: the host and the process of the listener. At most 255 characters. */
+  readonly holder?: string | undefined;
+  /**
+   * How many further messages the listener holds, so that it can begin the next one without waiting
+   * for the commit of a `finish`. Together with `concurrency`, at most 10,000. These messages count
+   * as running: nobody can cancel them, and a higher priority doesn't overtake them.
+   */
+  readonly prefetch?: number | undefined;
+}
+
+export interface ListenResponse {
+  readonly header: Header | null;
+  /** In the order in which the store has handed them out. */
+  readonly messages: readonly (QueueMessage)[];
+  /**
+   * Only in the first response: the time of the store, by the clock of `delivered_at_ms`. This time
+   * plus the time since the listener sent its request is an upper bound of the store's present
+   * time, and so gives an upper bound of the age of each delivery.
+   */
+  readonly nowMs?: number | undefined;
+  /**
+   * Present if the queue has a rate limit. Each delivery then allows one start. If the delivery is
+   * over 100 ms old by then, not counting a delay that all deliveries have, send `finish` with
+   * `is_unstarted` instead. Otherwise, deliveries that were held up would start together.
+   */
+  readonly rateLimit: RateLimit | null;
+  /** Only for a declaration: where each of `messages` comes from, in the same order. */
+  readonly origins: readonly (MessageOrigin)[];
+}
+
+/** The tenant whose queue has a message. */
+export interface MessageOrigin {
+  /** The first part of the queue's path, with its "/". */
+  readonly prefix: string;
+  /** As in ListenResponse, for the messages of this tenant. */
+  readonly rateLimit: RateLimit | null;
+}
+
 /** A message of a queue. */
 export interface QueueMessage {
   /** Unique in its queue. */
@@ -4660,6 +5058,17 @@ export function readGetMessageResponse(reader: pb.Reader): GetMessageResponse {
   return { header: $header, message: $message };
 }
 
+/** Has `message` or `progress`. With neither, the message doesn't exist, or was cancelled. */
+export interface WatchMessageResponse {
+  readonly header: Header | null;
+  /** In the first response, and after each change of the state. */
+  readonly message: QueueMessage | null;
+  /** True if `message` leaves out its value, because the previous `message` had the same value. */
+  readonly hasSameValue: boolean;
+  /** The new progress of the previous `message`. */
+  readonly progress?: string | undefined;
+}
+
 export interface LocateRequest {
   /** The time to look up, as Unix time in milliseconds; 0 for now. */
   readonly timeMs?: number | undefined;
@@ -5149,5 +5558,591 @@ export function readRevertResponse(reader: pb.Reader): RevertResponse {
     }
   }
   return { header: $header, reverted: $reverted, conflicts: $conflicts, skipped: $skipped, next: $next };
+}
+
+export interface TopRequest {
+  /** Return longer lists, of only the node that receives the request. */
+  readonly onlyThisNode?: boolean | undefined;
+}
+
+/** Each list has up to ten rows, the busiest or slowest first. */
+export interface TopResponse {
+  readonly header: Header | null;
+  /** The keys with the most requests. */
+  readonly keys: readonly (BusyKey)[];
+  /** The folders with the most requests, as in `Browse`, up to the fourth level. */
+  readonly prefixes: readonly (BusyKey)[];
+  /** The slowest among the sampled requests and all requests with a range or a large value. */
+  readonly slowest: readonly (SlowOperation)[];
+  /** The nodes that didn't respond, whose requests are missing. */
+  readonly missingNodes: readonly (string)[];
+}
+
+/** The estimated number of requests for a key or prefix. */
+export interface BusyKey {
+  /** The name of the database, without the number of a shard. */
+  readonly database: string;
+  /** The key or prefix. */
+  readonly key: string;
+  /** Requests that only read or compare it. */
+  readonly reads: number;
+  /** Requests that may change it. */
+  readonly writes: number;
+}
+
+export interface SlowOperation {
+  /** The name of the database, without the number of a shard. */
+  readonly database: string;
+  /** Its first key, or the start of its range; at most 512 bytes. Empty if it has no key. */
+  readonly key: string;
+  /** Such as get, put, range or transact. */
+  readonly operation: string;
+  /** How long the node took, in microseconds. */
+  readonly durationUs: number;
+  /** The Unix time of its end. */
+  readonly timeMs: number;
+}
+
+export interface ActivityRequest {
+  /** Leave out what happened before this Unix time. */
+  readonly sinceMs?: number | undefined;
+}
+
+export interface ActivityResponse {
+  readonly header: Header | null;
+  /** About one per second, for five minutes, the oldest first. */
+  readonly samples: readonly (ActivitySample)[];
+  /** The last 200 lines of the node's log, without audit lines, the oldest first. */
+  readonly events: readonly (ActivityEvent)[];
+}
+
+/** The reads and writes of all APIs that a node has completed since the previous sample. */
+export interface ActivitySample {
+  /** Unix time. */
+  readonly timeMs: number;
+  /** A request that one node passes on to another counts on both. */
+  readonly requestsPerSecond: number;
+  /** The median of their durations, in microseconds; 0 without requests. */
+  readonly medianUs: number;
+  /** The 99th percentile. */
+  readonly slowUs: number;
+}
+
+/** A line of a node's log. */
+export interface ActivityEvent {
+  /** Unix time. */
+  readonly timeMs: number;
+  /** info, warn or error. */
+  readonly level: string;
+  /** The message and its fields. */
+  readonly text: string;
+}
+
+export interface StatusRequest {
+}
+
+/** The state of the node that responds. */
+export interface StatusResponse {
+  /** Names the node, and the revision of its data. */
+  readonly header: Header;
+  /** The name of the cluster. */
+  readonly cluster: string;
+  /** leader, follower, candidate, pre-candidate or learner. */
+  readonly role: string;
+  /** The id of the leader; empty if the node doesn't know of one. */
+  readonly leader: string;
+  /** The current Raft term. */
+  readonly term: number;
+  /** The index of the last log entry that the node knows to be committed. */
+  readonly commitIndex: number;
+  /** The index of the last log entry that the node has applied. */
+  readonly appliedIndex: number;
+  /** The index of the first entry in the log. */
+  readonly firstIndex: number;
+  /** The index of the last entry in the log. */
+  readonly lastIndex: number;
+  /** The first revision that can be read and watched; 0 if nothing was compacted. */
+  readonly compactRevision: number;
+  /** A hash of the state. Nodes with the same applied index have the same hash. */
+  readonly stateHash: string;
+  /**
+   * The number of keys, without the bookkeeping of queues and locks; 0 unless the user may read
+   * them all.
+   */
+  readonly keys: number;
+  /** The size of the files of all databases on the node, in bytes, without the journal. */
+  readonly diskBytes: number;
+  /** The version of dkv. */
+  readonly version: string;
+  /** The members of the cluster, including this node. */
+  readonly members: readonly (Member)[];
+  /** Milliseconds since the node started. */
+  readonly uptimeMs: number;
+  /** Why the node refuses writes, such as a full disk; empty if it accepts them. */
+  readonly writeRefusal: string;
+  /**
+   * Why the node isn't ready: it could not serve a linearizable read now, refuses writes or is far
+   * behind. Empty if it is ready.
+   */
+  readonly notReady: string;
+  /**
+   * What an operator must correct although the node is ready, such as nodes with different data.
+   * Usually empty.
+   */
+  readonly warning: string;
+  /**
+   * What an operator must do about the node's certificate: it expires within 30 days, or new files
+   * are invalid. Usually empty.
+   */
+  readonly certificateWarning: string;
+  /**
+   * The number of shards of the client's database, which have leaders of their own. 0 if it isn't
+   * sharded.
+   */
+  readonly shards: number;
+  /**
+   * The database, or the shard such as events#12, that can lose the fewest nodes. Empty if there is
+   * only `default`.
+   */
+  readonly weakestShard: string;
+  /**
+   * How many nodes `weakest_shard` can lose before it refuses writes; negative if it already does.
+   */
+  readonly spareReplicas: number;
+  /**
+   * True if this node passes the calls for the client's database on to another node. The client
+   * gets faster responses if it connects to that node instead.
+   */
+  readonly proxies: boolean;
+  /**
+   * The name of the database that the client's calls use; empty for `default`. It may come from the
+   * settings of the user, if the client hasn't named a database.
+   */
+  readonly database: string;
+  /**
+   * True if every database can lose a node, or has all the replicas that its settings and the
+   * number of nodes allow.
+   */
+  readonly isReplicated: boolean;
+  /** Says that the node's disk is slow, or has stalled recently. Usually empty. */
+  readonly diskWarning: string;
+  /** The version of the formats and features that the cluster uses. */
+  readonly clusterVersion: number;
+  /** The newest cluster version that the node supports. */
+  readonly clusterVersionMax: number;
+  /**
+   * The random id of the cluster, for the metadata `dkv-cluster`. Empty until the node has learned
+   * it.
+   */
+  readonly clusterId: string;
+  /** The number of members. Unlike `members`, it needs no login. */
+  readonly memberCount: number;
+  /**
+   * The revision from which `default` has continued after a restore, or 0. A later restore has a
+   * higher one.
+   */
+  readonly restoredRevision: number;
+  /**
+   * Tells the client's database from earlier and later databases with the same name, for the
+   * metadata `dkv-database-id`. All shards of a database have the same id.
+   */
+  readonly databaseId: string;
+  /**
+   * The `applied_index` of `default`, whichever database the client uses. Its log has the changes
+   * of users, databases and members. 0 for a client that must log in first.
+   */
+  readonly defaultAppliedIndex: number;
+  /** Says that the node's clock differs from the clocks of a majority. Usually empty. */
+  readonly clockWarning: string;
+  /** The Unix time in milliseconds by the clocks of a majority. */
+  readonly timeMs: number;
+  /** The number of messages in all queues, in any state; 0 unless the user may read all keys. */
+  readonly messages: number;
+  /** The release of the IANA time zone database that the node uses for schedules, such as 2026f. */
+  readonly timeZoneVersion: string;
+  /** Absent if there are no indexes, and unless the user may read all keys. */
+  readonly indexes?: IndexCounts | undefined;
+  /**
+   * Where the shards of the client's database were split, as in `Database.cuts`. The database was
+   * created with `shards` minus the number of cuts.
+   */
+  readonly cuts: readonly (number)[];
+  /** The copies that this node sends to other nodes, of the databases that the user may use. */
+  readonly copies: readonly (Copy)[];
+}
+
+/** A copy of a replica, for a node that is new or far behind. */
+export interface Copy {
+  /** The database, or the shard such as events#12. */
+  readonly database: string;
+  /** The node that gets the copy. */
+  readonly nodeId: string;
+  /**
+   * waiting (for room, or after a failure), queued (behind another copy), preparing, sending or
+   * loading.
+   */
+  readonly state: string;
+  /** The size of the copy; an estimate until the state is sending. */
+  readonly bytes: number;
+  /** How much of the copy has arrived. */
+  readonly receivedBytes: number;
+  /** Why the copy was last refused or interrupted; empty if it never was. */
+  readonly lastError: string;
+}
+
+export interface ChangeMembersRequest {
+  /** The id of the node. */
+  readonly nodeId?: string | undefined;
+  /** The advertised `host:port` of a new node, which joins when it starts. */
+  readonly add?: string | undefined;
+  /** The new `host:port` of a member. */
+  readonly move?: string | undefined;
+  /** True removes the node, unless a database would lose its majority. */
+  readonly remove?: boolean | undefined;
+}
+
+/** How to start the node. After a removal, it has only the header. */
+export interface ChangeMembersResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** The options of `dkv node` that describe the cluster, such as `--cluster=orders`. */
+  readonly nodeOptions: readonly (string)[];
+  /** The HTTP port of the responding node; 0 if it has none. */
+  readonly httpPort: number;
+  /** The shared names of the nodes, which a certificate must include. */
+  readonly httpHosts: readonly (string)[];
+}
+
+/** A member of the cluster. */
+export interface Member {
+  /**
+   * The id of the member in the replicated configuration. It changes when a node rejoins with an
+   * empty disk.
+   */
+  readonly memberId: string;
+  /** The id of the node in the configuration file. */
+  readonly nodeId: string;
+  /** The address at which the other nodes reach the member. */
+  readonly address: string;
+  /** voter or learner. */
+  readonly suffrage: string;
+  /** Only on the leader: the last log entry that is known to be on the member's disk. */
+  readonly matchIndex: number;
+  /** Only on the leader: probe, replicate or snapshot. */
+  readonly progress: string;
+  /** Whether the node that sends this status is connected to the member, and gets responses. */
+  readonly connected: boolean;
+  /**
+   * Why the member's replica of `default` doesn't count towards the failures that the cluster
+   * survives: unreachable, not voting, catching up, silent, full or not confirmed yet. Absent if
+   * the replica counts, and in the status of another database.
+   */
+  readonly shortfall?: string | undefined;
+}
+
+export interface FinalizeUpgradeRequest {
+}
+
+export interface FinalizeUpgradeResponse {
+  readonly header: Header | null;
+}
+
+export interface TransferLeadershipRequest {
+  /** The new leader; empty lets the current leader choose the voter with the longest log. */
+  readonly nodeId?: string | undefined;
+}
+
+export interface TransferLeadershipResponse {
+  readonly header: Header | null;
+  /** The new leader. */
+  readonly leader: string;
+}
+
+export interface LogInRequest {
+  /** The name of the user. */
+  readonly user?: string | undefined;
+  /** Sent in clear text unless the connection is encrypted. */
+  readonly password?: string | undefined;
+}
+
+export interface LogInResponse {
+  /** Part of every response. */
+  readonly header: Header | null;
+  /** Valid for an hour, on every node. */
+  readonly token: string;
+}
+
+export type ChangeUsersRequest = { readonly type: "addUser" } & ChangeUsersRequestAddUser | { readonly type: "setPassword" } & ChangeUsersRequestAddUser | { readonly type: "deleteUser"; readonly value: string } | { readonly type: "grantRole" } & ChangeUsersRequestMembership | { readonly type: "revokeRole" } & ChangeUsersRequestMembership | { readonly type: "addRole"; readonly value: string } | { readonly type: "deleteRole"; readonly value: string } | { readonly type: "grantPermission" } & ChangeUsersRequestRolePermission | { readonly type: "revokePermission" } & ChangeUsersRequestRolePermission | { readonly type: "enableAuth"; readonly value: boolean } | { readonly type: "disableAuth"; readonly value: boolean } | { readonly type: "addTokenUser" } & ChangeUsersRequestAddTokenUser;
+
+/** A user and its password. */
+export interface ChangeUsersRequestAddUser {
+  /** The name of the user. */
+  readonly user?: string | undefined;
+  /** Absent for a user who only logs in with a certificate. */
+  readonly password?: string | undefined;
+  /** The database for calls that don't name one; empty for `default`. Only for `add_user`. */
+  readonly database?: string | undefined;
+}
+
+/** A user with an access token. */
+export interface ChangeUsersRequestAddTokenUser {
+  /** The name of the user. */
+  readonly user: string;
+  /** The name of the Deno KV database. */
+  readonly database: string;
+  /** Refuse writes. */
+  readonly isReadOnly: boolean;
+  /**
+   * 32 random bytes for the token, so that a retry returns the same token. Required with a write
+   * id; otherwise, the node chooses them by default.
+   */
+  readonly secret?: string | undefined;
+}
+
+/** A user and one of its roles. */
+export interface ChangeUsersRequestMembership {
+  /** The name of the user. */
+  readonly user: string;
+  /** The name of the role. */
+  readonly role: string;
+}
+
+/** A role and one of its permissions. */
+export interface ChangeUsersRequestRolePermission {
+  /** The name of the role. */
+  readonly role: string;
+  /** What the role allows. */
+  readonly permission: Permission | null;
+}
+
+export interface ChangeUsersResponse {
+  /** Part of every response. */
+  readonly header: Header | null;
+  /** The access token of the new user. It can't be read again later. */
+  readonly token: string;
+}
+
+/** Allows a role to access a range of keys. */
+export interface Permission {
+  /** What may be done with the keys. */
+  readonly access: PermissionAccess;
+  /** The keys. */
+  readonly range: Range;
+  /** The database with the keys; empty for `default`. */
+  readonly database: string;
+}
+
+/** What may be done with the keys. */
+export type PermissionAccess = "read" | "write" | "readWrite";
+
+export interface ListUsersRequest {
+  /** Return only this user and its roles; empty for all. */
+  readonly user?: string | undefined;
+}
+
+export interface ListUsersResponse {
+  /** Part of every response. */
+  readonly header: Header | null;
+  /** True if permissions are checked. */
+  readonly isAuthEnabled: boolean;
+  /** Sorted by name. */
+  readonly users: readonly (ListUsersResponseUser)[];
+  /** Sorted by name. */
+  readonly roles: readonly (ListUsersResponseRole)[];
+}
+
+/** A user. */
+export interface ListUsersResponseUser {
+  /** Its name. */
+  readonly name: string;
+  /** False if the user can only use a certificate or an access token. */
+  readonly hasPassword: boolean;
+  /** The names of its roles. */
+  readonly roles: readonly (string)[];
+  /**
+   * The only Deno KV database that the user can use, with an access token; empty for other users.
+   */
+  readonly denoKvDatabase: string;
+  /** True if the access token doesn't allow writes. */
+  readonly isReadOnly: boolean;
+  /** The database for calls that don't name one. */
+  readonly database: string;
+}
+
+/** A role. */
+export interface ListUsersResponseRole {
+  /** Its name. */
+  readonly name: string;
+  /** What it allows. */
+  readonly permissions: readonly (Permission)[];
+}
+
+/** The limits of a database. In each field, 0 means unlimited. */
+export interface Quota {
+  /** In each shard: the size of the data on disk, with its history. */
+  readonly bytes: number;
+  /** In each shard: the number of keys. */
+  readonly keys: number;
+  /** On each node: the requests of all its clients together. */
+  readonly requestsPerSecond: number;
+}
+
+export interface ListDatabasesRequest {
+}
+
+export interface ListDatabasesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** Sorted by name. */
+  readonly databases: readonly (Database)[];
+  /** Nodes that are losing their replicas. */
+  readonly drainingNodes: readonly (string)[];
+  /** The databases of unfinished restores. Except for `default`, they aren't in `databases`. */
+  readonly restoring: readonly (string)[];
+}
+
+export interface Database {
+  /** 1 to 64 of a-z 0-9 . _ - */
+  readonly name: string;
+  /**
+   * True if the keys are divided among shards. The first part of a key, up to `/`, then determines
+   * its shard.
+   */
+  readonly isSharded: boolean;
+  /** What its clients may use. */
+  readonly quota: Quota;
+  /**
+   * The shards. A database that isn't sharded has one. `default` has none, because every node has
+   * that database.
+   */
+  readonly shards: readonly (Shard)[];
+  /** The node or zone where its leaders should be. Absent: anywhere. */
+  readonly leaderPlace?: string | undefined;
+  /**
+   * The number of keys in all shards, without the bookkeeping of queues and locks. It may be two
+   * seconds old, and is 0 unless the user may read all keys.
+   */
+  readonly keys: number;
+  /** The number of messages in all queues, in any state. It is counted like `keys`. */
+  readonly messages: number;
+  /** The indexes in all shards, counted like `keys`. Absent if there are none. */
+  readonly indexes?: IndexCounts | undefined;
+  /**
+   * The positions at which shards were split, oldest first. Each cut has divided the range of one
+   * shard, whose upper part has become the shard with the next number.
+   */
+  readonly cuts: readonly (number)[];
+  /** The number of the shard that is being split. Absent if no split is running. */
+  readonly splittingShard?: number | undefined;
+  /** Why the last split was given up. It goes away after an hour, or when another split begins. */
+  readonly splitError?: Error | undefined;
+  /**
+   * The cluster splits large or busy shards by itself, up to this number of shards. Absent: never.
+   */
+  readonly shardsMax?: number | undefined;
+  /**
+   * What the quota of keys counts in `default`, which lists no shards. Absent for other databases,
+   * without such a quota, and unless the user may read all keys.
+   */
+  readonly quotaKeys?: number | undefined;
+  /** The same for the quota of bytes. */
+  readonly quotaBytes?: number | undefined;
+}
+
+/** A shard of a database, or all of a database that isn't sharded. */
+export interface Shard {
+  /** The Raft group with the data. */
+  readonly group: string;
+  /** The ids of the nodes that should have a replica. */
+  readonly replicas: readonly (string)[];
+  /** The data is being copied to other nodes. */
+  readonly isMoving: boolean;
+  /** The node that leads the group; empty if there is none. */
+  readonly leader: string;
+  /** What the group needs on the node of its leader, estimated, in percent of a CPU core. */
+  readonly loadPercent: number;
+  /** The size of one replica; 0 unless the user may read all keys. */
+  readonly bytes: number;
+  /** Nodes that keep their replica until the move is complete. */
+  readonly leaving: readonly (string)[];
+  /** Nodes whose replica is down, lost, damaged or still opening. */
+  readonly unavailable: readonly (string)[];
+  /** Too few replicas are available to read and write. */
+  readonly lacksMajority: boolean;
+  /** Says why the shard should be split, or why a split wouldn't help. Usually absent. */
+  readonly splitAdvice?: string | undefined;
+  /**
+   * The shard key with more than 80 % of the requests of a busy shard, or of the data of a large
+   * shard, quoted for display. Absent if there is none, and unless the user may read all keys.
+   */
+  readonly hotShardKey?: string | undefined;
+  /**
+   * How much of the quota of keys the shard uses, with its indexes, locks and messages. Absent
+   * without a quota of keys, and unless the user may read all keys.
+   */
+  readonly quotaKeys?: number | undefined;
+}
+
+/** Exactly one field is set. */
+export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax;
+
+export interface ChangeDatabasesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+}
+
+export interface CreateDatabase {
+  /** 1 to 64 of a-z 0-9 . _ - */
+  readonly name?: string | undefined;
+  /** 0 for a database that isn't sharded. */
+  readonly shards?: number | undefined;
+  /** The number of nodes with a copy; 0 for 3. */
+  readonly replicas?: number | undefined;
+  /** What its clients may use; absent for no limits. */
+  readonly quota?: Quota | undefined;
+}
+
+/**
+ * Begins to split a shard; `Database.splitting_shard` tells when the split is over. It has no
+ * effect if that cut has been made or is being made.
+ */
+export interface SplitShard {
+  /** The name of a sharded database. */
+  readonly name: string;
+  /** The first position of the new shard. The shard whose range contains this position is split. */
+  readonly cut: number;
+}
+
+/** Lets the cluster split the shards of a database that stay too large or too busy. */
+export interface SetShardsMax {
+  /** The name of a sharded database. */
+  readonly name: string;
+  /** Automatic splits stop at this number of shards; 0 turns them off. */
+  readonly shardsMax: number;
+}
+
+export interface SetQuota {
+  /** The name of the database. */
+  readonly name: string;
+  /** Replaces the old quota. */
+  readonly quota: Quota | null;
+}
+
+/**
+ * Says where the leaders of a database should be. If no node there can lead, another node leads.
+ */
+export interface PlaceLeaders {
+  /** The name of the database. */
+  readonly name: string;
+  /** The id of a node, or a zone. Empty: anywhere. */
+  readonly place: string;
+}
+
+/** Moves the replicas of all databases except `default` to other nodes, or ends that. */
+export interface DrainNode {
+  /** The id of the node. */
+  readonly node: string;
+  /** False: the node can get replicas again. */
+  readonly isDraining: boolean;
 }
 

@@ -30,12 +30,6 @@ export function readFileSet(reader: pb.Reader): FileSet {
   return { files: $files };
 }
 
-export function writeFileSet(writer: pb.Writer, message: FileSet): void {
-  for (const element of message.files) {
-    writer.bytes(1, element);
-  }
-}
-
 /** A `FileDescriptorProto`. */
 export interface File {
   /** The path by which other files import this file. */
@@ -101,33 +95,6 @@ export function readFile(reader: pb.Reader): File {
   return { name: $name, package: $package, imports: $imports, messages: $messages, enums: $enums, services: $services };
 }
 
-export function writeFile(writer: pb.Writer, message: File): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.package !== "") {
-    writer.string(2, message.package);
-  }
-  for (const element of message.imports) {
-    writer.string(3, element);
-  }
-  for (const element of message.messages) {
-    const opened = writer.open(4);
-    writeMessage(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.enums) {
-    const opened = writer.open(5);
-    writeGroup(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.services) {
-    const opened = writer.open(6);
-    writeGroup(writer, element);
-    writer.close(opened);
-  }
-}
-
 /** A `DescriptorProto`. */
 export interface Message {
   /** Without the names of the package and of outer messages. */
@@ -188,32 +155,6 @@ export function readMessage(reader: pb.Reader): Message {
   return { name: $name, fields: $fields, messages: $messages, enums: $enums, oneofs: $oneofs };
 }
 
-export function writeMessage(writer: pb.Writer, message: Message): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  for (const element of message.fields) {
-    const opened = writer.open(2);
-    writeMember(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.messages) {
-    const opened = writer.open(3);
-    writeMessage(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.enums) {
-    const opened = writer.open(4);
-    writeGroup(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.oneofs) {
-    const opened = writer.open(8);
-    writeMember(writer, element);
-    writer.close(opened);
-  }
-}
-
 /** An `EnumDescriptorProto` or a `ServiceDescriptorProto`, which use the same field numbers. */
 export interface Group {
   /** Without the names of the package and of outer messages. */
@@ -244,17 +185,6 @@ export function readGroup(reader: pb.Reader): Group {
   return { name: $name, members: $members };
 }
 
-export function writeGroup(writer: pb.Writer, message: Group): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  for (const element of message.members) {
-    const opened = writer.open(2);
-    writeMember(writer, element);
-    writer.close(opened);
-  }
-}
-
 /** A field, a oneof, a value of an enum, or a method. */
 export interface Member {
   /** Without the name of the message, enum or service. */
@@ -275,8 +205,3 @@ export function readMember(reader: pb.Reader): Member {
   return { name: $name };
 }
 
-export function writeMember(writer: pb.Writer, message: Member): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-}

@@ -73,29 +73,6 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
   return { timeMs: $timeMs, commands: $commands, clusterVersion: $clusterVersion, wallTimeMs: $wallTimeMs, clockStepMs: $clockStepMs, isFull: $isFull };
 }
 
-export function writeCommandBatch(writer: pb.Writer, message: CommandBatch): void {
-  if (message.timeMs !== 0) {
-    writer.int64(1, message.timeMs);
-  }
-  for (const element of message.commands) {
-    const opened = writer.open(2);
-    writeCommand(writer, element);
-    writer.close(opened);
-  }
-  if (message.clusterVersion !== undefined) {
-    writer.int64(3, message.clusterVersion);
-  }
-  if (message.wallTimeMs !== undefined) {
-    writer.int64(4, message.wallTimeMs);
-  }
-  if (message.clockStepMs !== undefined) {
-    writer.int64(5, message.clockStepMs);
-  }
-  if (message.isFull !== undefined) {
-    writer.boolean(6, message.isFull);
-  }
-}
-
 /** A change requested by a client. */
 export interface Command {
   /** Identifies the process that proposed the command: one start of one node. Below 2^48. */
@@ -1158,28 +1135,6 @@ export interface Revert {
   readonly toRevision?: number | undefined;
 }
 
-export function readRevert(reader: pb.Reader): Revert {
-  let $transaction: Revert["transaction"] | null = null;
-  let $toRevision: Revert["toRevision"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $transaction = imported.readTransactRequest(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $toRevision = reader.int64("toRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $transaction ??= reader.absent(imported.readTransactRequest);
-  return { transaction: $transaction, toRevision: $toRevision };
-}
-
 export function writeRevert(writer: pb.Writer, message: Revert): void {
   if (message.transaction !== null) {
     const opened = writer.open(1);
@@ -1262,20 +1217,6 @@ export interface TrimShard {
    * late step can't begin to delete what a newer split has yet to hand over.
    */
   readonly shardsMin: number;
-}
-
-export function readTrimShard(reader: pb.Reader): TrimShard {
-  let $shardsMin: TrimShard["shardsMin"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $shardsMin = reader.int64("shardsMin");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { shardsMin: $shardsMin };
 }
 
 export function writeTrimShard(writer: pb.Writer, message: TrimShard): void {
@@ -1395,20 +1336,6 @@ export interface Anonymous {
   readonly knownShards?: number | undefined;
 }
 
-export function readAnonymous(reader: pb.Reader): Anonymous {
-  let $knownShards: Anonymous["knownShards"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $knownShards = reader.int64("knownShards");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { knownShards: $knownShards };
-}
-
 export function writeAnonymous(writer: pb.Writer, message: Anonymous): void {
   if (message.knownShards !== undefined) {
     writer.int64(1, message.knownShards);
@@ -1417,15 +1344,6 @@ export function writeAnonymous(writer: pb.Writer, message: Anonymous): void {
 
 /** A member of a oneof that needs no fields. */
 export interface Nothing {
-}
-
-export function readNothing(reader: pb.Reader): Nothing {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return {  };
 }
 
 export function writeNothing(_writer: pb.Writer, _message: Nothing): void {
@@ -1442,30 +1360,6 @@ export interface Login {
   readonly credential: number;
   /** As in `Anonymous`. */
   readonly knownShards?: number | undefined;
-}
-
-export function readLogin(reader: pb.Reader): Login {
-  let $name: Login["name"] = "";
-  let $credential: Login["credential"] = 0;
-  let $knownShards: Login["knownShards"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.latin1();
-        break;
-      }
-      case 16: {
-        $credential = reader.int64("credential");
-        break;
-      }
-      case 24: {
-        $knownShards = reader.int64("knownShards");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { name: $name, credential: $credential, knownShards: $knownShards };
 }
 
 export function writeLogin(writer: pb.Writer, message: Login): void {
@@ -1490,27 +1384,6 @@ export interface Revoke {
    * ranges up themselves.
    */
   readonly writable?: Ranges | undefined;
-}
-
-export function readRevoke(reader: pb.Reader): Revoke {
-  let $lease: Revoke["lease"] = 0n;
-  let $writable: Revoke["writable"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 9: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $writable = readRanges(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { lease: $lease, writable: $writable };
 }
 
 export function writeRevoke(writer: pb.Writer, message: Revoke): void {
@@ -1561,20 +1434,6 @@ export interface Identify {
   readonly clusterId: string;
 }
 
-export function readIdentify(reader: pb.Reader): Identify {
-  let $clusterId: Identify["clusterId"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $clusterId = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { clusterId: $clusterId };
-}
-
 export function writeIdentify(writer: pb.Writer, message: Identify): void {
   if (message.clusterId !== "") {
     writer.latin1(1, message.clusterId);
@@ -1591,44 +1450,6 @@ export interface AtomicWrite {
   readonly mutations: readonly (Mutation)[];
   /** Messages for the queue of the database. */
   readonly enqueues?: readonly (imported.EnqueueRequest)[] | undefined;
-}
-
-export function readAtomicWrite(reader: pb.Reader): AtomicWrite {
-  let $database: AtomicWrite["database"] = "";
-  const $checks: AtomicWrite["checks"][number][] = [];
-  const $mutations: AtomicWrite["mutations"][number][] = [];
-  let $enqueues: NonNullable<AtomicWrite["enqueues"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.latin1();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($checks);
-        $checks.push(imported.readAtomicCheck(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($mutations);
-        $mutations.push(readMutation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 82: {
-        const outer = reader.enter();
-        reader.countElement($enqueues ??= []);
-        $enqueues.push(imported.readEnqueueRequest(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 3, 4, 10]);
-    }
-  }
-  return { database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
 }
 
 export function writeAtomicWrite(writer: pb.Writer, message: AtomicWrite): void {
@@ -1958,33 +1779,6 @@ export interface SetMutation {
   readonly expireAtMs: number;
 }
 
-export function readSetMutation(reader: pb.Reader): SetMutation {
-  let $key: SetMutation["key"] = "";
-  let $value: SetMutation["value"] | null = null;
-  let $expireAtMs: SetMutation["expireAtMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $value = readDenoKvValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $expireAtMs = reader.int64("expireAtMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  $value ??= reader.absent(readDenoKvValue);
-  return { key: $key, value: $value, expireAtMs: $expireAtMs };
-}
-
 export function writeSetMutation(writer: pb.Writer, message: SetMutation): void {
   if (message.key !== "") {
     writer.latin1(1, message.key);
@@ -2005,20 +1799,6 @@ export interface DeleteMutation {
   readonly key: string;
 }
 
-export function readDeleteMutation(reader: pb.Reader): DeleteMutation {
-  let $key: DeleteMutation["key"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { key: $key };
-}
-
 export function writeDeleteMutation(writer: pb.Writer, message: DeleteMutation): void {
   if (message.key !== "") {
     writer.latin1(1, message.key);
@@ -2037,43 +1817,6 @@ export interface SumMutation {
   readonly max: Uint8Array;
   /** Replace a sum beyond a limit by the limit instead of failing. */
   readonly clamp: boolean;
-}
-
-export function readSumMutation(reader: pb.Reader): SumMutation {
-  let $key: SumMutation["key"] = "";
-  let $value: SumMutation["value"] | null = null;
-  let $min: SumMutation["min"] = pb.NO_BYTES;
-  let $max: SumMutation["max"] = pb.NO_BYTES;
-  let $clamp: SumMutation["clamp"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $value = readDenoKvValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        $min = reader.bytes();
-        break;
-      }
-      case 34: {
-        $max = reader.bytes();
-        break;
-      }
-      case 40: {
-        $clamp = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  $value ??= reader.absent(readDenoKvValue);
-  return { key: $key, value: $value, min: $min, max: $max, clamp: $clamp };
 }
 
 export function writeSumMutation(writer: pb.Writer, message: SumMutation): void {
@@ -2104,28 +1847,6 @@ export interface BoundMutation {
   readonly value: DenoKvValue;
 }
 
-export function readBoundMutation(reader: pb.Reader): BoundMutation {
-  let $key: BoundMutation["key"] = "";
-  let $value: BoundMutation["value"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $value = readDenoKvValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $value ??= reader.absent(readDenoKvValue);
-  return { key: $key, value: $value };
-}
-
 export function writeBoundMutation(writer: pb.Writer, message: BoundMutation): void {
   if (message.key !== "") {
     writer.latin1(1, message.key);
@@ -2141,23 +1862,6 @@ export function writeBoundMutation(writer: pb.Writer, message: BoundMutation): v
 export interface ChangeUsers {
   /** The change. */
   readonly change: UserChange;
-}
-
-export function readChangeUsers(reader: pb.Reader): ChangeUsers {
-  let $change: ChangeUsers["change"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $change = readUserChange(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $change ??= reader.absent(readUserChange);
-  return { change: $change };
 }
 
 export function writeChangeUsers(writer: pb.Writer, message: ChangeUsers): void {
@@ -2573,30 +2277,6 @@ export interface UserWithPassword {
   readonly database?: string | undefined;
 }
 
-export function readUserWithPassword(reader: pb.Reader): UserWithPassword {
-  let $user: UserWithPassword["user"] = "";
-  let $password: UserWithPassword["password"] = "";
-  let $database: UserWithPassword["database"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      case 18: {
-        $password = reader.latin1();
-        break;
-      }
-      case 26: {
-        $database = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { user: $user, password: $password, database: $database };
-}
-
 export function writeUserWithPassword(writer: pb.Writer, message: UserWithPassword): void {
   if (message.user !== "") {
     writer.latin1(1, message.user);
@@ -2615,20 +2295,6 @@ export interface UserName {
   readonly user: string;
 }
 
-export function readUserName(reader: pb.Reader): UserName {
-  let $user: UserName["user"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { user: $user };
-}
-
 export function writeUserName(writer: pb.Writer, message: UserName): void {
   if (message.user !== "") {
     writer.latin1(1, message.user);
@@ -2639,20 +2305,6 @@ export function writeUserName(writer: pb.Writer, message: UserName): void {
 export interface RoleName {
   /** The name of the role. */
   readonly role: string;
-}
-
-export function readRoleName(reader: pb.Reader): RoleName {
-  let $role: RoleName["role"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { role: $role };
 }
 
 export function writeRoleName(writer: pb.Writer, message: RoleName): void {
@@ -2667,28 +2319,6 @@ export interface RolePermission {
   readonly role: string;
   /** What the role allows. */
   readonly permission: Permission;
-}
-
-export function readRolePermission(reader: pb.Reader): RolePermission {
-  let $role: RolePermission["role"] = "";
-  let $permission: RolePermission["permission"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $permission = readPermission(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $permission ??= reader.absent(readPermission);
-  return { role: $role, permission: $permission };
 }
 
 export function writeRolePermission(writer: pb.Writer, message: RolePermission): void {
@@ -2714,35 +2344,6 @@ export interface RoleRange {
   readonly database?: string | undefined;
 }
 
-export function readRoleRange(reader: pb.Reader): RoleRange {
-  let $role: RoleRange["role"] = "";
-  let $key: RoleRange["key"] = "";
-  let $rangeEnd: RoleRange["rangeEnd"] = "";
-  let $database: RoleRange["database"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.latin1();
-        break;
-      }
-      case 18: {
-        $key = reader.latin1();
-        break;
-      }
-      case 26: {
-        $rangeEnd = reader.latin1();
-        break;
-      }
-      case 34: {
-        $database = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { role: $role, key: $key, rangeEnd: $rangeEnd, database: $database };
-}
-
 export function writeRoleRange(writer: pb.Writer, message: RoleRange): void {
   if (message.role !== "") {
     writer.latin1(1, message.role);
@@ -2766,25 +2367,6 @@ export interface EnableAuth {
   readonly addRoot: boolean;
 }
 
-export function readEnableAuth(reader: pb.Reader): EnableAuth {
-  let $secret: EnableAuth["secret"] = "";
-  let $addRoot: EnableAuth["addRoot"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $secret = reader.latin1();
-        break;
-      }
-      case 16: {
-        $addRoot = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { secret: $secret, addRoot: $addRoot };
-}
-
 export function writeEnableAuth(writer: pb.Writer, message: EnableAuth): void {
   if (message.secret !== "") {
     writer.latin1(1, message.secret);
@@ -2798,15 +2380,6 @@ export function writeEnableAuth(writer: pb.Writer, message: EnableAuth): void {
 export interface DisableAuth {
 }
 
-export function readDisableAuth(reader: pb.Reader): DisableAuth {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return {  };
-}
-
 export function writeDisableAuth(_writer: pb.Writer, _message: DisableAuth): void {
 }
 
@@ -2816,28 +2389,6 @@ export interface TokenUser {
   readonly user: string;
   /** What the token allows. */
   readonly access: DatabaseAccess;
-}
-
-export function readTokenUser(reader: pb.Reader): TokenUser {
-  let $user: TokenUser["user"] = "";
-  let $access: TokenUser["access"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $access = readDatabaseAccess(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $access ??= reader.absent(readDatabaseAccess);
-  return { user: $user, access: $access };
 }
 
 export function writeTokenUser(writer: pb.Writer, message: TokenUser): void {
@@ -2989,23 +2540,6 @@ export function numberOfPermissionAccess(name: PermissionAccess): number {
 export interface ChangeCatalogue {
   /** The change. */
   readonly change: CatalogueChange;
-}
-
-export function readChangeCatalogue(reader: pb.Reader): ChangeCatalogue {
-  let $change: ChangeCatalogue["change"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $change = readCatalogueChange(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $change ??= reader.absent(readCatalogueChange);
-  return { change: $change };
 }
 
 export function writeChangeCatalogue(writer: pb.Writer, message: ChangeCatalogue): void {
@@ -3465,47 +2999,6 @@ export interface SplitStep {
   readonly error?: imported.Error | undefined;
 }
 
-export function readSplitStep(reader: pb.Reader): SplitStep {
-  let $database: SplitStep["database"] = "";
-  let $group: SplitStep["group"] = "";
-  let $step: SplitStep["step"] = "ready";
-  let $host: SplitStep["host"];
-  let $index: SplitStep["index"];
-  let $error: SplitStep["error"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.string();
-        break;
-      }
-      case 18: {
-        $group = reader.string();
-        break;
-      }
-      case 24: {
-        $step = readSplitStepStep(reader);
-        break;
-      }
-      case 34: {
-        $host = reader.string();
-        break;
-      }
-      case 40: {
-        $index = reader.int64("index");
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $error = imported.readError(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { database: $database, group: $group, step: $step, host: $host, index: $index, error: $error };
-}
-
 export function writeSplitStep(writer: pb.Writer, message: SplitStep): void {
   if (message.database !== "") {
     writer.string(1, message.database);
@@ -3777,20 +3270,6 @@ export interface DatabaseName {
   readonly name: string;
 }
 
-export function readDatabaseName(reader: pb.Reader): DatabaseName {
-  let $name: DatabaseName["name"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { name: $name };
-}
-
 export function writeDatabaseName(writer: pb.Writer, message: DatabaseName): void {
   if (message.name !== "") {
     writer.string(1, message.name);
@@ -3805,31 +3284,6 @@ export interface PlaceGroup {
   readonly hosts: readonly (string)[];
   /** The epoch (the version) of the catalogue on which the balancer based this decision. */
   readonly epoch: number;
-}
-
-export function readPlaceGroup(reader: pb.Reader): PlaceGroup {
-  let $group: PlaceGroup["group"] = "";
-  const $hosts: PlaceGroup["hosts"][number][] = [];
-  let $epoch: PlaceGroup["epoch"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $group = reader.string();
-        break;
-      }
-      case 18: {
-        reader.countElement($hosts);
-        $hosts.push(reader.string());
-        break;
-      }
-      case 24: {
-        $epoch = reader.int64("epoch");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { group: $group, hosts: $hosts, epoch: $epoch };
 }
 
 export function writePlaceGroup(writer: pb.Writer, message: PlaceGroup): void {
@@ -3854,31 +3308,6 @@ export interface SettleGroup {
   readonly epoch: number;
 }
 
-export function readSettleGroup(reader: pb.Reader): SettleGroup {
-  let $group: SettleGroup["group"] = "";
-  const $members: SettleGroup["members"][number][] = [];
-  let $epoch: SettleGroup["epoch"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $group = reader.string();
-        break;
-      }
-      case 18: {
-        reader.countElement($members);
-        $members.push(reader.string());
-        break;
-      }
-      case 24: {
-        $epoch = reader.int64("epoch");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { group: $group, members: $members, epoch: $epoch };
-}
-
 export function writeSettleGroup(writer: pb.Writer, message: SettleGroup): void {
   if (message.group !== "") {
     writer.string(1, message.group);
@@ -3897,25 +3326,6 @@ export interface SetAlarm {
   readonly name: string;
   /** False disarms the alarm. */
   readonly isRaised: boolean;
-}
-
-export function readSetAlarm(reader: pb.Reader): SetAlarm {
-  let $name: SetAlarm["name"] = "";
-  let $isRaised: SetAlarm["isRaised"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $isRaised = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { name: $name, isRaised: $isRaised };
 }
 
 export function writeSetAlarm(writer: pb.Writer, message: SetAlarm): void {
@@ -3960,21 +3370,6 @@ export interface EndSessions {
   readonly clients: readonly (string)[];
 }
 
-export function readEndSessions(reader: pb.Reader): EndSessions {
-  const $clients: EndSessions["clients"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        reader.countElement($clients);
-        $clients.push(reader.latin1());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { clients: $clients };
-}
-
 export function writeEndSessions(writer: pb.Writer, message: EndSessions): void {
   for (const element of message.clients) {
     writer.latin1(1, element);
@@ -3992,28 +3387,6 @@ export interface Listen {
    * from pausing a listener that already has a new stream.
    */
   readonly stream: number;
-}
-
-export function readListen(reader: pb.Reader): Listen {
-  let $request: Listen["request"] | null = null;
-  let $stream: Listen["stream"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $request = imported.readListenRequest(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $stream = reader.int64("stream");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $request ??= reader.absent(imported.readListenRequest);
-  return { request: $request, stream: $stream };
 }
 
 export function writeListen(writer: pb.Writer, message: Listen): void {
@@ -4042,35 +3415,6 @@ export interface PauseListener {
   readonly sentThrough: number;
 }
 
-export function readPauseListener(reader: pb.Reader): PauseListener {
-  let $queue: PauseListener["queue"] = "";
-  let $lease: PauseListener["lease"] = 0n;
-  let $stream: PauseListener["stream"] = 0;
-  let $sentThrough: PauseListener["sentThrough"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 17: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 24: {
-        $stream = reader.int64("stream");
-        break;
-      }
-      case 32: {
-        $sentThrough = reader.int64("sentThrough");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { queue: $queue, lease: $lease, stream: $stream, sentThrough: $sentThrough };
-}
-
 export function writePauseListener(writer: pb.Writer, message: PauseListener): void {
   if (message.queue !== "") {
     writer.latin1(1, message.queue);
@@ -4093,23 +3437,6 @@ export function writePauseListener(writer: pb.Writer, message: PauseListener): v
 export interface PlanSchedules {
   /** One for each timer. */
   readonly occurrences: readonly (PlannedOccurrence)[];
-}
-
-export function readPlanSchedules(reader: pb.Reader): PlanSchedules {
-  const $occurrences: PlanSchedules["occurrences"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($occurrences);
-        $occurrences.push(readPlannedOccurrence(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { occurrences: $occurrences };
 }
 
 export function writePlanSchedules(writer: pb.Writer, message: PlanSchedules): void {
@@ -4815,14 +4142,6 @@ export function readMessageChanges(reader: pb.Reader): MessageChanges {
   return { changes: $changes };
 }
 
-export function writeMessageChanges(writer: pb.Writer, message: MessageChanges): void {
-  for (const element of message.changes) {
-    const opened = writer.open(1);
-    writeMessageChange(writer, element);
-    writer.close(opened);
-  }
-}
-
 /**
  * What the store knows about a queue besides its messages, stored in its own row. Times are Unix
  * times.
@@ -5175,20 +4494,6 @@ export interface AdvanceIndexes {
   readonly pauseReason?: string | undefined;
 }
 
-export function readAdvanceIndexes(reader: pb.Reader): AdvanceIndexes {
-  let $pauseReason: AdvanceIndexes["pauseReason"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $pauseReason = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { pauseReason: $pauseReason };
-}
-
 export function writeAdvanceIndexes(writer: pb.Writer, message: AdvanceIndexes): void {
   if (message.pauseReason !== undefined) {
     writer.string(1, message.pauseReason);
@@ -5323,23 +4628,6 @@ export function writeStoredIndex(writer: pb.Writer, message: StoredIndex): void 
 export interface Restore {
   /** The step. */
   readonly step: RestoreStep;
-}
-
-export function readRestore(reader: pb.Reader): Restore {
-  let $step: Restore["step"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $step = readRestoreStep(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $step ??= reader.absent(readRestoreStep);
-  return { step: $step };
 }
 
 export function writeRestore(writer: pb.Writer, message: Restore): void {
@@ -5592,33 +4880,6 @@ export interface RestoreBegin {
   readonly databases: readonly (NewDatabase)[];
 }
 
-export function readRestoreBegin(reader: pb.Reader): RestoreBegin {
-  let $id: RestoreBegin["id"] = "";
-  let $revision: RestoreBegin["revision"];
-  const $databases: RestoreBegin["databases"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.latin1();
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($databases);
-        $databases.push(readNewDatabase(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { id: $id, revision: $revision, databases: $databases };
-}
-
 export function writeRestoreBegin(writer: pb.Writer, message: RestoreBegin): void {
   if (message.id !== "") {
     writer.latin1(1, message.id);
@@ -5653,51 +4914,6 @@ export interface RestoreLoad {
    * is close to the limit of its disk or memory.
    */
   readonly needsHeadroom?: boolean | undefined;
-}
-
-export function readRestoreLoad(reader: pb.Reader): RestoreLoad {
-  let $id: RestoreLoad["id"] = "";
-  let $block: RestoreLoad["block"] = 0;
-  let $value: RestoreLoad["value"] = pb.NO_BYTES;
-  const $leases: RestoreLoad["leases"][number][] = [];
-  const $messages: RestoreLoad["messages"][number][] = [];
-  let $needsHeadroom: RestoreLoad["needsHeadroom"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.latin1();
-        break;
-      }
-      case 16: {
-        $block = reader.int64("block");
-        break;
-      }
-      case 26: {
-        $value = reader.bytes();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($leases);
-        $leases.push(readRestoredLease(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        reader.countElement($messages);
-        $messages.push(readMessageRow(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $needsHeadroom = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { id: $id, block: $block, value: $value, leases: $leases, messages: $messages, needsHeadroom: $needsHeadroom };
 }
 
 export function writeRestoreLoad(writer: pb.Writer, message: RestoreLoad): void {
@@ -5778,23 +4994,6 @@ export interface RestoreUsers {
    * it is.
    */
   readonly users: readonly (UserRow)[];
-}
-
-export function readRestoreUsers(reader: pb.Reader): RestoreUsers {
-  const $users: RestoreUsers["users"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($users);
-        $users.push(readUserRow(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { users: $users };
 }
 
 export function writeRestoreUsers(writer: pb.Writer, message: RestoreUsers): void {
@@ -5888,56 +5087,6 @@ export interface RestoreCommit {
   readonly needsHeadroom?: boolean | undefined;
 }
 
-export function readRestoreCommit(reader: pb.Reader): RestoreCommit {
-  let $id: RestoreCommit["id"] = "";
-  let $blocks: RestoreCommit["blocks"];
-  const $databases: RestoreCommit["databases"][number][] = [];
-  const $users: RestoreCommit["users"][number][] = [];
-  let $secret: RestoreCommit["secret"] = "";
-  let $quota: RestoreCommit["quota"] | null = null;
-  let $needsHeadroom: RestoreCommit["needsHeadroom"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.latin1();
-        break;
-      }
-      case 16: {
-        $blocks = reader.int64("blocks");
-        break;
-      }
-      case 26: {
-        reader.countElement($databases);
-        $databases.push(reader.string());
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($users);
-        $users.push(readUserRow(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        $secret = reader.latin1();
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $quota = imported.readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 56: {
-        $needsHeadroom = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  return { id: $id, blocks: $blocks, databases: $databases, users: $users, secret: $secret, quota: $quota, needsHeadroom: $needsHeadroom };
-}
-
 export function writeRestoreCommit(writer: pb.Writer, message: RestoreCommit): void {
   if (message.id !== "") {
     writer.latin1(1, message.id);
@@ -5970,20 +5119,6 @@ export function writeRestoreCommit(writer: pb.Writer, message: RestoreCommit): v
 export interface RestoreCancel {
   /** The id of a restore that has failed, and may be repeated; absent to give up all restores. */
   readonly failedId?: string | undefined;
-}
-
-export function readRestoreCancel(reader: pb.Reader): RestoreCancel {
-  let $failedId: RestoreCancel["failedId"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $failedId = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { failedId: $failedId };
 }
 
 export function writeRestoreCancel(writer: pb.Writer, message: RestoreCancel): void {
@@ -7107,25 +6242,6 @@ export interface RevokedResult {
   readonly deleted: number;
 }
 
-export function readRevokedResult(reader: pb.Reader): RevokedResult {
-  let $revision: RevokedResult["revision"] = 0;
-  let $deleted: RevokedResult["deleted"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 16: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { revision: $revision, deleted: $deleted };
-}
-
 export function writeRevokedResult(writer: pb.Writer, message: RevokedResult): void {
   if (message.revision !== 0) {
     writer.int64(1, message.revision);
@@ -7143,40 +6259,6 @@ export interface AtomicWriteResult {
   readonly failedChecks: readonly (number)[];
   /** As in AtomicWriteResponse. */
   readonly stampCount?: number | undefined;
-}
-
-export function readAtomicWriteResult(reader: pb.Reader): AtomicWriteResult {
-  let $revision: AtomicWriteResult["revision"] = 0;
-  const $failedChecks: AtomicWriteResult["failedChecks"][number][] = [];
-  let $stampCount: AtomicWriteResult["stampCount"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 16: {
-        reader.countElement($failedChecks);
-        $failedChecks.push(reader.int64("failedChecks"));
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($failedChecks);
-          $failedChecks.push(reader.int64("failedChecks"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $stampCount = reader.int64("stampCount");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { revision: $revision, failedChecks: $failedChecks, stampCount: $stampCount };
 }
 
 export function writeAtomicWriteResult(writer: pb.Writer, message: AtomicWriteResult): void {

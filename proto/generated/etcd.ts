@@ -471,35 +471,6 @@ export interface ResponseHeader {
   readonly raftTerm: number;
 }
 
-export function readResponseHeader(reader: pb.Reader): ResponseHeader {
-  let $clusterId: ResponseHeader["clusterId"] = 0n;
-  let $memberId: ResponseHeader["memberId"] = 0n;
-  let $revision: ResponseHeader["revision"] = 0;
-  let $raftTerm: ResponseHeader["raftTerm"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $clusterId = reader.bigUint64();
-        break;
-      }
-      case 16: {
-        $memberId = reader.bigUint64();
-        break;
-      }
-      case 24: {
-        $revision = reader.clamped();
-        break;
-      }
-      case 32: {
-        $raftTerm = reader.uint64("raftTerm");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { clusterId: $clusterId, memberId: $memberId, revision: $revision, raftTerm: $raftTerm };
-}
-
 export function writeResponseHeader(writer: pb.Writer, message: ResponseHeader): void {
   if (message.clusterId !== 0n) {
     writer.bigint(1, message.clusterId);
@@ -618,48 +589,6 @@ export function readRangeRequest(reader: pb.Reader): RangeRequest {
   return { key: $key, rangeEnd: $rangeEnd, limit: $limit, revision: $revision, sortOrder: $sortOrder, sortTarget: $sortTarget, serializable: $serializable, keysOnly: $keysOnly, countOnly: $countOnly, minModRevision: $minModRevision, maxModRevision: $maxModRevision, minCreateRevision: $minCreateRevision, maxCreateRevision: $maxCreateRevision };
 }
 
-export function writeRangeRequest(writer: pb.Writer, message: RangeRequest): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.rangeEnd !== "") {
-    writer.latin1(2, message.rangeEnd);
-  }
-  if (message.limit !== 0) {
-    writer.int64(3, message.limit);
-  }
-  if (message.revision !== 0) {
-    writer.int64(4, message.revision);
-  }
-  if (message.sortOrder !== "none") {
-    writer.int64(5, numberOfRangeRequestSortOrder(message.sortOrder));
-  }
-  if (message.sortTarget !== "key") {
-    writer.int64(6, numberOfRangeRequestSortTarget(message.sortTarget));
-  }
-  if (message.serializable !== false) {
-    writer.boolean(7, message.serializable);
-  }
-  if (message.keysOnly !== false) {
-    writer.boolean(8, message.keysOnly);
-  }
-  if (message.countOnly !== false) {
-    writer.boolean(9, message.countOnly);
-  }
-  if (message.minModRevision !== 0) {
-    writer.int64(10, message.minModRevision);
-  }
-  if (message.maxModRevision !== 0) {
-    writer.int64(11, message.maxModRevision);
-  }
-  if (message.minCreateRevision !== 0) {
-    writer.int64(12, message.minCreateRevision);
-  }
-  if (message.maxCreateRevision !== 0) {
-    writer.int64(13, message.maxCreateRevision);
-  }
-}
-
 /** The sort order. */
 export type RangeRequestSortOrder = "none" | "ascend" | "descend" | number;
 
@@ -669,13 +598,6 @@ export function readRangeRequestSortOrder(reader: pb.Reader): RangeRequestSortOr
   if (number === 1) return "ascend";
   if (number === 2) return "descend";
   return number;
-}
-
-export function numberOfRangeRequestSortOrder(name: RangeRequestSortOrder): number {
-  if (name === "none") return 0;
-  if (name === "ascend") return 1;
-  if (name === "descend") return 2;
-  return name as number;
 }
 
 /** What to sort by. */
@@ -691,15 +613,6 @@ export function readRangeRequestSortTarget(reader: pb.Reader): RangeRequestSortT
   return number;
 }
 
-export function numberOfRangeRequestSortTarget(name: RangeRequestSortTarget): number {
-  if (name === "key") return 0;
-  if (name === "version") return 1;
-  if (name === "create") return 2;
-  if (name === "mod") return 3;
-  if (name === "value") return 4;
-  return name as number;
-}
-
 export interface RangeResponse {
   readonly header?: ResponseHeader | undefined;
   /** In the requested order. */
@@ -708,40 +621,6 @@ export interface RangeResponse {
   readonly more: boolean;
   /** The number of keys in the range, including keys that the limit and the filters left out. */
   readonly count: number;
-}
-
-export function readRangeResponse(reader: pb.Reader): RangeResponse {
-  let $header: RangeResponse["header"];
-  const $kvs: RangeResponse["kvs"][number][] = [];
-  let $more: RangeResponse["more"] = false;
-  let $count: RangeResponse["count"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($kvs);
-        $kvs.push(readKeyValue(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $more = reader.bool();
-        break;
-      }
-      case 32: {
-        $count = reader.clamped();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, kvs: $kvs, more: $more, count: $count };
 }
 
 export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): void {
@@ -767,22 +646,6 @@ export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): v
 export interface RangeStreamResponse {
   /** Merged in order, these are the response of Range. Only the last has header, more and count. */
   readonly rangeResponse: RangeResponse | null;
-}
-
-export function readRangeStreamResponse(reader: pb.Reader): RangeStreamResponse {
-  let $rangeResponse: RangeStreamResponse["rangeResponse"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $rangeResponse = readRangeResponse(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { rangeResponse: $rangeResponse };
 }
 
 export function writeRangeStreamResponse(writer: pb.Writer, message: RangeStreamResponse): void {
@@ -847,54 +710,10 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
   return { key: $key, value: $value, lease: $lease, prevKv: $prevKv, ignoreValue: $ignoreValue, ignoreLease: $ignoreLease };
 }
 
-export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(2, message.value);
-  }
-  if (message.lease !== 0n) {
-    writer.bigint(3, message.lease);
-  }
-  if (message.prevKv !== false) {
-    writer.boolean(4, message.prevKv);
-  }
-  if (message.ignoreValue !== false) {
-    writer.boolean(5, message.ignoreValue);
-  }
-  if (message.ignoreLease !== false) {
-    writer.boolean(6, message.ignoreLease);
-  }
-}
-
 export interface PutResponse {
   readonly header?: ResponseHeader | undefined;
   /** The replaced entry, if requested. */
   readonly prevKv: KeyValue | null;
-}
-
-export function readPutResponse(reader: pb.Reader): PutResponse {
-  let $header: PutResponse["header"];
-  let $prevKv: PutResponse["prevKv"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $prevKv = readKeyValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, prevKv: $prevKv };
 }
 
 export function writePutResponse(writer: pb.Writer, message: PutResponse): void {
@@ -943,53 +762,12 @@ export function readDeleteRangeRequest(reader: pb.Reader): DeleteRangeRequest {
   return { key: $key, rangeEnd: $rangeEnd, prevKv: $prevKv };
 }
 
-export function writeDeleteRangeRequest(writer: pb.Writer, message: DeleteRangeRequest): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.rangeEnd !== "") {
-    writer.latin1(2, message.rangeEnd);
-  }
-  if (message.prevKv !== false) {
-    writer.boolean(3, message.prevKv);
-  }
-}
-
 export interface DeleteRangeResponse {
   readonly header?: ResponseHeader | undefined;
   /** The number of deleted keys. */
   readonly deleted: number;
   /** The deleted entries, if requested. */
   readonly prevKvs: readonly (KeyValue)[];
-}
-
-export function readDeleteRangeResponse(reader: pb.Reader): DeleteRangeResponse {
-  let $header: DeleteRangeResponse["header"];
-  let $deleted: DeleteRangeResponse["deleted"] = 0;
-  const $prevKvs: DeleteRangeResponse["prevKvs"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $deleted = reader.clamped();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($prevKvs);
-        $prevKvs.push(readKeyValue(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, deleted: $deleted, prevKvs: $prevKvs };
 }
 
 export function writeDeleteRangeResponse(writer: pb.Writer, message: DeleteRangeResponse): void {
@@ -1045,35 +823,6 @@ export function readRequestOp(reader: pb.Reader): RequestOp {
     }
   }
   return { request: $request };
-}
-
-export function writeRequestOp(writer: pb.Writer, message: RequestOp): void {
-  switch (message.request?.type) {
-    case "requestRange": {
-      const opened = writer.open(1, message.request.key.length + 2 + message.request.rangeEnd.length + 2);
-      writeRangeRequest(writer, message.request);
-      writer.close(opened);
-      break;
-    }
-    case "requestPut": {
-      const opened = writer.open(2, message.request.key.length + 2 + message.request.value.length + 2);
-      writePutRequest(writer, message.request);
-      writer.close(opened);
-      break;
-    }
-    case "requestDeleteRange": {
-      const opened = writer.open(3, message.request.key.length + 2 + message.request.rangeEnd.length + 2);
-      writeDeleteRangeRequest(writer, message.request);
-      writer.close(opened);
-      break;
-    }
-    case "requestTxn": {
-      const opened = writer.open(4);
-      writeTxnRequest(writer, message.request);
-      writer.close(opened);
-      break;
-    }
-  }
 }
 
 function readRequestOp_requestRange(reader: pb.Reader) {
@@ -1251,40 +1000,6 @@ export interface ResponseOp {
   readonly response: { readonly type: "responseRange" } & RangeResponse | { readonly type: "responsePut" } & PutResponse | { readonly type: "responseDeleteRange" } & DeleteRangeResponse | { readonly type: "responseTxn" } & TxnResponse | null;
 }
 
-export function readResponseOp(reader: pb.Reader): ResponseOp {
-  let $response: ResponseOp["response"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $response = readResponseOp_responseRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $response = readResponseOp_responsePut(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $response = readResponseOp_responseDeleteRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $response = readResponseOp_responseTxn(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { response: $response };
-}
-
 export function writeResponseOp(writer: pb.Writer, message: ResponseOp): void {
   switch (message.response?.type) {
     case "responseRange": {
@@ -1312,121 +1027,6 @@ export function writeResponseOp(writer: pb.Writer, message: ResponseOp): void {
       break;
     }
   }
-}
-
-function readResponseOp_responseRange(reader: pb.Reader) {
-  let $header: RangeResponse["header"];
-  const $kvs: RangeResponse["kvs"][number][] = [];
-  let $more: RangeResponse["more"] = false;
-  let $count: RangeResponse["count"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($kvs);
-        $kvs.push(readKeyValue(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $more = reader.bool();
-        break;
-      }
-      case 32: {
-        $count = reader.clamped();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "responseRange" as const, header: $header, kvs: $kvs, more: $more, count: $count };
-}
-
-function readResponseOp_responsePut(reader: pb.Reader) {
-  let $header: PutResponse["header"];
-  let $prevKv: PutResponse["prevKv"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $prevKv = readKeyValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "responsePut" as const, header: $header, prevKv: $prevKv };
-}
-
-function readResponseOp_responseDeleteRange(reader: pb.Reader) {
-  let $header: DeleteRangeResponse["header"];
-  let $deleted: DeleteRangeResponse["deleted"] = 0;
-  const $prevKvs: DeleteRangeResponse["prevKvs"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $deleted = reader.clamped();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($prevKvs);
-        $prevKvs.push(readKeyValue(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "responseDeleteRange" as const, header: $header, deleted: $deleted, prevKvs: $prevKvs };
-}
-
-function readResponseOp_responseTxn(reader: pb.Reader) {
-  let $header: TxnResponse["header"];
-  let $succeeded: TxnResponse["succeeded"] = false;
-  const $responses: TxnResponse["responses"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($responses);
-        $responses.push(readResponseOp(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "responseTxn" as const, header: $header, succeeded: $succeeded, responses: $responses };
 }
 
 /**
@@ -1528,36 +1128,6 @@ export function readCompare(reader: pb.Reader): Compare {
   return { result: $result, target: $target, key: $key, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease, rangeEnd: $rangeEnd };
 }
 
-export function writeCompare(writer: pb.Writer, message: Compare): void {
-  if (message.result !== "equal") {
-    writer.int64(1, numberOfCompareCompareResult(message.result));
-  }
-  if (message.target !== "version") {
-    writer.int64(2, numberOfCompareCompareTarget(message.target));
-  }
-  if (message.key !== "") {
-    writer.latin1(3, message.key);
-  }
-  if (message.version !== undefined) {
-    writer.int64(4, message.version);
-  }
-  if (message.createRevision !== undefined) {
-    writer.int64(5, message.createRevision);
-  }
-  if (message.modRevision !== undefined) {
-    writer.int64(6, message.modRevision);
-  }
-  if (message.value !== undefined) {
-    writer.bytes(7, message.value);
-  }
-  if (message.lease !== undefined) {
-    writer.bigint(8, message.lease);
-  }
-  if (message.rangeEnd !== "") {
-    writer.latin1(64, message.rangeEnd);
-  }
-}
-
 /** The required relation of the key to the target. */
 export type CompareCompareResult = "equal" | "greater" | "less" | "notEqual" | number;
 
@@ -1568,14 +1138,6 @@ export function readCompareCompareResult(reader: pb.Reader): CompareCompareResul
   if (number === 2) return "less";
   if (number === 3) return "notEqual";
   return number;
-}
-
-export function numberOfCompareCompareResult(name: CompareCompareResult): number {
-  if (name === "equal") return 0;
-  if (name === "greater") return 1;
-  if (name === "less") return 2;
-  if (name === "notEqual") return 3;
-  return name as number;
 }
 
 /** What to compare. */
@@ -1589,15 +1151,6 @@ export function readCompareCompareTarget(reader: pb.Reader): CompareCompareTarge
   if (number === 3) return "value";
   if (number === 4) return "lease";
   return number;
-}
-
-export function numberOfCompareCompareTarget(name: CompareCompareTarget): number {
-  if (name === "version") return 0;
-  if (name === "create") return 1;
-  if (name === "mod") return 2;
-  if (name === "value") return 3;
-  if (name === "lease") return 4;
-  return name as number;
 }
 
 export interface TxnRequest {
@@ -1642,59 +1195,12 @@ export function readTxnRequest(reader: pb.Reader): TxnRequest {
   return { compare: $compare, success: $success, failure: $failure };
 }
 
-export function writeTxnRequest(writer: pb.Writer, message: TxnRequest): void {
-  for (const element of message.compare) {
-    const opened = writer.open(1, element.key.length + 2 + element.rangeEnd.length + 2);
-    writeCompare(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.success) {
-    const opened = writer.open(2);
-    writeRequestOp(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.failure) {
-    const opened = writer.open(3);
-    writeRequestOp(writer, element);
-    writer.close(opened);
-  }
-}
-
 export interface TxnResponse {
   readonly header?: ResponseHeader | undefined;
   /** Whether all comparisons were true. */
   readonly succeeded: boolean;
   /** One for each request that ran, in order. */
   readonly responses: readonly (ResponseOp)[];
-}
-
-export function readTxnResponse(reader: pb.Reader): TxnResponse {
-  let $header: TxnResponse["header"];
-  let $succeeded: TxnResponse["succeeded"] = false;
-  const $responses: TxnResponse["responses"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($responses);
-        $responses.push(readResponseOp(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, succeeded: $succeeded, responses: $responses };
 }
 
 export function writeTxnResponse(writer: pb.Writer, message: TxnResponse): void {
@@ -1739,33 +1245,8 @@ export function readCompactionRequest(reader: pb.Reader): CompactionRequest {
   return { revision: $revision, physical: $physical };
 }
 
-export function writeCompactionRequest(writer: pb.Writer, message: CompactionRequest): void {
-  if (message.revision !== 0) {
-    writer.int64(1, message.revision);
-  }
-  if (message.physical !== false) {
-    writer.boolean(2, message.physical);
-  }
-}
-
 export interface CompactionResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readCompactionResponse(reader: pb.Reader): CompactionResponse {
-  let $header: CompactionResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeCompactionResponse(writer: pb.Writer, message: CompactionResponse): void {
@@ -1788,9 +1269,6 @@ export function readHashRequest(reader: pb.Reader): HashRequest {
   return {  };
 }
 
-export function writeHashRequest(_writer: pb.Writer, _message: HashRequest): void {
-}
-
 export interface HashKVRequest {
   /** The last revision to include; 0 for the current one. */
   readonly revision: number;
@@ -1810,12 +1288,6 @@ export function readHashKVRequest(reader: pb.Reader): HashKVRequest {
   return { revision: $revision };
 }
 
-export function writeHashKVRequest(writer: pb.Writer, message: HashKVRequest): void {
-  if (message.revision !== 0) {
-    writer.int64(1, message.revision);
-  }
-}
-
 export interface HashKVResponse {
   readonly header?: ResponseHeader | undefined;
   /** The checksum. */
@@ -1824,37 +1296,6 @@ export interface HashKVResponse {
   readonly compactRevision: number;
   /** The revision that the checksum is for. Since etcd 3.6. */
   readonly hashRevision: number;
-}
-
-export function readHashKVResponse(reader: pb.Reader): HashKVResponse {
-  let $header: HashKVResponse["header"];
-  let $hash: HashKVResponse["hash"] = 0;
-  let $compactRevision: HashKVResponse["compactRevision"] = 0;
-  let $hashRevision: HashKVResponse["hashRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $hash = reader.uint64("hash");
-        break;
-      }
-      case 24: {
-        $compactRevision = reader.clamped();
-        break;
-      }
-      case 32: {
-        $hashRevision = reader.clamped();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, hash: $hash, compactRevision: $compactRevision, hashRevision: $hashRevision };
 }
 
 export function writeHashKVResponse(writer: pb.Writer, message: HashKVResponse): void {
@@ -1880,27 +1321,6 @@ export interface HashResponse {
   readonly hash: number;
 }
 
-export function readHashResponse(reader: pb.Reader): HashResponse {
-  let $header: HashResponse["header"];
-  let $hash: HashResponse["hash"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $hash = reader.uint64("hash");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, hash: $hash };
-}
-
 export function writeHashResponse(writer: pb.Writer, message: HashResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -1924,9 +1344,6 @@ export function readSnapshotRequest(reader: pb.Reader): SnapshotRequest {
   return {  };
 }
 
-export function writeSnapshotRequest(_writer: pb.Writer, _message: SnapshotRequest): void {
-}
-
 export interface SnapshotResponse {
   readonly header?: ResponseHeader | undefined;
   /** The number of bytes after this message, without the checksum. */
@@ -1935,37 +1352,6 @@ export interface SnapshotResponse {
   readonly blob: Uint8Array;
   /** The storage version of the member. Since etcd 3.6. */
   readonly version: string;
-}
-
-export function readSnapshotResponse(reader: pb.Reader): SnapshotResponse {
-  let $header: SnapshotResponse["header"];
-  let $remainingBytes: SnapshotResponse["remainingBytes"] = 0;
-  let $blob: SnapshotResponse["blob"] = pb.NO_BYTES;
-  let $version: SnapshotResponse["version"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $remainingBytes = reader.uint64("remainingBytes");
-        break;
-      }
-      case 26: {
-        $blob = reader.bytes();
-        break;
-      }
-      case 34: {
-        $version = reader.lossyString();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, remainingBytes: $remainingBytes, blob: $blob, version: $version };
 }
 
 export function writeSnapshotResponse(writer: pb.Writer, message: SnapshotResponse): void {
@@ -2015,29 +1401,6 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
     }
   }
   return { requestUnion: $requestUnion };
-}
-
-export function writeWatchRequest(writer: pb.Writer, message: WatchRequest): void {
-  switch (message.requestUnion?.type) {
-    case "createRequest": {
-      const opened = writer.open(1, message.requestUnion.key.length + 2 + message.requestUnion.rangeEnd.length + 2);
-      writeWatchCreateRequest(writer, message.requestUnion);
-      writer.close(opened);
-      break;
-    }
-    case "cancelRequest": {
-      const opened = writer.open(2);
-      writeWatchCancelRequest(writer, message.requestUnion);
-      writer.close(opened);
-      break;
-    }
-    case "progressRequest": {
-      const opened = writer.open(3);
-      writeWatchProgressRequest(writer, message.requestUnion);
-      writer.close(opened);
-      break;
-    }
-  }
 }
 
 function readWatchRequest_createRequest(reader: pb.Reader) {
@@ -2141,96 +1504,6 @@ export interface WatchCreateRequest {
   readonly fragment: boolean;
 }
 
-export function readWatchCreateRequest(reader: pb.Reader): WatchCreateRequest {
-  let $key: WatchCreateRequest["key"] = "";
-  let $rangeEnd: WatchCreateRequest["rangeEnd"] = "";
-  let $startRevision: WatchCreateRequest["startRevision"] = 0;
-  let $progressNotify: WatchCreateRequest["progressNotify"] = false;
-  const $filters: WatchCreateRequest["filters"][number][] = [];
-  let $prevKv: WatchCreateRequest["prevKv"] = false;
-  let $watchId: WatchCreateRequest["watchId"] = 0;
-  let $fragment: WatchCreateRequest["fragment"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $rangeEnd = reader.latin1();
-        break;
-      }
-      case 24: {
-        $startRevision = reader.clamped();
-        break;
-      }
-      case 32: {
-        $progressNotify = reader.bool();
-        break;
-      }
-      case 40: {
-        reader.countElement($filters);
-        $filters.push(readWatchCreateRequestFilterType(reader));
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($filters);
-          $filters.push(readWatchCreateRequestFilterType(reader));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $prevKv = reader.bool();
-        break;
-      }
-      case 56: {
-        $watchId = reader.wide();
-        break;
-      }
-      case 64: {
-        $fragment = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
-    }
-  }
-  return { key: $key, rangeEnd: $rangeEnd, startRevision: $startRevision, progressNotify: $progressNotify, filters: $filters, prevKv: $prevKv, watchId: $watchId, fragment: $fragment };
-}
-
-export function writeWatchCreateRequest(writer: pb.Writer, message: WatchCreateRequest): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.rangeEnd !== "") {
-    writer.latin1(2, message.rangeEnd);
-  }
-  if (message.startRevision !== 0) {
-    writer.int64(3, message.startRevision);
-  }
-  if (message.progressNotify !== false) {
-    writer.boolean(4, message.progressNotify);
-  }
-  if (message.filters.length !== 0) {
-    const opened = writer.open(5);
-    for (const element of message.filters) {
-      writer.packedInt64(numberOfWatchCreateRequestFilterType(element));
-    }
-    writer.close(opened);
-  }
-  if (message.prevKv !== false) {
-    writer.boolean(6, message.prevKv);
-  }
-  if (message.watchId !== 0) {
-    writer.wide(7, message.watchId);
-  }
-  if (message.fragment !== false) {
-    writer.boolean(8, message.fragment);
-  }
-}
-
 /** Excludes puts or deletes. */
 export type WatchCreateRequestFilterType = "noput" | "nodelete" | number;
 
@@ -2241,50 +1514,12 @@ export function readWatchCreateRequestFilterType(reader: pb.Reader): WatchCreate
   return number;
 }
 
-export function numberOfWatchCreateRequestFilterType(name: WatchCreateRequestFilterType): number {
-  if (name === "noput") return 0;
-  if (name === "nodelete") return 1;
-  return name as number;
-}
-
 export interface WatchCancelRequest {
   /** The id of the watch. */
   readonly watchId: number | bigint;
 }
 
-export function readWatchCancelRequest(reader: pb.Reader): WatchCancelRequest {
-  let $watchId: WatchCancelRequest["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.wide();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { watchId: $watchId };
-}
-
-export function writeWatchCancelRequest(writer: pb.Writer, message: WatchCancelRequest): void {
-  if (message.watchId !== 0) {
-    writer.wide(1, message.watchId);
-  }
-}
-
 export interface WatchProgressRequest {
-}
-
-export function readWatchProgressRequest(reader: pb.Reader): WatchProgressRequest {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return {  };
-}
-
-export function writeWatchProgressRequest(_writer: pb.Writer, _message: WatchProgressRequest): void {
 }
 
 export interface WatchResponse {
@@ -2303,60 +1538,6 @@ export interface WatchResponse {
   readonly fragment: boolean;
   /** The changes, in order of their revisions. */
   readonly events: readonly (Event)[];
-}
-
-export function readWatchResponse(reader: pb.Reader): WatchResponse {
-  let $header: WatchResponse["header"];
-  let $watchId: WatchResponse["watchId"] = 0;
-  let $created: WatchResponse["created"] = false;
-  let $canceled: WatchResponse["canceled"] = false;
-  let $compactRevision: WatchResponse["compactRevision"] = 0;
-  let $cancelReason: WatchResponse["cancelReason"] = "";
-  let $fragment: WatchResponse["fragment"] = false;
-  const $events: WatchResponse["events"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $watchId = reader.wide();
-        break;
-      }
-      case 24: {
-        $created = reader.bool();
-        break;
-      }
-      case 32: {
-        $canceled = reader.bool();
-        break;
-      }
-      case 40: {
-        $compactRevision = reader.clamped();
-        break;
-      }
-      case 50: {
-        $cancelReason = reader.lossyString();
-        break;
-      }
-      case 56: {
-        $fragment = reader.bool();
-        break;
-      }
-      case 90: {
-        const outer = reader.enter();
-        reader.countElement($events);
-        $events.push(readEvent(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11]);
-    }
-  }
-  return { header: $header, watchId: $watchId, created: $created, canceled: $canceled, compactRevision: $compactRevision, cancelReason: $cancelReason, fragment: $fragment, events: $events };
 }
 
 export function writeWatchResponse(writer: pb.Writer, message: WatchResponse): void {
@@ -2416,15 +1597,6 @@ export function readLeaseGrantRequest(reader: pb.Reader): LeaseGrantRequest {
   return { TTL: $TTL, ID: $ID };
 }
 
-export function writeLeaseGrantRequest(writer: pb.Writer, message: LeaseGrantRequest): void {
-  if (message.TTL !== 0) {
-    writer.int64(1, message.TTL);
-  }
-  if (message.ID !== 0n) {
-    writer.bigint(2, message.ID);
-  }
-}
-
 export interface LeaseGrantResponse {
   readonly header?: ResponseHeader | undefined;
   /** The id of the lease. */
@@ -2433,37 +1605,6 @@ export interface LeaseGrantResponse {
   readonly TTL: number;
   /** Always empty: errors are gRPC statuses. */
   readonly error: string;
-}
-
-export function readLeaseGrantResponse(reader: pb.Reader): LeaseGrantResponse {
-  let $header: LeaseGrantResponse["header"];
-  let $ID: LeaseGrantResponse["ID"] = 0n;
-  let $TTL: LeaseGrantResponse["TTL"] = 0;
-  let $error: LeaseGrantResponse["error"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $ID = reader.bigint();
-        break;
-      }
-      case 24: {
-        $TTL = reader.clamped();
-        break;
-      }
-      case 34: {
-        $error = reader.lossyString();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, ID: $ID, TTL: $TTL, error: $error };
 }
 
 export function writeLeaseGrantResponse(writer: pb.Writer, message: LeaseGrantResponse): void {
@@ -2502,30 +1643,8 @@ export function readLeaseRevokeRequest(reader: pb.Reader): LeaseRevokeRequest {
   return { ID: $ID };
 }
 
-export function writeLeaseRevokeRequest(writer: pb.Writer, message: LeaseRevokeRequest): void {
-  if (message.ID !== 0n) {
-    writer.bigint(1, message.ID);
-  }
-}
-
 export interface LeaseRevokeResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readLeaseRevokeResponse(reader: pb.Reader): LeaseRevokeResponse {
-  let $header: LeaseRevokeResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeLeaseRevokeResponse(writer: pb.Writer, message: LeaseRevokeResponse): void {
@@ -2555,44 +1674,12 @@ export function readLeaseKeepAliveRequest(reader: pb.Reader): LeaseKeepAliveRequ
   return { ID: $ID };
 }
 
-export function writeLeaseKeepAliveRequest(writer: pb.Writer, message: LeaseKeepAliveRequest): void {
-  if (message.ID !== 0n) {
-    writer.bigint(1, message.ID);
-  }
-}
-
 export interface LeaseKeepAliveResponse {
   readonly header?: ResponseHeader | undefined;
   /** The id of the lease. */
   readonly ID: bigint;
   /** In seconds, from now on; 0 if the lease doesn't exist. */
   readonly TTL: number;
-}
-
-export function readLeaseKeepAliveResponse(reader: pb.Reader): LeaseKeepAliveResponse {
-  let $header: LeaseKeepAliveResponse["header"];
-  let $ID: LeaseKeepAliveResponse["ID"] = 0n;
-  let $TTL: LeaseKeepAliveResponse["TTL"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $ID = reader.bigint();
-        break;
-      }
-      case 24: {
-        $TTL = reader.clamped();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, ID: $ID, TTL: $TTL };
 }
 
 export function writeLeaseKeepAliveResponse(writer: pb.Writer, message: LeaseKeepAliveResponse): void {
@@ -2635,15 +1722,6 @@ export function readLeaseTimeToLiveRequest(reader: pb.Reader): LeaseTimeToLiveRe
   return { ID: $ID, keys: $keys };
 }
 
-export function writeLeaseTimeToLiveRequest(writer: pb.Writer, message: LeaseTimeToLiveRequest): void {
-  if (message.ID !== 0n) {
-    writer.bigint(1, message.ID);
-  }
-  if (message.keys !== false) {
-    writer.boolean(2, message.keys);
-  }
-}
-
 export interface LeaseTimeToLiveResponse {
   readonly header?: ResponseHeader | undefined;
   /** The id of the lease. */
@@ -2654,43 +1732,6 @@ export interface LeaseTimeToLiveResponse {
   readonly grantedTTL: number;
   /** The keys of the lease, if requested. */
   readonly keys: readonly (string)[];
-}
-
-export function readLeaseTimeToLiveResponse(reader: pb.Reader): LeaseTimeToLiveResponse {
-  let $header: LeaseTimeToLiveResponse["header"];
-  let $ID: LeaseTimeToLiveResponse["ID"] = 0n;
-  let $TTL: LeaseTimeToLiveResponse["TTL"] = 0;
-  let $grantedTTL: LeaseTimeToLiveResponse["grantedTTL"] = 0;
-  const $keys: LeaseTimeToLiveResponse["keys"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $ID = reader.bigint();
-        break;
-      }
-      case 24: {
-        $TTL = reader.clamped();
-        break;
-      }
-      case 32: {
-        $grantedTTL = reader.clamped();
-        break;
-      }
-      case 42: {
-        reader.countElement($keys);
-        $keys.push(reader.latin1());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { header: $header, ID: $ID, TTL: $TTL, grantedTTL: $grantedTTL, keys: $keys };
 }
 
 export function writeLeaseTimeToLiveResponse(writer: pb.Writer, message: LeaseTimeToLiveResponse): void {
@@ -2725,26 +1766,9 @@ export function readLeaseLeasesRequest(reader: pb.Reader): LeaseLeasesRequest {
   return {  };
 }
 
-export function writeLeaseLeasesRequest(_writer: pb.Writer, _message: LeaseLeasesRequest): void {
-}
-
 export interface LeaseStatus {
   /** The id of the lease. */
   readonly ID: bigint;
-}
-
-export function readLeaseStatus(reader: pb.Reader): LeaseStatus {
-  let $ID: LeaseStatus["ID"] = 0n;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $ID = reader.bigint();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { ID: $ID };
 }
 
 export function writeLeaseStatus(writer: pb.Writer, message: LeaseStatus): void {
@@ -2757,30 +1781,6 @@ export interface LeaseLeasesResponse {
   readonly header?: ResponseHeader | undefined;
   /** One for each lease. */
   readonly leases: readonly (LeaseStatus)[];
-}
-
-export function readLeaseLeasesResponse(reader: pb.Reader): LeaseLeasesResponse {
-  let $header: LeaseLeasesResponse["header"];
-  const $leases: LeaseLeasesResponse["leases"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($leases);
-        $leases.push(readLeaseStatus(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, leases: $leases };
 }
 
 export function writeLeaseLeasesResponse(writer: pb.Writer, message: LeaseLeasesResponse): void {
@@ -2807,42 +1807,6 @@ export interface Member {
   readonly clientURLs: readonly (string)[];
   /** Whether the member is a learner, which has no vote. */
   readonly isLearner: boolean;
-}
-
-export function readMember(reader: pb.Reader): Member {
-  let $ID: Member["ID"] = 0n;
-  let $name: Member["name"] = "";
-  const $peerURLs: Member["peerURLs"][number][] = [];
-  const $clientURLs: Member["clientURLs"][number][] = [];
-  let $isLearner: Member["isLearner"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $ID = reader.bigUint64();
-        break;
-      }
-      case 18: {
-        $name = reader.lossyString();
-        break;
-      }
-      case 26: {
-        reader.countElement($peerURLs);
-        $peerURLs.push(reader.lossyString());
-        break;
-      }
-      case 34: {
-        reader.countElement($clientURLs);
-        $clientURLs.push(reader.lossyString());
-        break;
-      }
-      case 40: {
-        $isLearner = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { ID: $ID, name: $name, peerURLs: $peerURLs, clientURLs: $clientURLs, isLearner: $isLearner };
 }
 
 export function writeMember(writer: pb.Writer, message: Member): void {
@@ -2890,52 +1854,12 @@ export function readMemberAddRequest(reader: pb.Reader): MemberAddRequest {
   return { peerURLs: $peerURLs, isLearner: $isLearner };
 }
 
-export function writeMemberAddRequest(writer: pb.Writer, message: MemberAddRequest): void {
-  for (const element of message.peerURLs) {
-    writer.string(1, element);
-  }
-  if (message.isLearner !== false) {
-    writer.boolean(2, message.isLearner);
-  }
-}
-
 export interface MemberAddResponse {
   readonly header?: ResponseHeader | undefined;
   /** The new member. */
   readonly member: Member | null;
   /** All members, including the new one. */
   readonly members: readonly (Member)[];
-}
-
-export function readMemberAddResponse(reader: pb.Reader): MemberAddResponse {
-  let $header: MemberAddResponse["header"];
-  let $member: MemberAddResponse["member"] | null = null;
-  const $members: MemberAddResponse["members"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $member = readMember(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($members);
-        $members.push(readMember(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, member: $member, members: $members };
 }
 
 export function writeMemberAddResponse(writer: pb.Writer, message: MemberAddResponse): void {
@@ -2975,40 +1899,10 @@ export function readMemberRemoveRequest(reader: pb.Reader): MemberRemoveRequest 
   return { ID: $ID };
 }
 
-export function writeMemberRemoveRequest(writer: pb.Writer, message: MemberRemoveRequest): void {
-  if (message.ID !== 0n) {
-    writer.bigint(1, message.ID);
-  }
-}
-
 export interface MemberRemoveResponse {
   readonly header?: ResponseHeader | undefined;
   /** The remaining members. */
   readonly members: readonly (Member)[];
-}
-
-export function readMemberRemoveResponse(reader: pb.Reader): MemberRemoveResponse {
-  let $header: MemberRemoveResponse["header"];
-  const $members: MemberRemoveResponse["members"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($members);
-        $members.push(readMember(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, members: $members };
 }
 
 export function writeMemberRemoveResponse(writer: pb.Writer, message: MemberRemoveResponse): void {
@@ -3051,43 +1945,10 @@ export function readMemberUpdateRequest(reader: pb.Reader): MemberUpdateRequest 
   return { ID: $ID, peerURLs: $peerURLs };
 }
 
-export function writeMemberUpdateRequest(writer: pb.Writer, message: MemberUpdateRequest): void {
-  if (message.ID !== 0n) {
-    writer.bigint(1, message.ID);
-  }
-  for (const element of message.peerURLs) {
-    writer.string(2, element);
-  }
-}
-
 export interface MemberUpdateResponse {
   readonly header?: ResponseHeader | undefined;
   /** All members. */
   readonly members: readonly (Member)[];
-}
-
-export function readMemberUpdateResponse(reader: pb.Reader): MemberUpdateResponse {
-  let $header: MemberUpdateResponse["header"];
-  const $members: MemberUpdateResponse["members"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($members);
-        $members.push(readMember(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, members: $members };
 }
 
 export function writeMemberUpdateResponse(writer: pb.Writer, message: MemberUpdateResponse): void {
@@ -3122,40 +1983,10 @@ export function readMemberListRequest(reader: pb.Reader): MemberListRequest {
   return { linearizable: $linearizable };
 }
 
-export function writeMemberListRequest(writer: pb.Writer, message: MemberListRequest): void {
-  if (message.linearizable !== false) {
-    writer.boolean(1, message.linearizable);
-  }
-}
-
 export interface MemberListResponse {
   readonly header?: ResponseHeader | undefined;
   /** All members. */
   readonly members: readonly (Member)[];
-}
-
-export function readMemberListResponse(reader: pb.Reader): MemberListResponse {
-  let $header: MemberListResponse["header"];
-  const $members: MemberListResponse["members"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($members);
-        $members.push(readMember(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, members: $members };
 }
 
 export function writeMemberListResponse(writer: pb.Writer, message: MemberListResponse): void {
@@ -3190,40 +2021,10 @@ export function readMemberPromoteRequest(reader: pb.Reader): MemberPromoteReques
   return { ID: $ID };
 }
 
-export function writeMemberPromoteRequest(writer: pb.Writer, message: MemberPromoteRequest): void {
-  if (message.ID !== 0n) {
-    writer.bigint(1, message.ID);
-  }
-}
-
 export interface MemberPromoteResponse {
   readonly header?: ResponseHeader | undefined;
   /** All members. */
   readonly members: readonly (Member)[];
-}
-
-export function readMemberPromoteResponse(reader: pb.Reader): MemberPromoteResponse {
-  let $header: MemberPromoteResponse["header"];
-  const $members: MemberPromoteResponse["members"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($members);
-        $members.push(readMember(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, members: $members };
 }
 
 export function writeMemberPromoteResponse(writer: pb.Writer, message: MemberPromoteResponse): void {
@@ -3251,27 +2052,8 @@ export function readDefragmentRequest(reader: pb.Reader): DefragmentRequest {
   return {  };
 }
 
-export function writeDefragmentRequest(_writer: pb.Writer, _message: DefragmentRequest): void {
-}
-
 export interface DefragmentResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readDefragmentResponse(reader: pb.Reader): DefragmentResponse {
-  let $header: DefragmentResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeDefragmentResponse(writer: pb.Writer, message: DefragmentResponse): void {
@@ -3301,30 +2083,8 @@ export function readMoveLeaderRequest(reader: pb.Reader): MoveLeaderRequest {
   return { targetID: $targetID };
 }
 
-export function writeMoveLeaderRequest(writer: pb.Writer, message: MoveLeaderRequest): void {
-  if (message.targetID !== 0n) {
-    writer.bigint(1, message.targetID);
-  }
-}
-
 export interface MoveLeaderResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readMoveLeaderResponse(reader: pb.Reader): MoveLeaderResponse {
-  let $header: MoveLeaderResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeMoveLeaderResponse(writer: pb.Writer, message: MoveLeaderResponse): void {
@@ -3386,18 +2146,6 @@ export function readAlarmRequest(reader: pb.Reader): AlarmRequest {
   return { action: $action, memberID: $memberID, alarm: $alarm };
 }
 
-export function writeAlarmRequest(writer: pb.Writer, message: AlarmRequest): void {
-  if (message.action !== "get") {
-    writer.int64(1, numberOfAlarmRequestAlarmAction(message.action));
-  }
-  if (message.memberID !== 0n) {
-    writer.bigint(2, message.memberID);
-  }
-  if (message.alarm !== "none") {
-    writer.int64(3, numberOfAlarmType(message.alarm));
-  }
-}
-
 /** What to do. */
 export type AlarmRequestAlarmAction = "get" | "activate" | "deactivate" | number;
 
@@ -3409,37 +2157,11 @@ export function readAlarmRequestAlarmAction(reader: pb.Reader): AlarmRequestAlar
   return number;
 }
 
-export function numberOfAlarmRequestAlarmAction(name: AlarmRequestAlarmAction): number {
-  if (name === "get") return 0;
-  if (name === "activate") return 1;
-  if (name === "deactivate") return 2;
-  return name as number;
-}
-
 export interface AlarmMember {
   /** The id of the member. */
   readonly memberID: bigint;
   /** The type of the alarm. */
   readonly alarm: AlarmType;
-}
-
-export function readAlarmMember(reader: pb.Reader): AlarmMember {
-  let $memberID: AlarmMember["memberID"] = 0n;
-  let $alarm: AlarmMember["alarm"] = "none";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $memberID = reader.bigUint64();
-        break;
-      }
-      case 16: {
-        $alarm = readAlarmType(reader);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { memberID: $memberID, alarm: $alarm };
 }
 
 export function writeAlarmMember(writer: pb.Writer, message: AlarmMember): void {
@@ -3455,30 +2177,6 @@ export interface AlarmResponse {
   readonly header?: ResponseHeader | undefined;
   /** The alarms that match the request. */
   readonly alarms: readonly (AlarmMember)[];
-}
-
-export function readAlarmResponse(reader: pb.Reader): AlarmResponse {
-  let $header: AlarmResponse["header"];
-  const $alarms: AlarmResponse["alarms"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($alarms);
-        $alarms.push(readAlarmMember(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, alarms: $alarms };
 }
 
 export function writeAlarmResponse(writer: pb.Writer, message: AlarmResponse): void {
@@ -3520,15 +2218,6 @@ export function readDowngradeRequest(reader: pb.Reader): DowngradeRequest {
   return { action: $action, version: $version };
 }
 
-export function writeDowngradeRequest(writer: pb.Writer, message: DowngradeRequest): void {
-  if (message.action !== "validate") {
-    writer.int64(1, numberOfDowngradeRequestDowngradeAction(message.action));
-  }
-  if (message.version !== "") {
-    writer.string(2, message.version);
-  }
-}
-
 /** What to do. */
 export type DowngradeRequestDowngradeAction = "validate" | "enable" | "cancel" | number;
 
@@ -3540,38 +2229,10 @@ export function readDowngradeRequestDowngradeAction(reader: pb.Reader): Downgrad
   return number;
 }
 
-export function numberOfDowngradeRequestDowngradeAction(name: DowngradeRequestDowngradeAction): number {
-  if (name === "validate") return 0;
-  if (name === "enable") return 1;
-  if (name === "cancel") return 2;
-  return name as number;
-}
-
 export interface DowngradeResponse {
   readonly header?: ResponseHeader | undefined;
   /** The current version of the cluster. */
   readonly version: string;
-}
-
-export function readDowngradeResponse(reader: pb.Reader): DowngradeResponse {
-  let $header: DowngradeResponse["header"];
-  let $version: DowngradeResponse["version"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $version = reader.lossyString();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, version: $version };
 }
 
 export function writeDowngradeResponse(writer: pb.Writer, message: DowngradeResponse): void {
@@ -3595,9 +2256,6 @@ export function readStatusRequest(reader: pb.Reader): StatusRequest {
     }
   }
   return {  };
-}
-
-export function writeStatusRequest(_writer: pb.Writer, _message: StatusRequest): void {
 }
 
 export interface StatusResponse {
@@ -3626,85 +2284,6 @@ export interface StatusResponse {
   readonly dbSizeQuota: number;
   /** The state of a downgrade. */
   readonly downgradeInfo: DowngradeInfo | null;
-}
-
-export function readStatusResponse(reader: pb.Reader): StatusResponse {
-  let $header: StatusResponse["header"];
-  let $version: StatusResponse["version"] = "";
-  let $dbSize: StatusResponse["dbSize"] = 0;
-  let $leader: StatusResponse["leader"] = 0n;
-  let $raftIndex: StatusResponse["raftIndex"] = 0;
-  let $raftTerm: StatusResponse["raftTerm"] = 0;
-  let $raftAppliedIndex: StatusResponse["raftAppliedIndex"] = 0;
-  const $errors: StatusResponse["errors"][number][] = [];
-  let $dbSizeInUse: StatusResponse["dbSizeInUse"] = 0;
-  let $isLearner: StatusResponse["isLearner"] = false;
-  let $storageVersion: StatusResponse["storageVersion"] = "";
-  let $dbSizeQuota: StatusResponse["dbSizeQuota"] = 0;
-  let $downgradeInfo: StatusResponse["downgradeInfo"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $version = reader.lossyString();
-        break;
-      }
-      case 24: {
-        $dbSize = reader.clamped();
-        break;
-      }
-      case 32: {
-        $leader = reader.bigUint64();
-        break;
-      }
-      case 40: {
-        $raftIndex = reader.uint64("raftIndex");
-        break;
-      }
-      case 48: {
-        $raftTerm = reader.uint64("raftTerm");
-        break;
-      }
-      case 56: {
-        $raftAppliedIndex = reader.uint64("raftAppliedIndex");
-        break;
-      }
-      case 66: {
-        reader.countElement($errors);
-        $errors.push(reader.lossyString());
-        break;
-      }
-      case 72: {
-        $dbSizeInUse = reader.clamped();
-        break;
-      }
-      case 80: {
-        $isLearner = reader.bool();
-        break;
-      }
-      case 90: {
-        $storageVersion = reader.lossyString();
-        break;
-      }
-      case 96: {
-        $dbSizeQuota = reader.clamped();
-        break;
-      }
-      case 106: {
-        const outer = reader.enter();
-        $downgradeInfo = readDowngradeInfo(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
-    }
-  }
-  return { header: $header, version: $version, dbSize: $dbSize, leader: $leader, raftIndex: $raftIndex, raftTerm: $raftTerm, raftAppliedIndex: $raftAppliedIndex, errors: $errors, dbSizeInUse: $dbSizeInUse, isLearner: $isLearner, storageVersion: $storageVersion, dbSizeQuota: $dbSizeQuota, downgradeInfo: $downgradeInfo };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -3760,25 +2339,6 @@ export interface DowngradeInfo {
   readonly targetVersion: string;
 }
 
-export function readDowngradeInfo(reader: pb.Reader): DowngradeInfo {
-  let $enabled: DowngradeInfo["enabled"] = false;
-  let $targetVersion: DowngradeInfo["targetVersion"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $enabled = reader.bool();
-        break;
-      }
-      case 18: {
-        $targetVersion = reader.lossyString();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { enabled: $enabled, targetVersion: $targetVersion };
-}
-
 export function writeDowngradeInfo(writer: pb.Writer, message: DowngradeInfo): void {
   if (message.enabled !== false) {
     writer.boolean(1, message.enabled);
@@ -3800,9 +2360,6 @@ export function readAuthEnableRequest(reader: pb.Reader): AuthEnableRequest {
   return {  };
 }
 
-export function writeAuthEnableRequest(_writer: pb.Writer, _message: AuthEnableRequest): void {
-}
-
 export interface AuthDisableRequest {
 }
 
@@ -3815,9 +2372,6 @@ export function readAuthDisableRequest(reader: pb.Reader): AuthDisableRequest {
   return {  };
 }
 
-export function writeAuthDisableRequest(_writer: pb.Writer, _message: AuthDisableRequest): void {
-}
-
 export interface AuthStatusRequest {
 }
 
@@ -3828,9 +2382,6 @@ export function readAuthStatusRequest(reader: pb.Reader): AuthStatusRequest {
     }
   }
   return {  };
-}
-
-export function writeAuthStatusRequest(_writer: pb.Writer, _message: AuthStatusRequest): void {
 }
 
 export interface AuthenticateRequest {
@@ -3857,15 +2408,6 @@ export function readAuthenticateRequest(reader: pb.Reader): AuthenticateRequest 
     }
   }
   return { name: $name, password: $password };
-}
-
-export function writeAuthenticateRequest(writer: pb.Writer, message: AuthenticateRequest): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.password !== "") {
-    writer.string(2, message.password);
-  }
 }
 
 export interface AuthUserAddRequest {
@@ -3910,23 +2452,6 @@ export function readAuthUserAddRequest(reader: pb.Reader): AuthUserAddRequest {
   return { name: $name, password: $password, options: $options, hashedPassword: $hashedPassword };
 }
 
-export function writeAuthUserAddRequest(writer: pb.Writer, message: AuthUserAddRequest): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.password !== "") {
-    writer.string(2, message.password);
-  }
-  if (message.options !== null) {
-    const opened = writer.open(3);
-    writeUserAddOptions(writer, message.options);
-    writer.close(opened);
-  }
-  if (message.hashedPassword !== "") {
-    writer.string(4, message.hashedPassword);
-  }
-}
-
 export interface AuthUserGetRequest {
   /** The name of the user. */
   readonly name: string;
@@ -3946,12 +2471,6 @@ export function readAuthUserGetRequest(reader: pb.Reader): AuthUserGetRequest {
   return { name: $name };
 }
 
-export function writeAuthUserGetRequest(writer: pb.Writer, message: AuthUserGetRequest): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-}
-
 export interface AuthUserDeleteRequest {
   /** The name of the user. */
   readonly name: string;
@@ -3969,12 +2488,6 @@ export function readAuthUserDeleteRequest(reader: pb.Reader): AuthUserDeleteRequ
     }
   }
   return { name: $name };
-}
-
-export function writeAuthUserDeleteRequest(writer: pb.Writer, message: AuthUserDeleteRequest): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
 }
 
 export interface AuthUserChangePasswordRequest {
@@ -4010,18 +2523,6 @@ export function readAuthUserChangePasswordRequest(reader: pb.Reader): AuthUserCh
   return { name: $name, password: $password, hashedPassword: $hashedPassword };
 }
 
-export function writeAuthUserChangePasswordRequest(writer: pb.Writer, message: AuthUserChangePasswordRequest): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.password !== "") {
-    writer.string(2, message.password);
-  }
-  if (message.hashedPassword !== "") {
-    writer.string(3, message.hashedPassword);
-  }
-}
-
 export interface AuthUserGrantRoleRequest {
   /** The name of the user. */
   readonly user: string;
@@ -4046,15 +2547,6 @@ export function readAuthUserGrantRoleRequest(reader: pb.Reader): AuthUserGrantRo
     }
   }
   return { user: $user, role: $role };
-}
-
-export function writeAuthUserGrantRoleRequest(writer: pb.Writer, message: AuthUserGrantRoleRequest): void {
-  if (message.user !== "") {
-    writer.string(1, message.user);
-  }
-  if (message.role !== "") {
-    writer.string(2, message.role);
-  }
 }
 
 export interface AuthUserRevokeRoleRequest {
@@ -4083,15 +2575,6 @@ export function readAuthUserRevokeRoleRequest(reader: pb.Reader): AuthUserRevoke
   return { name: $name, role: $role };
 }
 
-export function writeAuthUserRevokeRoleRequest(writer: pb.Writer, message: AuthUserRevokeRoleRequest): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.role !== "") {
-    writer.string(2, message.role);
-  }
-}
-
 export interface AuthRoleAddRequest {
   /** The name of the new role. */
   readonly name: string;
@@ -4109,12 +2592,6 @@ export function readAuthRoleAddRequest(reader: pb.Reader): AuthRoleAddRequest {
     }
   }
   return { name: $name };
-}
-
-export function writeAuthRoleAddRequest(writer: pb.Writer, message: AuthRoleAddRequest): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
 }
 
 export interface AuthRoleGetRequest {
@@ -4136,12 +2613,6 @@ export function readAuthRoleGetRequest(reader: pb.Reader): AuthRoleGetRequest {
   return { role: $role };
 }
 
-export function writeAuthRoleGetRequest(writer: pb.Writer, message: AuthRoleGetRequest): void {
-  if (message.role !== "") {
-    writer.string(1, message.role);
-  }
-}
-
 export interface AuthUserListRequest {
 }
 
@@ -4154,9 +2625,6 @@ export function readAuthUserListRequest(reader: pb.Reader): AuthUserListRequest 
   return {  };
 }
 
-export function writeAuthUserListRequest(_writer: pb.Writer, _message: AuthUserListRequest): void {
-}
-
 export interface AuthRoleListRequest {
 }
 
@@ -4167,9 +2635,6 @@ export function readAuthRoleListRequest(reader: pb.Reader): AuthRoleListRequest 
     }
   }
   return {  };
-}
-
-export function writeAuthRoleListRequest(_writer: pb.Writer, _message: AuthRoleListRequest): void {
 }
 
 export interface AuthRoleDeleteRequest {
@@ -4189,12 +2654,6 @@ export function readAuthRoleDeleteRequest(reader: pb.Reader): AuthRoleDeleteRequ
     }
   }
   return { role: $role };
-}
-
-export function writeAuthRoleDeleteRequest(writer: pb.Writer, message: AuthRoleDeleteRequest): void {
-  if (message.role !== "") {
-    writer.string(1, message.role);
-  }
 }
 
 export interface AuthRoleGrantPermissionRequest {
@@ -4223,17 +2682,6 @@ export function readAuthRoleGrantPermissionRequest(reader: pb.Reader): AuthRoleG
     }
   }
   return { name: $name, perm: $perm };
-}
-
-export function writeAuthRoleGrantPermissionRequest(writer: pb.Writer, message: AuthRoleGrantPermissionRequest): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.perm !== null) {
-    const opened = writer.open(2, message.perm.key.length + 2 + message.perm.rangeEnd.length + 2);
-    writePermission(writer, message.perm);
-    writer.close(opened);
-  }
 }
 
 export interface AuthRoleRevokePermissionRequest {
@@ -4269,36 +2717,8 @@ export function readAuthRoleRevokePermissionRequest(reader: pb.Reader): AuthRole
   return { role: $role, key: $key, rangeEnd: $rangeEnd };
 }
 
-export function writeAuthRoleRevokePermissionRequest(writer: pb.Writer, message: AuthRoleRevokePermissionRequest): void {
-  if (message.role !== "") {
-    writer.string(1, message.role);
-  }
-  if (message.key !== "") {
-    writer.latin1(2, message.key);
-  }
-  if (message.rangeEnd !== "") {
-    writer.latin1(3, message.rangeEnd);
-  }
-}
-
 export interface AuthEnableResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readAuthEnableResponse(reader: pb.Reader): AuthEnableResponse {
-  let $header: AuthEnableResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeAuthEnableResponse(writer: pb.Writer, message: AuthEnableResponse): void {
@@ -4311,22 +2731,6 @@ export function writeAuthEnableResponse(writer: pb.Writer, message: AuthEnableRe
 
 export interface AuthDisableResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readAuthDisableResponse(reader: pb.Reader): AuthDisableResponse {
-  let $header: AuthDisableResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeAuthDisableResponse(writer: pb.Writer, message: AuthDisableResponse): void {
@@ -4343,32 +2747,6 @@ export interface AuthStatusResponse {
   readonly enabled: boolean;
   /** Increases with each change of users, roles or permissions. */
   readonly authRevision: number;
-}
-
-export function readAuthStatusResponse(reader: pb.Reader): AuthStatusResponse {
-  let $header: AuthStatusResponse["header"];
-  let $enabled: AuthStatusResponse["enabled"] = false;
-  let $authRevision: AuthStatusResponse["authRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $enabled = reader.bool();
-        break;
-      }
-      case 24: {
-        $authRevision = reader.uint64("authRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, enabled: $enabled, authRevision: $authRevision };
 }
 
 export function writeAuthStatusResponse(writer: pb.Writer, message: AuthStatusResponse): void {
@@ -4391,27 +2769,6 @@ export interface AuthenticateResponse {
   readonly token: string;
 }
 
-export function readAuthenticateResponse(reader: pb.Reader): AuthenticateResponse {
-  let $header: AuthenticateResponse["header"];
-  let $token: AuthenticateResponse["token"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $token = reader.lossyString();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, token: $token };
-}
-
 export function writeAuthenticateResponse(writer: pb.Writer, message: AuthenticateResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -4427,22 +2784,6 @@ export interface AuthUserAddResponse {
   readonly header?: ResponseHeader | undefined;
 }
 
-export function readAuthUserAddResponse(reader: pb.Reader): AuthUserAddResponse {
-  let $header: AuthUserAddResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
-}
-
 export function writeAuthUserAddResponse(writer: pb.Writer, message: AuthUserAddResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -4455,28 +2796,6 @@ export interface AuthUserGetResponse {
   readonly header?: ResponseHeader | undefined;
   /** The names of the user's roles. */
   readonly roles: readonly (string)[];
-}
-
-export function readAuthUserGetResponse(reader: pb.Reader): AuthUserGetResponse {
-  let $header: AuthUserGetResponse["header"];
-  const $roles: AuthUserGetResponse["roles"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        reader.countElement($roles);
-        $roles.push(reader.lossyString());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, roles: $roles };
 }
 
 export function writeAuthUserGetResponse(writer: pb.Writer, message: AuthUserGetResponse): void {
@@ -4494,22 +2813,6 @@ export interface AuthUserDeleteResponse {
   readonly header?: ResponseHeader | undefined;
 }
 
-export function readAuthUserDeleteResponse(reader: pb.Reader): AuthUserDeleteResponse {
-  let $header: AuthUserDeleteResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
-}
-
 export function writeAuthUserDeleteResponse(writer: pb.Writer, message: AuthUserDeleteResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -4520,22 +2823,6 @@ export function writeAuthUserDeleteResponse(writer: pb.Writer, message: AuthUser
 
 export interface AuthUserChangePasswordResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readAuthUserChangePasswordResponse(reader: pb.Reader): AuthUserChangePasswordResponse {
-  let $header: AuthUserChangePasswordResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeAuthUserChangePasswordResponse(writer: pb.Writer, message: AuthUserChangePasswordResponse): void {
@@ -4550,22 +2837,6 @@ export interface AuthUserGrantRoleResponse {
   readonly header?: ResponseHeader | undefined;
 }
 
-export function readAuthUserGrantRoleResponse(reader: pb.Reader): AuthUserGrantRoleResponse {
-  let $header: AuthUserGrantRoleResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
-}
-
 export function writeAuthUserGrantRoleResponse(writer: pb.Writer, message: AuthUserGrantRoleResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -4576,22 +2847,6 @@ export function writeAuthUserGrantRoleResponse(writer: pb.Writer, message: AuthU
 
 export interface AuthUserRevokeRoleResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readAuthUserRevokeRoleResponse(reader: pb.Reader): AuthUserRevokeRoleResponse {
-  let $header: AuthUserRevokeRoleResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeAuthUserRevokeRoleResponse(writer: pb.Writer, message: AuthUserRevokeRoleResponse): void {
@@ -4606,22 +2861,6 @@ export interface AuthRoleAddResponse {
   readonly header?: ResponseHeader | undefined;
 }
 
-export function readAuthRoleAddResponse(reader: pb.Reader): AuthRoleAddResponse {
-  let $header: AuthRoleAddResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
-}
-
 export function writeAuthRoleAddResponse(writer: pb.Writer, message: AuthRoleAddResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -4634,30 +2873,6 @@ export interface AuthRoleGetResponse {
   readonly header?: ResponseHeader | undefined;
   /** The role's permissions. */
   readonly perm: readonly (Permission)[];
-}
-
-export function readAuthRoleGetResponse(reader: pb.Reader): AuthRoleGetResponse {
-  let $header: AuthRoleGetResponse["header"];
-  const $perm: AuthRoleGetResponse["perm"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($perm);
-        $perm.push(readPermission(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, perm: $perm };
 }
 
 export function writeAuthRoleGetResponse(writer: pb.Writer, message: AuthRoleGetResponse): void {
@@ -4679,28 +2894,6 @@ export interface AuthRoleListResponse {
   readonly roles: readonly (string)[];
 }
 
-export function readAuthRoleListResponse(reader: pb.Reader): AuthRoleListResponse {
-  let $header: AuthRoleListResponse["header"];
-  const $roles: AuthRoleListResponse["roles"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        reader.countElement($roles);
-        $roles.push(reader.lossyString());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, roles: $roles };
-}
-
 export function writeAuthRoleListResponse(writer: pb.Writer, message: AuthRoleListResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -4718,28 +2911,6 @@ export interface AuthUserListResponse {
   readonly users: readonly (string)[];
 }
 
-export function readAuthUserListResponse(reader: pb.Reader): AuthUserListResponse {
-  let $header: AuthUserListResponse["header"];
-  const $users: AuthUserListResponse["users"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        reader.countElement($users);
-        $users.push(reader.lossyString());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, users: $users };
-}
-
 export function writeAuthUserListResponse(writer: pb.Writer, message: AuthUserListResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -4755,22 +2926,6 @@ export interface AuthRoleDeleteResponse {
   readonly header?: ResponseHeader | undefined;
 }
 
-export function readAuthRoleDeleteResponse(reader: pb.Reader): AuthRoleDeleteResponse {
-  let $header: AuthRoleDeleteResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
-}
-
 export function writeAuthRoleDeleteResponse(writer: pb.Writer, message: AuthRoleDeleteResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -4783,22 +2938,6 @@ export interface AuthRoleGrantPermissionResponse {
   readonly header?: ResponseHeader | undefined;
 }
 
-export function readAuthRoleGrantPermissionResponse(reader: pb.Reader): AuthRoleGrantPermissionResponse {
-  let $header: AuthRoleGrantPermissionResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
-}
-
 export function writeAuthRoleGrantPermissionResponse(writer: pb.Writer, message: AuthRoleGrantPermissionResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -4809,22 +2948,6 @@ export function writeAuthRoleGrantPermissionResponse(writer: pb.Writer, message:
 
 export interface AuthRoleRevokePermissionResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readAuthRoleRevokePermissionResponse(reader: pb.Reader): AuthRoleRevokePermissionResponse {
-  let $header: AuthRoleRevokePermissionResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeAuthRoleRevokePermissionResponse(writer: pb.Writer, message: AuthRoleRevokePermissionResponse): void {
@@ -4849,45 +2972,6 @@ export interface KeyValue {
   readonly value: Uint8Array;
   /** The lease that the key is attached to; 0 for none. */
   readonly lease: bigint;
-}
-
-export function readKeyValue(reader: pb.Reader): KeyValue {
-  let $key: KeyValue["key"] = "";
-  let $createRevision: KeyValue["createRevision"] = 0;
-  let $modRevision: KeyValue["modRevision"] = 0;
-  let $version: KeyValue["version"] = 0;
-  let $value: KeyValue["value"] = pb.NO_BYTES;
-  let $lease: KeyValue["lease"] = 0n;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 16: {
-        $createRevision = reader.clamped();
-        break;
-      }
-      case 24: {
-        $modRevision = reader.clamped();
-        break;
-      }
-      case 32: {
-        $version = reader.clamped();
-        break;
-      }
-      case 42: {
-        $value = reader.bytes();
-        break;
-      }
-      case 48: {
-        $lease = reader.bigint();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { key: $key, createRevision: $createRevision, modRevision: $modRevision, version: $version, value: $value, lease: $lease };
 }
 
 export function writeKeyValue(writer: pb.Writer, message: KeyValue): void {
@@ -4921,34 +3005,6 @@ export interface Event {
   readonly prevKv: KeyValue | null;
 }
 
-export function readEvent(reader: pb.Reader): Event {
-  let $type: Event["type"] = "put";
-  let $kv: Event["kv"] | null = null;
-  let $prevKv: Event["prevKv"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $type = readEventEventType(reader);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $kv = readKeyValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $prevKv = readKeyValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: $type, kv: $kv, prevKv: $prevKv };
-}
-
 export function writeEvent(writer: pb.Writer, message: Event): void {
   if (message.type !== "put") {
     writer.int64(1, numberOfEventEventType(message.type));
@@ -4967,13 +3023,6 @@ export function writeEvent(writer: pb.Writer, message: Event): void {
 
 /** The kind of change. */
 export type EventEventType = "put" | "delete" | number;
-
-export function readEventEventType(reader: pb.Reader): EventEventType {
-  const number = reader.int64();
-  if (number === 0) return "put";
-  if (number === 1) return "delete";
-  return number;
-}
 
 export function numberOfEventEventType(name: EventEventType): number {
   if (name === "put") return 0;
@@ -5001,12 +3050,6 @@ export function readUserAddOptions(reader: pb.Reader): UserAddOptions {
   return { noPassword: $noPassword };
 }
 
-export function writeUserAddOptions(writer: pb.Writer, message: UserAddOptions): void {
-  if (message.noPassword !== false) {
-    writer.boolean(1, message.noPassword);
-  }
-}
-
 /** A user. */
 export interface User {
   /** The name of the user. */
@@ -5017,55 +3060,6 @@ export interface User {
   readonly roles: readonly (string)[];
   /** The options that the user was created with. */
   readonly options: UserAddOptions | null;
-}
-
-export function readUser(reader: pb.Reader): User {
-  let $name: User["name"] = "";
-  let $password: User["password"] = pb.NO_BYTES;
-  const $roles: User["roles"][number][] = [];
-  let $options: User["options"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.latin1();
-        break;
-      }
-      case 18: {
-        $password = reader.bytes();
-        break;
-      }
-      case 26: {
-        reader.countElement($roles);
-        $roles.push(reader.lossyString());
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $options = readUserAddOptions(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { name: $name, password: $password, roles: $roles, options: $options };
-}
-
-export function writeUser(writer: pb.Writer, message: User): void {
-  if (message.name !== "") {
-    writer.latin1(1, message.name);
-  }
-  if (message.password.length !== 0) {
-    writer.bytes(2, message.password);
-  }
-  for (const element of message.roles) {
-    writer.string(3, element);
-  }
-  if (message.options !== null) {
-    const opened = writer.open(4);
-    writeUserAddOptions(writer, message.options);
-    writer.close(opened);
-  }
 }
 
 /** Allows a role to access a range of keys. */
@@ -5140,39 +3134,6 @@ export interface Role {
   readonly keyPermission: readonly (Permission)[];
 }
 
-export function readRole(reader: pb.Reader): Role {
-  let $name: Role["name"] = "";
-  const $keyPermission: Role["keyPermission"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($keyPermission);
-        $keyPermission.push(readPermission(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { name: $name, keyPermission: $keyPermission };
-}
-
-export function writeRole(writer: pb.Writer, message: Role): void {
-  if (message.name !== "") {
-    writer.latin1(1, message.name);
-  }
-  for (const element of message.keyPermission) {
-    const opened = writer.open(2, element.key.length + 2 + element.rangeEnd.length + 2);
-    writePermission(writer, element);
-    writer.close(opened);
-  }
-}
-
 /** Waits until the caller holds the lock. Returns immediately if its lease already holds it. */
 export const LOCK_LOCK: pb.ServerMethod<LockRequest, LockResponse, "unary"> = {
   path: "/v3lockpb.Lock/Lock",
@@ -5227,15 +3188,6 @@ export function readLockRequest(reader: pb.Reader): LockRequest {
   return { name: $name, lease: $lease };
 }
 
-export function writeLockRequest(writer: pb.Writer, message: LockRequest): void {
-  if (message.name !== "") {
-    writer.latin1(1, message.name);
-  }
-  if (message.lease !== 0n) {
-    writer.bigint(2, message.lease);
-  }
-}
-
 export interface LockResponse {
   readonly header?: ResponseHeader | undefined;
   /**
@@ -5243,27 +3195,6 @@ export interface LockResponse {
    * to check that.
    */
   readonly key: string;
-}
-
-export function readLockResponse(reader: pb.Reader): LockResponse {
-  let $header: LockResponse["header"];
-  let $key: LockResponse["key"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $key = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, key: $key };
 }
 
 export function writeLockResponse(writer: pb.Writer, message: LockResponse): void {
@@ -5296,30 +3227,8 @@ export function readUnlockRequest(reader: pb.Reader): UnlockRequest {
   return { key: $key };
 }
 
-export function writeUnlockRequest(writer: pb.Writer, message: UnlockRequest): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-}
-
 export interface UnlockResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readUnlockResponse(reader: pb.Reader): UnlockResponse {
-  let $header: UnlockResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeUnlockResponse(writer: pb.Writer, message: UnlockResponse): void {
@@ -5421,45 +3330,10 @@ export function readCampaignRequest(reader: pb.Reader): CampaignRequest {
   return { name: $name, lease: $lease, value: $value };
 }
 
-export function writeCampaignRequest(writer: pb.Writer, message: CampaignRequest): void {
-  if (message.name !== "") {
-    writer.latin1(1, message.name);
-  }
-  if (message.lease !== 0n) {
-    writer.bigint(2, message.lease);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(3, message.value);
-  }
-}
-
 export interface CampaignResponse {
   readonly header?: ResponseHeader | undefined;
   /** Proves the leadership in Proclaim and Resign. */
   readonly leader: LeaderKey | null;
-}
-
-export function readCampaignResponse(reader: pb.Reader): CampaignResponse {
-  let $header: CampaignResponse["header"];
-  let $leader: CampaignResponse["leader"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $leader = readLeaderKey(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, leader: $leader };
 }
 
 export function writeCampaignResponse(writer: pb.Writer, message: CampaignResponse): void {
@@ -5549,39 +3423,10 @@ export function readLeaderRequest(reader: pb.Reader): LeaderRequest {
   return { name: $name };
 }
 
-export function writeLeaderRequest(writer: pb.Writer, message: LeaderRequest): void {
-  if (message.name !== "") {
-    writer.latin1(1, message.name);
-  }
-}
-
 export interface LeaderResponse {
   readonly header?: ResponseHeader | undefined;
   /** The key of the leader, with its value. */
   readonly kv: KeyValue | null;
-}
-
-export function readLeaderResponse(reader: pb.Reader): LeaderResponse {
-  let $header: LeaderResponse["header"];
-  let $kv: LeaderResponse["kv"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $kv = readKeyValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, kv: $kv };
 }
 
 export function writeLeaderResponse(writer: pb.Writer, message: LeaderResponse): void {
@@ -5618,32 +3463,8 @@ export function readResignRequest(reader: pb.Reader): ResignRequest {
   return { leader: $leader };
 }
 
-export function writeResignRequest(writer: pb.Writer, message: ResignRequest): void {
-  if (message.leader !== null) {
-    const opened = writer.open(1, message.leader.name.length + 2 + message.leader.key.length + 2);
-    writeLeaderKey(writer, message.leader);
-    writer.close(opened);
-  }
-}
-
 export interface ResignResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readResignResponse(reader: pb.Reader): ResignResponse {
-  let $header: ResignResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeResignResponse(writer: pb.Writer, message: ResignResponse): void {
@@ -5682,35 +3503,8 @@ export function readProclaimRequest(reader: pb.Reader): ProclaimRequest {
   return { leader: $leader, value: $value };
 }
 
-export function writeProclaimRequest(writer: pb.Writer, message: ProclaimRequest): void {
-  if (message.leader !== null) {
-    const opened = writer.open(1, message.leader.name.length + 2 + message.leader.key.length + 2);
-    writeLeaderKey(writer, message.leader);
-    writer.close(opened);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(2, message.value);
-  }
-}
-
 export interface ProclaimResponse {
   readonly header?: ResponseHeader | undefined;
-}
-
-export function readProclaimResponse(reader: pb.Reader): ProclaimResponse {
-  let $header: ProclaimResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readResponseHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeProclaimResponse(writer: pb.Writer, message: ProclaimResponse): void {

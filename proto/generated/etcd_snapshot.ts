@@ -61,27 +61,6 @@ export function readKeyValue(reader: pb.Reader): KeyValue {
   return { key: $key, createRevision: $createRevision, modRevision: $modRevision, version: $version, value: $value, lease: $lease };
 }
 
-export function writeKeyValue(writer: pb.Writer, message: KeyValue): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.createRevision !== 0) {
-    writer.int64(2, message.createRevision);
-  }
-  if (message.modRevision !== 0) {
-    writer.int64(3, message.modRevision);
-  }
-  if (message.version !== 0) {
-    writer.int64(4, message.version);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(5, message.value);
-  }
-  if (message.lease !== 0n) {
-    writer.bigint(6, message.lease);
-  }
-}
-
 /** A lease, in the bucket `lease`. */
 export interface Lease {
   /** The id of the lease. */
@@ -117,18 +96,6 @@ export function readLease(reader: pb.Reader): Lease {
     }
   }
   return { lease: $lease, ttlSeconds: $ttlSeconds, remainingSeconds: $remainingSeconds };
-}
-
-export function writeLease(writer: pb.Writer, message: Lease): void {
-  if (message.lease !== 0n) {
-    writer.bigint(1, message.lease);
-  }
-  if (message.ttlSeconds !== 0) {
-    writer.int64(2, message.ttlSeconds);
-  }
-  if (message.remainingSeconds !== 0) {
-    writer.int64(3, message.remainingSeconds);
-  }
 }
 
 /** A user, in the bucket `authUsers`. */
@@ -168,20 +135,6 @@ export function readUser(reader: pb.Reader): User {
   return { password: $password, roles: $roles, options: $options };
 }
 
-export function writeUser(writer: pb.Writer, message: User): void {
-  if (message.password !== "") {
-    writer.latin1(2, message.password);
-  }
-  for (const element of message.roles) {
-    writer.latin1(3, element);
-  }
-  if (message.options !== null) {
-    const opened = writer.open(4);
-    writeUserOptions(writer, message.options);
-    writer.close(opened);
-  }
-}
-
 /** How a user was added. */
 export interface UserOptions {
   /** The user can never get a password. */
@@ -200,12 +153,6 @@ export function readUserOptions(reader: pb.Reader): UserOptions {
     }
   }
   return { noPassword: $noPassword };
-}
-
-export function writeUserOptions(writer: pb.Writer, message: UserOptions): void {
-  if (message.noPassword !== false) {
-    writer.boolean(1, message.noPassword);
-  }
 }
 
 /** A role, in the bucket `authRoles`. */
@@ -229,14 +176,6 @@ export function readRole(reader: pb.Reader): Role {
     }
   }
   return { permissions: $permissions };
-}
-
-export function writeRole(writer: pb.Writer, message: Role): void {
-  for (const element of message.permissions) {
-    const opened = writer.open(2, element.key.length + 2 + element.rangeEnd.length + 2);
-    writePermission(writer, element);
-    writer.close(opened);
-  }
 }
 
 /** Allows a role to access a range of keys. */
@@ -273,18 +212,6 @@ export function readPermission(reader: pb.Reader): Permission {
   return { access: $access, key: $key, rangeEnd: $rangeEnd };
 }
 
-export function writePermission(writer: pb.Writer, message: Permission): void {
-  if (message.access !== "read") {
-    writer.int64(1, numberOfPermissionAccess(message.access));
-  }
-  if (message.key !== "") {
-    writer.latin1(2, message.key);
-  }
-  if (message.rangeEnd !== "") {
-    writer.latin1(3, message.rangeEnd);
-  }
-}
-
 /** What may be done with the keys. */
 export type PermissionAccess = "read" | "write" | "readWrite";
 
@@ -296,9 +223,3 @@ export function readPermissionAccess(reader: pb.Reader): PermissionAccess {
   throw reader.malformed(`unknown access ${number}`);
 }
 
-export function numberOfPermissionAccess(name: PermissionAccess): number {
-  if (name === "read") return 0;
-  if (name === "write") return 1;
-  if (name === "readWrite") return 2;
-  throw new RangeError(`Unknown access: ${name}`);
-}

@@ -52,28 +52,8 @@ export function readHealthCheckRequest(reader: pb.Reader): HealthCheckRequest {
   return { service: $service };
 }
 
-export function writeHealthCheckRequest(writer: pb.Writer, message: HealthCheckRequest): void {
-  if (message.service !== "") {
-    writer.string(1, message.service);
-  }
-}
-
 export interface HealthCheckResponse {
   readonly status: HealthCheckResponseServingStatus;
-}
-
-export function readHealthCheckResponse(reader: pb.Reader): HealthCheckResponse {
-  let $status: HealthCheckResponse["status"] = "unknown";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $status = readHealthCheckResponseServingStatus(reader);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { status: $status };
 }
 
 export function writeHealthCheckResponse(writer: pb.Writer, message: HealthCheckResponse): void {
@@ -83,15 +63,6 @@ export function writeHealthCheckResponse(writer: pb.Writer, message: HealthCheck
 }
 
 export type HealthCheckResponseServingStatus = "unknown" | "serving" | "notServing" | "serviceUnknown";
-
-export function readHealthCheckResponseServingStatus(reader: pb.Reader): HealthCheckResponseServingStatus {
-  const number = reader.int64();
-  if (number === 0) return "unknown";
-  if (number === 1) return "serving";
-  if (number === 2) return "notServing";
-  if (number === 3) return "serviceUnknown";
-  throw reader.malformed(`unknown servingstatus ${number}`);
-}
 
 export function numberOfHealthCheckResponseServingStatus(name: HealthCheckResponseServingStatus): number {
   if (name === "unknown") return 0;

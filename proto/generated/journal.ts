@@ -198,30 +198,6 @@ export interface State {
   readonly commit: number;
 }
 
-export function readState(reader: pb.Reader): State {
-  let $term: State["term"] = 0;
-  let $vote: State["vote"];
-  let $commit: State["commit"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $term = reader.uint64("term");
-        break;
-      }
-      case 18: {
-        $vote = reader.string();
-        break;
-      }
-      case 24: {
-        $commit = reader.uint64("commit");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { term: $term, vote: $vote, commit: $commit };
-}
-
 export function writeState(writer: pb.Writer, message: State): void {
   if (message.term !== 0) {
     writer.uint64(1, message.term);
@@ -240,20 +216,6 @@ export interface Truncate {
   readonly index: number;
 }
 
-export function readTruncate(reader: pb.Reader): Truncate {
-  let $index: Truncate["index"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { index: $index };
-}
-
 export function writeTruncate(writer: pb.Writer, message: Truncate): void {
   if (message.index !== 0) {
     writer.uint64(1, message.index);
@@ -264,23 +226,6 @@ export function writeTruncate(writer: pb.Writer, message: Truncate): void {
 export interface AppendEntry {
   /** The entry. */
   readonly entry: imported.Entry;
-}
-
-export function readAppendEntry(reader: pb.Reader): AppendEntry {
-  let $entry: AppendEntry["entry"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $entry = imported.readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $entry ??= reader.absent(imported.readEntry);
-  return { entry: $entry };
 }
 
 export function writeAppendEntry(writer: pb.Writer, message: AppendEntry): void {
@@ -297,25 +242,6 @@ export interface SegmentUse {
   readonly frame: number;
   /** The highest index of the group's entries; 0 if there is none. */
   readonly index: number;
-}
-
-export function readSegmentUse(reader: pb.Reader): SegmentUse {
-  let $frame: SegmentUse["frame"] = 0;
-  let $index: SegmentUse["index"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $frame = reader.uint64("frame");
-        break;
-      }
-      case 16: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { frame: $frame, index: $index };
 }
 
 export function writeSegmentUse(writer: pb.Writer, message: SegmentUse): void {

@@ -29,14 +29,6 @@ export function numberOfEncoding(name: Encoding): number {
 /** The outcome of a read. */
 export type ReadStatus = "readUnspecified" | "readSuccess" | "readDisabled" | number;
 
-export function readReadStatus(reader: pb.Reader): ReadStatus {
-  const number = reader.int64();
-  if (number === 0) return "readUnspecified";
-  if (number === 1) return "readSuccess";
-  if (number === 2) return "readDisabled";
-  return number;
-}
-
 export function numberOfReadStatus(name: ReadStatus): number {
   if (name === "readUnspecified") return 0;
   if (name === "readSuccess") return 1;
@@ -46,15 +38,6 @@ export function numberOfReadStatus(name: ReadStatus): number {
 
 /** The outcome of an atomic write. */
 export type WriteStatus = "writeUnspecified" | "writeSuccess" | "writeCheckFailed" | "writeDisabled" | number;
-
-export function readWriteStatus(reader: pb.Reader): WriteStatus {
-  const number = reader.int64();
-  if (number === 0) return "writeUnspecified";
-  if (number === 1) return "writeSuccess";
-  if (number === 2) return "writeCheckFailed";
-  if (number === 5) return "writeDisabled";
-  return number;
-}
 
 export function numberOfWriteStatus(name: WriteStatus): number {
   if (name === "writeUnspecified") return 0;
@@ -163,38 +146,6 @@ export interface SnapshotReadOutput {
   readonly status: ReadStatus;
 }
 
-export function readSnapshotReadOutput(reader: pb.Reader): SnapshotReadOutput {
-  const $ranges: SnapshotReadOutput["ranges"][number][] = [];
-  let $readDisabled: SnapshotReadOutput["readDisabled"] = false;
-  let $readIsStronglyConsistent: SnapshotReadOutput["readIsStronglyConsistent"] = false;
-  let $status: SnapshotReadOutput["status"] = "readUnspecified";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($ranges);
-        $ranges.push(readReadRangeOutput(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $readDisabled = reader.bool();
-        break;
-      }
-      case 32: {
-        $readIsStronglyConsistent = reader.bool();
-        break;
-      }
-      case 64: {
-        $status = readReadStatus(reader);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 4, 8]);
-    }
-  }
-  return { ranges: $ranges, readDisabled: $readDisabled, readIsStronglyConsistent: $readIsStronglyConsistent, status: $status };
-}
-
 export function writeSnapshotReadOutput(writer: pb.Writer, message: SnapshotReadOutput): void {
   for (const element of message.ranges) {
     const opened = writer.open(1);
@@ -218,23 +169,6 @@ export interface ReadRangeOutput {
   readonly values: readonly (Entry)[];
 }
 
-export function readReadRangeOutput(reader: pb.Reader): ReadRangeOutput {
-  const $values: ReadRangeOutput["values"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($values);
-        $values.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { values: $values };
-}
-
 export function writeReadRangeOutput(writer: pb.Writer, message: ReadRangeOutput): void {
   for (const element of message.values) {
     const opened = writer.open(1, element.key.length + 2 + element.value.length + 2 + element.versionstamp.length + 2);
@@ -253,35 +187,6 @@ export interface Entry {
   readonly encoding: Encoding;
   /** 10 bytes: the revision of the write as a 64-bit big-endian integer, and two zero bytes. */
   readonly versionstamp: string;
-}
-
-export function readEntry(reader: pb.Reader): Entry {
-  let $key: Entry["key"] = "";
-  let $value: Entry["value"] = pb.NO_BYTES;
-  let $encoding: Entry["encoding"] = "unspecified";
-  let $versionstamp: Entry["versionstamp"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 24: {
-        $encoding = readEncoding(reader);
-        break;
-      }
-      case 34: {
-        $versionstamp = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { key: $key, value: $value, encoding: $encoding, versionstamp: $versionstamp };
 }
 
 export function writeEntry(writer: pb.Writer, message: Entry): void {
@@ -558,40 +463,6 @@ export interface AtomicWriteOutput {
   readonly failedChecks: readonly (number)[];
 }
 
-export function readAtomicWriteOutput(reader: pb.Reader): AtomicWriteOutput {
-  let $status: AtomicWriteOutput["status"] = "writeUnspecified";
-  let $versionstamp: AtomicWriteOutput["versionstamp"] = "";
-  const $failedChecks: AtomicWriteOutput["failedChecks"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $status = readWriteStatus(reader);
-        break;
-      }
-      case 18: {
-        $versionstamp = reader.latin1();
-        break;
-      }
-      case 32: {
-        reader.countElement($failedChecks);
-        $failedChecks.push(reader.uint64("failedChecks"));
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($failedChecks);
-          $failedChecks.push(reader.uint64("failedChecks"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 4]);
-    }
-  }
-  return { status: $status, versionstamp: $versionstamp, failedChecks: $failedChecks };
-}
-
 export function writeAtomicWriteOutput(writer: pb.Writer, message: AtomicWriteOutput): void {
   if (message.status !== "writeUnspecified") {
     writer.int64(1, numberOfWriteStatus(message.status));
@@ -702,14 +573,6 @@ export function readWatch(reader: pb.Reader): Watch {
   return { keys: $keys };
 }
 
-export function writeWatch(writer: pb.Writer, message: Watch): void {
-  for (const element of message.keys) {
-    const opened = writer.open(1, element.key.length + 2);
-    writeWatchKey(writer, element);
-    writer.close(opened);
-  }
-}
-
 /** A key to watch. */
 export interface WatchKey {
   /** The key. */
@@ -730,12 +593,6 @@ export function readWatchKey(reader: pb.Reader): WatchKey {
   return { key: $key };
 }
 
-export function writeWatchKey(writer: pb.Writer, message: WatchKey): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-}
-
 /**
  * The entries of the watched keys at one revision. Each message is preceded by its length as a
  * 32-bit little-endian integer. Empty messages keep the connection alive.
@@ -745,28 +602,6 @@ export interface WatchOutput {
   readonly status: ReadStatus;
   /** One for each key, in the order of the request. */
   readonly keys: readonly (WatchKeyOutput)[];
-}
-
-export function readWatchOutput(reader: pb.Reader): WatchOutput {
-  let $status: WatchOutput["status"] = "readUnspecified";
-  const $keys: WatchOutput["keys"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $status = readReadStatus(reader);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($keys);
-        $keys.push(readWatchKeyOutput(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { status: $status, keys: $keys };
 }
 
 export function writeWatchOutput(writer: pb.Writer, message: WatchOutput): void {
@@ -789,27 +624,6 @@ export interface WatchKeyOutput {
   readonly changed: boolean;
   /** Absent if the key doesn't exist. */
   readonly entryIfChanged: Entry | null;
-}
-
-export function readWatchKeyOutput(reader: pb.Reader): WatchKeyOutput {
-  let $changed: WatchKeyOutput["changed"] = false;
-  let $entryIfChanged: WatchKeyOutput["entryIfChanged"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $changed = reader.bool();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $entryIfChanged = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { changed: $changed, entryIfChanged: $entryIfChanged };
 }
 
 export function writeWatchKeyOutput(writer: pb.Writer, message: WatchKeyOutput): void {

@@ -1286,44 +1286,6 @@ export interface PutResponse {
   readonly createRevision?: number | undefined;
 }
 
-export function readPutResponse(reader: pb.Reader): PutResponse {
-  let $header: PutResponse["header"];
-  let $revision: PutResponse["revision"] = 0;
-  let $version: PutResponse["version"] = 0;
-  let $previous: PutResponse["previous"] | null = null;
-  let $createRevision: PutResponse["createRevision"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 40: {
-        $createRevision = reader.revision("createRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
-}
-
 export function writePutResponse(writer: pb.Writer, message: PutResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -1394,29 +1356,6 @@ export interface GetResponse {
   readonly header?: Header | undefined;
   /** Absent if the key doesn't exist. */
   readonly entry: Entry | null;
-}
-
-export function readGetResponse(reader: pb.Reader): GetResponse {
-  let $header: GetResponse["header"];
-  let $entry: GetResponse["entry"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $entry = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, entry: $entry };
 }
 
 export function writeGetResponse(writer: pb.Writer, message: GetResponse): void {
@@ -1503,40 +1442,6 @@ export interface DeleteResponse {
   readonly deleted: number;
   /** The deleted entries, if requested. */
   readonly previous: readonly (Entry)[];
-}
-
-export function readDeleteResponse(reader: pb.Reader): DeleteResponse {
-  let $header: DeleteResponse["header"];
-  let $revision: DeleteResponse["revision"] = 0;
-  let $deleted: DeleteResponse["deleted"] = 0;
-  const $previous: DeleteResponse["previous"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($previous);
-        $previous.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, revision: $revision, deleted: $deleted, previous: $previous };
 }
 
 export function writeDeleteResponse(writer: pb.Writer, message: DeleteResponse): void {
@@ -1664,45 +1569,6 @@ export interface ListResponse {
   readonly hiddenUntilMs?: number | undefined;
 }
 
-export function readListResponse(reader: pb.Reader): ListResponse {
-  let $header: ListResponse["header"];
-  let $revision: ListResponse["revision"] = 0;
-  const $entries: ListResponse["entries"][number][] = [];
-  let $more: ListResponse["more"] = false;
-  let $hiddenUntilMs: ListResponse["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $more = reader.bool();
-        break;
-      }
-      case 40: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
-}
-
 export function writeListResponse(writer: pb.Writer, message: ListResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -1760,45 +1626,10 @@ export function readCountRequest(reader: pb.Reader): CountRequest {
   return { range: $range, revision: $revision, allowStale: $allowStale };
 }
 
-export function writeCountRequest(writer: pb.Writer, message: CountRequest): void {
-  if (message.range !== null) {
-    const opened = writer.open(1, message.range.start.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.allowStale !== false) {
-    writer.boolean(3, message.allowStale);
-  }
-}
-
 export interface CountResponse {
   readonly header?: Header | undefined;
   /** The number of keys. */
   readonly count: number;
-}
-
-export function readCountResponse(reader: pb.Reader): CountResponse {
-  let $header: CountResponse["header"];
-  let $count: CountResponse["count"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $count = reader.int64("count");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, count: $count };
 }
 
 export function writeCountResponse(writer: pb.Writer, message: CountResponse): void {
@@ -2052,63 +1883,6 @@ export interface ModifyRequest {
   readonly requiredIndexes?: readonly (Index)[] | undefined;
 }
 
-export function readModifyRequest(reader: pb.Reader): ModifyRequest {
-  let $expiresAtMs: number | undefined;
-  let $key: ModifyRequest["key"] = "";
-  let $function: ModifyRequest["function"] = "add";
-  let $encoding: ModifyRequest["encoding"] = "decimal";
-  let $operand: ModifyRequest["operand"] = pb.NO_BYTES;
-  let $lease: ModifyRequest["lease"];
-  let $returnPrevious: ModifyRequest["returnPrevious"] = false;
-  let $ttlMs: ModifyRequest["ttlMs"];
-  let $requiredIndexes: NonNullable<ModifyRequest["requiredIndexes"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 16: {
-        $function = readModifyRequestFunction(reader);
-        break;
-      }
-      case 24: {
-        $encoding = readModifyRequestEncoding(reader);
-        break;
-      }
-      case 34: {
-        $operand = reader.bytes();
-        break;
-      }
-      case 40: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 48: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 56: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 64: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    }
-  }
-  return { key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs, requiredIndexes: $requiredIndexes };
-}
-
 export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): void {
   if (message.key !== "") {
     writer.latin1(1, message.key);
@@ -2199,44 +1973,6 @@ export interface ModifyResponse {
   readonly previous: Entry | null;
 }
 
-export function readModifyResponse(reader: pb.Reader): ModifyResponse {
-  let $header: ModifyResponse["header"];
-  let $revision: ModifyResponse["revision"] = 0;
-  let $version: ModifyResponse["version"] = 0;
-  let $value: ModifyResponse["value"] = pb.NO_BYTES;
-  let $previous: ModifyResponse["previous"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      case 34: {
-        $value = reader.bytes();
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { header: $header, revision: $revision, version: $version, value: $value, previous: $previous };
-}
-
 export function writeModifyResponse(writer: pb.Writer, message: ModifyResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -2271,25 +2007,6 @@ export interface RenameRequest {
   readonly to: string;
 }
 
-export function readRenameRequest(reader: pb.Reader): RenameRequest {
-  let $from: RenameRequest["from"] = "";
-  let $to: RenameRequest["to"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $from = reader.latin1();
-        break;
-      }
-      case 18: {
-        $to = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { from: $from, to: $to };
-}
-
 export function writeRenameRequest(writer: pb.Writer, message: RenameRequest): void {
   if (message.from !== "") {
     writer.latin1(1, message.from);
@@ -2304,25 +2021,6 @@ export interface RenameResponse {
   readonly revision: number;
   /** The new version of `to`: 1 if it didn't exist. */
   readonly version: number;
-}
-
-export function readRenameResponse(reader: pb.Reader): RenameResponse {
-  let $revision: RenameResponse["revision"] = 0;
-  let $version: RenameResponse["version"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      default: reader.skipUnknown(tag, [2, 3]);
-    }
-  }
-  return { revision: $revision, version: $version };
 }
 
 export function writeRenameResponse(writer: pb.Writer, message: RenameResponse): void {
@@ -2360,73 +2058,6 @@ export interface RangeRequest {
   readonly createRevisionMin: number;
   /** Only return entries created at or before this revision; 0 for no bound. */
   readonly createRevisionMax: number;
-}
-
-export function readRangeRequest(reader: pb.Reader): RangeRequest {
-  let $range: RangeRequest["range"] | null = null;
-  let $revision: RangeRequest["revision"] = 0;
-  let $limit: RangeRequest["limit"] = 0;
-  let $sortOrder: RangeRequest["sortOrder"] = "none";
-  let $sortTarget: RangeRequest["sortTarget"] = "key";
-  let $keysOnly: RangeRequest["keysOnly"] = false;
-  let $countOnly: RangeRequest["countOnly"] = false;
-  let $modRevisionMin: RangeRequest["modRevisionMin"] = 0;
-  let $modRevisionMax: RangeRequest["modRevisionMax"] = 0;
-  let $createRevisionMin: RangeRequest["createRevisionMin"] = 0;
-  let $createRevisionMax: RangeRequest["createRevisionMax"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 32: {
-        $sortOrder = readRangeRequestOrder(reader);
-        break;
-      }
-      case 40: {
-        $sortTarget = readRangeRequestTarget(reader);
-        break;
-      }
-      case 48: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 56: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 64: {
-        $modRevisionMin = reader.revision("modRevisionMin");
-        break;
-      }
-      case 72: {
-        $modRevisionMax = reader.revision("modRevisionMax");
-        break;
-      }
-      case 80: {
-        $createRevisionMin = reader.revision("createRevisionMin");
-        break;
-      }
-      case 88: {
-        $createRevisionMax = reader.revision("createRevisionMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
-    }
-  }
-  $range ??= reader.absent(readRange);
-  return { range: $range, revision: $revision, limit: $limit, sortOrder: $sortOrder, sortTarget: $sortTarget, keysOnly: $keysOnly, countOnly: $countOnly, modRevisionMin: $modRevisionMin, modRevisionMax: $modRevisionMax, createRevisionMin: $createRevisionMin, createRevisionMax: $createRevisionMax };
 }
 
 export function writeRangeRequest(writer: pb.Writer, message: RangeRequest): void {
@@ -2516,38 +2147,6 @@ export interface RangeResponse {
   readonly more: boolean;
   /** The number of keys in the range, before filters and limit. */
   readonly count: number;
-}
-
-export function readRangeResponse(reader: pb.Reader): RangeResponse {
-  let $revision: RangeResponse["revision"] = 0;
-  const $entries: RangeResponse["entries"][number][] = [];
-  let $more: RangeResponse["more"] = false;
-  let $count: RangeResponse["count"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $more = reader.bool();
-        break;
-      }
-      case 40: {
-        $count = reader.int64("count");
-        break;
-      }
-      default: reader.skipUnknown(tag, [2, 3, 4, 5]);
-    }
-  }
-  return { revision: $revision, entries: $entries, more: $more, count: $count };
 }
 
 export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): void {
@@ -4263,40 +3862,6 @@ export interface TransactResponse {
   readonly results: readonly (OperationResult)[];
 }
 
-export function readTransactResponse(reader: pb.Reader): TransactResponse {
-  let $header: TransactResponse["header"];
-  let $revision: TransactResponse["revision"] = 0;
-  let $succeeded: TransactResponse["succeeded"] = false;
-  const $results: TransactResponse["results"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($results);
-        $results.push(readOperationResult(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, revision: $revision, succeeded: $succeeded, results: $results };
-}
-
 export function writeTransactResponse(writer: pb.Writer, message: TransactResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -4345,29 +3910,6 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
   }
   if ($request === null) throw reader.malformed("WatchRequest is empty, or has an unknown request");
   return $request;
-}
-
-export function writeWatchRequest(writer: pb.Writer, message: WatchRequest): void {
-  switch (message?.type) {
-    case "create": {
-      const opened = writer.open(1);
-      writeCreateWatch(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "cancel": {
-      const opened = writer.open(2);
-      writeCancelWatch(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "confirm": {
-      const opened = writer.open(3);
-      writeConfirmWatch(writer, message);
-      writer.close(opened);
-      break;
-    }
-  }
 }
 
 function readWatchRequest_create(reader: pb.Reader) {
@@ -4548,63 +4090,8 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
   return { watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
 }
 
-export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void {
-  if (message.watchId !== 0) {
-    writer.wide(1, message.watchId);
-  }
-  if (message.key !== undefined) {
-    writer.latin1(2, message.key);
-  }
-  if (message.range !== undefined) {
-    const opened = writer.open(3, message.range.start.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.fromRevision !== 0) {
-    writer.wide(4, message.fromRevision);
-  }
-  if (message.withPrevious !== false) {
-    writer.boolean(5, message.withPrevious);
-  }
-  if (message.noPuts !== false) {
-    writer.boolean(6, message.noPuts);
-  }
-  if (message.noDeletes !== false) {
-    writer.boolean(7, message.noDeletes);
-  }
-  if (message.skipEvents !== 0) {
-    writer.int64(8, message.skipEvents);
-  }
-  if (message.andConfirm !== undefined) {
-    writer.boolean(9, message.andConfirm);
-  }
-  if (message.keysOnly !== undefined) {
-    writer.boolean(10, message.keysOnly);
-  }
-}
-
 export interface CancelWatch {
   readonly watchId: number | bigint;
-}
-
-export function readCancelWatch(reader: pb.Reader): CancelWatch {
-  let $watchId: CancelWatch["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.wide();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { watchId: $watchId };
-}
-
-export function writeCancelWatch(writer: pb.Writer, message: CancelWatch): void {
-  if (message.watchId !== 0) {
-    writer.wide(1, message.watchId);
-  }
 }
 
 /**
@@ -4616,26 +4103,6 @@ export interface ConfirmWatch {
   readonly watchId: number | bigint;
 }
 
-export function readConfirmWatch(reader: pb.Reader): ConfirmWatch {
-  let $watchId: ConfirmWatch["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.wide();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { watchId: $watchId };
-}
-
-export function writeConfirmWatch(writer: pb.Writer, message: ConfirmWatch): void {
-  if (message.watchId !== 0) {
-    writer.wide(1, message.watchId);
-  }
-}
-
 /** A change of one key. */
 export interface Event {
   readonly kind: EventKind;
@@ -4645,39 +4112,6 @@ export interface Event {
   readonly previous: Entry | null;
   /** True for a delete because the TTL or the lease of the key ran out. */
   readonly isExpired?: boolean | undefined;
-}
-
-export function readEvent(reader: pb.Reader): Event {
-  let $kind: Event["kind"] = "put";
-  let $entry: Event["entry"] | null = null;
-  let $previous: Event["previous"] | null = null;
-  let $isExpired: Event["isExpired"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $kind = readEventKind(reader);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $entry = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $isExpired = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { kind: $kind, entry: $entry, previous: $previous, isExpired: $isExpired };
 }
 
 export function writeEvent(writer: pb.Writer, message: Event): void {
@@ -4701,13 +4135,6 @@ export function writeEvent(writer: pb.Writer, message: Event): void {
 
 export type EventKind = "put" | "delete";
 
-export function readEventKind(reader: pb.Reader): EventKind {
-  const number = reader.int64();
-  if (number === 0) return "put";
-  if (number === 1) return "delete";
-  throw reader.malformed(`unknown kind ${number}`);
-}
-
 export function numberOfEventKind(name: EventKind): number {
   if (name === "put") return 0;
   if (name === "delete") return 1;
@@ -4718,52 +4145,6 @@ export interface WatchResponse {
   readonly header?: Header | undefined;
   readonly watchId: number | bigint;
   readonly response: { readonly type: "created" } & WatchCreated | { readonly type: "events" } & WatchEvents | { readonly type: "cancelled" } & WatchCancelled | { readonly type: "confirmed" } & WatchConfirmed | null;
-}
-
-export function readWatchResponse(reader: pb.Reader): WatchResponse {
-  let $header: WatchResponse["header"];
-  let $watchId: WatchResponse["watchId"] = 0;
-  let $response: WatchResponse["response"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $watchId = reader.wide();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $response = readWatchResponse_created(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $response = readWatchResponse_events(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $response = readWatchResponse_cancelled(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $response = readWatchResponse_confirmed(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { header: $header, watchId: $watchId, response: $response };
 }
 
 export function writeWatchResponse(writer: pb.Writer, message: WatchResponse): void {
@@ -4803,87 +4184,6 @@ export function writeWatchResponse(writer: pb.Writer, message: WatchResponse): v
   }
 }
 
-function readWatchResponse_created(reader: pb.Reader) {
-  let $fromRevision: WatchCreated["fromRevision"] = 0;
-  let $clusterId: WatchCreated["clusterId"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $fromRevision = reader.revision("fromRevision");
-        break;
-      }
-      case 18: {
-        $clusterId = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "created" as const, fromRevision: $fromRevision, clusterId: $clusterId };
-}
-
-function readWatchResponse_events(reader: pb.Reader) {
-  const $events: WatchEvents["events"][number][] = [];
-  let $throughRevision: WatchEvents["throughRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($events);
-        $events.push(readEvent(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $throughRevision = reader.revision("throughRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "events" as const, events: $events, throughRevision: $throughRevision };
-}
-
-function readWatchResponse_cancelled(reader: pb.Reader) {
-  let $error: WatchCancelled["error"] | null = null;
-  let $compactRevision: WatchCancelled["compactRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $error = readError(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $compactRevision = reader.revision("compactRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "cancelled" as const, error: $error, compactRevision: $compactRevision };
-}
-
-function readWatchResponse_confirmed(reader: pb.Reader) {
-  let $isCurrent: WatchConfirmed["isCurrent"] = false;
-  let $wallMs: WatchConfirmed["wallMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $isCurrent = reader.bool();
-        break;
-      }
-      case 16: {
-        $wallMs = reader.int64("wallMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "confirmed" as const, isCurrent: $isCurrent, wallMs: $wallMs };
-}
-
 /** The first response of every watch that could be created. */
 export interface WatchCreated {
   /** The first revision that will be delivered. */
@@ -4895,25 +4195,6 @@ export interface WatchCreated {
    * shards of a split keep that id.
    */
   readonly clusterId: string;
-}
-
-export function readWatchCreated(reader: pb.Reader): WatchCreated {
-  let $fromRevision: WatchCreated["fromRevision"] = 0;
-  let $clusterId: WatchCreated["clusterId"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $fromRevision = reader.revision("fromRevision");
-        break;
-      }
-      case 18: {
-        $clusterId = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { fromRevision: $fromRevision, clusterId: $clusterId };
 }
 
 export function writeWatchCreated(writer: pb.Writer, message: WatchCreated): void {
@@ -4936,28 +4217,6 @@ export interface WatchEvents {
   readonly throughRevision: number;
 }
 
-export function readWatchEvents(reader: pb.Reader): WatchEvents {
-  const $events: WatchEvents["events"][number][] = [];
-  let $throughRevision: WatchEvents["throughRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($events);
-        $events.push(readEvent(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $throughRevision = reader.revision("throughRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { events: $events, throughRevision: $throughRevision };
-}
-
 export function writeWatchEvents(writer: pb.Writer, message: WatchEvents): void {
   for (const element of message.events) {
     const opened = writer.open(1);
@@ -4977,25 +4236,6 @@ export interface WatchConfirmed {
   readonly wallMs: number;
 }
 
-export function readWatchConfirmed(reader: pb.Reader): WatchConfirmed {
-  let $isCurrent: WatchConfirmed["isCurrent"] = false;
-  let $wallMs: WatchConfirmed["wallMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $isCurrent = reader.bool();
-        break;
-      }
-      case 16: {
-        $wallMs = reader.int64("wallMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { isCurrent: $isCurrent, wallMs: $wallMs };
-}
-
 export function writeWatchConfirmed(writer: pb.Writer, message: WatchConfirmed): void {
   if (message.isCurrent !== false) {
     writer.boolean(1, message.isCurrent);
@@ -5011,27 +4251,6 @@ export interface WatchCancelled {
   readonly error: Error | null;
   /** If the requested history was compacted: the first revision that a new watch can start from. */
   readonly compactRevision: number;
-}
-
-export function readWatchCancelled(reader: pb.Reader): WatchCancelled {
-  let $error: WatchCancelled["error"] | null = null;
-  let $compactRevision: WatchCancelled["compactRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $error = readError(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $compactRevision = reader.revision("compactRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { error: $error, compactRevision: $compactRevision };
 }
 
 export function writeWatchCancelled(writer: pb.Writer, message: WatchCancelled): void {
@@ -5177,32 +4396,6 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
   return { client: $client, doneBelow: $doneBelow, operations: $operations, endsSession: $endsSession, parallelGet: $parallelGet, since: $since, givenUp: $givenUp };
 }
 
-export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest): void {
-  if (message.client !== "") {
-    writer.latin1(1, message.client);
-  }
-  if (message.doneBelow !== 0) {
-    writer.int64(2, message.doneBelow);
-  }
-  for (const element of message.operations) {
-    const opened = writer.open(3);
-    writePipelineOperation(writer, element);
-    writer.close(opened);
-  }
-  if (message.endsSession !== false) {
-    writer.boolean(4, message.endsSession);
-  }
-  if (message.parallelGet !== undefined) {
-    writer.int64(5, message.parallelGet);
-  }
-  if (message.since !== undefined) {
-    writer.int64(6, message.since);
-  }
-  if (message.givenUp !== undefined) {
-    writer.int64(10, message.givenUp);
-  }
-}
-
 export interface PipelineOperation {
   /** Chosen by the client, unique among its operations in flight on this stream. */
   readonly id: number | bigint;
@@ -5299,70 +4492,6 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
     }
   }
   return { id: $id, sequence: $sequence, timeoutMs: $timeoutMs, operation: $operation, after: $after, alsoAfter: $alsoAfter };
-}
-
-export function writePipelineOperation(writer: pb.Writer, message: PipelineOperation): void {
-  if (message.id !== 0) {
-    writer.wide(1, message.id);
-  }
-  if (message.sequence !== 0) {
-    writer.int64(2, message.sequence);
-  }
-  if (message.timeoutMs !== 0) {
-    writer.int64(3, message.timeoutMs);
-  }
-  switch (message.operation?.type) {
-    case "put": {
-      const opened = writer.open(4, message.operation.key.length + 2 + message.operation.value.length + 2);
-      writePutRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "get": {
-      const opened = writer.open(5, message.operation.key.length + 2);
-      writeGetRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "delete": {
-      const opened = writer.open(6);
-      writeDeleteRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "transact": {
-      const opened = writer.open(7);
-      writeTransactRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "atomicWrite": {
-      const opened = writer.open(9);
-      writeAtomicWriteRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "query": {
-      const opened = writer.open(10, message.operation.cursor.length + 2);
-      writeQueryRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "enqueue": {
-      const opened = writer.open(11, message.operation.queue.length + 2 + message.operation.value.length + 2);
-      writeEnqueueRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-  }
-  if (message.after !== 0) {
-    writer.int64(8, message.after);
-  }
-  if (message.alsoAfter !== undefined) {
-    const opened = writer.open(15);
-    writeSequences(writer, message.alsoAfter);
-    writer.close(opened);
-  }
 }
 
 function readPipelineOperation_put(reader: pb.Reader) {
@@ -5702,67 +4831,6 @@ export interface AtomicWriteRequest {
   readonly enqueues?: readonly (EnqueueRequest)[] | undefined;
 }
 
-export function readAtomicWriteRequest(reader: pb.Reader): AtomicWriteRequest {
-  let $database: AtomicWriteRequest["database"] = "";
-  const $checks: AtomicWriteRequest["checks"][number][] = [];
-  const $mutations: AtomicWriteRequest["mutations"][number][] = [];
-  let $enqueues: NonNullable<AtomicWriteRequest["enqueues"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.utf8();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($checks);
-        $checks.push(readAtomicCheck(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($mutations);
-        $mutations.push(readAtomicMutation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($enqueues ??= []);
-        $enqueues.push(readEnqueueRequest(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
-}
-
-export function writeAtomicWriteRequest(writer: pb.Writer, message: AtomicWriteRequest): void {
-  if (message.database !== "") {
-    writer.latin1(1, message.database);
-  }
-  for (const element of message.checks) {
-    const opened = writer.open(2, element.key.length + 2 + element.versionstamp.length + 2);
-    writeAtomicCheck(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.mutations) {
-    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
-    writeAtomicMutation(writer, element);
-    writer.close(opened);
-  }
-  if (message.enqueues !== undefined) {
-    for (const element of message.enqueues) {
-      const opened = writer.open(4, element.queue.length + 2 + element.value.length + 2);
-      writeEnqueueRequest(writer, element);
-      writer.close(opened);
-    }
-  }
-}
-
 /** Requires that an entry of Deno KV is unchanged. */
 export interface AtomicCheck {
   /** As Deno encodes it. */
@@ -5850,24 +4918,6 @@ export function readAtomicMutation(reader: pb.Reader): AtomicMutation {
   return { key: $key, kind: $kind, value: $value, encoding: $encoding, ttlMs: $ttlMs };
 }
 
-export function writeAtomicMutation(writer: pb.Writer, message: AtomicMutation): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.kind !== "") {
-    writer.string(2, message.kind);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(3, message.value);
-  }
-  if (message.encoding !== "") {
-    writer.string(4, message.encoding);
-  }
-  if (message.ttlMs !== undefined) {
-    writer.int64(5, message.ttlMs);
-  }
-}
-
 export interface AtomicWriteResponse {
   /** The revision of the write, which is the first 8 bytes of its versionstamp. */
   readonly revision: number;
@@ -5878,30 +4928,6 @@ export interface AtomicWriteResponse {
    * revision, so this number makes its versionstamp higher than all earlier ones.
    */
   readonly stampCount?: number | undefined;
-}
-
-export function readAtomicWriteResponse(reader: pb.Reader): AtomicWriteResponse {
-  let $revision: AtomicWriteResponse["revision"] = 0;
-  let $succeeded: AtomicWriteResponse["succeeded"] = false;
-  let $stampCount: AtomicWriteResponse["stampCount"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 32: {
-        $stampCount = reader.int64("stampCount");
-        break;
-      }
-      default: reader.skipUnknown(tag, [2, 3, 4]);
-    }
-  }
-  return { revision: $revision, succeeded: $succeeded, stampCount: $stampCount };
 }
 
 export function writeAtomicWriteResponse(writer: pb.Writer, message: AtomicWriteResponse): void {
@@ -5929,40 +4955,6 @@ export interface PipelineResponse {
    * Absent if the client may not use the database.
    */
   readonly appliedIndex?: number | undefined;
-}
-
-export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
-  let $header: PipelineResponse["header"];
-  const $results: PipelineResponse["results"][number][] = [];
-  let $isWitness: PipelineResponse["isWitness"];
-  let $appliedIndex: PipelineResponse["appliedIndex"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($results);
-        $results.push(readPipelineResult(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $isWitness = reader.bool();
-        break;
-      }
-      case 32: {
-        $appliedIndex = reader.int64("appliedIndex");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, results: $results, isWitness: $isWitness, appliedIndex: $appliedIndex };
 }
 
 export function writePipelineResponse(writer: pb.Writer, message: PipelineResponse): void {
@@ -5996,80 +4988,6 @@ export interface PipelineResult {
    * client must repeat the get.
    */
   readonly confirmedBy?: string | undefined;
-}
-
-export function readPipelineResult(reader: pb.Reader): PipelineResult {
-  let $id: PipelineResult["id"] = 0;
-  let $result: PipelineResult["result"] | null = null;
-  let $confirmedBy: PipelineResult["confirmedBy"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $id = reader.wide();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $result = readPipelineResult_error(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $result = readPipelineResult_put(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $result = readPipelineResult_get(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $result = readPipelineResult_delete(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $result = readPipelineResult_transact(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $result = readPipelineResult_atomicWrite(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 66: {
-        const outer = reader.enter();
-        $result = readPipelineResult_query(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        $result = readPipelineResult_enqueue(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 82: {
-        const outer = reader.enter();
-        $result = readPipelineResult_statement(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 90: {
-        $confirmedBy = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
-    }
-  }
-  return { id: $id, result: $result, confirmedBy: $confirmedBy };
 }
 
 export function writePipelineResult(writer: pb.Writer, message: PipelineResult): void {
@@ -6137,291 +5055,10 @@ export function writePipelineResult(writer: pb.Writer, message: PipelineResult):
   }
 }
 
-function readPipelineResult_error(reader: pb.Reader) {
-  let $code: Error["code"] = "";
-  let $message: Error["message"] = "";
-  let $violation: Error["violation"];
-  let $isStored: Error["isStored"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $code = reader.string();
-        break;
-      }
-      case 18: {
-        $message = reader.string();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $violation = readIndexViolation(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $isStored = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "error" as const, code: $code, message: $message, violation: $violation, isStored: $isStored };
-}
-
-function readPipelineResult_put(reader: pb.Reader) {
-  let $header: PutResponse["header"];
-  let $revision: PutResponse["revision"] = 0;
-  let $version: PutResponse["version"] = 0;
-  let $previous: PutResponse["previous"] | null = null;
-  let $createRevision: PutResponse["createRevision"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 40: {
-        $createRevision = reader.revision("createRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
-}
-
-function readPipelineResult_get(reader: pb.Reader) {
-  let $header: GetResponse["header"];
-  let $entry: GetResponse["entry"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $entry = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "get" as const, header: $header, entry: $entry };
-}
-
-function readPipelineResult_delete(reader: pb.Reader) {
-  let $header: DeleteResponse["header"];
-  let $revision: DeleteResponse["revision"] = 0;
-  let $deleted: DeleteResponse["deleted"] = 0;
-  const $previous: DeleteResponse["previous"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($previous);
-        $previous.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "delete" as const, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
-}
-
-function readPipelineResult_transact(reader: pb.Reader) {
-  let $header: TransactResponse["header"];
-  let $revision: TransactResponse["revision"] = 0;
-  let $succeeded: TransactResponse["succeeded"] = false;
-  const $results: TransactResponse["results"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($results);
-        $results.push(readOperationResult(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "transact" as const, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
-}
-
-function readPipelineResult_atomicWrite(reader: pb.Reader) {
-  let $revision: AtomicWriteResponse["revision"] = 0;
-  let $succeeded: AtomicWriteResponse["succeeded"] = false;
-  let $stampCount: AtomicWriteResponse["stampCount"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 32: {
-        $stampCount = reader.int64("stampCount");
-        break;
-      }
-      default: reader.skipUnknown(tag, [2, 3, 4]);
-    }
-  }
-  return { type: "atomicWrite" as const, revision: $revision, succeeded: $succeeded, stampCount: $stampCount };
-}
-
-function readPipelineResult_query(reader: pb.Reader) {
-  let $header: QueryResponse["header"];
-  let $revision: QueryResponse["revision"] = 0;
-  const $entries: QueryResponse["entries"][number][] = [];
-  const $positions: QueryResponse["positions"][number][] = [];
-  let $more: QueryResponse["more"] = false;
-  let $count: QueryResponse["count"] = 0;
-  let $hiddenUntilMs: QueryResponse["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        reader.countElement($positions);
-        $positions.push(reader.latin1());
-        break;
-      }
-      case 40: {
-        $more = reader.bool();
-        break;
-      }
-      case 48: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 56: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  return { type: "query" as const, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readPipelineResult_enqueue(reader: pb.Reader) {
-  let $id: EnqueueResponse["id"] = "";
-  let $isNew: EnqueueResponse["isNew"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.utf8();
-        break;
-      }
-      case 16: {
-        $isNew = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "enqueue" as const, id: $id, isNew: $isNew };
-}
-
-function readPipelineResult_statement(reader: pb.Reader) {
-  let $value: Statement["value"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $value = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "statement" as const, value: $value };
-}
-
 /** What a follower says about its term and its leader. */
 export interface Statement {
   /** Opaque text without spaces. */
   readonly value: string;
-}
-
-export function readStatement(reader: pb.Reader): Statement {
-  let $value: Statement["value"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $value = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { value: $value };
 }
 
 export function writeStatement(writer: pb.Writer, message: Statement): void {
@@ -6484,32 +5121,6 @@ export interface GrantResponse {
   readonly ttlMs: number;
 }
 
-export function readGrantResponse(reader: pb.Reader): GrantResponse {
-  let $header: GrantResponse["header"];
-  let $lease: GrantResponse["lease"] = 0n;
-  let $ttlMs: GrantResponse["ttlMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 24: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, lease: $lease, ttlMs: $ttlMs };
-}
-
 export function writeGrantResponse(writer: pb.Writer, message: GrantResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -6542,37 +5153,10 @@ export function readRevokeRequest(reader: pb.Reader): RevokeRequest {
   return { lease: $lease };
 }
 
-export function writeRevokeRequest(writer: pb.Writer, message: RevokeRequest): void {
-  if (message.lease !== 0n) {
-    writer.bigint(1, message.lease);
-  }
-}
-
 export interface RevokeResponse {
   readonly header?: Header | undefined;
   /** The number of keys deleted with the lease. */
   readonly deleted: number;
-}
-
-export function readRevokeResponse(reader: pb.Reader): RevokeResponse {
-  let $header: RevokeResponse["header"];
-  let $deleted: RevokeResponse["deleted"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, deleted: $deleted };
 }
 
 export function writeRevokeResponse(writer: pb.Writer, message: RevokeResponse): void {
@@ -6617,39 +5201,6 @@ export interface KeepAliveResponse {
   readonly ttlMs: number;
   /** LEASE_NOT_FOUND if the lease has ended. The stream stays open. */
   readonly error: Error | null;
-}
-
-export function readKeepAliveResponse(reader: pb.Reader): KeepAliveResponse {
-  let $header: KeepAliveResponse["header"];
-  let $lease: KeepAliveResponse["lease"] = 0n;
-  let $ttlMs: KeepAliveResponse["ttlMs"] = 0;
-  let $error: KeepAliveResponse["error"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 24: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $error = readError(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, lease: $lease, ttlMs: $ttlMs, error: $error };
 }
 
 export function writeKeepAliveResponse(writer: pb.Writer, message: KeepAliveResponse): void {
@@ -6703,18 +5254,6 @@ export function readTimeToLiveRequest(reader: pb.Reader): TimeToLiveRequest {
   return { lease: $lease, withKeys: $withKeys, key: $key };
 }
 
-export function writeTimeToLiveRequest(writer: pb.Writer, message: TimeToLiveRequest): void {
-  if (message.lease !== 0n) {
-    writer.bigint(1, message.lease);
-  }
-  if (message.withKeys !== false) {
-    writer.boolean(2, message.withKeys);
-  }
-  if (message.key !== "") {
-    writer.latin1(3, message.key);
-  }
-}
-
 export interface TimeToLiveResponse {
   readonly header?: Header | undefined;
   /**
@@ -6727,48 +5266,6 @@ export interface TimeToLiveResponse {
   /** The lease expires after this time unless renewed. */
   readonly remainingMs: number;
   readonly keys: readonly (string)[];
-}
-
-export function readTimeToLiveResponse(reader: pb.Reader): TimeToLiveResponse {
-  let $expiresAtMs: number | undefined;
-  let $header: TimeToLiveResponse["header"];
-  let $lease: TimeToLiveResponse["lease"] = 0n;
-  let $grantedTtlMs: TimeToLiveResponse["grantedTtlMs"] = 0;
-  let $remainingMs: TimeToLiveResponse["remainingMs"] = 0;
-  const $keys: TimeToLiveResponse["keys"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 24: {
-        $grantedTtlMs = reader.int64("grantedTtlMs");
-        break;
-      }
-      case 32: {
-        $remainingMs = reader.int64("remainingMs");
-        break;
-      }
-      case 42: {
-        reader.countElement($keys);
-        $keys.push(reader.latin1());
-        break;
-      }
-      case 48: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { header: $header, lease: deadline.joinExpiry($lease, $expiresAtMs), grantedTtlMs: $grantedTtlMs, remainingMs: $remainingMs, keys: $keys };
 }
 
 export function writeTimeToLiveResponse(writer: pb.Writer, message: TimeToLiveResponse): void {
@@ -6807,37 +5304,10 @@ export function readListLeasesRequest(reader: pb.Reader): ListLeasesRequest {
   return {  };
 }
 
-export function writeListLeasesRequest(_writer: pb.Writer, _message: ListLeasesRequest): void {
-}
-
 export interface ListLeasesResponse {
   readonly header?: Header | undefined;
   /** The lease that expires next comes first. */
   readonly leases: readonly (ListedLease)[];
-}
-
-export function readListLeasesResponse(reader: pb.Reader): ListLeasesResponse {
-  let $header: ListLeasesResponse["header"];
-  const $leases: ListLeasesResponse["leases"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($leases);
-        $leases.push(readListedLease(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, leases: $leases };
 }
 
 export function writeListLeasesResponse(writer: pb.Writer, message: ListLeasesResponse): void {
@@ -6857,20 +5327,6 @@ export function writeListLeasesResponse(writer: pb.Writer, message: ListLeasesRe
 export interface ListedLease {
   /** Its id. */
   readonly lease: bigint;
-}
-
-export function readListedLease(reader: pb.Reader): ListedLease {
-  let $lease: ListedLease["lease"] = 0n;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $lease = reader.bigint();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { lease: $lease };
 }
 
 export function writeListedLease(writer: pb.Writer, message: ListedLease): void {
@@ -6944,22 +5400,6 @@ export interface CompactResponse {
   readonly header?: Header | undefined;
 }
 
-export function readCompactResponse(reader: pb.Reader): CompactResponse {
-  let $header: CompactResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
-}
-
 export function writeCompactResponse(writer: pb.Writer, message: CompactResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -6987,30 +5427,8 @@ export function readRestoreRequest(reader: pb.Reader): RestoreRequest {
   return { step: $step };
 }
 
-export function writeRestoreRequest(writer: pb.Writer, message: RestoreRequest): void {
-  if (message.step.length !== 0) {
-    writer.bytes(1, message.step);
-  }
-}
-
 export interface RestoreResponse {
   readonly header?: Header | undefined;
-}
-
-export function readRestoreResponse(reader: pb.Reader): RestoreResponse {
-  let $header: RestoreResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeRestoreResponse(writer: pb.Writer, message: RestoreResponse): void {
@@ -7064,56 +5482,12 @@ export function readBrowseRequest(reader: pb.Reader): BrowseRequest {
   return { prefix: $prefix, start: $start, search: $search, allowStale: $allowStale };
 }
 
-export function writeBrowseRequest(writer: pb.Writer, message: BrowseRequest): void {
-  if (message.prefix !== "") {
-    writer.latin1(1, message.prefix);
-  }
-  if (message.start !== "") {
-    writer.latin1(2, message.start);
-  }
-  if (message.search !== "") {
-    writer.latin1(3, message.search);
-  }
-  if (message.allowStale !== false) {
-    writer.boolean(4, message.allowStale);
-  }
-}
-
 export interface BrowseResponse {
   readonly header?: Header | undefined;
   /** In key order. A page may be empty, although more follow. */
   readonly nodes: readonly (TreeNode)[];
   /** Where the next page starts; empty after the last one. */
   readonly next: string;
-}
-
-export function readBrowseResponse(reader: pb.Reader): BrowseResponse {
-  let $header: BrowseResponse["header"];
-  const $nodes: BrowseResponse["nodes"][number][] = [];
-  let $next: BrowseResponse["next"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($nodes);
-        $nodes.push(readTreeNode(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, nodes: $nodes, next: $next };
 }
 
 export function writeBrowseResponse(writer: pb.Writer, message: BrowseResponse): void {
@@ -7149,50 +5523,6 @@ export interface TreeNode {
    * `proto/formats/deadline.ts`.
    */
   readonly lease: bigint;
-}
-
-export function readTreeNode(reader: pb.Reader): TreeNode {
-  let $expiresAtMs: number | undefined;
-  let $key: TreeNode["key"] = "";
-  let $isFolder: TreeNode["isFolder"] = false;
-  let $keys: TreeNode["keys"] = 0;
-  let $bytes: TreeNode["bytes"] = 0;
-  let $isEstimate: TreeNode["isEstimate"] = false;
-  let $lease: TreeNode["lease"] = 0n;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 16: {
-        $isFolder = reader.bool();
-        break;
-      }
-      case 24: {
-        $keys = reader.int64("keys");
-        break;
-      }
-      case 32: {
-        $bytes = reader.int64("bytes");
-        break;
-      }
-      case 40: {
-        $isEstimate = reader.bool();
-        break;
-      }
-      case 48: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 56: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  return { key: $key, isFolder: $isFolder, keys: $keys, bytes: $bytes, isEstimate: $isEstimate, lease: deadline.joinExpiry($lease, $expiresAtMs) };
 }
 
 export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {
@@ -7278,27 +5608,6 @@ export function readLockRequest(reader: pb.Reader): LockRequest {
   return { name: $name, lease: $lease, holder: $holder, value: $value, ifFree: $ifFree, revision: $revision };
 }
 
-export function writeLockRequest(writer: pb.Writer, message: LockRequest): void {
-  if (message.name !== "") {
-    writer.latin1(1, message.name);
-  }
-  if (message.lease !== 0n) {
-    writer.bigint(2, message.lease);
-  }
-  if (message.holder !== "") {
-    writer.latin1(3, message.holder);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(4, message.value);
-  }
-  if (message.ifFree !== false) {
-    writer.boolean(5, message.ifFree);
-  }
-  if (message.revision !== 0) {
-    writer.int64(6, message.revision);
-  }
-}
-
 export interface LockResponse {
   readonly header?: Header | undefined;
   /** False if the candidate still waits, or hasn't entered the queue because of `if_free`. */
@@ -7313,37 +5622,6 @@ export interface LockResponse {
    * entered.
    */
   readonly revision: number;
-}
-
-export function readLockResponse(reader: pb.Reader): LockResponse {
-  let $header: LockResponse["header"];
-  let $isHeld: LockResponse["isHeld"] = false;
-  let $key: LockResponse["key"] = "";
-  let $revision: LockResponse["revision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $isHeld = reader.bool();
-        break;
-      }
-      case 26: {
-        $key = reader.latin1();
-        break;
-      }
-      case 32: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, isHeld: $isHeld, key: $key, revision: $revision };
 }
 
 export function writeLockResponse(writer: pb.Writer, message: LockResponse): void {
@@ -7410,32 +5688,6 @@ export interface EraseTenantResponse {
   readonly more: boolean;
 }
 
-export function readEraseTenantResponse(reader: pb.Reader): EraseTenantResponse {
-  let $header: EraseTenantResponse["header"];
-  let $deleted: EraseTenantResponse["deleted"] = 0;
-  let $more: EraseTenantResponse["more"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      case 24: {
-        $more = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, deleted: $deleted, more: $more };
-}
-
 export function writeEraseTenantResponse(writer: pb.Writer, message: EraseTenantResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -7469,12 +5721,6 @@ export function readListLocksRequest(reader: pb.Reader): ListLocksRequest {
   return { prefix: $prefix };
 }
 
-export function writeListLocksRequest(writer: pb.Writer, message: ListLocksRequest): void {
-  if (message.prefix !== "") {
-    writer.latin1(1, message.prefix);
-  }
-}
-
 export interface ListLocksResponse {
   readonly header?: Header | undefined;
   /** Sorted by name. */
@@ -7483,35 +5729,6 @@ export interface ListLocksResponse {
    * True if there are too many candidates to return all. Any holder or waiter may then be missing.
    */
   readonly more: boolean;
-}
-
-export function readListLocksResponse(reader: pb.Reader): ListLocksResponse {
-  let $header: ListLocksResponse["header"];
-  const $locks: ListLocksResponse["locks"][number][] = [];
-  let $more: ListLocksResponse["more"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($locks);
-        $locks.push(readLockQueue(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $more = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, locks: $locks, more: $more };
 }
 
 export function writeListLocksResponse(writer: pb.Writer, message: ListLocksResponse): void {
@@ -7538,28 +5755,6 @@ export interface LockQueue {
   readonly candidates: readonly (LockCandidate)[];
 }
 
-export function readLockQueue(reader: pb.Reader): LockQueue {
-  let $name: LockQueue["name"] = "";
-  const $candidates: LockQueue["candidates"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($candidates);
-        $candidates.push(readLockCandidate(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { name: $name, candidates: $candidates };
-}
-
 export function writeLockQueue(writer: pb.Writer, message: LockQueue): void {
   if (message.name !== "") {
     writer.latin1(1, message.name);
@@ -7579,30 +5774,6 @@ export interface LockCandidate {
   readonly revision: number;
   /** Its host and process; empty for a client of etcd's API. */
   readonly holder: string;
-}
-
-export function readLockCandidate(reader: pb.Reader): LockCandidate {
-  let $lease: LockCandidate["lease"] = 0n;
-  let $revision: LockCandidate["revision"] = 0;
-  let $holder: LockCandidate["holder"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 26: {
-        $holder = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { lease: $lease, revision: $revision, holder: $holder };
 }
 
 export function writeLockCandidate(writer: pb.Writer, message: LockCandidate): void {
@@ -8049,30 +6220,6 @@ export interface CreateIndexesResponse {
   readonly indexes: readonly (IndexInfo)[];
 }
 
-export function readCreateIndexesResponse(reader: pb.Reader): CreateIndexesResponse {
-  let $header: CreateIndexesResponse["header"];
-  const $indexes: CreateIndexesResponse["indexes"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($indexes);
-        $indexes.push(readIndexInfo(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, indexes: $indexes };
-}
-
 export function writeCreateIndexesResponse(writer: pb.Writer, message: CreateIndexesResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -8119,22 +6266,6 @@ export function writeDropIndexRequest(writer: pb.Writer, message: DropIndexReque
 export interface DropIndexResponse {
   /** As in all responses. */
   readonly header?: Header | undefined;
-}
-
-export function readDropIndexResponse(reader: pb.Reader): DropIndexResponse {
-  let $header: DropIndexResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeDropIndexResponse(writer: pb.Writer, message: DropIndexResponse): void {
@@ -8211,37 +6342,6 @@ export interface DeleteMatchesResponse {
   readonly deleted: number;
   /** True if records still match at `revision`. */
   readonly more: boolean;
-}
-
-export function readDeleteMatchesResponse(reader: pb.Reader): DeleteMatchesResponse {
-  let $header: DeleteMatchesResponse["header"];
-  let $revision: DeleteMatchesResponse["revision"] = 0;
-  let $deleted: DeleteMatchesResponse["deleted"] = 0;
-  let $more: DeleteMatchesResponse["more"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      case 32: {
-        $more = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, revision: $revision, deleted: $deleted, more: $more };
 }
 
 export function writeDeleteMatchesResponse(writer: pb.Writer, message: DeleteMatchesResponse): void {
@@ -8387,56 +6487,6 @@ export interface QueryResponse {
   readonly count: number;
   /** As in ListResponse. */
   readonly hiddenUntilMs?: number | undefined;
-}
-
-export function readQueryResponse(reader: pb.Reader): QueryResponse {
-  let $header: QueryResponse["header"];
-  let $revision: QueryResponse["revision"] = 0;
-  const $entries: QueryResponse["entries"][number][] = [];
-  const $positions: QueryResponse["positions"][number][] = [];
-  let $more: QueryResponse["more"] = false;
-  let $count: QueryResponse["count"] = 0;
-  let $hiddenUntilMs: QueryResponse["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        reader.countElement($positions);
-        $positions.push(reader.latin1());
-        break;
-      }
-      case 40: {
-        $more = reader.bool();
-        break;
-      }
-      case 48: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 56: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  return { header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export function writeQueryResponse(writer: pb.Writer, message: QueryResponse): void {
@@ -8595,21 +6645,6 @@ export function readListIndexesRequest(reader: pb.Reader): ListIndexesRequest {
   return { prefix: $prefix, name: $name, cursor: $cursor, allowStale: $allowStale };
 }
 
-export function writeListIndexesRequest(writer: pb.Writer, message: ListIndexesRequest): void {
-  if (message.prefix !== "") {
-    writer.latin1(1, message.prefix);
-  }
-  if (message.name !== undefined) {
-    writer.string(2, message.name);
-  }
-  if (message.cursor !== "") {
-    writer.latin1(3, message.cursor);
-  }
-  if (message.allowStale !== false) {
-    writer.boolean(4, message.allowStale);
-  }
-}
-
 export interface ListIndexesResponse {
   /** As in all responses. */
   readonly header?: Header | undefined;
@@ -8620,35 +6655,6 @@ export interface ListIndexesResponse {
   readonly indexes: readonly (IndexInfo)[];
   /** Where the next page begins; empty if this is the last page. */
   readonly cursor: string;
-}
-
-export function readListIndexesResponse(reader: pb.Reader): ListIndexesResponse {
-  let $header: ListIndexesResponse["header"];
-  const $indexes: ListIndexesResponse["indexes"][number][] = [];
-  let $cursor: ListIndexesResponse["cursor"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($indexes);
-        $indexes.push(readIndexInfo(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        $cursor = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, indexes: $indexes, cursor: $cursor };
 }
 
 export function writeListIndexesResponse(writer: pb.Writer, message: ListIndexesResponse): void {
@@ -8985,25 +6991,6 @@ export interface EnqueueResponse {
   readonly isNew: boolean;
 }
 
-export function readEnqueueResponse(reader: pb.Reader): EnqueueResponse {
-  let $id: EnqueueResponse["id"] = "";
-  let $isNew: EnqueueResponse["isNew"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.utf8();
-        break;
-      }
-      case 16: {
-        $isNew = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { id: $id, isNew: $isNew };
-}
-
 export function writeEnqueueResponse(writer: pb.Writer, message: EnqueueResponse): void {
   if (message.id !== "") {
     writer.latin1(1, message.id);
@@ -9062,73 +7049,6 @@ export interface FinishRequest {
   readonly goesOn?: boolean | undefined;
 }
 
-export function readFinishRequest(reader: pb.Reader): FinishRequest {
-  let $queue: FinishRequest["queue"] = "";
-  let $lease: FinishRequest["lease"] = 0n;
-  let $id: FinishRequest["id"] = "";
-  let $delivery: FinishRequest["delivery"] = 0;
-  const $errors: FinishRequest["errors"][number][] = [];
-  let $giveUp: FinishRequest["giveUp"];
-  let $retryAfterMs: FinishRequest["retryAfterMs"];
-  let $result: FinishRequest["result"];
-  let $isUnstarted: FinishRequest["isUnstarted"];
-  let $waitedMs: FinishRequest["waitedMs"];
-  let $goesOn: FinishRequest["goesOn"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        $id = reader.utf8();
-        break;
-      }
-      case 32: {
-        $delivery = reader.int64("delivery");
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        reader.countElement($errors);
-        $errors.push(readFailure(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $giveUp = reader.bool();
-        break;
-      }
-      case 56: {
-        $retryAfterMs = reader.int64("retryAfterMs");
-        break;
-      }
-      case 66: {
-        $result = reader.bytes();
-        break;
-      }
-      case 80: {
-        $waitedMs = reader.int64("waitedMs");
-        break;
-      }
-      case 72: {
-        $isUnstarted = reader.bool();
-        break;
-      }
-      case 88: {
-        $goesOn = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9, 11]);
-    }
-  }
-  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs, goesOn: $goesOn };
-}
-
 export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
   if (message.queue !== "") {
     writer.latin1(1, message.queue);
@@ -9185,40 +7105,6 @@ export interface ReportRequest {
   readonly progress?: Uint8Array | undefined;
 }
 
-export function readReportRequest(reader: pb.Reader): ReportRequest {
-  let $queue: ReportRequest["queue"] = "";
-  let $lease: ReportRequest["lease"] = 0n;
-  let $id: ReportRequest["id"] = "";
-  let $delivery: ReportRequest["delivery"] = 0;
-  let $progress: ReportRequest["progress"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        $id = reader.utf8();
-        break;
-      }
-      case 32: {
-        $delivery = reader.int64("delivery");
-        break;
-      }
-      case 42: {
-        $progress = reader.bytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, progress: $progress };
-}
-
 export function writeReportRequest(writer: pb.Writer, message: ReportRequest): void {
   if (message.queue !== "") {
     writer.latin1(1, message.queue);
@@ -9258,51 +7144,6 @@ export interface ConfigureQueueRequest {
    * last listener. Any other ConfigureQueueRequest, and Listen, make a declaration last.
    */
   readonly undeclare?: boolean | undefined;
-}
-
-export function readConfigureQueueRequest(reader: pb.Reader): ConfigureQueueRequest {
-  let $queue: ConfigureQueueRequest["queue"] = "";
-  let $isPaused: ConfigureQueueRequest["isPaused"];
-  let $rateLimit: ConfigureQueueRequest["rateLimit"] | null = null;
-  let $defaults: ConfigureQueueRequest["defaults"] | null = null;
-  let $keep: ConfigureQueueRequest["keep"] | null = null;
-  let $undeclare: ConfigureQueueRequest["undeclare"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $isPaused = reader.bool();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $rateLimit = readRateLimit(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $defaults = readMessageDefaults(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $keep = readRetention(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $undeclare = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep, undeclare: $undeclare };
 }
 
 export function writeConfigureQueueRequest(writer: pb.Writer, message: ConfigureQueueRequest): void {
@@ -9617,40 +7458,6 @@ export interface ChangeMessagesRequest {
   readonly start?: string | undefined;
 }
 
-export function readChangeMessagesRequest(reader: pb.Reader): ChangeMessagesRequest {
-  let $queue: ChangeMessagesRequest["queue"] = "";
-  let $action: ChangeMessagesRequest["action"] = "cancel";
-  let $id: ChangeMessagesRequest["id"] = "";
-  let $allThrough: ChangeMessagesRequest["allThrough"] = 0;
-  let $start: ChangeMessagesRequest["start"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $action = readChangeMessagesRequestAction(reader);
-        break;
-      }
-      case 26: {
-        $id = reader.utf8();
-        break;
-      }
-      case 32: {
-        $allThrough = reader.int64("allThrough");
-        break;
-      }
-      case 42: {
-        $start = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { queue: $queue, action: $action, id: $id, allThrough: $allThrough, start: $start };
-}
-
 export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMessagesRequest): void {
   if (message.queue !== "") {
     writer.latin1(1, message.queue);
@@ -9708,45 +7515,6 @@ export interface StopListeningRequest {
    * messages, unless it leaves.
    */
   readonly startedDeliveries: readonly (number)[];
-}
-
-export function readStopListeningRequest(reader: pb.Reader): StopListeningRequest {
-  let $queue: StopListeningRequest["queue"] = "";
-  let $lease: StopListeningRequest["lease"] = 0n;
-  let $leave: StopListeningRequest["leave"] = false;
-  const $startedDeliveries: StopListeningRequest["startedDeliveries"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 40: {
-        reader.countElement($startedDeliveries);
-        $startedDeliveries.push(reader.int64("startedDeliveries"));
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($startedDeliveries);
-          $startedDeliveries.push(reader.int64("startedDeliveries"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $leave = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 5, 4]);
-    }
-  }
-  return { queue: $queue, lease: $lease, leave: $leave, startedDeliveries: $startedDeliveries };
 }
 
 export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
@@ -9871,25 +7639,6 @@ export interface QueueChangeResponse {
   readonly next?: string | undefined;
 }
 
-export function readQueueChangeResponse(reader: pb.Reader): QueueChangeResponse {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { count: $count, next: $next };
-}
-
 export function writeQueueChangeResponse(writer: pb.Writer, message: QueueChangeResponse): void {
   if (message.count !== 0) {
     writer.int64(1, message.count);
@@ -10007,50 +7756,6 @@ export interface ListenResponse {
   readonly origins: readonly (MessageOrigin)[];
 }
 
-export function readListenResponse(reader: pb.Reader): ListenResponse {
-  let $header: ListenResponse["header"];
-  const $messages: ListenResponse["messages"][number][] = [];
-  let $nowMs: ListenResponse["nowMs"];
-  let $rateLimit: ListenResponse["rateLimit"] | null = null;
-  const $origins: ListenResponse["origins"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($messages);
-        $messages.push(readQueueMessage(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $nowMs = reader.int64("nowMs");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $rateLimit = readRateLimit(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        reader.countElement($origins);
-        $origins.push(readMessageOrigin(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { header: $header, messages: $messages, nowMs: $nowMs, rateLimit: $rateLimit, origins: $origins };
-}
-
 export function writeListenResponse(writer: pb.Writer, message: ListenResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -10083,27 +7788,6 @@ export interface MessageOrigin {
   readonly prefix: string;
   /** As in ListenResponse, for the messages of this tenant. */
   readonly rateLimit: RateLimit | null;
-}
-
-export function readMessageOrigin(reader: pb.Reader): MessageOrigin {
-  let $prefix: MessageOrigin["prefix"] = "";
-  let $rateLimit: MessageOrigin["rateLimit"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $prefix = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $rateLimit = readRateLimit(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { prefix: $prefix, rateLimit: $rateLimit };
 }
 
 export function writeMessageOrigin(writer: pb.Writer, message: MessageOrigin): void {
@@ -10398,18 +8082,6 @@ export function readListQueuesRequest(reader: pb.Reader): ListQueuesRequest {
   return { prefix: $prefix, start: $start, skipDeclared: $skipDeclared };
 }
 
-export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesRequest): void {
-  if (message.prefix !== "") {
-    writer.latin1(1, message.prefix);
-  }
-  if (message.start !== "") {
-    writer.latin1(2, message.start);
-  }
-  if (message.skipDeclared !== undefined) {
-    writer.boolean(3, message.skipDeclared);
-  }
-}
-
 export interface ListQueuesResponse {
   readonly header?: Header | undefined;
   /**
@@ -10419,35 +8091,6 @@ export interface ListQueuesResponse {
   readonly queues: readonly (QueueStatus)[];
   /** Where the next page starts; empty after the last one. */
   readonly next: string;
-}
-
-export function readListQueuesResponse(reader: pb.Reader): ListQueuesResponse {
-  let $header: ListQueuesResponse["header"];
-  const $queues: ListQueuesResponse["queues"][number][] = [];
-  let $next: ListQueuesResponse["next"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($queues);
-        $queues.push(readQueueStatus(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, queues: $queues, next: $next };
 }
 
 export function writeListQueuesResponse(writer: pb.Writer, message: ListQueuesResponse): void {
@@ -10512,100 +8155,6 @@ export interface QueueStatus {
    * Only in a ListQueuesResponse: true if the queue has a pause or a setting that isn't inherited.
    */
   readonly hasOwnSettings?: boolean | undefined;
-}
-
-export function readQueueStatus(reader: pb.Reader): QueueStatus {
-  let $queue: QueueStatus["queue"] = "";
-  let $ready: QueueStatus["ready"] = 0;
-  let $blocked: QueueStatus["blocked"] = 0;
-  let $delayed: QueueStatus["delayed"] = 0;
-  let $running: QueueStatus["running"] = 0;
-  let $dead: QueueStatus["dead"] = 0;
-  let $ageMs: QueueStatus["ageMs"] = 0;
-  let $completed: QueueStatus["completed"] = 0;
-  let $isPaused: QueueStatus["isPaused"] = false;
-  let $listeners: QueueStatus["listeners"] = 0;
-  let $enqueuedTotal: QueueStatus["enqueuedTotal"] = 0;
-  let $completedTotal: QueueStatus["completedTotal"] = 0;
-  let $failedTotal: QueueStatus["failedTotal"] = 0;
-  let $tenants: QueueStatus["tenants"];
-  let $isDeclared: QueueStatus["isDeclared"];
-  let $schedules: QueueStatus["schedules"];
-  let $hasOwnSettings: QueueStatus["hasOwnSettings"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $ready = reader.int64("ready");
-        break;
-      }
-      case 24: {
-        $blocked = reader.int64("blocked");
-        break;
-      }
-      case 32: {
-        $delayed = reader.int64("delayed");
-        break;
-      }
-      case 40: {
-        $running = reader.int64("running");
-        break;
-      }
-      case 48: {
-        $dead = reader.int64("dead");
-        break;
-      }
-      case 56: {
-        $ageMs = reader.int64("ageMs");
-        break;
-      }
-      case 64: {
-        $completed = reader.int64("completed");
-        break;
-      }
-      case 72: {
-        $isPaused = reader.bool();
-        break;
-      }
-      case 80: {
-        $listeners = reader.int64("listeners");
-        break;
-      }
-      case 88: {
-        $enqueuedTotal = reader.int64("enqueuedTotal");
-        break;
-      }
-      case 96: {
-        $completedTotal = reader.int64("completedTotal");
-        break;
-      }
-      case 104: {
-        $failedTotal = reader.int64("failedTotal");
-        break;
-      }
-      case 112: {
-        $tenants = reader.int64("tenants");
-        break;
-      }
-      case 120: {
-        $isDeclared = reader.bool();
-        break;
-      }
-      case 128: {
-        $schedules = reader.int64("schedules");
-        break;
-      }
-      case 136: {
-        $hasOwnSettings = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17]);
-    }
-  }
-  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs, completed: $completed, isPaused: $isPaused, listeners: $listeners, enqueuedTotal: $enqueuedTotal, completedTotal: $completedTotal, failedTotal: $failedTotal, tenants: $tenants, isDeclared: $isDeclared, schedules: $schedules, hasOwnSettings: $hasOwnSettings };
 }
 
 export function writeQueueStatus(writer: pb.Writer, message: QueueStatus): void {
@@ -10681,12 +8230,6 @@ export function readGetQueueRequest(reader: pb.Reader): GetQueueRequest {
   return { queue: $queue };
 }
 
-export function writeGetQueueRequest(writer: pb.Writer, message: GetQueueRequest): void {
-  if (message.queue !== "") {
-    writer.latin1(1, message.queue);
-  }
-}
-
 export interface GetQueueResponse {
   readonly header?: Header | undefined;
   /** Its counts. */
@@ -10706,72 +8249,6 @@ export interface GetQueueResponse {
   readonly backlogs: readonly (QueueStatus)[];
   /** The defaults of the queue itself. `settings` also has the inherited defaults. */
   readonly ownDefaults?: MessageDefaults | undefined;
-}
-
-export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
-  let $header: GetQueueResponse["header"];
-  let $status: GetQueueResponse["status"] | null = null;
-  const $listeners: GetQueueResponse["listeners"][number][] = [];
-  const $schedules: GetQueueResponse["schedules"][number][] = [];
-  let $settings: GetQueueResponse["settings"] | null = null;
-  let $sequence: GetQueueResponse["sequence"] = 0;
-  const $backlogs: GetQueueResponse["backlogs"][number][] = [];
-  let $ownDefaults: GetQueueResponse["ownDefaults"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $status = readQueueStatus(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($listeners);
-        $listeners.push(readQueueListener(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($schedules);
-        $schedules.push(readQueueSchedule(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $settings = readQueueSettings(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $sequence = reader.int64("sequence");
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        reader.countElement($backlogs);
-        $backlogs.push(readQueueStatus(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 66: {
-        const outer = reader.enter();
-        $ownDefaults = readMessageDefaults(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
-    }
-  }
-  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence, backlogs: $backlogs, ownDefaults: $ownDefaults };
 }
 
 export function writeGetQueueResponse(writer: pb.Writer, message: GetQueueResponse): void {
@@ -10827,35 +8304,6 @@ export interface QueueListener {
   readonly prefetch: number;
 }
 
-export function readQueueListener(reader: pb.Reader): QueueListener {
-  let $holder: QueueListener["holder"] = "";
-  let $concurrency: QueueListener["concurrency"] = 0;
-  let $running: QueueListener["running"] = 0;
-  let $prefetch: QueueListener["prefetch"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $holder = reader.string();
-        break;
-      }
-      case 16: {
-        $concurrency = reader.int64("concurrency");
-        break;
-      }
-      case 24: {
-        $running = reader.int64("running");
-        break;
-      }
-      case 32: {
-        $prefetch = reader.int64("prefetch");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { holder: $holder, concurrency: $concurrency, running: $running, prefetch: $prefetch };
-}
-
 export function writeQueueListener(writer: pb.Writer, message: QueueListener): void {
   if (message.holder !== "") {
     writer.string(1, message.holder);
@@ -10883,40 +8331,6 @@ export interface QueueSchedule {
   readonly timeZone: string;
   /** Its next occurrence; 0 until the leader has computed it, for which it needs the time zone. */
   readonly nextAtMs: number;
-}
-
-export function readQueueSchedule(reader: pb.Reader): QueueSchedule {
-  let $name: QueueSchedule["name"] = "";
-  let $everyMs: QueueSchedule["everyMs"] = 0;
-  let $cron: QueueSchedule["cron"] = "";
-  let $timeZone: QueueSchedule["timeZone"] = "";
-  let $nextAtMs: QueueSchedule["nextAtMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.utf8();
-        break;
-      }
-      case 16: {
-        $everyMs = reader.int64("everyMs");
-        break;
-      }
-      case 26: {
-        $cron = reader.string();
-        break;
-      }
-      case 34: {
-        $timeZone = reader.string();
-        break;
-      }
-      case 40: {
-        $nextAtMs = reader.int64("nextAtMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, nextAtMs: $nextAtMs };
 }
 
 export function writeQueueSchedule(writer: pb.Writer, message: QueueSchedule): void {
@@ -10994,62 +8408,12 @@ export function readListMessagesRequest(reader: pb.Reader): ListMessagesRequest 
   return { queue: $queue, state: $state, start: $start, limit: $limit, valueBytesMax: $valueBytesMax, newestFirst: $newestFirst };
 }
 
-export function writeListMessagesRequest(writer: pb.Writer, message: ListMessagesRequest): void {
-  if (message.queue !== "") {
-    writer.latin1(1, message.queue);
-  }
-  if (message.state !== "ready") {
-    writer.int64(2, numberOfQueueMessageState(message.state));
-  }
-  if (message.start !== "") {
-    writer.latin1(3, message.start);
-  }
-  if (message.limit !== 0) {
-    writer.int64(4, message.limit);
-  }
-  if (message.valueBytesMax !== undefined) {
-    writer.int64(5, message.valueBytesMax);
-  }
-  if (message.newestFirst !== undefined) {
-    writer.boolean(6, message.newestFirst);
-  }
-}
-
 export interface ListMessagesResponse {
   readonly header?: Header | undefined;
   /** In the order that the request describes. */
   readonly messages: readonly (QueueMessage)[];
   /** Where the next page starts; empty after the last one. */
   readonly next: string;
-}
-
-export function readListMessagesResponse(reader: pb.Reader): ListMessagesResponse {
-  let $header: ListMessagesResponse["header"];
-  const $messages: ListMessagesResponse["messages"][number][] = [];
-  let $next: ListMessagesResponse["next"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($messages);
-        $messages.push(readQueueMessage(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, messages: $messages, next: $next };
 }
 
 export function writeListMessagesResponse(writer: pb.Writer, message: ListMessagesResponse): void {
@@ -11094,42 +8458,10 @@ export function readGetMessageRequest(reader: pb.Reader): GetMessageRequest {
   return { queue: $queue, id: $id };
 }
 
-export function writeGetMessageRequest(writer: pb.Writer, message: GetMessageRequest): void {
-  if (message.queue !== "") {
-    writer.latin1(1, message.queue);
-  }
-  if (message.id !== "") {
-    writer.latin1(2, message.id);
-  }
-}
-
 export interface GetMessageResponse {
   readonly header?: Header | undefined;
   /** Absent if the queue has no message with this id. */
   readonly message: QueueMessage | null;
-}
-
-export function readGetMessageResponse(reader: pb.Reader): GetMessageResponse {
-  let $header: GetMessageResponse["header"];
-  let $message: GetMessageResponse["message"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $message = readQueueMessage(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, message: $message };
 }
 
 export function writeGetMessageResponse(writer: pb.Writer, message: GetMessageResponse): void {
@@ -11154,39 +8486,6 @@ export interface WatchMessageResponse {
   readonly hasSameValue: boolean;
   /** The new progress of the previous `message`. */
   readonly progress?: Uint8Array | undefined;
-}
-
-export function readWatchMessageResponse(reader: pb.Reader): WatchMessageResponse {
-  let $header: WatchMessageResponse["header"];
-  let $message: WatchMessageResponse["message"] | null = null;
-  let $hasSameValue: WatchMessageResponse["hasSameValue"] = false;
-  let $progress: WatchMessageResponse["progress"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $message = readQueueMessage(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $hasSameValue = reader.bool();
-        break;
-      }
-      case 34: {
-        $progress = reader.bytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, message: $message, hasSameValue: $hasSameValue, progress: $progress };
 }
 
 export function writeWatchMessageResponse(writer: pb.Writer, message: WatchMessageResponse): void {
@@ -11227,12 +8526,6 @@ export function readLocateRequest(reader: pb.Reader): LocateRequest {
   return { timeMs: $timeMs };
 }
 
-export function writeLocateRequest(writer: pb.Writer, message: LocateRequest): void {
-  if (message.timeMs !== 0) {
-    writer.int64(1, message.timeMs);
-  }
-}
-
 export interface LocateResponse {
   readonly header?: Header | undefined;
   /** The revision that was current at that time. */
@@ -11241,37 +8534,6 @@ export interface LocateResponse {
   readonly oldestMs: number;
   /** The current time. */
   readonly nowMs: number;
-}
-
-export function readLocateResponse(reader: pb.Reader): LocateResponse {
-  let $header: LocateResponse["header"];
-  let $revision: LocateResponse["revision"] = 0;
-  let $oldestMs: LocateResponse["oldestMs"] = 0;
-  let $nowMs: LocateResponse["nowMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $oldestMs = reader.int64("oldestMs");
-        break;
-      }
-      case 32: {
-        $nowMs = reader.int64("nowMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, revision: $revision, oldestMs: $oldestMs, nowMs: $nowMs };
 }
 
 export function writeLocateResponse(writer: pb.Writer, message: LocateResponse): void {
@@ -11320,17 +8582,6 @@ export function readLastChangeRequest(reader: pb.Reader): LastChangeRequest {
   return { range: $range, revision: $revision };
 }
 
-export function writeLastChangeRequest(writer: pb.Writer, message: LastChangeRequest): void {
-  if (message.range !== null) {
-    const opened = writer.open(1, message.range.start.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-}
-
 export interface LastChangeResponse {
   readonly header?: Header | undefined;
   /**
@@ -11340,32 +8591,6 @@ export interface LastChangeResponse {
   readonly revision: number;
   /** Its time; 0 if that is no longer known. */
   readonly timeMs: number;
-}
-
-export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
-  let $header: LastChangeResponse["header"];
-  let $revision: LastChangeResponse["revision"] = 0;
-  let $timeMs: LastChangeResponse["timeMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $timeMs = reader.int64("timeMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, revision: $revision, timeMs: $timeMs };
 }
 
 export function writeLastChangeResponse(writer: pb.Writer, message: LastChangeResponse): void {
@@ -11418,20 +8643,6 @@ export function readDensityRequest(reader: pb.Reader): DensityRequest {
   return { range: $range, fromMs: $fromMs, untilMs: $untilMs };
 }
 
-export function writeDensityRequest(writer: pb.Writer, message: DensityRequest): void {
-  if (message.range !== null) {
-    const opened = writer.open(1, message.range.start.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.fromMs !== 0) {
-    writer.int64(2, message.fromMs);
-  }
-  if (message.untilMs !== 0) {
-    writer.int64(3, message.untilMs);
-  }
-}
-
 export interface DensityResponse {
   readonly header?: Header | undefined;
   /**
@@ -11439,37 +8650,6 @@ export interface DensityResponse {
    * Compacted changes don't count.
    */
   readonly keys: readonly (number)[];
-}
-
-export function readDensityResponse(reader: pb.Reader): DensityResponse {
-  let $header: DensityResponse["header"];
-  const $keys: DensityResponse["keys"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        reader.countElement($keys);
-        $keys.push(reader.int64("keys"));
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($keys);
-          $keys.push(reader.int64("keys"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, keys: $keys };
 }
 
 export function writeDensityResponse(writer: pb.Writer, message: DensityResponse): void {
@@ -11513,50 +8693,12 @@ export function readVersionsRequest(reader: pb.Reader): VersionsRequest {
   return { key: $key, revision: $revision };
 }
 
-export function writeVersionsRequest(writer: pb.Writer, message: VersionsRequest): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-}
-
 export interface VersionsResponse {
   readonly header?: Header | undefined;
   /** The newest first. */
   readonly versions: readonly (KeyVersion)[];
   /** True if there are older ones. */
   readonly more: boolean;
-}
-
-export function readVersionsResponse(reader: pb.Reader): VersionsResponse {
-  let $header: VersionsResponse["header"];
-  const $versions: VersionsResponse["versions"][number][] = [];
-  let $more: VersionsResponse["more"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($versions);
-        $versions.push(readKeyVersion(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $more = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, versions: $versions, more: $more };
 }
 
 export function writeVersionsResponse(writer: pb.Writer, message: VersionsResponse): void {
@@ -11583,32 +8725,6 @@ export interface KeyVersion {
   readonly timeMs: number;
   /** Absent for a delete. */
   readonly entry: Entry | null;
-}
-
-export function readKeyVersion(reader: pb.Reader): KeyVersion {
-  let $revision: KeyVersion["revision"] = 0;
-  let $timeMs: KeyVersion["timeMs"] = 0;
-  let $entry: KeyVersion["entry"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 16: {
-        $timeMs = reader.int64("timeMs");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $entry = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { revision: $revision, timeMs: $timeMs, entry: $entry };
 }
 
 export function writeKeyVersion(writer: pb.Writer, message: KeyVersion): void {
@@ -11670,23 +8786,6 @@ export function readDiffRequest(reader: pb.Reader): DiffRequest {
   return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, countOnly: $countOnly };
 }
 
-export function writeDiffRequest(writer: pb.Writer, message: DiffRequest): void {
-  if (message.range !== null) {
-    const opened = writer.open(1, message.range.start.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.fromRevision !== 0) {
-    writer.int64(2, message.fromRevision);
-  }
-  if (message.toRevision !== 0) {
-    writer.int64(3, message.toRevision);
-  }
-  if (message.countOnly !== false) {
-    writer.boolean(4, message.countOnly);
-  }
-}
-
 export interface DiffResponse {
   readonly header?: Header | undefined;
   /** In key order. A page may be empty, although more follow. */
@@ -11701,55 +8800,6 @@ export interface DiffResponse {
   readonly changed: number;
   /** The number of keys of this page that exist only at `from_revision`. */
   readonly deleted: number;
-}
-
-export function readDiffResponse(reader: pb.Reader): DiffResponse {
-  let $header: DiffResponse["header"];
-  const $differences: DiffResponse["differences"][number][] = [];
-  let $next: DiffResponse["next"] = "";
-  let $toRevision: DiffResponse["toRevision"] = 0;
-  let $created: DiffResponse["created"] = 0;
-  let $changed: DiffResponse["changed"] = 0;
-  let $deleted: DiffResponse["deleted"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($differences);
-        $differences.push(readDifference(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        $next = reader.latin1();
-        break;
-      }
-      case 32: {
-        $toRevision = reader.revision("toRevision");
-        break;
-      }
-      case 40: {
-        $created = reader.int64("created");
-        break;
-      }
-      case 48: {
-        $changed = reader.int64("changed");
-        break;
-      }
-      case 56: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  return { header: $header, differences: $differences, next: $next, toRevision: $toRevision, created: $created, changed: $changed, deleted: $deleted };
 }
 
 export function writeDiffResponse(writer: pb.Writer, message: DiffResponse): void {
@@ -11791,34 +8841,6 @@ export interface Difference {
    * has ended, or the key is too large for a transaction.
    */
   readonly mayRevert: boolean;
-}
-
-export function readDifference(reader: pb.Reader): Difference {
-  let $from: Difference["from"] | null = null;
-  let $to: Difference["to"] | null = null;
-  let $mayRevert: Difference["mayRevert"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $from = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $to = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $mayRevert = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { from: $from, to: $to, mayRevert: $mayRevert };
 }
 
 export function writeDifference(writer: pb.Writer, message: Difference): void {
@@ -11901,26 +8923,6 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
   return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, dryRun: $dryRun, keys: $keys };
 }
 
-export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): void {
-  if (message.range !== null) {
-    const opened = writer.open(1, message.range.start.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.fromRevision !== 0) {
-    writer.int64(2, message.fromRevision);
-  }
-  if (message.toRevision !== 0) {
-    writer.int64(3, message.toRevision);
-  }
-  if (message.dryRun !== undefined) {
-    writer.boolean(4, message.dryRun);
-  }
-  for (const element of message.keys) {
-    writer.latin1(5, element);
-  }
-}
-
 export interface RevertResponse {
   readonly header?: Header | undefined;
   /** The number of keys that were put or deleted. */
@@ -11931,42 +8933,6 @@ export interface RevertResponse {
   readonly skipped: number;
   /** Where the next page starts; empty after the last one. */
   readonly next: string;
-}
-
-export function readRevertResponse(reader: pb.Reader): RevertResponse {
-  let $header: RevertResponse["header"];
-  let $reverted: RevertResponse["reverted"] = 0;
-  let $conflicts: RevertResponse["conflicts"] = 0;
-  let $skipped: RevertResponse["skipped"] = 0;
-  let $next: RevertResponse["next"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $reverted = reader.int64("reverted");
-        break;
-      }
-      case 24: {
-        $conflicts = reader.int64("conflicts");
-        break;
-      }
-      case 32: {
-        $skipped = reader.int64("skipped");
-        break;
-      }
-      case 42: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { header: $header, reverted: $reverted, conflicts: $conflicts, skipped: $skipped, next: $next };
 }
 
 export function writeRevertResponse(writer: pb.Writer, message: RevertResponse): void {
@@ -12239,50 +9205,12 @@ export function readActivityRequest(reader: pb.Reader): ActivityRequest {
   return { sinceMs: $sinceMs };
 }
 
-export function writeActivityRequest(writer: pb.Writer, message: ActivityRequest): void {
-  if (message.sinceMs !== 0) {
-    writer.int64(1, message.sinceMs);
-  }
-}
-
 export interface ActivityResponse {
   readonly header?: Header | undefined;
   /** About one per second, for five minutes, the oldest first. */
   readonly samples: readonly (ActivitySample)[];
   /** The last 200 lines of the node's log, without audit lines, the oldest first. */
   readonly events: readonly (ActivityEvent)[];
-}
-
-export function readActivityResponse(reader: pb.Reader): ActivityResponse {
-  let $header: ActivityResponse["header"];
-  const $samples: ActivityResponse["samples"][number][] = [];
-  const $events: ActivityResponse["events"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($samples);
-        $samples.push(readActivitySample(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($events);
-        $events.push(readActivityEvent(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { header: $header, samples: $samples, events: $events };
 }
 
 export function writeActivityResponse(writer: pb.Writer, message: ActivityResponse): void {
@@ -12315,35 +9243,6 @@ export interface ActivitySample {
   readonly slowUs: number;
 }
 
-export function readActivitySample(reader: pb.Reader): ActivitySample {
-  let $timeMs: ActivitySample["timeMs"] = 0;
-  let $requestsPerSecond: ActivitySample["requestsPerSecond"] = 0;
-  let $medianUs: ActivitySample["medianUs"] = 0;
-  let $slowUs: ActivitySample["slowUs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $timeMs = reader.int64("timeMs");
-        break;
-      }
-      case 16: {
-        $requestsPerSecond = reader.int64("requestsPerSecond");
-        break;
-      }
-      case 24: {
-        $medianUs = reader.int64("medianUs");
-        break;
-      }
-      case 32: {
-        $slowUs = reader.int64("slowUs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { timeMs: $timeMs, requestsPerSecond: $requestsPerSecond, medianUs: $medianUs, slowUs: $slowUs };
-}
-
 export function writeActivitySample(writer: pb.Writer, message: ActivitySample): void {
   if (message.timeMs !== 0) {
     writer.int64(1, message.timeMs);
@@ -12369,30 +9268,6 @@ export interface ActivityEvent {
   readonly text: string;
 }
 
-export function readActivityEvent(reader: pb.Reader): ActivityEvent {
-  let $timeMs: ActivityEvent["timeMs"] = 0;
-  let $level: ActivityEvent["level"] = "";
-  let $text: ActivityEvent["text"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $timeMs = reader.int64("timeMs");
-        break;
-      }
-      case 18: {
-        $level = reader.string();
-        break;
-      }
-      case 26: {
-        $text = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { timeMs: $timeMs, level: $level, text: $text };
-}
-
 export function writeActivityEvent(writer: pb.Writer, message: ActivityEvent): void {
   if (message.timeMs !== 0) {
     writer.int64(1, message.timeMs);
@@ -12415,9 +9290,6 @@ export function readStatusRequest(reader: pb.Reader): StatusRequest {
     }
   }
   return {  };
-}
-
-export function writeStatusRequest(_writer: pb.Writer, _message: StatusRequest): void {
 }
 
 /** The state of the node that responds. */
@@ -13049,21 +9921,6 @@ export function readChangeMembersRequest(reader: pb.Reader): ChangeMembersReques
   return { nodeId: $nodeId, add: $add, move: $move, remove: $remove };
 }
 
-export function writeChangeMembersRequest(writer: pb.Writer, message: ChangeMembersRequest): void {
-  if (message.nodeId !== "") {
-    writer.string(1, message.nodeId);
-  }
-  if (message.add !== undefined) {
-    writer.string(2, message.add);
-  }
-  if (message.move !== undefined) {
-    writer.string(3, message.move);
-  }
-  if (message.remove !== undefined) {
-    writer.boolean(4, message.remove);
-  }
-}
-
 /** How to start the node. After a removal, it has only the header. */
 export interface ChangeMembersResponse {
   /** As in all responses. */
@@ -13074,39 +9931,6 @@ export interface ChangeMembersResponse {
   readonly httpPort: number;
   /** The shared names of the nodes, which a certificate must include. */
   readonly httpHosts: readonly (string)[];
-}
-
-export function readChangeMembersResponse(reader: pb.Reader): ChangeMembersResponse {
-  let $header: ChangeMembersResponse["header"];
-  const $nodeOptions: ChangeMembersResponse["nodeOptions"][number][] = [];
-  let $httpPort: ChangeMembersResponse["httpPort"] = 0;
-  const $httpHosts: ChangeMembersResponse["httpHosts"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        reader.countElement($nodeOptions);
-        $nodeOptions.push(reader.string());
-        break;
-      }
-      case 24: {
-        $httpPort = reader.int64("httpPort");
-        break;
-      }
-      case 34: {
-        reader.countElement($httpHosts);
-        $httpHosts.push(reader.string());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, nodeOptions: $nodeOptions, httpPort: $httpPort, httpHosts: $httpHosts };
 }
 
 export function writeChangeMembersResponse(writer: pb.Writer, message: ChangeMembersResponse): void {
@@ -13241,27 +10065,8 @@ export function readFinalizeUpgradeRequest(reader: pb.Reader): FinalizeUpgradeRe
   return {  };
 }
 
-export function writeFinalizeUpgradeRequest(_writer: pb.Writer, _message: FinalizeUpgradeRequest): void {
-}
-
 export interface FinalizeUpgradeResponse {
   readonly header?: Header | undefined;
-}
-
-export function readFinalizeUpgradeResponse(reader: pb.Reader): FinalizeUpgradeResponse {
-  let $header: FinalizeUpgradeResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
 }
 
 export function writeFinalizeUpgradeResponse(writer: pb.Writer, message: FinalizeUpgradeResponse): void {
@@ -13291,37 +10096,10 @@ export function readTransferLeadershipRequest(reader: pb.Reader): TransferLeader
   return { nodeId: $nodeId };
 }
 
-export function writeTransferLeadershipRequest(writer: pb.Writer, message: TransferLeadershipRequest): void {
-  if (message.nodeId !== "") {
-    writer.string(1, message.nodeId);
-  }
-}
-
 export interface TransferLeadershipResponse {
   readonly header?: Header | undefined;
   /** The new leader. */
   readonly leader: string;
-}
-
-export function readTransferLeadershipResponse(reader: pb.Reader): TransferLeadershipResponse {
-  let $header: TransferLeadershipResponse["header"];
-  let $leader: TransferLeadershipResponse["leader"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $leader = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, leader: $leader };
 }
 
 export function writeTransferLeadershipResponse(writer: pb.Writer, message: TransferLeadershipResponse): void {
@@ -13361,41 +10139,11 @@ export function readLogInRequest(reader: pb.Reader): LogInRequest {
   return { user: $user, password: $password };
 }
 
-export function writeLogInRequest(writer: pb.Writer, message: LogInRequest): void {
-  if (message.user !== "") {
-    writer.latin1(1, message.user);
-  }
-  if (message.password !== "") {
-    writer.string(2, message.password);
-  }
-}
-
 export interface LogInResponse {
   /** Part of every response. */
   readonly header?: Header | undefined;
   /** Valid for an hour, on every node. */
   readonly token: string;
-}
-
-export function readLogInResponse(reader: pb.Reader): LogInResponse {
-  let $header: LogInResponse["header"];
-  let $token: LogInResponse["token"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $token = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, token: $token };
 }
 
 export function writeLogInResponse(writer: pb.Writer, message: LogInResponse): void {
@@ -13482,73 +10230,6 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
   }
   if ($change === null) throw reader.malformed("ChangeUsersRequest is empty, or has an unknown change");
   return $change;
-}
-
-export function writeChangeUsersRequest(writer: pb.Writer, message: ChangeUsersRequest): void {
-  switch (message?.type) {
-    case "addUser": {
-      const opened = writer.open(1);
-      writeChangeUsersRequestAddUser(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "setPassword": {
-      const opened = writer.open(2);
-      writeChangeUsersRequestAddUser(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "deleteUser": {
-      writer.latin1(3, message.value);
-      break;
-    }
-    case "grantRole": {
-      const opened = writer.open(4, message.user.length + 2 + message.role.length + 2);
-      writeChangeUsersRequestMembership(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "revokeRole": {
-      const opened = writer.open(5, message.user.length + 2 + message.role.length + 2);
-      writeChangeUsersRequestMembership(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "addRole": {
-      writer.latin1(6, message.value);
-      break;
-    }
-    case "deleteRole": {
-      writer.latin1(7, message.value);
-      break;
-    }
-    case "grantPermission": {
-      const opened = writer.open(8);
-      writeChangeUsersRequestRolePermission(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "revokePermission": {
-      const opened = writer.open(9);
-      writeChangeUsersRequestRolePermission(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "enableAuth": {
-      writer.boolean(10, message.value);
-      break;
-    }
-    case "disableAuth": {
-      writer.boolean(11, message.value);
-      break;
-    }
-    case "addTokenUser": {
-      const opened = writer.open(12);
-      writeChangeUsersRequestAddTokenUser(writer, message);
-      writer.close(opened);
-      break;
-    }
-  }
 }
 
 function readChangeUsersRequest_addUser(reader: pb.Reader) {
@@ -13718,42 +10399,6 @@ export interface ChangeUsersRequestAddUser {
   readonly database: string;
 }
 
-export function readChangeUsersRequestAddUser(reader: pb.Reader): ChangeUsersRequestAddUser {
-  let $user: ChangeUsersRequestAddUser["user"] = "";
-  let $password: ChangeUsersRequestAddUser["password"];
-  let $database: ChangeUsersRequestAddUser["database"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.utf8();
-        break;
-      }
-      case 18: {
-        $password = reader.string();
-        break;
-      }
-      case 26: {
-        $database = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { user: $user, password: $password, database: $database };
-}
-
-export function writeChangeUsersRequestAddUser(writer: pb.Writer, message: ChangeUsersRequestAddUser): void {
-  if (message.user !== "") {
-    writer.latin1(1, message.user);
-  }
-  if (message.password !== undefined) {
-    writer.string(2, message.password);
-  }
-  if (message.database !== "") {
-    writer.string(3, message.database);
-  }
-}
-
 /** A user with an access token. */
 export interface ChangeUsersRequestAddTokenUser {
   /** The name of the user. */
@@ -13769,75 +10414,12 @@ export interface ChangeUsersRequestAddTokenUser {
   readonly secret?: string | undefined;
 }
 
-export function readChangeUsersRequestAddTokenUser(reader: pb.Reader): ChangeUsersRequestAddTokenUser {
-  let $user: ChangeUsersRequestAddTokenUser["user"] = "";
-  let $database: ChangeUsersRequestAddTokenUser["database"] = "";
-  let $isReadOnly: ChangeUsersRequestAddTokenUser["isReadOnly"] = false;
-  let $secret: ChangeUsersRequestAddTokenUser["secret"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.utf8();
-        break;
-      }
-      case 18: {
-        $database = reader.string();
-        break;
-      }
-      case 24: {
-        $isReadOnly = reader.bool();
-        break;
-      }
-      case 34: {
-        $secret = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { user: $user, database: $database, isReadOnly: $isReadOnly, secret: $secret };
-}
-
-export function writeChangeUsersRequestAddTokenUser(writer: pb.Writer, message: ChangeUsersRequestAddTokenUser): void {
-  if (message.user !== "") {
-    writer.latin1(1, message.user);
-  }
-  if (message.database !== "") {
-    writer.string(2, message.database);
-  }
-  if (message.isReadOnly !== false) {
-    writer.boolean(3, message.isReadOnly);
-  }
-  if (message.secret !== undefined) {
-    writer.latin1(4, message.secret);
-  }
-}
-
 /** A user and one of its roles. */
 export interface ChangeUsersRequestMembership {
   /** The name of the user. */
   readonly user: string;
   /** The name of the role. */
   readonly role: string;
-}
-
-export function readChangeUsersRequestMembership(reader: pb.Reader): ChangeUsersRequestMembership {
-  let $user: ChangeUsersRequestMembership["user"] = "";
-  let $role: ChangeUsersRequestMembership["role"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      case 18: {
-        $role = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { user: $user, role: $role };
 }
 
 export function writeChangeUsersRequestMembership(writer: pb.Writer, message: ChangeUsersRequestMembership): void {
@@ -13857,64 +10439,11 @@ export interface ChangeUsersRequestRolePermission {
   readonly permission: Permission | null;
 }
 
-export function readChangeUsersRequestRolePermission(reader: pb.Reader): ChangeUsersRequestRolePermission {
-  let $role: ChangeUsersRequestRolePermission["role"] = "";
-  let $permission: ChangeUsersRequestRolePermission["permission"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.utf8();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $permission = readPermission(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { role: $role, permission: $permission };
-}
-
-export function writeChangeUsersRequestRolePermission(writer: pb.Writer, message: ChangeUsersRequestRolePermission): void {
-  if (message.role !== "") {
-    writer.latin1(1, message.role);
-  }
-  if (message.permission !== null) {
-    const opened = writer.open(2);
-    writePermission(writer, message.permission);
-    writer.close(opened);
-  }
-}
-
 export interface ChangeUsersResponse {
   /** Part of every response. */
   readonly header?: Header | undefined;
   /** The access token of the new user. It can't be read again later. */
   readonly token: string;
-}
-
-export function readChangeUsersResponse(reader: pb.Reader): ChangeUsersResponse {
-  let $header: ChangeUsersResponse["header"];
-  let $token: ChangeUsersResponse["token"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $token = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { header: $header, token: $token };
 }
 
 export function writeChangeUsersResponse(writer: pb.Writer, message: ChangeUsersResponse): void {
@@ -14016,12 +10545,6 @@ export function readListUsersRequest(reader: pb.Reader): ListUsersRequest {
   return { user: $user };
 }
 
-export function writeListUsersRequest(writer: pb.Writer, message: ListUsersRequest): void {
-  if (message.user !== "") {
-    writer.latin1(1, message.user);
-  }
-}
-
 export interface ListUsersResponse {
   /** Part of every response. */
   readonly header?: Header | undefined;
@@ -14031,43 +10554,6 @@ export interface ListUsersResponse {
   readonly users: readonly (ListUsersResponseUser)[];
   /** Sorted by name. */
   readonly roles: readonly (ListUsersResponseRole)[];
-}
-
-export function readListUsersResponse(reader: pb.Reader): ListUsersResponse {
-  let $header: ListUsersResponse["header"];
-  let $isAuthEnabled: ListUsersResponse["isAuthEnabled"] = false;
-  const $users: ListUsersResponse["users"][number][] = [];
-  const $roles: ListUsersResponse["roles"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $isAuthEnabled = reader.bool();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($users);
-        $users.push(readListUsersResponseUser(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($roles);
-        $roles.push(readListUsersResponseRole(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { header: $header, isAuthEnabled: $isAuthEnabled, users: $users, roles: $roles };
 }
 
 export function writeListUsersResponse(writer: pb.Writer, message: ListUsersResponse): void {
@@ -14109,46 +10595,6 @@ export interface ListUsersResponseUser {
   readonly database: string;
 }
 
-export function readListUsersResponseUser(reader: pb.Reader): ListUsersResponseUser {
-  let $name: ListUsersResponseUser["name"] = "";
-  let $hasPassword: ListUsersResponseUser["hasPassword"] = false;
-  const $roles: ListUsersResponseUser["roles"][number][] = [];
-  let $denoKvDatabase: ListUsersResponseUser["denoKvDatabase"] = "";
-  let $isReadOnly: ListUsersResponseUser["isReadOnly"] = false;
-  let $database: ListUsersResponseUser["database"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $hasPassword = reader.bool();
-        break;
-      }
-      case 26: {
-        reader.countElement($roles);
-        $roles.push(reader.string());
-        break;
-      }
-      case 34: {
-        $denoKvDatabase = reader.string();
-        break;
-      }
-      case 40: {
-        $isReadOnly = reader.bool();
-        break;
-      }
-      case 50: {
-        $database = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { name: $name, hasPassword: $hasPassword, roles: $roles, denoKvDatabase: $denoKvDatabase, isReadOnly: $isReadOnly, database: $database };
-}
-
 export function writeListUsersResponseUser(writer: pb.Writer, message: ListUsersResponseUser): void {
   if (message.name !== "") {
     writer.string(1, message.name);
@@ -14176,28 +10622,6 @@ export interface ListUsersResponseRole {
   readonly name: string;
   /** What it allows. */
   readonly permissions: readonly (Permission)[];
-}
-
-export function readListUsersResponseRole(reader: pb.Reader): ListUsersResponseRole {
-  let $name: ListUsersResponseRole["name"] = "";
-  const $permissions: ListUsersResponseRole["permissions"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($permissions);
-        $permissions.push(readPermission(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { name: $name, permissions: $permissions };
 }
 
 export function writeListUsersResponseRole(writer: pb.Writer, message: ListUsersResponseRole): void {
@@ -14269,9 +10693,6 @@ export function readListDatabasesRequest(reader: pb.Reader): ListDatabasesReques
   return {  };
 }
 
-export function writeListDatabasesRequest(_writer: pb.Writer, _message: ListDatabasesRequest): void {
-}
-
 export interface ListDatabasesResponse {
   /** As in all responses. */
   readonly header?: Header | undefined;
@@ -14281,42 +10702,6 @@ export interface ListDatabasesResponse {
   readonly drainingNodes: readonly (string)[];
   /** The databases of unfinished restores. Except for `default`, they aren't in `databases`. */
   readonly restoring: readonly (string)[];
-}
-
-export function readListDatabasesResponse(reader: pb.Reader): ListDatabasesResponse {
-  let $header: ListDatabasesResponse["header"];
-  const $databases: ListDatabasesResponse["databases"][number][] = [];
-  const $drainingNodes: ListDatabasesResponse["drainingNodes"][number][] = [];
-  const $restoring: ListDatabasesResponse["restoring"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($databases);
-        $databases.push(readDatabase(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        reader.countElement($drainingNodes);
-        $drainingNodes.push(reader.string());
-        break;
-      }
-      case 82: {
-        reader.countElement($restoring);
-        $restoring.push(reader.string());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 10]);
-    }
-  }
-  return { header: $header, databases: $databases, drainingNodes: $drainingNodes, restoring: $restoring };
 }
 
 export function writeListDatabasesResponse(writer: pb.Writer, message: ListDatabasesResponse): void {
@@ -14384,105 +10769,6 @@ export interface Database {
   readonly quotaKeys?: number | undefined;
   /** The same for the quota of bytes. */
   readonly quotaBytes?: number | undefined;
-}
-
-export function readDatabase(reader: pb.Reader): Database {
-  let $name: Database["name"] = "";
-  let $isSharded: Database["isSharded"] = false;
-  let $quota: Database["quota"] | null = null;
-  const $shards: Database["shards"][number][] = [];
-  let $leaderPlace: Database["leaderPlace"];
-  let $keys: Database["keys"] = 0;
-  let $messages: Database["messages"] = 0;
-  let $indexes: Database["indexes"];
-  let $cuts: NonNullable<Database["cuts"]>[number][] | undefined;
-  let $splittingShard: Database["splittingShard"];
-  let $splitError: Database["splitError"];
-  let $shardsMax: Database["shardsMax"];
-  let $quotaKeys: Database["quotaKeys"];
-  let $quotaBytes: Database["quotaBytes"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $isSharded = reader.bool();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($shards);
-        $shards.push(readShard(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        $leaderPlace = reader.string();
-        break;
-      }
-      case 88: {
-        $keys = reader.int64("keys");
-        break;
-      }
-      case 96: {
-        $messages = reader.int64("messages");
-        break;
-      }
-      case 106: {
-        const outer = reader.enter();
-        $indexes = readIndexCounts(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 160: {
-        reader.countElement($cuts ??= []);
-        $cuts.push(reader.int64("cuts"));
-        break;
-      }
-      case 162: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($cuts ??= []);
-          $cuts.push(reader.int64("cuts"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 168: {
-        $splittingShard = reader.int64("splittingShard");
-        break;
-      }
-      case 178: {
-        const outer = reader.enter();
-        $splitError = readError(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 184: {
-        $shardsMax = reader.int64("shardsMax");
-        break;
-      }
-      case 192: {
-        $quotaKeys = reader.int64("quotaKeys");
-        break;
-      }
-      case 200: {
-        $quotaBytes = reader.int64("quotaBytes");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23, 24, 25]);
-    }
-  }
-  $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax, quotaKeys: $quotaKeys, quotaBytes: $quotaBytes };
 }
 
 export function writeDatabase(writer: pb.Writer, message: Database): void {
@@ -14578,78 +10864,6 @@ export interface Shard {
   readonly quotaKeys?: number | undefined;
 }
 
-export function readShard(reader: pb.Reader): Shard {
-  let $group: Shard["group"] = "";
-  const $replicas: Shard["replicas"][number][] = [];
-  let $isMoving: Shard["isMoving"] = false;
-  let $leader: Shard["leader"] = "";
-  let $loadPercent: Shard["loadPercent"] = 0;
-  let $bytes: Shard["bytes"] = 0;
-  const $leaving: Shard["leaving"][number][] = [];
-  const $unavailable: Shard["unavailable"][number][] = [];
-  let $lacksMajority: Shard["lacksMajority"] = false;
-  let $splitAdvice: Shard["splitAdvice"];
-  let $hotShardKey: Shard["hotShardKey"];
-  let $quotaKeys: Shard["quotaKeys"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $group = reader.string();
-        break;
-      }
-      case 18: {
-        reader.countElement($replicas);
-        $replicas.push(reader.string());
-        break;
-      }
-      case 24: {
-        $isMoving = reader.bool();
-        break;
-      }
-      case 34: {
-        $leader = reader.string();
-        break;
-      }
-      case 40: {
-        $loadPercent = reader.int64("loadPercent");
-        break;
-      }
-      case 48: {
-        $bytes = reader.int64("bytes");
-        break;
-      }
-      case 58: {
-        reader.countElement($leaving);
-        $leaving.push(reader.string());
-        break;
-      }
-      case 98: {
-        reader.countElement($unavailable);
-        $unavailable.push(reader.string());
-        break;
-      }
-      case 104: {
-        $lacksMajority = reader.bool();
-        break;
-      }
-      case 162: {
-        $splitAdvice = reader.string();
-        break;
-      }
-      case 170: {
-        $hotShardKey = reader.string();
-        break;
-      }
-      case 176: {
-        $quotaKeys = reader.int64("quotaKeys");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 12, 13, 20, 21, 22]);
-    }
-  }
-  return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, unavailable: $unavailable, lacksMajority: $lacksMajority, splitAdvice: $splitAdvice, hotShardKey: $hotShardKey, quotaKeys: $quotaKeys };
-}
-
 export function writeShard(writer: pb.Writer, message: Shard): void {
   if (message.group !== "") {
     writer.string(1, message.group);
@@ -14741,51 +10955,6 @@ export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRe
   }
   if ($change === null) throw reader.malformed("ChangeDatabasesRequest is empty, or has an unknown change");
   return $change;
-}
-
-export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDatabasesRequest): void {
-  switch (message?.type) {
-    case "create": {
-      const opened = writer.open(1);
-      writeCreateDatabase(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "delete": {
-      writer.string(2, message.value);
-      break;
-    }
-    case "setQuota": {
-      const opened = writer.open(3);
-      writeSetQuota(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "drain": {
-      const opened = writer.open(4);
-      writeDrainNode(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "placeLeaders": {
-      const opened = writer.open(5);
-      writePlaceLeaders(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "split": {
-      const opened = writer.open(6);
-      writeSplitShard(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "setShardsMax": {
-      const opened = writer.open(7);
-      writeSetShardsMax(writer, message);
-      writer.close(opened);
-      break;
-    }
-  }
 }
 
 function readChangeDatabasesRequest_create(reader: pb.Reader) {
@@ -14923,22 +11092,6 @@ export interface ChangeDatabasesResponse {
   readonly header?: Header | undefined;
 }
 
-export function readChangeDatabasesResponse(reader: pb.Reader): ChangeDatabasesResponse {
-  let $header: ChangeDatabasesResponse["header"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { header: $header };
-}
-
 export function writeChangeDatabasesResponse(writer: pb.Writer, message: ChangeDatabasesResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
@@ -14958,55 +11111,6 @@ export interface CreateDatabase {
   readonly quota: Quota;
 }
 
-export function readCreateDatabase(reader: pb.Reader): CreateDatabase {
-  let $name: CreateDatabase["name"] = "";
-  let $shards: CreateDatabase["shards"] = 0;
-  let $replicas: CreateDatabase["replicas"] = 0;
-  let $quota: CreateDatabase["quota"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $shards = reader.int64("shards");
-        break;
-      }
-      case 24: {
-        $replicas = reader.int64("replicas");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  $quota ??= reader.absent(readQuota);
-  return { name: $name, shards: $shards, replicas: $replicas, quota: $quota };
-}
-
-export function writeCreateDatabase(writer: pb.Writer, message: CreateDatabase): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.shards !== 0) {
-    writer.int64(2, message.shards);
-  }
-  if (message.replicas !== 0) {
-    writer.int64(3, message.replicas);
-  }
-  if (message.quota !== null) {
-    const opened = writer.open(4);
-    writeQuota(writer, message.quota);
-    writer.close(opened);
-  }
-}
-
 /**
  * Begins to split a shard; `Database.splitting_shard` tells when the split is over. It has no
  * effect if that cut has been made or is being made.
@@ -15016,25 +11120,6 @@ export interface SplitShard {
   readonly name: string;
   /** The first position of the new shard. The shard whose range contains this position is split. */
   readonly cut: number;
-}
-
-export function readSplitShard(reader: pb.Reader): SplitShard {
-  let $name: SplitShard["name"] = "";
-  let $cut: SplitShard["cut"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $cut = reader.int64("cut");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { name: $name, cut: $cut };
 }
 
 export function writeSplitShard(writer: pb.Writer, message: SplitShard): void {
@@ -15054,25 +11139,6 @@ export interface SetShardsMax {
   readonly shardsMax: number;
 }
 
-export function readSetShardsMax(reader: pb.Reader): SetShardsMax {
-  let $name: SetShardsMax["name"] = "";
-  let $shardsMax: SetShardsMax["shardsMax"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $shardsMax = reader.int64("shardsMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { name: $name, shardsMax: $shardsMax };
-}
-
 export function writeSetShardsMax(writer: pb.Writer, message: SetShardsMax): void {
   if (message.name !== "") {
     writer.string(1, message.name);
@@ -15087,28 +11153,6 @@ export interface SetQuota {
   readonly name: string;
   /** Replaces the old quota. */
   readonly quota: Quota;
-}
-
-export function readSetQuota(reader: pb.Reader): SetQuota {
-  let $name: SetQuota["name"] = "";
-  let $quota: SetQuota["quota"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $quota ??= reader.absent(readQuota);
-  return { name: $name, quota: $quota };
 }
 
 export function writeSetQuota(writer: pb.Writer, message: SetQuota): void {
@@ -15132,25 +11176,6 @@ export interface PlaceLeaders {
   readonly place: string;
 }
 
-export function readPlaceLeaders(reader: pb.Reader): PlaceLeaders {
-  let $name: PlaceLeaders["name"] = "";
-  let $place: PlaceLeaders["place"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        $place = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { name: $name, place: $place };
-}
-
 export function writePlaceLeaders(writer: pb.Writer, message: PlaceLeaders): void {
   if (message.name !== "") {
     writer.string(1, message.name);
@@ -15166,25 +11191,6 @@ export interface DrainNode {
   readonly node: string;
   /** False: the node can get replicas again. */
   readonly isDraining: boolean;
-}
-
-export function readDrainNode(reader: pb.Reader): DrainNode {
-  let $node: DrainNode["node"] = "";
-  let $isDraining: DrainNode["isDraining"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $node = reader.string();
-        break;
-      }
-      case 16: {
-        $isDraining = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { node: $node, isDraining: $isDraining };
 }
 
 export function writeDrainNode(writer: pb.Writer, message: DrainNode): void {

@@ -696,18 +696,6 @@ export function readHeader(reader: pb.Reader): Header {
   return { revision: $revision, nodeId: $nodeId, leader: $leader };
 }
 
-export function writeHeader(writer: pb.Writer, message: Header): void {
-  if (message.revision !== 0) {
-    writer.int64(1, message.revision);
-  }
-  if (message.nodeId !== "") {
-    writer.string(2, message.nodeId);
-  }
-  if (message.leader !== "") {
-    writer.string(3, message.leader);
-  }
-}
-
 /**
  * Identifies a write, so that retrying it is safe: the store applies each sequence number of a
  * client once, and responds to retries with the first result. Every unary call that changes
@@ -759,57 +747,6 @@ export interface WriteId {
   readonly givenUp?: number | undefined;
 }
 
-export function readWriteId(reader: pb.Reader): WriteId {
-  let $client: WriteId["client"] = pb.NO_BYTES;
-  let $sequence: WriteId["sequence"] = 0;
-  let $doneBelow: WriteId["doneBelow"] = 0;
-  let $after: WriteId["after"];
-  let $isStep: WriteId["isStep"];
-  let $alsoAfter: WriteId["alsoAfter"];
-  let $since: WriteId["since"];
-  let $givenUp: WriteId["givenUp"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $client = reader.copy();
-        break;
-      }
-      case 16: {
-        $sequence = reader.int64("sequence");
-        break;
-      }
-      case 24: {
-        $doneBelow = reader.int64("doneBelow");
-        break;
-      }
-      case 32: {
-        $after = reader.int64("after");
-        break;
-      }
-      case 40: {
-        $isStep = reader.bool();
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $alsoAfter = readSequences(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 56: {
-        $since = reader.int64("since");
-        break;
-      }
-      case 80: {
-        $givenUp = reader.int64("givenUp");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 10]);
-    }
-  }
-  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after, isStep: $isStep, alsoAfter: $alsoAfter, since: $since, givenUp: $givenUp };
-}
-
 export function writeWriteId(writer: pb.Writer, message: WriteId): void {
   if (message.client.length !== 0) {
     writer.bytes(1, message.client);
@@ -844,30 +781,6 @@ export interface Sequences {
   readonly all: readonly (number)[];
 }
 
-export function readSequences(reader: pb.Reader): Sequences {
-  const $all: Sequences["all"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        reader.countElement($all);
-        $all.push(reader.int64("all"));
-        break;
-      }
-      case 10: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($all);
-          $all.push(reader.int64("all"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { all: $all };
-}
-
 export function writeSequences(writer: pb.Writer, message: Sequences): void {
   if (message.all.length !== 0) {
     const opened = writer.open(1);
@@ -894,38 +807,6 @@ export interface BackupRequest {
    * response.
    */
   readonly group: string;
-}
-
-export function readBackupRequest(reader: pb.Reader): BackupRequest {
-  const $cursors: BackupRequest["cursors"][number][] = [];
-  let $clusterId: BackupRequest["clusterId"] = "";
-  let $round: BackupRequest["round"] = 0;
-  let $group: BackupRequest["group"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($cursors);
-        $cursors.push(readBackupCursor(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $clusterId = reader.string();
-        break;
-      }
-      case 24: {
-        $round = reader.int64("round");
-        break;
-      }
-      case 34: {
-        $group = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { cursors: $cursors, clusterId: $clusterId, round: $round, group: $group };
 }
 
 export function writeBackupRequest(writer: pb.Writer, message: BackupRequest): void {
@@ -960,35 +841,6 @@ export interface BackupCursor {
   readonly revision: number;
 }
 
-export function readBackupCursor(reader: pb.Reader): BackupCursor {
-  let $group: BackupCursor["group"] = "";
-  let $appliedIndex: BackupCursor["appliedIndex"] = 0;
-  let $position: BackupCursor["position"] = 0;
-  let $revision: BackupCursor["revision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $group = reader.string();
-        break;
-      }
-      case 16: {
-        $appliedIndex = reader.int64("appliedIndex");
-        break;
-      }
-      case 24: {
-        $position = reader.int64("position");
-        break;
-      }
-      case 32: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { group: $group, appliedIndex: $appliedIndex, position: $position, revision: $revision };
-}
-
 export function writeBackupCursor(writer: pb.Writer, message: BackupCursor): void {
   if (message.group !== "") {
     writer.string(1, message.group);
@@ -1021,12 +873,6 @@ export function readBackupResponse(reader: pb.Reader): BackupResponse {
     }
   }
   return { data: $data };
-}
-
-export function writeBackupResponse(writer: pb.Writer, message: BackupResponse): void {
-  if (message.data.length !== 0) {
-    writer.bytes(1, message.data);
-  }
 }
 
 /** A key and its value. */
@@ -1091,31 +937,6 @@ export function readEntry(reader: pb.Reader): Entry {
   return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: deadline.joinExpiry($lease, $expiresAtMs) };
 }
 
-export function writeEntry(writer: pb.Writer, message: Entry): void {
-  if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(2, message.value);
-  }
-  if (message.createRevision !== 0) {
-    writer.int64(3, message.createRevision);
-  }
-  if (message.modRevision !== 0) {
-    writer.int64(4, message.modRevision);
-  }
-  if (message.version !== 0) {
-    writer.int64(5, message.version);
-  }
-  if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease)) {
-      writer.int64(7, deadline.deadlineOf(message.lease));
-    } else {
-      writer.bigint(6, message.lease);
-    }
-  }
-}
-
 /** A range of keys in byte order. */
 export interface Range {
   /** The first key; empty for no lower bound. */
@@ -1176,65 +997,6 @@ export interface PutRequest {
    * is ready. Only a ready unique index refuses every duplicate. Each index must cover the key.
    */
   readonly requiredIndexes?: readonly (Index)[] | undefined;
-}
-
-export function readPutRequest(reader: pb.Reader): PutRequest {
-  let $expiresAtMs: number | undefined;
-  let $key: PutRequest["key"] = pb.NO_BYTES;
-  let $value: PutRequest["value"] = pb.NO_BYTES;
-  let $lease: PutRequest["lease"] = 0n;
-  let $returnPrevious: PutRequest["returnPrevious"] = false;
-  let $writeId: PutRequest["writeId"];
-  let $ttlMs: PutRequest["ttlMs"];
-  let $returnCreateRevision: PutRequest["returnCreateRevision"];
-  let $requiredIndexes: NonNullable<PutRequest["requiredIndexes"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $value = reader.textOrBytes();
-        break;
-      }
-      case 24: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 32: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 56: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      case 64: {
-        $returnCreateRevision = reader.bool();
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    }
-  }
-  return { key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
 }
 
 export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
@@ -1324,58 +1086,12 @@ export function readPutResponse(reader: pb.Reader): PutResponse {
   return { header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
 }
 
-export function writePutResponse(writer: pb.Writer, message: PutResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.version !== 0) {
-    writer.int64(3, message.version);
-  }
-  if (message.previous !== null) {
-    const opened = writer.open(4, message.previous.key.length + 2 + message.previous.value.length + 2);
-    writeEntry(writer, message.previous);
-    writer.close(opened);
-  }
-  if (message.createRevision !== undefined) {
-    writer.int64(5, message.createRevision);
-  }
-}
-
 export interface GetRequest {
   readonly key: string | Uint8Array;
   /** The revision to read; 0 for the current one. */
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly allowStale: boolean;
-}
-
-export function readGetRequest(reader: pb.Reader): GetRequest {
-  let $key: GetRequest["key"] = pb.NO_BYTES;
-  let $revision: GetRequest["revision"] = 0;
-  let $allowStale: GetRequest["allowStale"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $allowStale = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { key: $key, revision: $revision, allowStale: $allowStale };
 }
 
 export function writeGetRequest(writer: pb.Writer, message: GetRequest): void {
@@ -1419,19 +1135,6 @@ export function readGetResponse(reader: pb.Reader): GetResponse {
   return { header: $header, entry: $entry };
 }
 
-export function writeGetResponse(writer: pb.Writer, message: GetResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.entry !== null) {
-    const opened = writer.open(2, message.entry.key.length + 2 + message.entry.value.length + 2);
-    writeEntry(writer, message.entry);
-    writer.close(opened);
-  }
-}
-
 export interface DeleteRequest {
   readonly key?: string | Uint8Array | undefined;
   readonly range?: Range | undefined;
@@ -1439,41 +1142,6 @@ export interface DeleteRequest {
   readonly returnPrevious: boolean;
   /** Makes retries safe. Not allowed in a transaction or a pipeline, which have their own. */
   readonly writeId?: WriteId | undefined;
-}
-
-export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
-  let $key: DeleteRequest["key"];
-  let $range: DeleteRequest["range"];
-  let $returnPrevious: DeleteRequest["returnPrevious"] = false;
-  let $writeId: DeleteRequest["writeId"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        $range = undefined;
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        $key = undefined;
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
 }
 
 export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): void {
@@ -1539,25 +1207,6 @@ export function readDeleteResponse(reader: pb.Reader): DeleteResponse {
   return { header: $header, revision: $revision, deleted: $deleted, previous: $previous };
 }
 
-export function writeDeleteResponse(writer: pb.Writer, message: DeleteResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.deleted !== 0) {
-    writer.int64(3, message.deleted);
-  }
-  for (const element of message.previous) {
-    const opened = writer.open(4, element.key.length + 2 + element.value.length + 2);
-    writeEntry(writer, element);
-    writer.close(opened);
-  }
-}
-
 export interface ListRequest {
   readonly range: Range;
   /** The revision to read; 0 for the current one. */
@@ -1574,53 +1223,6 @@ export interface ListRequest {
    * For a call that continues a list at its `revision`: the `hidden_until_ms` of the list's pages.
    */
   readonly hiddenUntilMs?: number | undefined;
-}
-
-export function readListRequest(reader: pb.Reader): ListRequest {
-  let $range: ListRequest["range"] | null = null;
-  let $revision: ListRequest["revision"] = 0;
-  let $limit: ListRequest["limit"] = 0;
-  let $keysOnly: ListRequest["keysOnly"] = false;
-  let $reverse: ListRequest["reverse"] = false;
-  let $allowStale: ListRequest["allowStale"] = false;
-  let $hiddenUntilMs: ListRequest["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 32: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 40: {
-        $reverse = reader.bool();
-        break;
-      }
-      case 48: {
-        $allowStale = reader.bool();
-        break;
-      }
-      case 56: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  $range ??= reader.absent(readRange);
-  return { range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, allowStale: $allowStale, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export function writeListRequest(writer: pb.Writer, message: ListRequest): void {
@@ -1703,60 +1305,12 @@ export function readListResponse(reader: pb.Reader): ListResponse {
   return { header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
 }
 
-export function writeListResponse(writer: pb.Writer, message: ListResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  for (const element of message.entries) {
-    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
-    writeEntry(writer, element);
-    writer.close(opened);
-  }
-  if (message.more !== false) {
-    writer.boolean(4, message.more);
-  }
-  if (message.hiddenUntilMs !== undefined) {
-    writer.int64(5, message.hiddenUntilMs);
-  }
-}
-
 export interface CountRequest {
   readonly range: Range | null;
   /** The revision to read; 0 for the current one. */
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly allowStale: boolean;
-}
-
-export function readCountRequest(reader: pb.Reader): CountRequest {
-  let $range: CountRequest["range"] | null = null;
-  let $revision: CountRequest["revision"] = 0;
-  let $allowStale: CountRequest["allowStale"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $allowStale = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { range: $range, revision: $revision, allowStale: $allowStale };
 }
 
 export function writeCountRequest(writer: pb.Writer, message: CountRequest): void {
@@ -1800,17 +1354,6 @@ export function readCountResponse(reader: pb.Reader): CountResponse {
   return { header: $header, count: $count };
 }
 
-export function writeCountResponse(writer: pb.Writer, message: CountResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.count !== 0) {
-    writer.int64(2, message.count);
-  }
-}
-
 /**
  * Compares a property of a key. If the key doesn't exist, its version, revisions and lease are 0,
  * and comparisons of its value are false.
@@ -1842,128 +1385,6 @@ export interface Compare {
   readonly queried?: QueriedRange | undefined;
   /** The end of the key's TTL, as in Entry: 0 for a key without a TTL, and for an absent key. */
   readonly expiresAtMs?: number | undefined;
-}
-
-export function readCompare(reader: pb.Reader): Compare {
-  let $key: Compare["key"] = pb.NO_BYTES;
-  let $relation: Compare["relation"] = "equal";
-  let $version: Compare["version"];
-  let $createRevision: Compare["createRevision"];
-  let $modRevision: Compare["modRevision"];
-  let $value: Compare["value"];
-  let $lease: Compare["lease"];
-  let $end: Compare["end"];
-  let $count: Compare["count"];
-  let $queried: Compare["queried"];
-  let $expiresAtMs: Compare["expiresAtMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $relation = readCompareRelation(reader);
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        $createRevision = undefined;
-        $modRevision = undefined;
-        $value = undefined;
-        $lease = undefined;
-        $expiresAtMs = undefined;
-        $count = undefined;
-        $queried = undefined;
-        break;
-      }
-      case 32: {
-        $createRevision = reader.int64("createRevision");
-        $version = undefined;
-        $modRevision = undefined;
-        $value = undefined;
-        $lease = undefined;
-        $expiresAtMs = undefined;
-        $count = undefined;
-        $queried = undefined;
-        break;
-      }
-      case 40: {
-        $modRevision = reader.int64("modRevision");
-        $version = undefined;
-        $createRevision = undefined;
-        $value = undefined;
-        $lease = undefined;
-        $expiresAtMs = undefined;
-        $count = undefined;
-        $queried = undefined;
-        break;
-      }
-      case 50: {
-        $value = reader.textOrBytes();
-        $version = undefined;
-        $createRevision = undefined;
-        $modRevision = undefined;
-        $lease = undefined;
-        $expiresAtMs = undefined;
-        $count = undefined;
-        $queried = undefined;
-        break;
-      }
-      case 56: {
-        $lease = reader.bigint();
-        $version = undefined;
-        $createRevision = undefined;
-        $modRevision = undefined;
-        $value = undefined;
-        $expiresAtMs = undefined;
-        $count = undefined;
-        $queried = undefined;
-        break;
-      }
-      case 88: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        $version = undefined;
-        $createRevision = undefined;
-        $modRevision = undefined;
-        $value = undefined;
-        $lease = undefined;
-        $count = undefined;
-        $queried = undefined;
-        break;
-      }
-      case 72: {
-        $count = reader.int64("count");
-        $version = undefined;
-        $createRevision = undefined;
-        $modRevision = undefined;
-        $value = undefined;
-        $lease = undefined;
-        $expiresAtMs = undefined;
-        $queried = undefined;
-        break;
-      }
-      case 82: {
-        const outer = reader.enter();
-        $queried = readQueriedRange(reader);
-        $version = undefined;
-        $createRevision = undefined;
-        $modRevision = undefined;
-        $value = undefined;
-        $lease = undefined;
-        $expiresAtMs = undefined;
-        $count = undefined;
-        reader.leave(outer);
-        break;
-      }
-      case 66: {
-        $end = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 9, 10, 8]);
-    }
-  }
-  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease, end: $end, count: $count, queried: $queried, expiresAtMs: $expiresAtMs };
 }
 
 export function writeCompare(writer: pb.Writer, message: Compare): void {
@@ -2006,15 +1427,6 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
 
 export type CompareRelation = "equal" | "notEqual" | "less" | "greater";
 
-export function readCompareRelation(reader: pb.Reader): CompareRelation {
-  const number = reader.int64();
-  if (number === 0) return "equal";
-  if (number === 1) return "notEqual";
-  if (number === 2) return "less";
-  if (number === 3) return "greater";
-  throw reader.malformed(`unknown relation ${number}`);
-}
-
 export function numberOfCompareRelation(name: CompareRelation): number {
   if (name === "equal") return 0;
   if (name === "notEqual") return 1;
@@ -2049,63 +1461,6 @@ export interface ModifyRequest {
   readonly ttlMs?: number | undefined;
   /** As in `PutRequest`. */
   readonly requiredIndexes?: readonly (Index)[] | undefined;
-}
-
-export function readModifyRequest(reader: pb.Reader): ModifyRequest {
-  let $expiresAtMs: number | undefined;
-  let $key: ModifyRequest["key"] = pb.NO_BYTES;
-  let $function: ModifyRequest["function"] = "add";
-  let $encoding: ModifyRequest["encoding"] = "decimal";
-  let $operand: ModifyRequest["operand"] = pb.NO_BYTES;
-  let $lease: ModifyRequest["lease"];
-  let $returnPrevious: ModifyRequest["returnPrevious"] = false;
-  let $ttlMs: ModifyRequest["ttlMs"];
-  let $requiredIndexes: NonNullable<ModifyRequest["requiredIndexes"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $function = readModifyRequestFunction(reader);
-        break;
-      }
-      case 24: {
-        $encoding = readModifyRequestEncoding(reader);
-        break;
-      }
-      case 34: {
-        $operand = reader.textOrBytes();
-        break;
-      }
-      case 40: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 48: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 56: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 64: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    }
-  }
-  return { key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs, requiredIndexes: $requiredIndexes };
 }
 
 export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): void {
@@ -2146,18 +1501,6 @@ export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): v
 /** How to compute the new value. A key that doesn't exist gets the operand. */
 export type ModifyRequestFunction = "add" | "min" | "max" | "append" | "keep" | "set" | "touch";
 
-export function readModifyRequestFunction(reader: pb.Reader): ModifyRequestFunction {
-  const number = reader.int64();
-  if (number === 0) return "add";
-  if (number === 1) return "min";
-  if (number === 2) return "max";
-  if (number === 3) return "append";
-  if (number === 4) return "keep";
-  if (number === 5) return "set";
-  if (number === 6) return "touch";
-  throw reader.malformed(`unknown function ${number}`);
-}
-
 export function numberOfModifyRequestFunction(name: ModifyRequestFunction): number {
   if (name === "add") return 0;
   if (name === "min") return 1;
@@ -2171,13 +1514,6 @@ export function numberOfModifyRequestFunction(name: ModifyRequestFunction): numb
 
 /** How the value and the operand encode a number. Other values fail with VALUE_INVALID. */
 export type ModifyRequestEncoding = "decimal" | "uint64le";
-
-export function readModifyRequestEncoding(reader: pb.Reader): ModifyRequestEncoding {
-  const number = reader.int64();
-  if (number === 0) return "decimal";
-  if (number === 1) return "uint64le";
-  throw reader.malformed(`unknown encoding ${number}`);
-}
 
 export function numberOfModifyRequestEncoding(name: ModifyRequestEncoding): number {
   if (name === "decimal") return 0;
@@ -2198,66 +1534,6 @@ export interface ModifyResponse {
   readonly previous: Entry | null;
 }
 
-export function readModifyResponse(reader: pb.Reader): ModifyResponse {
-  let $header: ModifyResponse["header"] | null = null;
-  let $revision: ModifyResponse["revision"] = 0;
-  let $version: ModifyResponse["version"] = 0;
-  let $value: ModifyResponse["value"] = pb.NO_BYTES;
-  let $previous: ModifyResponse["previous"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      case 34: {
-        $value = reader.copy();
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { header: $header, revision: $revision, version: $version, value: $value, previous: $previous };
-}
-
-export function writeModifyResponse(writer: pb.Writer, message: ModifyResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.version !== 0) {
-    writer.int64(3, message.version);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(4, message.value);
-  }
-  if (message.previous !== null) {
-    const opened = writer.open(5, message.previous.key.length + 2 + message.previous.value.length + 2);
-    writeEntry(writer, message.previous);
-    writer.close(opened);
-  }
-}
-
 /**
  * Moves the value of a key to another key, with its lease or TTL. If the key doesn't exist, the
  * whole transaction fails with KEY_NOT_FOUND. The user must be allowed to read `from`, and to write
@@ -2268,25 +1544,6 @@ export interface RenameRequest {
   readonly from: string | Uint8Array;
   /** The key to put. An existing entry is replaced. */
   readonly to: string | Uint8Array;
-}
-
-export function readRenameRequest(reader: pb.Reader): RenameRequest {
-  let $from: RenameRequest["from"] = pb.NO_BYTES;
-  let $to: RenameRequest["to"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $from = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $to = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { from: $from, to: $to };
 }
 
 export function writeRenameRequest(writer: pb.Writer, message: RenameRequest): void {
@@ -2303,34 +1560,6 @@ export interface RenameResponse {
   readonly revision: number;
   /** The new version of `to`: 1 if it didn't exist. */
   readonly version: number;
-}
-
-export function readRenameResponse(reader: pb.Reader): RenameResponse {
-  let $revision: RenameResponse["revision"] = 0;
-  let $version: RenameResponse["version"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      default: reader.skipUnknown(tag, [2, 3]);
-    }
-  }
-  return { revision: $revision, version: $version };
-}
-
-export function writeRenameResponse(writer: pb.Writer, message: RenameResponse): void {
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.version !== 0) {
-    writer.int64(3, message.version);
-  }
 }
 
 /** Reads a range in a transaction, like Range of etcd 3.5. */
@@ -2359,72 +1588,6 @@ export interface RangeRequest {
   readonly createRevisionMin: number;
   /** Only return entries created at or before this revision; 0 for no bound. */
   readonly createRevisionMax: number;
-}
-
-export function readRangeRequest(reader: pb.Reader): RangeRequest {
-  let $range: RangeRequest["range"] | null = null;
-  let $revision: RangeRequest["revision"] = 0;
-  let $limit: RangeRequest["limit"] = 0;
-  let $sortOrder: RangeRequest["sortOrder"] = "none";
-  let $sortTarget: RangeRequest["sortTarget"] = "key";
-  let $keysOnly: RangeRequest["keysOnly"] = false;
-  let $countOnly: RangeRequest["countOnly"] = false;
-  let $modRevisionMin: RangeRequest["modRevisionMin"] = 0;
-  let $modRevisionMax: RangeRequest["modRevisionMax"] = 0;
-  let $createRevisionMin: RangeRequest["createRevisionMin"] = 0;
-  let $createRevisionMax: RangeRequest["createRevisionMax"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 32: {
-        $sortOrder = readRangeRequestOrder(reader);
-        break;
-      }
-      case 40: {
-        $sortTarget = readRangeRequestTarget(reader);
-        break;
-      }
-      case 48: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 56: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 64: {
-        $modRevisionMin = reader.int64("modRevisionMin");
-        break;
-      }
-      case 72: {
-        $modRevisionMax = reader.int64("modRevisionMax");
-        break;
-      }
-      case 80: {
-        $createRevisionMin = reader.int64("createRevisionMin");
-        break;
-      }
-      case 88: {
-        $createRevisionMax = reader.int64("createRevisionMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
-    }
-  }
-  return { range: $range, revision: $revision, limit: $limit, sortOrder: $sortOrder, sortTarget: $sortTarget, keysOnly: $keysOnly, countOnly: $countOnly, modRevisionMin: $modRevisionMin, modRevisionMax: $modRevisionMax, createRevisionMin: $createRevisionMin, createRevisionMax: $createRevisionMax };
 }
 
 export function writeRangeRequest(writer: pb.Writer, message: RangeRequest): void {
@@ -2468,14 +1631,6 @@ export function writeRangeRequest(writer: pb.Writer, message: RangeRequest): voi
 /** The order of the entries. */
 export type RangeRequestOrder = "none" | "ascend" | "descend";
 
-export function readRangeRequestOrder(reader: pb.Reader): RangeRequestOrder {
-  const number = reader.int64();
-  if (number === 0) return "none";
-  if (number === 1) return "ascend";
-  if (number === 2) return "descend";
-  throw reader.malformed(`unknown order ${number}`);
-}
-
 export function numberOfRangeRequestOrder(name: RangeRequestOrder): number {
   if (name === "none") return 0;
   if (name === "ascend") return 1;
@@ -2485,16 +1640,6 @@ export function numberOfRangeRequestOrder(name: RangeRequestOrder): number {
 
 /** What to sort by. */
 export type RangeRequestTarget = "key" | "version" | "createRevision" | "modRevision" | "value";
-
-export function readRangeRequestTarget(reader: pb.Reader): RangeRequestTarget {
-  const number = reader.int64();
-  if (number === 0) return "key";
-  if (number === 1) return "version";
-  if (number === 2) return "createRevision";
-  if (number === 3) return "modRevision";
-  if (number === 4) return "value";
-  throw reader.malformed(`unknown target ${number}`);
-}
 
 export function numberOfRangeRequestTarget(name: RangeRequestTarget): number {
   if (name === "key") return 0;
@@ -2516,164 +1661,8 @@ export interface RangeResponse {
   readonly count: number;
 }
 
-export function readRangeResponse(reader: pb.Reader): RangeResponse {
-  let $revision: RangeResponse["revision"] = 0;
-  const $entries: RangeResponse["entries"][number][] = [];
-  let $more: RangeResponse["more"] = false;
-  let $count: RangeResponse["count"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $more = reader.bool();
-        break;
-      }
-      case 40: {
-        $count = reader.int64("count");
-        break;
-      }
-      default: reader.skipUnknown(tag, [2, 3, 4, 5]);
-    }
-  }
-  return { revision: $revision, entries: $entries, more: $more, count: $count };
-}
-
-export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): void {
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  for (const element of message.entries) {
-    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
-    writeEntry(writer, element);
-    writer.close(opened);
-  }
-  if (message.more !== false) {
-    writer.boolean(4, message.more);
-  }
-  if (message.count !== 0) {
-    writer.int64(5, message.count);
-  }
-}
-
 /** An operation of a transaction. store/operations/ has a module for each. */
 export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest | { readonly type: "report" } & ReportRequest | { readonly type: "configureQueue" } & ConfigureQueueRequest;
-
-export function readOperation(reader: pb.Reader): Operation {
-  let $operation: pb.Mutable<Operation> | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $operation = readOperation_put(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $operation = readOperation_get(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $operation = readOperation_delete(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $operation = readOperation_list(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $operation = readOperation_modify(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $operation = readOperation_range(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $operation = readOperation_transact(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 66: {
-        const outer = reader.enter();
-        $operation = readOperation_rename(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        $operation = readOperation_enqueue(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 82: {
-        const outer = reader.enter();
-        $operation = readOperation_finish(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 90: {
-        const outer = reader.enter();
-        $operation = readOperation_changeMessages(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 98: {
-        const outer = reader.enter();
-        $operation = readOperation_stopListening(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 106: {
-        const outer = reader.enter();
-        $operation = readOperation_schedule(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 114: {
-        const outer = reader.enter();
-        $operation = readOperation_query(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 122: {
-        const outer = reader.enter();
-        $operation = readOperation_report(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 130: {
-        const outer = reader.enter();
-        $operation = readOperation_configureQueue(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
-    }
-  }
-  if ($operation === null) throw reader.malformed("Operation is empty, or has an unknown operation");
-  return $operation;
-}
 
 export function writeOperation(writer: pb.Writer, message: Operation): void {
   switch (message?.type) {
@@ -2774,742 +1763,6 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
       break;
     }
   }
-}
-
-function readOperation_put(reader: pb.Reader) {
-  let $expiresAtMs: number | undefined;
-  let $key: PutRequest["key"] = pb.NO_BYTES;
-  let $value: PutRequest["value"] = pb.NO_BYTES;
-  let $lease: PutRequest["lease"] = 0n;
-  let $returnPrevious: PutRequest["returnPrevious"] = false;
-  let $writeId: PutRequest["writeId"];
-  let $ttlMs: PutRequest["ttlMs"];
-  let $returnCreateRevision: PutRequest["returnCreateRevision"];
-  let $requiredIndexes: NonNullable<PutRequest["requiredIndexes"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $value = reader.textOrBytes();
-        break;
-      }
-      case 24: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 32: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 56: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      case 64: {
-        $returnCreateRevision = reader.bool();
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    }
-  }
-  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
-}
-
-function readOperation_get(reader: pb.Reader) {
-  let $key: GetRequest["key"] = pb.NO_BYTES;
-  let $revision: GetRequest["revision"] = 0;
-  let $allowStale: GetRequest["allowStale"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $allowStale = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "get" as const, key: $key, revision: $revision, allowStale: $allowStale };
-}
-
-function readOperation_delete(reader: pb.Reader) {
-  let $key: DeleteRequest["key"];
-  let $range: DeleteRequest["range"];
-  let $returnPrevious: DeleteRequest["returnPrevious"] = false;
-  let $writeId: DeleteRequest["writeId"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        $range = undefined;
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        $key = undefined;
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "delete" as const, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
-}
-
-function readOperation_list(reader: pb.Reader) {
-  let $range: ListRequest["range"] | null = null;
-  let $revision: ListRequest["revision"] = 0;
-  let $limit: ListRequest["limit"] = 0;
-  let $keysOnly: ListRequest["keysOnly"] = false;
-  let $reverse: ListRequest["reverse"] = false;
-  let $allowStale: ListRequest["allowStale"] = false;
-  let $hiddenUntilMs: ListRequest["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 32: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 40: {
-        $reverse = reader.bool();
-        break;
-      }
-      case 48: {
-        $allowStale = reader.bool();
-        break;
-      }
-      case 56: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  $range ??= reader.absent(readRange);
-  return { type: "list" as const, range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, allowStale: $allowStale, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readOperation_modify(reader: pb.Reader) {
-  let $expiresAtMs: number | undefined;
-  let $key: ModifyRequest["key"] = pb.NO_BYTES;
-  let $function: ModifyRequest["function"] = "add";
-  let $encoding: ModifyRequest["encoding"] = "decimal";
-  let $operand: ModifyRequest["operand"] = pb.NO_BYTES;
-  let $lease: ModifyRequest["lease"];
-  let $returnPrevious: ModifyRequest["returnPrevious"] = false;
-  let $ttlMs: ModifyRequest["ttlMs"];
-  let $requiredIndexes: NonNullable<ModifyRequest["requiredIndexes"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $function = readModifyRequestFunction(reader);
-        break;
-      }
-      case 24: {
-        $encoding = readModifyRequestEncoding(reader);
-        break;
-      }
-      case 34: {
-        $operand = reader.textOrBytes();
-        break;
-      }
-      case 40: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 48: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 56: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 64: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    }
-  }
-  return { type: "modify" as const, key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs, requiredIndexes: $requiredIndexes };
-}
-
-function readOperation_range(reader: pb.Reader) {
-  let $range: RangeRequest["range"] | null = null;
-  let $revision: RangeRequest["revision"] = 0;
-  let $limit: RangeRequest["limit"] = 0;
-  let $sortOrder: RangeRequest["sortOrder"] = "none";
-  let $sortTarget: RangeRequest["sortTarget"] = "key";
-  let $keysOnly: RangeRequest["keysOnly"] = false;
-  let $countOnly: RangeRequest["countOnly"] = false;
-  let $modRevisionMin: RangeRequest["modRevisionMin"] = 0;
-  let $modRevisionMax: RangeRequest["modRevisionMax"] = 0;
-  let $createRevisionMin: RangeRequest["createRevisionMin"] = 0;
-  let $createRevisionMax: RangeRequest["createRevisionMax"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 32: {
-        $sortOrder = readRangeRequestOrder(reader);
-        break;
-      }
-      case 40: {
-        $sortTarget = readRangeRequestTarget(reader);
-        break;
-      }
-      case 48: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 56: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 64: {
-        $modRevisionMin = reader.int64("modRevisionMin");
-        break;
-      }
-      case 72: {
-        $modRevisionMax = reader.int64("modRevisionMax");
-        break;
-      }
-      case 80: {
-        $createRevisionMin = reader.int64("createRevisionMin");
-        break;
-      }
-      case 88: {
-        $createRevisionMax = reader.int64("createRevisionMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
-    }
-  }
-  return { type: "range" as const, range: $range, revision: $revision, limit: $limit, sortOrder: $sortOrder, sortTarget: $sortTarget, keysOnly: $keysOnly, countOnly: $countOnly, modRevisionMin: $modRevisionMin, modRevisionMax: $modRevisionMax, createRevisionMin: $createRevisionMin, createRevisionMax: $createRevisionMax };
-}
-
-function readOperation_transact(reader: pb.Reader) {
-  const $compares: TransactRequest["compares"][number][] = [];
-  const $then: TransactRequest["then"][number][] = [];
-  const $else: TransactRequest["else"][number][] = [];
-  let $writeId: TransactRequest["writeId"];
-  let $isSnapshot: TransactRequest["isSnapshot"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($compares);
-        $compares.push(readCompare(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($then);
-        $then.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($else);
-        $else.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 40: {
-        $isSnapshot = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
-}
-
-function readOperation_rename(reader: pb.Reader) {
-  let $from: RenameRequest["from"] = pb.NO_BYTES;
-  let $to: RenameRequest["to"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $from = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $to = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "rename" as const, from: $from, to: $to };
-}
-
-function readOperation_enqueue(reader: pb.Reader) {
-  let $queue: EnqueueRequest["queue"] = pb.NO_BYTES;
-  let $value: EnqueueRequest["value"] = pb.NO_BYTES;
-  let $id: EnqueueRequest["id"] = "";
-  let $delayMs: EnqueueRequest["delayMs"] = 0;
-  let $priority: EnqueueRequest["priority"];
-  let $orderingKey: EnqueueRequest["orderingKey"] = "";
-  let $backoff: EnqueueRequest["backoff"] | null = null;
-  let $keepIdMs: EnqueueRequest["keepIdMs"];
-  const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
-  let $timeoutMs: EnqueueRequest["timeoutMs"];
-  let $rerun: EnqueueRequest["rerun"];
-  let $traceParent: EnqueueRequest["traceParent"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $value = reader.textOrBytes();
-        break;
-      }
-      case 26: {
-        $id = reader.string();
-        break;
-      }
-      case 32: {
-        $delayMs = reader.int64("delayMs");
-        break;
-      }
-      case 40: {
-        $priority = reader.int64("priority");
-        break;
-      }
-      case 50: {
-        $orderingKey = reader.string();
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $backoff = readBackoff(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 64: {
-        $keepIdMs = reader.int64("keepIdMs");
-        break;
-      }
-      case 74: {
-        reader.countElement($keysIfUndelivered);
-        $keysIfUndelivered.push(reader.textOrBytes());
-        break;
-      }
-      case 80: {
-        $timeoutMs = reader.int64("timeoutMs");
-        break;
-      }
-      case 88: {
-        $rerun = reader.bool();
-        break;
-      }
-      case 122: {
-        $traceParent = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
-    }
-  }
-  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderingKey: $orderingKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
-}
-
-function readOperation_finish(reader: pb.Reader) {
-  let $queue: FinishRequest["queue"] = pb.NO_BYTES;
-  let $lease: FinishRequest["lease"] = 0n;
-  let $id: FinishRequest["id"] = "";
-  let $delivery: FinishRequest["delivery"] = 0;
-  const $errors: FinishRequest["errors"][number][] = [];
-  let $giveUp: FinishRequest["giveUp"];
-  let $retryAfterMs: FinishRequest["retryAfterMs"];
-  let $result: FinishRequest["result"];
-  let $isUnstarted: FinishRequest["isUnstarted"];
-  let $waitedMs: FinishRequest["waitedMs"];
-  let $goesOn: FinishRequest["goesOn"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        $id = reader.string();
-        break;
-      }
-      case 32: {
-        $delivery = reader.int64("delivery");
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        reader.countElement($errors);
-        $errors.push(readFailure(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $giveUp = reader.bool();
-        break;
-      }
-      case 56: {
-        $retryAfterMs = reader.int64("retryAfterMs");
-        break;
-      }
-      case 66: {
-        $result = reader.textOrBytes();
-        break;
-      }
-      case 80: {
-        $waitedMs = reader.int64("waitedMs");
-        break;
-      }
-      case 72: {
-        $isUnstarted = reader.bool();
-        break;
-      }
-      case 88: {
-        $goesOn = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9, 11]);
-    }
-  }
-  return { type: "finish" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs, goesOn: $goesOn };
-}
-
-function readOperation_changeMessages(reader: pb.Reader) {
-  let $queue: ChangeMessagesRequest["queue"] = pb.NO_BYTES;
-  let $action: ChangeMessagesRequest["action"] = "cancel";
-  let $id: ChangeMessagesRequest["id"] = "";
-  let $allThrough: ChangeMessagesRequest["allThrough"] = 0;
-  let $start: ChangeMessagesRequest["start"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $action = readChangeMessagesRequestAction(reader);
-        break;
-      }
-      case 26: {
-        $id = reader.string();
-        break;
-      }
-      case 32: {
-        $allThrough = reader.int64("allThrough");
-        break;
-      }
-      case 42: {
-        $start = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "changeMessages" as const, queue: $queue, action: $action, id: $id, allThrough: $allThrough, start: $start };
-}
-
-function readOperation_stopListening(reader: pb.Reader) {
-  let $queue: StopListeningRequest["queue"] = pb.NO_BYTES;
-  let $lease: StopListeningRequest["lease"] = 0n;
-  let $leave: StopListeningRequest["leave"] = false;
-  const $startedDeliveries: StopListeningRequest["startedDeliveries"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 40: {
-        reader.countElement($startedDeliveries);
-        $startedDeliveries.push(reader.int64("startedDeliveries"));
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($startedDeliveries);
-          $startedDeliveries.push(reader.int64("startedDeliveries"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $leave = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 5, 4]);
-    }
-  }
-  return { type: "stopListening" as const, queue: $queue, lease: $lease, leave: $leave, startedDeliveries: $startedDeliveries };
-}
-
-function readOperation_schedule(reader: pb.Reader) {
-  let $message: ScheduleRequest["message"] | null = null;
-  let $name: ScheduleRequest["name"] = "";
-  let $everyMs: ScheduleRequest["everyMs"] = 0;
-  let $cron: ScheduleRequest["cron"] = "";
-  let $timeZone: ScheduleRequest["timeZone"] = "";
-  let $pileUp: ScheduleRequest["pileUp"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $message = readEnqueueRequest(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $name = reader.string();
-        break;
-      }
-      case 24: {
-        $everyMs = reader.int64("everyMs");
-        break;
-      }
-      case 34: {
-        $cron = reader.string();
-        break;
-      }
-      case 42: {
-        $timeZone = reader.string();
-        break;
-      }
-      case 48: {
-        $pileUp = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { type: "schedule" as const, message: $message, name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, pileUp: $pileUp };
-}
-
-function readOperation_query(reader: pb.Reader) {
-  let $range: QueryRequest["range"] | null = null;
-  let $limit: QueryRequest["limit"] = 0;
-  let $reverse: QueryRequest["reverse"] = false;
-  let $cursor: QueryRequest["cursor"] = "";
-  let $revision: QueryRequest["revision"] = 0;
-  let $allowStale: QueryRequest["allowStale"] = false;
-  let $countOnly: QueryRequest["countOnly"] = false;
-  let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readIndexRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 24: {
-        $reverse = reader.bool();
-        break;
-      }
-      case 34: {
-        $cursor = reader.latin1();
-        break;
-      }
-      case 40: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 48: {
-        $allowStale = reader.bool();
-        break;
-      }
-      case 56: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 64: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
-    }
-  }
-  $range ??= reader.absent(readIndexRange);
-  return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readOperation_report(reader: pb.Reader) {
-  let $queue: ReportRequest["queue"] = pb.NO_BYTES;
-  let $lease: ReportRequest["lease"] = 0n;
-  let $id: ReportRequest["id"] = "";
-  let $delivery: ReportRequest["delivery"] = 0;
-  let $progress: ReportRequest["progress"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        $id = reader.string();
-        break;
-      }
-      case 32: {
-        $delivery = reader.int64("delivery");
-        break;
-      }
-      case 42: {
-        $progress = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "report" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, progress: $progress };
-}
-
-function readOperation_configureQueue(reader: pb.Reader) {
-  let $queue: ConfigureQueueRequest["queue"] = pb.NO_BYTES;
-  let $isPaused: ConfigureQueueRequest["isPaused"];
-  let $rateLimit: ConfigureQueueRequest["rateLimit"] | null = null;
-  let $defaults: ConfigureQueueRequest["defaults"] | null = null;
-  let $keep: ConfigureQueueRequest["keep"] | null = null;
-  let $undeclare: ConfigureQueueRequest["undeclare"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $isPaused = reader.bool();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $rateLimit = readRateLimit(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $defaults = readMessageDefaults(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $keep = readRetention(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $undeclare = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { type: "configureQueue" as const, queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep, undeclare: $undeclare };
 }
 
 export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse;
@@ -3619,107 +1872,6 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
   return $result;
-}
-
-export function writeOperationResult(writer: pb.Writer, message: OperationResult): void {
-  switch (message?.type) {
-    case "put": {
-      const opened = writer.open(1);
-      writePutResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "get": {
-      const opened = writer.open(2);
-      writeGetResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "delete": {
-      const opened = writer.open(3);
-      writeDeleteResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "list": {
-      const opened = writer.open(4);
-      writeListResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "modify": {
-      const opened = writer.open(5, message.value.length + 2);
-      writeModifyResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "range": {
-      const opened = writer.open(6);
-      writeRangeResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "transact": {
-      const opened = writer.open(7);
-      writeTransactResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "rename": {
-      const opened = writer.open(8);
-      writeRenameResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "enqueue": {
-      const opened = writer.open(9);
-      writeEnqueueResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "finish": {
-      const opened = writer.open(10);
-      writeQueueChangeResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "changeMessages": {
-      const opened = writer.open(11);
-      writeQueueChangeResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "stopListening": {
-      const opened = writer.open(12);
-      writeQueueChangeResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "schedule": {
-      const opened = writer.open(13);
-      writeQueueChangeResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "query": {
-      const opened = writer.open(14);
-      writeQueryResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "report": {
-      const opened = writer.open(15);
-      writeQueueChangeResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "configureQueue": {
-      const opened = writer.open(16);
-      writeQueueChangeResponse(writer, message);
-      writer.close(opened);
-      break;
-    }
-  }
 }
 
 function readOperationResult_put(reader: pb.Reader) {
@@ -4178,51 +2330,6 @@ export interface TransactRequest {
   readonly isSnapshot?: boolean | undefined;
 }
 
-export function readTransactRequest(reader: pb.Reader): TransactRequest {
-  const $compares: TransactRequest["compares"][number][] = [];
-  const $then: TransactRequest["then"][number][] = [];
-  const $else: TransactRequest["else"][number][] = [];
-  let $writeId: TransactRequest["writeId"];
-  let $isSnapshot: TransactRequest["isSnapshot"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($compares);
-        $compares.push(readCompare(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($then);
-        $then.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($else);
-        $else.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 40: {
-        $isSnapshot = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
-}
-
 export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
   for (const element of message.compares) {
     const opened = writer.open(1, element.key.length + 2);
@@ -4293,55 +2400,7 @@ export function readTransactResponse(reader: pb.Reader): TransactResponse {
   return { header: $header, revision: $revision, succeeded: $succeeded, results: $results };
 }
 
-export function writeTransactResponse(writer: pb.Writer, message: TransactResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.succeeded !== false) {
-    writer.boolean(3, message.succeeded);
-  }
-  for (const element of message.results) {
-    const opened = writer.open(4);
-    writeOperationResult(writer, element);
-    writer.close(opened);
-  }
-}
-
 export type WatchRequest = { readonly type: "create" } & CreateWatch | { readonly type: "cancel" } & CancelWatch | { readonly type: "confirm" } & ConfirmWatch;
-
-export function readWatchRequest(reader: pb.Reader): WatchRequest {
-  let $request: pb.Mutable<WatchRequest> | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $request = readWatchRequest_create(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $request = readWatchRequest_cancel(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $request = readWatchRequest_confirm(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  if ($request === null) throw reader.malformed("WatchRequest is empty, or has an unknown request");
-  return $request;
-}
 
 export function writeWatchRequest(writer: pb.Writer, message: WatchRequest): void {
   switch (message?.type) {
@@ -4366,97 +2425,6 @@ export function writeWatchRequest(writer: pb.Writer, message: WatchRequest): voi
   }
 }
 
-function readWatchRequest_create(reader: pb.Reader) {
-  let $watchId: CreateWatch["watchId"] = 0;
-  let $key: CreateWatch["key"];
-  let $range: CreateWatch["range"];
-  let $fromRevision: CreateWatch["fromRevision"] = 0;
-  let $withPrevious: CreateWatch["withPrevious"] = false;
-  let $noPuts: CreateWatch["noPuts"] = false;
-  let $noDeletes: CreateWatch["noDeletes"] = false;
-  let $skipEvents: CreateWatch["skipEvents"] = 0;
-  let $andConfirm: CreateWatch["andConfirm"];
-  let $keysOnly: CreateWatch["keysOnly"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.int64("watchId");
-        break;
-      }
-      case 18: {
-        $key = reader.copy();
-        $range = undefined;
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        $key = undefined;
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $fromRevision = reader.int64("fromRevision");
-        break;
-      }
-      case 40: {
-        $withPrevious = reader.bool();
-        break;
-      }
-      case 48: {
-        $noPuts = reader.bool();
-        break;
-      }
-      case 56: {
-        $noDeletes = reader.bool();
-        break;
-      }
-      case 64: {
-        $skipEvents = reader.int64("skipEvents");
-        break;
-      }
-      case 72: {
-        $andConfirm = reader.bool();
-        break;
-      }
-      case 80: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
-    }
-  }
-  return { type: "create" as const, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
-}
-
-function readWatchRequest_cancel(reader: pb.Reader) {
-  let $watchId: CancelWatch["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.int64("watchId");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "cancel" as const, watchId: $watchId };
-}
-
-function readWatchRequest_confirm(reader: pb.Reader) {
-  let $watchId: ConfirmWatch["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.int64("watchId");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "confirm" as const, watchId: $watchId };
-}
-
 export interface CreateWatch {
   /** Chosen by the client, unique on this stream. */
   readonly watchId: number;
@@ -4479,69 +2447,6 @@ export interface CreateWatch {
   readonly andConfirm?: boolean | undefined;
   /** Deliver entries without their values. */
   readonly keysOnly?: boolean | undefined;
-}
-
-export function readCreateWatch(reader: pb.Reader): CreateWatch {
-  let $watchId: CreateWatch["watchId"] = 0;
-  let $key: CreateWatch["key"];
-  let $range: CreateWatch["range"];
-  let $fromRevision: CreateWatch["fromRevision"] = 0;
-  let $withPrevious: CreateWatch["withPrevious"] = false;
-  let $noPuts: CreateWatch["noPuts"] = false;
-  let $noDeletes: CreateWatch["noDeletes"] = false;
-  let $skipEvents: CreateWatch["skipEvents"] = 0;
-  let $andConfirm: CreateWatch["andConfirm"];
-  let $keysOnly: CreateWatch["keysOnly"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.int64("watchId");
-        break;
-      }
-      case 18: {
-        $key = reader.copy();
-        $range = undefined;
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        $key = undefined;
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $fromRevision = reader.int64("fromRevision");
-        break;
-      }
-      case 40: {
-        $withPrevious = reader.bool();
-        break;
-      }
-      case 48: {
-        $noPuts = reader.bool();
-        break;
-      }
-      case 56: {
-        $noDeletes = reader.bool();
-        break;
-      }
-      case 64: {
-        $skipEvents = reader.int64("skipEvents");
-        break;
-      }
-      case 72: {
-        $andConfirm = reader.bool();
-        break;
-      }
-      case 80: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
-    }
-  }
-  return { watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
 }
 
 export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void {
@@ -4583,20 +2488,6 @@ export interface CancelWatch {
   readonly watchId: number;
 }
 
-export function readCancelWatch(reader: pb.Reader): CancelWatch {
-  let $watchId: CancelWatch["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.int64("watchId");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { watchId: $watchId };
-}
-
 export function writeCancelWatch(writer: pb.Writer, message: CancelWatch): void {
   if (message.watchId !== 0) {
     writer.int64(1, message.watchId);
@@ -4610,20 +2501,6 @@ export function writeCancelWatch(writer: pb.Writer, message: CancelWatch): void 
  */
 export interface ConfirmWatch {
   readonly watchId: number;
-}
-
-export function readConfirmWatch(reader: pb.Reader): ConfirmWatch {
-  let $watchId: ConfirmWatch["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.int64("watchId");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { watchId: $watchId };
 }
 
 export function writeConfirmWatch(writer: pb.Writer, message: ConfirmWatch): void {
@@ -4677,25 +2554,6 @@ export function readEvent(reader: pb.Reader): Event {
   return { kind: $kind, entry: $entry, previous: $previous, isExpired: $isExpired };
 }
 
-export function writeEvent(writer: pb.Writer, message: Event): void {
-  if (message.kind !== "put") {
-    writer.int64(1, numberOfEventKind(message.kind));
-  }
-  if (message.entry !== null) {
-    const opened = writer.open(2, message.entry.key.length + 2 + message.entry.value.length + 2);
-    writeEntry(writer, message.entry);
-    writer.close(opened);
-  }
-  if (message.previous !== null) {
-    const opened = writer.open(3, message.previous.key.length + 2 + message.previous.value.length + 2);
-    writeEntry(writer, message.previous);
-    writer.close(opened);
-  }
-  if (message.isExpired !== undefined) {
-    writer.boolean(4, message.isExpired);
-  }
-}
-
 export type EventKind = "put" | "delete";
 
 export function readEventKind(reader: pb.Reader): EventKind {
@@ -4703,12 +2561,6 @@ export function readEventKind(reader: pb.Reader): EventKind {
   if (number === 0) return "put";
   if (number === 1) return "delete";
   throw reader.malformed(`unknown kind ${number}`);
-}
-
-export function numberOfEventKind(name: EventKind): number {
-  if (name === "put") return 0;
-  if (name === "delete") return 1;
-  throw new RangeError(`Unknown kind: ${name}`);
 }
 
 export interface WatchResponse {
@@ -4762,43 +2614,6 @@ export function readWatchResponse(reader: pb.Reader): WatchResponse {
   }
   $header ??= reader.absent(readHeader);
   return { header: $header, watchId: $watchId, response: $response };
-}
-
-export function writeWatchResponse(writer: pb.Writer, message: WatchResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.watchId !== 0) {
-    writer.int64(2, message.watchId);
-  }
-  switch (message.response?.type) {
-    case "created": {
-      const opened = writer.open(3);
-      writeWatchCreated(writer, message.response);
-      writer.close(opened);
-      break;
-    }
-    case "events": {
-      const opened = writer.open(4);
-      writeWatchEvents(writer, message.response);
-      writer.close(opened);
-      break;
-    }
-    case "cancelled": {
-      const opened = writer.open(5);
-      writeWatchCancelled(writer, message.response);
-      writer.close(opened);
-      break;
-    }
-    case "confirmed": {
-      const opened = writer.open(6);
-      writeWatchConfirmed(writer, message.response);
-      writer.close(opened);
-      break;
-    }
-  }
 }
 
 function readWatchResponse_created(reader: pb.Reader) {
@@ -4895,34 +2710,6 @@ export interface WatchCreated {
   readonly clusterId: string;
 }
 
-export function readWatchCreated(reader: pb.Reader): WatchCreated {
-  let $fromRevision: WatchCreated["fromRevision"] = 0;
-  let $clusterId: WatchCreated["clusterId"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $fromRevision = reader.int64("fromRevision");
-        break;
-      }
-      case 18: {
-        $clusterId = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { fromRevision: $fromRevision, clusterId: $clusterId };
-}
-
-export function writeWatchCreated(writer: pb.Writer, message: WatchCreated): void {
-  if (message.fromRevision !== 0) {
-    writer.int64(1, message.fromRevision);
-  }
-  if (message.clusterId !== "") {
-    writer.string(2, message.clusterId);
-  }
-}
-
 /**
  * Changes in order, each delivered once. All changes of a revision are in the same message, unless
  * they are too many. They then come in several messages, and `through_revision` stays below their
@@ -4934,39 +2721,6 @@ export interface WatchEvents {
   readonly throughRevision: number;
 }
 
-export function readWatchEvents(reader: pb.Reader): WatchEvents {
-  const $events: WatchEvents["events"][number][] = [];
-  let $throughRevision: WatchEvents["throughRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($events);
-        $events.push(readEvent(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $throughRevision = reader.int64("throughRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { events: $events, throughRevision: $throughRevision };
-}
-
-export function writeWatchEvents(writer: pb.Writer, message: WatchEvents): void {
-  for (const element of message.events) {
-    const opened = writer.open(1);
-    writeEvent(writer, element);
-    writer.close(opened);
-  }
-  if (message.throughRevision !== 0) {
-    writer.int64(2, message.throughRevision);
-  }
-}
-
 /** The response to ConfirmWatch. */
 export interface WatchConfirmed {
   /** False if the watch is still catching up: ask again. */
@@ -4975,72 +2729,12 @@ export interface WatchConfirmed {
   readonly wallMs: number;
 }
 
-export function readWatchConfirmed(reader: pb.Reader): WatchConfirmed {
-  let $isCurrent: WatchConfirmed["isCurrent"] = false;
-  let $wallMs: WatchConfirmed["wallMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $isCurrent = reader.bool();
-        break;
-      }
-      case 16: {
-        $wallMs = reader.int64("wallMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { isCurrent: $isCurrent, wallMs: $wallMs };
-}
-
-export function writeWatchConfirmed(writer: pb.Writer, message: WatchConfirmed): void {
-  if (message.isCurrent !== false) {
-    writer.boolean(1, message.isCurrent);
-  }
-  if (message.wallMs !== 0) {
-    writer.int64(2, message.wallMs);
-  }
-}
-
 /** The last response of a watch. */
 export interface WatchCancelled {
   /** Absent if the client canceled the watch. */
   readonly error: Error | null;
   /** If the requested history was compacted: the first revision that a new watch can start from. */
   readonly compactRevision: number;
-}
-
-export function readWatchCancelled(reader: pb.Reader): WatchCancelled {
-  let $error: WatchCancelled["error"] | null = null;
-  let $compactRevision: WatchCancelled["compactRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $error = readError(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $compactRevision = reader.int64("compactRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { error: $error, compactRevision: $compactRevision };
-}
-
-export function writeWatchCancelled(writer: pb.Writer, message: WatchCancelled): void {
-  if (message.error !== null) {
-    const opened = writer.open(1);
-    writeError(writer, message.error);
-    writer.close(opened);
-  }
-  if (message.compactRevision !== 0) {
-    writer.int64(2, message.compactRevision);
-  }
 }
 
 /** An error of one operation in a stream that continues. */
@@ -5088,23 +2782,6 @@ export function readError(reader: pb.Reader): Error {
   return { code: $code, message: $message, violation: $violation, isStored: $isStored };
 }
 
-export function writeError(writer: pb.Writer, message: Error): void {
-  if (message.code !== "") {
-    writer.string(1, message.code);
-  }
-  if (message.message !== "") {
-    writer.string(2, message.message);
-  }
-  if (message.violation !== undefined) {
-    const opened = writer.open(3, message.violation.key.length + 2);
-    writeIndexViolation(writer, message.violation);
-    writer.close(opened);
-  }
-  if (message.isStored !== undefined) {
-    writer.boolean(4, message.isStored);
-  }
-}
-
 export interface PipelineRequest {
   /** The `client` of WriteId for all operations on this stream. */
   readonly client: string | Uint8Array;
@@ -5126,53 +2803,6 @@ export interface PipelineRequest {
   readonly since?: number | undefined;
   /** The `given_up` of WriteId. */
   readonly givenUp?: number | undefined;
-}
-
-export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
-  let $client: PipelineRequest["client"] = pb.NO_BYTES;
-  let $doneBelow: PipelineRequest["doneBelow"] = 0;
-  const $operations: PipelineRequest["operations"][number][] = [];
-  let $endsSession: PipelineRequest["endsSession"] = false;
-  let $parallelGet: PipelineRequest["parallelGet"];
-  let $since: PipelineRequest["since"];
-  let $givenUp: PipelineRequest["givenUp"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $client = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $doneBelow = reader.int64("doneBelow");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($operations);
-        $operations.push(readPipelineOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $endsSession = reader.bool();
-        break;
-      }
-      case 40: {
-        $parallelGet = reader.int64("parallelGet");
-        break;
-      }
-      case 48: {
-        $since = reader.int64("since");
-        break;
-      }
-      case 80: {
-        $givenUp = reader.int64("givenUp");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 10]);
-    }
-  }
-  return { client: $client, doneBelow: $doneBelow, operations: $operations, endsSession: $endsSession, parallelGet: $parallelGet, since: $since, givenUp: $givenUp };
 }
 
 export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest): void {
@@ -5218,85 +2848,6 @@ export interface PipelineOperation {
   readonly after: number;
   /** Further operations that must take effect first, like `after`. */
   readonly alsoAfter?: Sequences | undefined;
-}
-
-export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
-  let $id: PipelineOperation["id"] = 0;
-  let $sequence: PipelineOperation["sequence"] = 0;
-  let $timeoutMs: PipelineOperation["timeoutMs"] = 0;
-  let $operation: PipelineOperation["operation"] | null = null;
-  let $after: PipelineOperation["after"] = 0;
-  let $alsoAfter: PipelineOperation["alsoAfter"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $id = reader.int64("id");
-        break;
-      }
-      case 16: {
-        $sequence = reader.int64("sequence");
-        break;
-      }
-      case 24: {
-        $timeoutMs = reader.int64("timeoutMs");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $operation = readPipelineOperation_put(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $operation = readPipelineOperation_get(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $operation = readPipelineOperation_delete(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $operation = readPipelineOperation_transact(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        $operation = readPipelineOperation_atomicWrite(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 82: {
-        const outer = reader.enter();
-        $operation = readPipelineOperation_query(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 90: {
-        const outer = reader.enter();
-        $operation = readPipelineOperation_enqueue(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 64: {
-        $after = reader.int64("after");
-        break;
-      }
-      case 122: {
-        const outer = reader.enter();
-        $alsoAfter = readSequences(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 8, 15]);
-    }
-  }
-  return { id: $id, sequence: $sequence, timeoutMs: $timeoutMs, operation: $operation, after: $after, alsoAfter: $alsoAfter };
 }
 
 export function writePipelineOperation(writer: pb.Writer, message: PipelineOperation): void {
@@ -5363,331 +2914,6 @@ export function writePipelineOperation(writer: pb.Writer, message: PipelineOpera
   }
 }
 
-function readPipelineOperation_put(reader: pb.Reader) {
-  let $expiresAtMs: number | undefined;
-  let $key: PutRequest["key"] = pb.NO_BYTES;
-  let $value: PutRequest["value"] = pb.NO_BYTES;
-  let $lease: PutRequest["lease"] = 0n;
-  let $returnPrevious: PutRequest["returnPrevious"] = false;
-  let $writeId: PutRequest["writeId"];
-  let $ttlMs: PutRequest["ttlMs"];
-  let $returnCreateRevision: PutRequest["returnCreateRevision"];
-  let $requiredIndexes: NonNullable<PutRequest["requiredIndexes"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $value = reader.textOrBytes();
-        break;
-      }
-      case 24: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 32: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 56: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      case 64: {
-        $returnCreateRevision = reader.bool();
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    }
-  }
-  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
-}
-
-function readPipelineOperation_get(reader: pb.Reader) {
-  let $key: GetRequest["key"] = pb.NO_BYTES;
-  let $revision: GetRequest["revision"] = 0;
-  let $allowStale: GetRequest["allowStale"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $allowStale = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "get" as const, key: $key, revision: $revision, allowStale: $allowStale };
-}
-
-function readPipelineOperation_delete(reader: pb.Reader) {
-  let $key: DeleteRequest["key"];
-  let $range: DeleteRequest["range"];
-  let $returnPrevious: DeleteRequest["returnPrevious"] = false;
-  let $writeId: DeleteRequest["writeId"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        $range = undefined;
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        $key = undefined;
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "delete" as const, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
-}
-
-function readPipelineOperation_transact(reader: pb.Reader) {
-  const $compares: TransactRequest["compares"][number][] = [];
-  const $then: TransactRequest["then"][number][] = [];
-  const $else: TransactRequest["else"][number][] = [];
-  let $writeId: TransactRequest["writeId"];
-  let $isSnapshot: TransactRequest["isSnapshot"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($compares);
-        $compares.push(readCompare(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($then);
-        $then.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($else);
-        $else.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 40: {
-        $isSnapshot = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
-}
-
-function readPipelineOperation_atomicWrite(reader: pb.Reader) {
-  let $database: AtomicWriteRequest["database"] = "";
-  const $checks: AtomicWriteRequest["checks"][number][] = [];
-  const $mutations: AtomicWriteRequest["mutations"][number][] = [];
-  let $enqueues: NonNullable<AtomicWriteRequest["enqueues"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.string();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($checks);
-        $checks.push(readAtomicCheck(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($mutations);
-        $mutations.push(readAtomicMutation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($enqueues ??= []);
-        $enqueues.push(readEnqueueRequest(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "atomicWrite" as const, database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
-}
-
-function readPipelineOperation_query(reader: pb.Reader) {
-  let $range: QueryRequest["range"] | null = null;
-  let $limit: QueryRequest["limit"] = 0;
-  let $reverse: QueryRequest["reverse"] = false;
-  let $cursor: QueryRequest["cursor"] = "";
-  let $revision: QueryRequest["revision"] = 0;
-  let $allowStale: QueryRequest["allowStale"] = false;
-  let $countOnly: QueryRequest["countOnly"] = false;
-  let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readIndexRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 24: {
-        $reverse = reader.bool();
-        break;
-      }
-      case 34: {
-        $cursor = reader.latin1();
-        break;
-      }
-      case 40: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 48: {
-        $allowStale = reader.bool();
-        break;
-      }
-      case 56: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 64: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
-    }
-  }
-  $range ??= reader.absent(readIndexRange);
-  return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readPipelineOperation_enqueue(reader: pb.Reader) {
-  let $queue: EnqueueRequest["queue"] = pb.NO_BYTES;
-  let $value: EnqueueRequest["value"] = pb.NO_BYTES;
-  let $id: EnqueueRequest["id"] = "";
-  let $delayMs: EnqueueRequest["delayMs"] = 0;
-  let $priority: EnqueueRequest["priority"];
-  let $orderingKey: EnqueueRequest["orderingKey"] = "";
-  let $backoff: EnqueueRequest["backoff"] | null = null;
-  let $keepIdMs: EnqueueRequest["keepIdMs"];
-  const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
-  let $timeoutMs: EnqueueRequest["timeoutMs"];
-  let $rerun: EnqueueRequest["rerun"];
-  let $traceParent: EnqueueRequest["traceParent"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $value = reader.textOrBytes();
-        break;
-      }
-      case 26: {
-        $id = reader.string();
-        break;
-      }
-      case 32: {
-        $delayMs = reader.int64("delayMs");
-        break;
-      }
-      case 40: {
-        $priority = reader.int64("priority");
-        break;
-      }
-      case 50: {
-        $orderingKey = reader.string();
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $backoff = readBackoff(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 64: {
-        $keepIdMs = reader.int64("keepIdMs");
-        break;
-      }
-      case 74: {
-        reader.countElement($keysIfUndelivered);
-        $keysIfUndelivered.push(reader.textOrBytes());
-        break;
-      }
-      case 80: {
-        $timeoutMs = reader.int64("timeoutMs");
-        break;
-      }
-      case 88: {
-        $rerun = reader.bool();
-        break;
-      }
-      case 122: {
-        $traceParent = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
-    }
-  }
-  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderingKey: $orderingKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
-}
-
 /** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
 export interface AtomicWriteRequest {
   /** The name of the Deno KV database. Its entries have keys that begin with "denokv/NAME/". */
@@ -5698,44 +2924,6 @@ export interface AtomicWriteRequest {
   readonly mutations: readonly (AtomicMutation)[];
   /** The queue of Deno KV is "denokv/NAME/\xffqueue:denokv/". Its values are in V8's format. */
   readonly enqueues?: readonly (EnqueueRequest)[] | undefined;
-}
-
-export function readAtomicWriteRequest(reader: pb.Reader): AtomicWriteRequest {
-  let $database: AtomicWriteRequest["database"] = "";
-  const $checks: AtomicWriteRequest["checks"][number][] = [];
-  const $mutations: AtomicWriteRequest["mutations"][number][] = [];
-  let $enqueues: NonNullable<AtomicWriteRequest["enqueues"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.string();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($checks);
-        $checks.push(readAtomicCheck(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($mutations);
-        $mutations.push(readAtomicMutation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($enqueues ??= []);
-        $enqueues.push(readEnqueueRequest(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
 }
 
 export function writeAtomicWriteRequest(writer: pb.Writer, message: AtomicWriteRequest): void {
@@ -5769,25 +2957,6 @@ export interface AtomicCheck {
   readonly versionstamp: Uint8Array;
 }
 
-export function readAtomicCheck(reader: pb.Reader): AtomicCheck {
-  let $key: AtomicCheck["key"] = pb.NO_BYTES;
-  let $versionstamp: AtomicCheck["versionstamp"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.copy();
-        break;
-      }
-      case 18: {
-        $versionstamp = reader.copy();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { key: $key, versionstamp: $versionstamp };
-}
-
 export function writeAtomicCheck(writer: pb.Writer, message: AtomicCheck): void {
   if (message.key.length !== 0) {
     writer.bytes(1, message.key);
@@ -5812,40 +2981,6 @@ export interface AtomicMutation {
   readonly encoding: string;
   /** The entry of a set expires after this time; absent for never. */
   readonly ttlMs?: number | undefined;
-}
-
-export function readAtomicMutation(reader: pb.Reader): AtomicMutation {
-  let $key: AtomicMutation["key"] = pb.NO_BYTES;
-  let $kind: AtomicMutation["kind"] = "";
-  let $value: AtomicMutation["value"] = pb.NO_BYTES;
-  let $encoding: AtomicMutation["encoding"] = "";
-  let $ttlMs: AtomicMutation["ttlMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.copy();
-        break;
-      }
-      case 18: {
-        $kind = reader.string();
-        break;
-      }
-      case 26: {
-        $value = reader.copy();
-        break;
-      }
-      case 34: {
-        $encoding = reader.string();
-        break;
-      }
-      case 40: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { key: $key, kind: $kind, value: $value, encoding: $encoding, ttlMs: $ttlMs };
 }
 
 export function writeAtomicMutation(writer: pb.Writer, message: AtomicMutation): void {
@@ -5876,42 +3011,6 @@ export interface AtomicWriteResponse {
    * revision, so this number makes its versionstamp higher than all earlier ones.
    */
   readonly stampCount?: number | undefined;
-}
-
-export function readAtomicWriteResponse(reader: pb.Reader): AtomicWriteResponse {
-  let $revision: AtomicWriteResponse["revision"] = 0;
-  let $succeeded: AtomicWriteResponse["succeeded"] = false;
-  let $stampCount: AtomicWriteResponse["stampCount"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 32: {
-        $stampCount = reader.int64("stampCount");
-        break;
-      }
-      default: reader.skipUnknown(tag, [2, 3, 4]);
-    }
-  }
-  return { revision: $revision, succeeded: $succeeded, stampCount: $stampCount };
-}
-
-export function writeAtomicWriteResponse(writer: pb.Writer, message: AtomicWriteResponse): void {
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.succeeded !== false) {
-    writer.boolean(3, message.succeeded);
-  }
-  if (message.stampCount !== undefined) {
-    writer.int64(4, message.stampCount);
-  }
 }
 
 export interface PipelineResponse {
@@ -5962,25 +3061,6 @@ export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
   }
   $header ??= reader.absent(readHeader);
   return { header: $header, results: $results, isWitness: $isWitness, appliedIndex: $appliedIndex };
-}
-
-export function writePipelineResponse(writer: pb.Writer, message: PipelineResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.results) {
-    const opened = writer.open(2);
-    writePipelineResult(writer, element);
-    writer.close(opened);
-  }
-  if (message.isWitness !== undefined) {
-    writer.boolean(3, message.isWitness);
-  }
-  if (message.appliedIndex !== undefined) {
-    writer.int64(4, message.appliedIndex);
-  }
 }
 
 /** The result of one operation. The responses in it have no headers. */
@@ -6070,71 +3150,6 @@ export function readPipelineResult(reader: pb.Reader): PipelineResult {
   }
   if ($result === null) throw reader.malformed("PipelineResult is empty, or has an unknown result");
   return { id: $id, result: $result, confirmedBy: $confirmedBy };
-}
-
-export function writePipelineResult(writer: pb.Writer, message: PipelineResult): void {
-  if (message.id !== 0) {
-    writer.int64(1, message.id);
-  }
-  switch (message.result?.type) {
-    case "error": {
-      const opened = writer.open(2);
-      writeError(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "put": {
-      const opened = writer.open(3);
-      writePutResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "get": {
-      const opened = writer.open(4);
-      writeGetResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "delete": {
-      const opened = writer.open(5);
-      writeDeleteResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "transact": {
-      const opened = writer.open(6);
-      writeTransactResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "atomicWrite": {
-      const opened = writer.open(7);
-      writeAtomicWriteResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "query": {
-      const opened = writer.open(8);
-      writeQueryResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "enqueue": {
-      const opened = writer.open(9);
-      writeEnqueueResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "statement": {
-      const opened = writer.open(10);
-      writeStatement(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-  }
-  if (message.confirmedBy !== undefined) {
-    writer.string(11, message.confirmedBy);
-  }
 }
 
 function readPipelineResult_error(reader: pb.Reader) {
@@ -6410,26 +3425,6 @@ export interface Statement {
   readonly value: string;
 }
 
-export function readStatement(reader: pb.Reader): Statement {
-  let $value: Statement["value"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $value = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { value: $value };
-}
-
-export function writeStatement(writer: pb.Writer, message: Statement): void {
-  if (message.value !== "") {
-    writer.string(1, message.value);
-  }
-}
-
 export interface GrantRequest {
   /** The lease expires this long after it was last renewed. */
   readonly ttlMs: number;
@@ -6440,30 +3435,6 @@ export interface GrantRequest {
    * the shard splits, the lease stays with that shard key. Absent: the first attached key decides.
    */
   readonly key?: string | Uint8Array | undefined;
-}
-
-export function readGrantRequest(reader: pb.Reader): GrantRequest {
-  let $ttlMs: GrantRequest["ttlMs"] = 0;
-  let $lease: GrantRequest["lease"] = 0n;
-  let $key: GrantRequest["key"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { ttlMs: $ttlMs, lease: $lease, key: $key };
 }
 
 export function writeGrantRequest(writer: pb.Writer, message: GrantRequest): void {
@@ -6510,36 +3481,8 @@ export function readGrantResponse(reader: pb.Reader): GrantResponse {
   return { header: $header, lease: $lease, ttlMs: $ttlMs };
 }
 
-export function writeGrantResponse(writer: pb.Writer, message: GrantResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.lease !== 0n) {
-    writer.bigint(2, message.lease);
-  }
-  if (message.ttlMs !== 0) {
-    writer.int64(3, message.ttlMs);
-  }
-}
-
 export interface RevokeRequest {
   readonly lease: bigint;
-}
-
-export function readRevokeRequest(reader: pb.Reader): RevokeRequest {
-  let $lease: RevokeRequest["lease"] = 0n;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $lease = reader.bigint();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { lease: $lease };
 }
 
 export function writeRevokeRequest(writer: pb.Writer, message: RevokeRequest): void {
@@ -6575,33 +3518,8 @@ export function readRevokeResponse(reader: pb.Reader): RevokeResponse {
   return { header: $header, deleted: $deleted };
 }
 
-export function writeRevokeResponse(writer: pb.Writer, message: RevokeResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.deleted !== 0) {
-    writer.int64(2, message.deleted);
-  }
-}
-
 export interface KeepAliveRequest {
   readonly lease: bigint;
-}
-
-export function readKeepAliveRequest(reader: pb.Reader): KeepAliveRequest {
-  let $lease: KeepAliveRequest["lease"] = 0n;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $lease = reader.bigint();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { lease: $lease };
 }
 
 export function writeKeepAliveRequest(writer: pb.Writer, message: KeepAliveRequest): void {
@@ -6652,55 +3570,12 @@ export function readKeepAliveResponse(reader: pb.Reader): KeepAliveResponse {
   return { header: $header, lease: $lease, ttlMs: $ttlMs, error: $error };
 }
 
-export function writeKeepAliveResponse(writer: pb.Writer, message: KeepAliveResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.lease !== 0n) {
-    writer.bigint(2, message.lease);
-  }
-  if (message.ttlMs !== 0) {
-    writer.int64(3, message.ttlMs);
-  }
-  if (message.error !== null) {
-    const opened = writer.open(4);
-    writeError(writer, message.error);
-    writer.close(opened);
-  }
-}
-
 export interface TimeToLiveRequest {
   readonly lease: bigint;
   /** Return the keys of the lease. */
   readonly withKeys: boolean;
   /** Instead of a lease: a key that is attached to one or has a TTL. */
   readonly key: string | Uint8Array;
-}
-
-export function readTimeToLiveRequest(reader: pb.Reader): TimeToLiveRequest {
-  let $lease: TimeToLiveRequest["lease"] = 0n;
-  let $withKeys: TimeToLiveRequest["withKeys"] = false;
-  let $key: TimeToLiveRequest["key"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 16: {
-        $withKeys = reader.bool();
-        break;
-      }
-      case 26: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { lease: $lease, withKeys: $withKeys, key: $key };
 }
 
 export function writeTimeToLiveRequest(writer: pb.Writer, message: TimeToLiveRequest): void {
@@ -6771,40 +3646,7 @@ export function readTimeToLiveResponse(reader: pb.Reader): TimeToLiveResponse {
   return { header: $header, lease: deadline.joinExpiry($lease, $expiresAtMs), grantedTtlMs: $grantedTtlMs, remainingMs: $remainingMs, keys: $keys };
 }
 
-export function writeTimeToLiveResponse(writer: pb.Writer, message: TimeToLiveResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease)) {
-      writer.int64(6, deadline.deadlineOf(message.lease));
-    } else {
-      writer.bigint(2, message.lease);
-    }
-  }
-  if (message.grantedTtlMs !== 0) {
-    writer.int64(3, message.grantedTtlMs);
-  }
-  if (message.remainingMs !== 0) {
-    writer.int64(4, message.remainingMs);
-  }
-  for (const element of message.keys) {
-    writer.bytes(5, element);
-  }
-}
-
 export interface ListLeasesRequest {
-}
-
-export function readListLeasesRequest(reader: pb.Reader): ListLeasesRequest {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return {  };
 }
 
 export function writeListLeasesRequest(_writer: pb.Writer, _message: ListLeasesRequest): void {
@@ -6840,19 +3682,6 @@ export function readListLeasesResponse(reader: pb.Reader): ListLeasesResponse {
   return { header: $header, leases: $leases };
 }
 
-export function writeListLeasesResponse(writer: pb.Writer, message: ListLeasesResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.leases) {
-    const opened = writer.open(2);
-    writeListedLease(writer, element);
-    writer.close(opened);
-  }
-}
-
 /** A lease in a ListLeasesResponse. */
 export interface ListedLease {
   /** Its id. */
@@ -6873,12 +3702,6 @@ export function readListedLease(reader: pb.Reader): ListedLease {
   return { lease: $lease };
 }
 
-export function writeListedLease(writer: pb.Writer, message: ListedLease): void {
-  if (message.lease !== 0n) {
-    writer.bigint(1, message.lease);
-  }
-}
-
 export interface CompactRequest {
   /** The first revision that can still be read and watched. */
   readonly revision: number;
@@ -6894,35 +3717,6 @@ export interface CompactRequest {
   readonly isAutomatic?: boolean | undefined;
   /** Like `raise`, but only if no key was ever written to the store, so that no history is lost. */
   readonly raiseIfUnused?: boolean | undefined;
-}
-
-export function readCompactRequest(reader: pb.Reader): CompactRequest {
-  let $revision: CompactRequest["revision"] = 0;
-  let $raise: CompactRequest["raise"] = false;
-  let $isAutomatic: CompactRequest["isAutomatic"];
-  let $raiseIfUnused: CompactRequest["raiseIfUnused"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 16: {
-        $raise = reader.bool();
-        break;
-      }
-      case 24: {
-        $isAutomatic = reader.bool();
-        break;
-      }
-      case 32: {
-        $raiseIfUnused = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { revision: $revision, raise: $raise, isAutomatic: $isAutomatic, raiseIfUnused: $raiseIfUnused };
 }
 
 export function writeCompactRequest(writer: pb.Writer, message: CompactRequest): void {
@@ -6960,31 +3754,9 @@ export function readCompactResponse(reader: pb.Reader): CompactResponse {
   return { header: $header };
 }
 
-export function writeCompactResponse(writer: pb.Writer, message: CompactResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-}
-
 export interface RestoreRequest {
   /** Message RestoreStep of entry.proto, which may change between releases. */
   readonly step: string | Uint8Array;
-}
-
-export function readRestoreRequest(reader: pb.Reader): RestoreRequest {
-  let $step: RestoreRequest["step"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $step = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { step: $step };
 }
 
 export function writeRestoreRequest(writer: pb.Writer, message: RestoreRequest): void {
@@ -7013,14 +3785,6 @@ export function readRestoreResponse(reader: pb.Reader): RestoreResponse {
   return { header: $header };
 }
 
-export function writeRestoreResponse(writer: pb.Writer, message: RestoreResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-}
-
 export interface BrowseRequest {
   /** Empty for the top level. */
   readonly prefix: string | Uint8Array;
@@ -7033,35 +3797,6 @@ export interface BrowseRequest {
   readonly search: string | Uint8Array;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly allowStale: boolean;
-}
-
-export function readBrowseRequest(reader: pb.Reader): BrowseRequest {
-  let $prefix: BrowseRequest["prefix"] = pb.NO_BYTES;
-  let $start: BrowseRequest["start"] = pb.NO_BYTES;
-  let $search: BrowseRequest["search"] = pb.NO_BYTES;
-  let $allowStale: BrowseRequest["allowStale"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $prefix = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $start = reader.textOrBytes();
-        break;
-      }
-      case 26: {
-        $search = reader.textOrBytes();
-        break;
-      }
-      case 32: {
-        $allowStale = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { prefix: $prefix, start: $start, search: $search, allowStale: $allowStale };
 }
 
 export function writeBrowseRequest(writer: pb.Writer, message: BrowseRequest): void {
@@ -7114,22 +3849,6 @@ export function readBrowseResponse(reader: pb.Reader): BrowseResponse {
     }
   }
   return { header: $header, nodes: $nodes, next: $next };
-}
-
-export function writeBrowseResponse(writer: pb.Writer, message: BrowseResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.nodes) {
-    const opened = writer.open(2, element.key.length + 2);
-    writeTreeNode(writer, element);
-    writer.close(opened);
-  }
-  if (message.next.length !== 0) {
-    writer.bytes(3, message.next);
-  }
 }
 
 /** A key, or a folder: the keys with a prefix that ends in `/`, or with a part of a Deno KV key. */
@@ -7195,31 +3914,6 @@ export function readTreeNode(reader: pb.Reader): TreeNode {
   return { key: $key, isFolder: $isFolder, keys: $keys, bytes: $bytes, isEstimate: $isEstimate, lease: deadline.joinExpiry($lease, $expiresAtMs) };
 }
 
-export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {
-  if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
-  }
-  if (message.isFolder !== false) {
-    writer.boolean(2, message.isFolder);
-  }
-  if (message.keys !== 0) {
-    writer.int64(3, message.keys);
-  }
-  if (message.bytes !== 0) {
-    writer.int64(4, message.bytes);
-  }
-  if (message.isEstimate !== false) {
-    writer.boolean(5, message.isEstimate);
-  }
-  if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease)) {
-      writer.int64(7, deadline.deadlineOf(message.lease));
-    } else {
-      writer.bigint(6, message.lease);
-    }
-  }
-}
-
 export interface LockRequest {
   /** Permissions and the shard are the same as for keys that begin with the name and a `/`. */
   readonly name: string | Uint8Array;
@@ -7237,45 +3931,6 @@ export interface LockRequest {
    * The revision of the previous response, to go on waiting without a write; 0 in the first call.
    */
   readonly revision: number;
-}
-
-export function readLockRequest(reader: pb.Reader): LockRequest {
-  let $name: LockRequest["name"] = pb.NO_BYTES;
-  let $lease: LockRequest["lease"] = 0n;
-  let $holder: LockRequest["holder"] = pb.NO_BYTES;
-  let $value: LockRequest["value"] = pb.NO_BYTES;
-  let $ifFree: LockRequest["ifFree"] = false;
-  let $revision: LockRequest["revision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        $holder = reader.textOrBytes();
-        break;
-      }
-      case 34: {
-        $value = reader.textOrBytes();
-        break;
-      }
-      case 40: {
-        $ifFree = reader.bool();
-        break;
-      }
-      case 48: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { name: $name, lease: $lease, holder: $holder, value: $value, ifFree: $ifFree, revision: $revision };
 }
 
 export function writeLockRequest(writer: pb.Writer, message: LockRequest): void {
@@ -7346,49 +4001,11 @@ export function readLockResponse(reader: pb.Reader): LockResponse {
   return { header: $header, isHeld: $isHeld, key: $key, revision: $revision };
 }
 
-export function writeLockResponse(writer: pb.Writer, message: LockResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.isHeld !== false) {
-    writer.boolean(2, message.isHeld);
-  }
-  if (message.key.length !== 0) {
-    writer.bytes(3, message.key);
-  }
-  if (message.revision !== 0) {
-    writer.int64(4, message.revision);
-  }
-}
-
 export interface EraseTenantRequest {
   /** The part of the keys before their first "/". Not empty. */
   readonly tenant: string | Uint8Array;
   /** Makes retries safe. Each step needs its own. */
   readonly writeId?: WriteId | undefined;
-}
-
-export function readEraseTenantRequest(reader: pb.Reader): EraseTenantRequest {
-  let $tenant: EraseTenantRequest["tenant"] = pb.NO_BYTES;
-  let $writeId: EraseTenantRequest["writeId"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $tenant = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { tenant: $tenant, writeId: $writeId };
 }
 
 export function writeEraseTenantRequest(writer: pb.Writer, message: EraseTenantRequest): void {
@@ -7436,37 +4053,9 @@ export function readEraseTenantResponse(reader: pb.Reader): EraseTenantResponse 
   return { header: $header, deleted: $deleted, more: $more };
 }
 
-export function writeEraseTenantResponse(writer: pb.Writer, message: EraseTenantResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.deleted !== 0) {
-    writer.int64(2, message.deleted);
-  }
-  if (message.more !== false) {
-    writer.boolean(3, message.more);
-  }
-}
-
 export interface ListLocksRequest {
   /** Empty for all locks. */
   readonly prefix: string | Uint8Array;
-}
-
-export function readListLocksRequest(reader: pb.Reader): ListLocksRequest {
-  let $prefix: ListLocksRequest["prefix"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $prefix = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { prefix: $prefix };
 }
 
 export function writeListLocksRequest(writer: pb.Writer, message: ListLocksRequest): void {
@@ -7514,22 +4103,6 @@ export function readListLocksResponse(reader: pb.Reader): ListLocksResponse {
   return { header: $header, locks: $locks, more: $more };
 }
 
-export function writeListLocksResponse(writer: pb.Writer, message: ListLocksResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.locks) {
-    const opened = writer.open(2, element.name.length + 2);
-    writeLockQueue(writer, element);
-    writer.close(opened);
-  }
-  if (message.more !== false) {
-    writer.boolean(3, message.more);
-  }
-}
-
 /** A lock or an election. */
 export interface LockQueue {
   /** As in LockRequest, or in a request of etcd's API. */
@@ -7558,17 +4131,6 @@ export function readLockQueue(reader: pb.Reader): LockQueue {
     }
   }
   return { name: $name, candidates: $candidates };
-}
-
-export function writeLockQueue(writer: pb.Writer, message: LockQueue): void {
-  if (message.name.length !== 0) {
-    writer.bytes(1, message.name);
-  }
-  for (const element of message.candidates) {
-    const opened = writer.open(2, element.holder.length + 2);
-    writeLockCandidate(writer, element);
-    writer.close(opened);
-  }
 }
 
 /** A program that holds a lock or waits for it. */
@@ -7603,18 +4165,6 @@ export function readLockCandidate(reader: pb.Reader): LockCandidate {
     }
   }
   return { lease: $lease, revision: $revision, holder: $holder };
-}
-
-export function writeLockCandidate(writer: pb.Writer, message: LockCandidate): void {
-  if (message.lease !== 0n) {
-    writer.bigint(1, message.lease);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.holder.length !== 0) {
-    writer.bytes(3, message.holder);
-  }
 }
 
 /**
@@ -7819,31 +4369,6 @@ export function readIndexInfo(reader: pb.Reader): IndexInfo {
   return { index: $index, state: $state, entries: $entries, progress: $progress, error: $error, isInherited: $isInherited };
 }
 
-export function writeIndexInfo(writer: pb.Writer, message: IndexInfo): void {
-  if (message.index !== null) {
-    const opened = writer.open(1, message.index.prefix.length + 2);
-    writeIndex(writer, message.index);
-    writer.close(opened);
-  }
-  if (message.state !== "building") {
-    writer.int64(2, numberOfIndexInfoState(message.state));
-  }
-  if (message.entries !== 0) {
-    writer.int64(3, message.entries);
-  }
-  if (message.progress !== 0) {
-    writer.int64(4, message.progress);
-  }
-  if (message.error !== undefined) {
-    const opened = writer.open(5);
-    writeError(writer, message.error);
-    writer.close(opened);
-  }
-  if (message.isInherited !== undefined) {
-    writer.boolean(6, message.isInherited);
-  }
-}
-
 /** Whether the index can be queried. */
 export type IndexInfoState = "building" | "ready" | "failed";
 
@@ -7853,13 +4378,6 @@ export function readIndexInfoState(reader: pb.Reader): IndexInfoState {
   if (number === 1) return "ready";
   if (number === 2) return "failed";
   throw reader.malformed(`unknown state ${number}`);
-}
-
-export function numberOfIndexInfoState(name: IndexInfoState): number {
-  if (name === "building") return 0;
-  if (name === "ready") return 1;
-  if (name === "failed") return 2;
-  throw new RangeError(`Unknown state: ${name}`);
 }
 
 /**
@@ -7882,51 +4400,6 @@ export interface IndexRange {
   readonly anyOf?: IndexAlternatives | undefined;
   /** Instead of `start` and `end`: a text with which that field begins, such as `"an"`. */
   readonly startsWith?: string | undefined;
-}
-
-export function readIndexRange(reader: pb.Reader): IndexRange {
-  let $index: IndexRange["index"] | null = null;
-  const $equals: IndexRange["equals"][number][] = [];
-  let $start: IndexRange["start"];
-  let $end: IndexRange["end"];
-  let $anyOf: IndexRange["anyOf"];
-  let $startsWith: IndexRange["startsWith"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $index = readIndex(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        reader.countElement($equals);
-        $equals.push(reader.string());
-        break;
-      }
-      case 26: {
-        $start = reader.string();
-        break;
-      }
-      case 34: {
-        $end = reader.string();
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $anyOf = readIndexAlternatives(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 50: {
-        $startsWith = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  $index ??= reader.absent(readIndex);
-  return { index: $index, equals: $equals, start: $start, end: $end, anyOf: $anyOf, startsWith: $startsWith };
 }
 
 export function writeIndexRange(writer: pb.Writer, message: IndexRange): void {
@@ -7960,23 +4433,6 @@ export interface IndexAlternatives {
   readonly alternatives: readonly (IndexAlternative)[];
 }
 
-export function readIndexAlternatives(reader: pb.Reader): IndexAlternatives {
-  const $alternatives: IndexAlternatives["alternatives"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($alternatives);
-        $alternatives.push(readIndexAlternative(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { alternatives: $alternatives };
-}
-
 export function writeIndexAlternatives(writer: pb.Writer, message: IndexAlternatives): void {
   for (const element of message.alternatives) {
     const opened = writer.open(1);
@@ -7991,21 +4447,6 @@ export interface IndexAlternative {
   readonly equals: readonly (string)[];
 }
 
-export function readIndexAlternative(reader: pb.Reader): IndexAlternative {
-  const $equals: IndexAlternative["equals"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        reader.countElement($equals);
-        $equals.push(reader.string());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { equals: $equals };
-}
-
 export function writeIndexAlternative(writer: pb.Writer, message: IndexAlternative): void {
   for (const element of message.equals) {
     writer.string(1, element);
@@ -8015,23 +4456,6 @@ export function writeIndexAlternative(writer: pb.Writer, message: IndexAlternati
 export interface CreateIndexesRequest {
   /** 1 to 32 indexes. In a sharded database, they must be in one shard. */
   readonly indexes: readonly (Index)[];
-}
-
-export function readCreateIndexesRequest(reader: pb.Reader): CreateIndexesRequest {
-  const $indexes: CreateIndexesRequest["indexes"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($indexes);
-        $indexes.push(readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { indexes: $indexes };
 }
 
 export function writeCreateIndexesRequest(writer: pb.Writer, message: CreateIndexesRequest): void {
@@ -8073,38 +4497,9 @@ export function readCreateIndexesResponse(reader: pb.Reader): CreateIndexesRespo
   return { header: $header, indexes: $indexes };
 }
 
-export function writeCreateIndexesResponse(writer: pb.Writer, message: CreateIndexesResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.indexes) {
-    const opened = writer.open(2);
-    writeIndexInfo(writer, element);
-    writer.close(opened);
-  }
-}
-
 export interface DropIndexRequest {
   /** Without `fields`, the only index with that prefix and name. */
   readonly index: Index | null;
-}
-
-export function readDropIndexRequest(reader: pb.Reader): DropIndexRequest {
-  let $index: DropIndexRequest["index"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $index = readIndex(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { index: $index };
 }
 
 export function writeDropIndexRequest(writer: pb.Writer, message: DropIndexRequest): void {
@@ -8136,14 +4531,6 @@ export function readDropIndexResponse(reader: pb.Reader): DropIndexResponse {
   return { header: $header };
 }
 
-export function writeDropIndexResponse(writer: pb.Writer, message: DropIndexResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-}
-
 export interface DeleteMatchesRequest {
   /** The records to delete. Without a filter, it fails with INDEX_INVALID, unless `all` is set. */
   readonly range: IndexRange | null;
@@ -8151,34 +4538,6 @@ export interface DeleteMatchesRequest {
   readonly writeId?: WriteId | undefined;
   /** Confirms that a range without a filter is meant to delete all records of the index. */
   readonly all?: boolean | undefined;
-}
-
-export function readDeleteMatchesRequest(reader: pb.Reader): DeleteMatchesRequest {
-  let $range: DeleteMatchesRequest["range"] | null = null;
-  let $writeId: DeleteMatchesRequest["writeId"];
-  let $all: DeleteMatchesRequest["all"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readIndexRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $all = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { range: $range, writeId: $writeId, all: $all };
 }
 
 export function writeDeleteMatchesRequest(writer: pb.Writer, message: DeleteMatchesRequest): void {
@@ -8242,23 +4601,6 @@ export function readDeleteMatchesResponse(reader: pb.Reader): DeleteMatchesRespo
   return { header: $header, revision: $revision, deleted: $deleted, more: $more };
 }
 
-export function writeDeleteMatchesResponse(writer: pb.Writer, message: DeleteMatchesResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.deleted !== 0) {
-    writer.int64(3, message.deleted);
-  }
-  if (message.more !== false) {
-    writer.boolean(4, message.more);
-  }
-}
-
 export interface QueryRequest {
   /** The entries to read. */
   readonly range: IndexRange;
@@ -8284,58 +4626,6 @@ export interface QueryRequest {
    * For a call that continues a query at its `revision`: the `hidden_until_ms` of its first page.
    */
   readonly hiddenUntilMs?: number | undefined;
-}
-
-export function readQueryRequest(reader: pb.Reader): QueryRequest {
-  let $range: QueryRequest["range"] | null = null;
-  let $limit: QueryRequest["limit"] = 0;
-  let $reverse: QueryRequest["reverse"] = false;
-  let $cursor: QueryRequest["cursor"] = "";
-  let $revision: QueryRequest["revision"] = 0;
-  let $allowStale: QueryRequest["allowStale"] = false;
-  let $countOnly: QueryRequest["countOnly"] = false;
-  let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readIndexRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 24: {
-        $reverse = reader.bool();
-        break;
-      }
-      case 34: {
-        $cursor = reader.latin1();
-        break;
-      }
-      case 40: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 48: {
-        $allowStale = reader.bool();
-        break;
-      }
-      case 56: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 64: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
-    }
-  }
-  $range ??= reader.absent(readIndexRange);
-  return { range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export function writeQueryRequest(writer: pb.Writer, message: QueryRequest): void {
@@ -8437,34 +4727,6 @@ export function readQueryResponse(reader: pb.Reader): QueryResponse {
   return { header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
 }
 
-export function writeQueryResponse(writer: pb.Writer, message: QueryResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  for (const element of message.entries) {
-    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
-    writeEntry(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.positions) {
-    writer.latin1(4, element);
-  }
-  if (message.more !== false) {
-    writer.boolean(5, message.more);
-  }
-  if (message.count !== 0) {
-    writer.int64(6, message.count);
-  }
-  if (message.hiddenUntilMs !== undefined) {
-    writer.int64(7, message.hiddenUntilMs);
-  }
-}
-
 /**
  * The part of an index that queries have returned. As a comparison, it holds if that part still has
  * `count` records, and none of these records has changed after `revision`, in any field. It doesn't
@@ -8486,48 +4748,6 @@ export interface QueriedRange {
    * query with `count_only`.
    */
   readonly revision: number;
-}
-
-export function readQueriedRange(reader: pb.Reader): QueriedRange {
-  let $range: QueriedRange["range"] | null = null;
-  let $reverse: QueriedRange["reverse"] = false;
-  let $cursor: QueriedRange["cursor"] = "";
-  let $last: QueriedRange["last"] = "";
-  let $count: QueriedRange["count"] = 0;
-  let $revision: QueriedRange["revision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readIndexRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $reverse = reader.bool();
-        break;
-      }
-      case 26: {
-        $cursor = reader.latin1();
-        break;
-      }
-      case 34: {
-        $last = reader.latin1();
-        break;
-      }
-      case 40: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 48: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  $range ??= reader.absent(readIndexRange);
-  return { range: $range, reverse: $reverse, cursor: $cursor, last: $last, count: $count, revision: $revision };
 }
 
 export function writeQueriedRange(writer: pb.Writer, message: QueriedRange): void {
@@ -8562,35 +4782,6 @@ export interface ListIndexesRequest {
   readonly cursor: string | Uint8Array;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly allowStale: boolean;
-}
-
-export function readListIndexesRequest(reader: pb.Reader): ListIndexesRequest {
-  let $prefix: ListIndexesRequest["prefix"] = pb.NO_BYTES;
-  let $name: ListIndexesRequest["name"];
-  let $cursor: ListIndexesRequest["cursor"] = pb.NO_BYTES;
-  let $allowStale: ListIndexesRequest["allowStale"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $prefix = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $name = reader.string();
-        break;
-      }
-      case 26: {
-        $cursor = reader.textOrBytes();
-        break;
-      }
-      case 32: {
-        $allowStale = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { prefix: $prefix, name: $name, cursor: $cursor, allowStale: $allowStale };
 }
 
 export function writeListIndexesRequest(writer: pb.Writer, message: ListIndexesRequest): void {
@@ -8649,22 +4840,6 @@ export function readListIndexesResponse(reader: pb.Reader): ListIndexesResponse 
   return { header: $header, indexes: $indexes, cursor: $cursor };
 }
 
-export function writeListIndexesResponse(writer: pb.Writer, message: ListIndexesResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.indexes) {
-    const opened = writer.open(2);
-    writeIndexInfo(writer, element);
-    writer.close(opened);
-  }
-  if (message.cursor.length !== 0) {
-    writer.bytes(3, message.cursor);
-  }
-}
-
 /** The number of indexes in each state, and their size. */
 export interface IndexCounts {
   /** The indexes that can be queried. */
@@ -8706,21 +4881,6 @@ export function readIndexCounts(reader: pb.Reader): IndexCounts {
   return { ready: $ready, building: $building, failed: $failed, entries: $entries };
 }
 
-export function writeIndexCounts(writer: pb.Writer, message: IndexCounts): void {
-  if (message.ready !== 0) {
-    writer.int64(1, message.ready);
-  }
-  if (message.building !== 0) {
-    writer.int64(2, message.building);
-  }
-  if (message.failed !== 0) {
-    writer.int64(3, message.failed);
-  }
-  if (message.entries !== 0) {
-    writer.int64(4, message.entries);
-  }
-}
-
 /** The record that an index has refused. */
 export interface IndexViolation {
   /** The name of the index. */
@@ -8753,18 +4913,6 @@ export function readIndexViolation(reader: pb.Reader): IndexViolation {
     }
   }
   return { index: $index, key: $key, otherKey: $otherKey };
-}
-
-export function writeIndexViolation(writer: pb.Writer, message: IndexViolation): void {
-  if (message.index !== "") {
-    writer.string(1, message.index);
-  }
-  if (message.key !== "") {
-    writer.latin1(2, message.key);
-  }
-  if (message.otherKey !== undefined) {
-    writer.latin1(3, message.otherKey);
-  }
 }
 
 /** Adds a message. Needs the permission to write the queue. */
@@ -8821,78 +4969,6 @@ export interface EnqueueRequest {
   readonly rerun?: boolean | undefined;
   /** The span of the enqueue, as the header traceparent of W3C Trace Context. At most 255 bytes. */
   readonly traceParent?: string | undefined;
-}
-
-export function readEnqueueRequest(reader: pb.Reader): EnqueueRequest {
-  let $queue: EnqueueRequest["queue"] = pb.NO_BYTES;
-  let $value: EnqueueRequest["value"] = pb.NO_BYTES;
-  let $id: EnqueueRequest["id"] = "";
-  let $delayMs: EnqueueRequest["delayMs"] = 0;
-  let $priority: EnqueueRequest["priority"];
-  let $orderingKey: EnqueueRequest["orderingKey"] = "";
-  let $backoff: EnqueueRequest["backoff"] | null = null;
-  let $keepIdMs: EnqueueRequest["keepIdMs"];
-  const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
-  let $timeoutMs: EnqueueRequest["timeoutMs"];
-  let $rerun: EnqueueRequest["rerun"];
-  let $traceParent: EnqueueRequest["traceParent"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $value = reader.textOrBytes();
-        break;
-      }
-      case 26: {
-        $id = reader.string();
-        break;
-      }
-      case 32: {
-        $delayMs = reader.int64("delayMs");
-        break;
-      }
-      case 40: {
-        $priority = reader.int64("priority");
-        break;
-      }
-      case 50: {
-        $orderingKey = reader.string();
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $backoff = readBackoff(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 64: {
-        $keepIdMs = reader.int64("keepIdMs");
-        break;
-      }
-      case 74: {
-        reader.countElement($keysIfUndelivered);
-        $keysIfUndelivered.push(reader.textOrBytes());
-        break;
-      }
-      case 80: {
-        $timeoutMs = reader.int64("timeoutMs");
-        break;
-      }
-      case 88: {
-        $rerun = reader.bool();
-        break;
-      }
-      case 122: {
-        $traceParent = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
-    }
-  }
-  return { queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderingKey: $orderingKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
 }
 
 export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest): void {
@@ -8983,34 +5059,6 @@ export interface EnqueueResponse {
   readonly isNew: boolean;
 }
 
-export function readEnqueueResponse(reader: pb.Reader): EnqueueResponse {
-  let $id: EnqueueResponse["id"] = "";
-  let $isNew: EnqueueResponse["isNew"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.string();
-        break;
-      }
-      case 16: {
-        $isNew = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { id: $id, isNew: $isNew };
-}
-
-export function writeEnqueueResponse(writer: pb.Writer, message: EnqueueResponse): void {
-  if (message.id !== "") {
-    writer.string(1, message.id);
-  }
-  if (message.isNew !== false) {
-    writer.boolean(2, message.isNew);
-  }
-}
-
 /**
  * Ends a delivery. If the listener no longer holds it, the whole transaction fails with
  * MESSAGE_NOT_HELD. So the other writes of a transaction that completes a message happen exactly
@@ -9058,73 +5106,6 @@ export interface FinishRequest {
    * listener leaves or is lost. Other requests for the message fail with MESSAGE_NOT_HELD.
    */
   readonly goesOn?: boolean | undefined;
-}
-
-export function readFinishRequest(reader: pb.Reader): FinishRequest {
-  let $queue: FinishRequest["queue"] = pb.NO_BYTES;
-  let $lease: FinishRequest["lease"] = 0n;
-  let $id: FinishRequest["id"] = "";
-  let $delivery: FinishRequest["delivery"] = 0;
-  const $errors: FinishRequest["errors"][number][] = [];
-  let $giveUp: FinishRequest["giveUp"];
-  let $retryAfterMs: FinishRequest["retryAfterMs"];
-  let $result: FinishRequest["result"];
-  let $isUnstarted: FinishRequest["isUnstarted"];
-  let $waitedMs: FinishRequest["waitedMs"];
-  let $goesOn: FinishRequest["goesOn"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        $id = reader.string();
-        break;
-      }
-      case 32: {
-        $delivery = reader.int64("delivery");
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        reader.countElement($errors);
-        $errors.push(readFailure(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $giveUp = reader.bool();
-        break;
-      }
-      case 56: {
-        $retryAfterMs = reader.int64("retryAfterMs");
-        break;
-      }
-      case 66: {
-        $result = reader.textOrBytes();
-        break;
-      }
-      case 80: {
-        $waitedMs = reader.int64("waitedMs");
-        break;
-      }
-      case 72: {
-        $isUnstarted = reader.bool();
-        break;
-      }
-      case 88: {
-        $goesOn = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9, 11]);
-    }
-  }
-  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs, goesOn: $goesOn };
 }
 
 export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
@@ -9183,40 +5164,6 @@ export interface ReportRequest {
   readonly progress?: string | Uint8Array | undefined;
 }
 
-export function readReportRequest(reader: pb.Reader): ReportRequest {
-  let $queue: ReportRequest["queue"] = pb.NO_BYTES;
-  let $lease: ReportRequest["lease"] = 0n;
-  let $id: ReportRequest["id"] = "";
-  let $delivery: ReportRequest["delivery"] = 0;
-  let $progress: ReportRequest["progress"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        $id = reader.string();
-        break;
-      }
-      case 32: {
-        $delivery = reader.int64("delivery");
-        break;
-      }
-      case 42: {
-        $progress = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, progress: $progress };
-}
-
 export function writeReportRequest(writer: pb.Writer, message: ReportRequest): void {
   if (message.queue.length !== 0) {
     writer.textOrBytes(1, message.queue);
@@ -9256,51 +5203,6 @@ export interface ConfigureQueueRequest {
    * last listener. Any other ConfigureQueueRequest, and Listen, make a declaration last.
    */
   readonly undeclare?: boolean | undefined;
-}
-
-export function readConfigureQueueRequest(reader: pb.Reader): ConfigureQueueRequest {
-  let $queue: ConfigureQueueRequest["queue"] = pb.NO_BYTES;
-  let $isPaused: ConfigureQueueRequest["isPaused"];
-  let $rateLimit: ConfigureQueueRequest["rateLimit"] | null = null;
-  let $defaults: ConfigureQueueRequest["defaults"] | null = null;
-  let $keep: ConfigureQueueRequest["keep"] | null = null;
-  let $undeclare: ConfigureQueueRequest["undeclare"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $isPaused = reader.bool();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $rateLimit = readRateLimit(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $defaults = readMessageDefaults(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $keep = readRetention(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $undeclare = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep, undeclare: $undeclare };
 }
 
 export function writeConfigureQueueRequest(writer: pb.Writer, message: ConfigureQueueRequest): void {
@@ -9378,27 +5280,6 @@ export function readQueueSettings(reader: pb.Reader): QueueSettings {
     }
   }
   return { isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep };
-}
-
-export function writeQueueSettings(writer: pb.Writer, message: QueueSettings): void {
-  if (message.isPaused !== false) {
-    writer.boolean(1, message.isPaused);
-  }
-  if (message.rateLimit !== null) {
-    const opened = writer.open(2);
-    writeRateLimit(writer, message.rateLimit);
-    writer.close(opened);
-  }
-  if (message.defaults !== null) {
-    const opened = writer.open(3);
-    writeMessageDefaults(writer, message.defaults);
-    writer.close(opened);
-  }
-  if (message.keep !== null) {
-    const opened = writer.open(4);
-    writeRetention(writer, message.keep);
-    writer.close(opened);
-  }
 }
 
 /**
@@ -9615,40 +5496,6 @@ export interface ChangeMessagesRequest {
   readonly start?: string | Uint8Array | undefined;
 }
 
-export function readChangeMessagesRequest(reader: pb.Reader): ChangeMessagesRequest {
-  let $queue: ChangeMessagesRequest["queue"] = pb.NO_BYTES;
-  let $action: ChangeMessagesRequest["action"] = "cancel";
-  let $id: ChangeMessagesRequest["id"] = "";
-  let $allThrough: ChangeMessagesRequest["allThrough"] = 0;
-  let $start: ChangeMessagesRequest["start"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $action = readChangeMessagesRequestAction(reader);
-        break;
-      }
-      case 26: {
-        $id = reader.string();
-        break;
-      }
-      case 32: {
-        $allThrough = reader.int64("allThrough");
-        break;
-      }
-      case 42: {
-        $start = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { queue: $queue, action: $action, id: $id, allThrough: $allThrough, start: $start };
-}
-
 export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMessagesRequest): void {
   if (message.queue.length !== 0) {
     writer.textOrBytes(1, message.queue);
@@ -9669,16 +5516,6 @@ export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMes
 
 /** What to do. */
 export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule" | "clear";
-
-export function readChangeMessagesRequestAction(reader: pb.Reader): ChangeMessagesRequestAction {
-  const number = reader.int64();
-  if (number === 0) return "cancel";
-  if (number === 1) return "drop";
-  if (number === 2) return "retry";
-  if (number === 3) return "runSchedule";
-  if (number === 4) return "clear";
-  throw reader.malformed(`unknown action ${number}`);
-}
 
 export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestAction): number {
   if (name === "cancel") return 0;
@@ -9706,45 +5543,6 @@ export interface StopListeningRequest {
    * messages, unless it leaves.
    */
   readonly startedDeliveries: readonly (number)[];
-}
-
-export function readStopListeningRequest(reader: pb.Reader): StopListeningRequest {
-  let $queue: StopListeningRequest["queue"] = pb.NO_BYTES;
-  let $lease: StopListeningRequest["lease"] = 0n;
-  let $leave: StopListeningRequest["leave"] = false;
-  const $startedDeliveries: StopListeningRequest["startedDeliveries"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 40: {
-        reader.countElement($startedDeliveries);
-        $startedDeliveries.push(reader.int64("startedDeliveries"));
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($startedDeliveries);
-          $startedDeliveries.push(reader.int64("startedDeliveries"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $leave = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 5, 4]);
-    }
-  }
-  return { queue: $queue, lease: $lease, leave: $leave, startedDeliveries: $startedDeliveries };
 }
 
 export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
@@ -9797,47 +5595,6 @@ export interface ScheduleRequest {
   readonly pileUp: boolean;
 }
 
-export function readScheduleRequest(reader: pb.Reader): ScheduleRequest {
-  let $message: ScheduleRequest["message"] | null = null;
-  let $name: ScheduleRequest["name"] = "";
-  let $everyMs: ScheduleRequest["everyMs"] = 0;
-  let $cron: ScheduleRequest["cron"] = "";
-  let $timeZone: ScheduleRequest["timeZone"] = "";
-  let $pileUp: ScheduleRequest["pileUp"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $message = readEnqueueRequest(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $name = reader.string();
-        break;
-      }
-      case 24: {
-        $everyMs = reader.int64("everyMs");
-        break;
-      }
-      case 34: {
-        $cron = reader.string();
-        break;
-      }
-      case 42: {
-        $timeZone = reader.string();
-        break;
-      }
-      case 48: {
-        $pileUp = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { message: $message, name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, pileUp: $pileUp };
-}
-
 export function writeScheduleRequest(writer: pb.Writer, message: ScheduleRequest): void {
   if (message.message !== null) {
     const opened = writer.open(1, message.message.queue.length + 2 + message.message.value.length + 2);
@@ -9868,34 +5625,6 @@ export interface QueueChangeResponse {
   readonly next?: Uint8Array | undefined;
 }
 
-export function readQueueChangeResponse(reader: pb.Reader): QueueChangeResponse {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.copy();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { count: $count, next: $next };
-}
-
-export function writeQueueChangeResponse(writer: pb.Writer, message: QueueChangeResponse): void {
-  if (message.count !== 0) {
-    writer.int64(1, message.count);
-  }
-  if (message.next !== undefined) {
-    writer.bytes(2, message.next);
-  }
-}
-
 /**
  * Needs the permissions to read and write the queue. It works with a full disk or quota, too, until
  * the margin for listeners is used up.
@@ -9922,45 +5651,6 @@ export interface ListenRequest {
    * as running: nobody can cancel them, and a higher priority doesn't overtake them.
    */
   readonly prefetch?: number | undefined;
-}
-
-export function readListenRequest(reader: pb.Reader): ListenRequest {
-  let $queue: ListenRequest["queue"] = pb.NO_BYTES;
-  let $lease: ListenRequest["lease"] = 0n;
-  let $ttlMs: ListenRequest["ttlMs"] = 0;
-  let $concurrency: ListenRequest["concurrency"] = 0;
-  let $holder: ListenRequest["holder"] = "";
-  let $prefetch: ListenRequest["prefetch"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 24: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 32: {
-        $concurrency = reader.int64("concurrency");
-        break;
-      }
-      case 42: {
-        $holder = reader.string();
-        break;
-      }
-      case 48: {
-        $prefetch = reader.int64("prefetch");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder, prefetch: $prefetch };
 }
 
 export function writeListenRequest(writer: pb.Writer, message: ListenRequest): void {
@@ -10048,32 +5738,6 @@ export function readListenResponse(reader: pb.Reader): ListenResponse {
   return { header: $header, messages: $messages, nowMs: $nowMs, rateLimit: $rateLimit, origins: $origins };
 }
 
-export function writeListenResponse(writer: pb.Writer, message: ListenResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.messages) {
-    const opened = writer.open(2, element.value.length + 2);
-    writeQueueMessage(writer, element);
-    writer.close(opened);
-  }
-  if (message.nowMs !== undefined) {
-    writer.int64(3, message.nowMs);
-  }
-  if (message.rateLimit !== null) {
-    const opened = writer.open(4);
-    writeRateLimit(writer, message.rateLimit);
-    writer.close(opened);
-  }
-  for (const element of message.origins) {
-    const opened = writer.open(5, element.prefix.length + 2);
-    writeMessageOrigin(writer, element);
-    writer.close(opened);
-  }
-}
-
 /** The tenant whose queue has a message. */
 export interface MessageOrigin {
   /** The first part of the queue's path, with its "/". */
@@ -10101,17 +5765,6 @@ export function readMessageOrigin(reader: pb.Reader): MessageOrigin {
     }
   }
   return { prefix: $prefix, rateLimit: $rateLimit };
-}
-
-export function writeMessageOrigin(writer: pb.Writer, message: MessageOrigin): void {
-  if (message.prefix.length !== 0) {
-    writer.bytes(1, message.prefix);
-  }
-  if (message.rateLimit !== null) {
-    const opened = writer.open(2);
-    writeRateLimit(writer, message.rateLimit);
-    writer.close(opened);
-  }
 }
 
 /** A message of a queue. */
@@ -10277,65 +5930,6 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
   return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderingKey: $orderingKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs, crashes: $crashes };
 }
 
-export function writeQueueMessage(writer: pb.Writer, message: QueueMessage): void {
-  if (message.id !== "") {
-    writer.string(1, message.id);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(2, message.value);
-  }
-  if (message.valueBytes !== 0) {
-    writer.int64(3, message.valueBytes);
-  }
-  if (message.state !== "ready") {
-    writer.int64(4, numberOfQueueMessageState(message.state));
-  }
-  if (message.attempt !== 0) {
-    writer.int64(5, message.attempt);
-  }
-  if (message.enqueuedAtMs !== 0) {
-    writer.int64(6, message.enqueuedAtMs);
-  }
-  if (message.dueAtMs !== 0) {
-    writer.int64(7, message.dueAtMs);
-  }
-  if (message.priority !== 0) {
-    writer.int64(8, message.priority);
-  }
-  if (message.orderingKey !== "") {
-    writer.string(9, message.orderingKey);
-  }
-  for (const element of message.errors) {
-    const opened = writer.open(10);
-    writeFailure(writer, element);
-    writer.close(opened);
-  }
-  if (message.delivery !== 0) {
-    writer.int64(11, message.delivery);
-  }
-  if (message.holder !== "") {
-    writer.string(12, message.holder);
-  }
-  if (message.progress !== undefined) {
-    writer.bytes(13, message.progress);
-  }
-  if (message.result !== undefined) {
-    writer.bytes(14, message.result);
-  }
-  if (message.traceParent !== undefined) {
-    writer.string(15, message.traceParent);
-  }
-  if (message.timeoutMs !== undefined) {
-    writer.int64(16, message.timeoutMs);
-  }
-  if (message.deliveredAtMs !== undefined) {
-    writer.int64(17, message.deliveredAtMs);
-  }
-  if (message.crashes !== undefined) {
-    writer.int64(18, message.crashes);
-  }
-}
-
 /** Where a message is. */
 export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead" | "completed";
 
@@ -10369,30 +5963,6 @@ export interface ListQueuesRequest {
    * Leave out the tenants' queues that a declaration covers, if the user may read the declaration.
    */
   readonly skipDeclared?: boolean | undefined;
-}
-
-export function readListQueuesRequest(reader: pb.Reader): ListQueuesRequest {
-  let $prefix: ListQueuesRequest["prefix"] = pb.NO_BYTES;
-  let $start: ListQueuesRequest["start"] = pb.NO_BYTES;
-  let $skipDeclared: ListQueuesRequest["skipDeclared"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $prefix = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $start = reader.textOrBytes();
-        break;
-      }
-      case 24: {
-        $skipDeclared = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { prefix: $prefix, start: $start, skipDeclared: $skipDeclared };
 }
 
 export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesRequest): void {
@@ -10445,22 +6015,6 @@ export function readListQueuesResponse(reader: pb.Reader): ListQueuesResponse {
     }
   }
   return { header: $header, queues: $queues, next: $next };
-}
-
-export function writeListQueuesResponse(writer: pb.Writer, message: ListQueuesResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.queues) {
-    const opened = writer.open(2, element.queue.length + 2);
-    writeQueueStatus(writer, element);
-    writer.close(opened);
-  }
-  if (message.next.length !== 0) {
-    writer.bytes(3, message.next);
-  }
 }
 
 /** The number of messages in each state, at one moment. */
@@ -10605,77 +6159,9 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
   return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs, completed: $completed, isPaused: $isPaused, listeners: $listeners, enqueuedTotal: $enqueuedTotal, completedTotal: $completedTotal, failedTotal: $failedTotal, tenants: $tenants, isDeclared: $isDeclared, schedules: $schedules, hasOwnSettings: $hasOwnSettings };
 }
 
-export function writeQueueStatus(writer: pb.Writer, message: QueueStatus): void {
-  if (message.queue.length !== 0) {
-    writer.bytes(1, message.queue);
-  }
-  if (message.ready !== 0) {
-    writer.int64(2, message.ready);
-  }
-  if (message.blocked !== 0) {
-    writer.int64(3, message.blocked);
-  }
-  if (message.delayed !== 0) {
-    writer.int64(4, message.delayed);
-  }
-  if (message.running !== 0) {
-    writer.int64(5, message.running);
-  }
-  if (message.dead !== 0) {
-    writer.int64(6, message.dead);
-  }
-  if (message.ageMs !== 0) {
-    writer.int64(7, message.ageMs);
-  }
-  if (message.completed !== 0) {
-    writer.int64(8, message.completed);
-  }
-  if (message.isPaused !== false) {
-    writer.boolean(9, message.isPaused);
-  }
-  if (message.listeners !== 0) {
-    writer.int64(10, message.listeners);
-  }
-  if (message.enqueuedTotal !== 0) {
-    writer.int64(11, message.enqueuedTotal);
-  }
-  if (message.completedTotal !== 0) {
-    writer.int64(12, message.completedTotal);
-  }
-  if (message.failedTotal !== 0) {
-    writer.int64(13, message.failedTotal);
-  }
-  if (message.tenants !== undefined) {
-    writer.int64(14, message.tenants);
-  }
-  if (message.isDeclared !== undefined) {
-    writer.boolean(15, message.isDeclared);
-  }
-  if (message.schedules !== undefined) {
-    writer.int64(16, message.schedules);
-  }
-  if (message.hasOwnSettings !== undefined) {
-    writer.boolean(17, message.hasOwnSettings);
-  }
-}
-
 export interface GetQueueRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string | Uint8Array;
-}
-
-export function readGetQueueRequest(reader: pb.Reader): GetQueueRequest {
-  let $queue: GetQueueRequest["queue"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { queue: $queue };
 }
 
 export function writeGetQueueRequest(writer: pb.Writer, message: GetQueueRequest): void {
@@ -10772,47 +6258,6 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
   return { header: $header, status: $status, listeners: $listeners, schedules: $schedules, settings: $settings, sequence: $sequence, backlogs: $backlogs, ownDefaults: $ownDefaults };
 }
 
-export function writeGetQueueResponse(writer: pb.Writer, message: GetQueueResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.status !== null) {
-    const opened = writer.open(2, message.status.queue.length + 2);
-    writeQueueStatus(writer, message.status);
-    writer.close(opened);
-  }
-  for (const element of message.listeners) {
-    const opened = writer.open(3);
-    writeQueueListener(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.schedules) {
-    const opened = writer.open(4);
-    writeQueueSchedule(writer, element);
-    writer.close(opened);
-  }
-  if (message.settings !== null) {
-    const opened = writer.open(5);
-    writeQueueSettings(writer, message.settings);
-    writer.close(opened);
-  }
-  if (message.sequence !== 0) {
-    writer.int64(6, message.sequence);
-  }
-  for (const element of message.backlogs) {
-    const opened = writer.open(7, element.queue.length + 2);
-    writeQueueStatus(writer, element);
-    writer.close(opened);
-  }
-  if (message.ownDefaults !== undefined) {
-    const opened = writer.open(8);
-    writeMessageDefaults(writer, message.ownDefaults);
-    writer.close(opened);
-  }
-}
-
 /** A listener of a queue. */
 export interface QueueListener {
   /** As in ListenRequest. */
@@ -10852,21 +6297,6 @@ export function readQueueListener(reader: pb.Reader): QueueListener {
     }
   }
   return { holder: $holder, concurrency: $concurrency, running: $running, prefetch: $prefetch };
-}
-
-export function writeQueueListener(writer: pb.Writer, message: QueueListener): void {
-  if (message.holder !== "") {
-    writer.string(1, message.holder);
-  }
-  if (message.concurrency !== 0) {
-    writer.int64(2, message.concurrency);
-  }
-  if (message.running !== 0) {
-    writer.int64(3, message.running);
-  }
-  if (message.prefetch !== 0) {
-    writer.int64(4, message.prefetch);
-  }
 }
 
 /** A schedule, without its message. */
@@ -10917,24 +6347,6 @@ export function readQueueSchedule(reader: pb.Reader): QueueSchedule {
   return { name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, nextAtMs: $nextAtMs };
 }
 
-export function writeQueueSchedule(writer: pb.Writer, message: QueueSchedule): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.everyMs !== 0) {
-    writer.int64(2, message.everyMs);
-  }
-  if (message.cron !== "") {
-    writer.string(3, message.cron);
-  }
-  if (message.timeZone !== "") {
-    writer.string(4, message.timeZone);
-  }
-  if (message.nextAtMs !== 0) {
-    writer.int64(5, message.nextAtMs);
-  }
-}
-
 export interface ListMessagesRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string | Uint8Array;
@@ -10951,45 +6363,6 @@ export interface ListMessagesRequest {
   readonly valueBytesMax?: number | undefined;
   /** Only for dead and completed messages: begin with the message that ended last. */
   readonly newestFirst?: boolean | undefined;
-}
-
-export function readListMessagesRequest(reader: pb.Reader): ListMessagesRequest {
-  let $queue: ListMessagesRequest["queue"] = pb.NO_BYTES;
-  let $state: ListMessagesRequest["state"] = "ready";
-  let $start: ListMessagesRequest["start"] = pb.NO_BYTES;
-  let $limit: ListMessagesRequest["limit"] = 0;
-  let $valueBytesMax: ListMessagesRequest["valueBytesMax"];
-  let $newestFirst: ListMessagesRequest["newestFirst"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $state = readQueueMessageState(reader);
-        break;
-      }
-      case 26: {
-        $start = reader.textOrBytes();
-        break;
-      }
-      case 32: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 40: {
-        $valueBytesMax = reader.int64("valueBytesMax");
-        break;
-      }
-      case 48: {
-        $newestFirst = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { queue: $queue, state: $state, start: $start, limit: $limit, valueBytesMax: $valueBytesMax, newestFirst: $newestFirst };
 }
 
 export function writeListMessagesRequest(writer: pb.Writer, message: ListMessagesRequest): void {
@@ -11050,46 +6423,11 @@ export function readListMessagesResponse(reader: pb.Reader): ListMessagesRespons
   return { header: $header, messages: $messages, next: $next };
 }
 
-export function writeListMessagesResponse(writer: pb.Writer, message: ListMessagesResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.messages) {
-    const opened = writer.open(2, element.value.length + 2);
-    writeQueueMessage(writer, element);
-    writer.close(opened);
-  }
-  if (message.next.length !== 0) {
-    writer.bytes(3, message.next);
-  }
-}
-
 export interface GetMessageRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string | Uint8Array;
   /** The id of the message. */
   readonly id: string;
-}
-
-export function readGetMessageRequest(reader: pb.Reader): GetMessageRequest {
-  let $queue: GetMessageRequest["queue"] = pb.NO_BYTES;
-  let $id: GetMessageRequest["id"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.textOrBytes();
-        break;
-      }
-      case 18: {
-        $id = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { queue: $queue, id: $id };
 }
 
 export function writeGetMessageRequest(writer: pb.Writer, message: GetMessageRequest): void {
@@ -11128,19 +6466,6 @@ export function readGetMessageResponse(reader: pb.Reader): GetMessageResponse {
     }
   }
   return { header: $header, message: $message };
-}
-
-export function writeGetMessageResponse(writer: pb.Writer, message: GetMessageResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.message !== null) {
-    const opened = writer.open(2, message.message.value.length + 2);
-    writeQueueMessage(writer, message.message);
-    writer.close(opened);
-  }
 }
 
 /** Has `message` or `progress`. With neither, the message doesn't exist, or was cancelled. */
@@ -11187,42 +6512,9 @@ export function readWatchMessageResponse(reader: pb.Reader): WatchMessageRespons
   return { header: $header, message: $message, hasSameValue: $hasSameValue, progress: $progress };
 }
 
-export function writeWatchMessageResponse(writer: pb.Writer, message: WatchMessageResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.message !== null) {
-    const opened = writer.open(2, message.message.value.length + 2);
-    writeQueueMessage(writer, message.message);
-    writer.close(opened);
-  }
-  if (message.hasSameValue !== false) {
-    writer.boolean(3, message.hasSameValue);
-  }
-  if (message.progress !== undefined) {
-    writer.bytes(4, message.progress);
-  }
-}
-
 export interface LocateRequest {
   /** The time to look up, as Unix time in milliseconds; 0 for now. */
   readonly timeMs: number;
-}
-
-export function readLocateRequest(reader: pb.Reader): LocateRequest {
-  let $timeMs: LocateRequest["timeMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $timeMs = reader.int64("timeMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { timeMs: $timeMs };
 }
 
 export function writeLocateRequest(writer: pb.Writer, message: LocateRequest): void {
@@ -11272,49 +6564,11 @@ export function readLocateResponse(reader: pb.Reader): LocateResponse {
   return { header: $header, revision: $revision, oldestMs: $oldestMs, nowMs: $nowMs };
 }
 
-export function writeLocateResponse(writer: pb.Writer, message: LocateResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.oldestMs !== 0) {
-    writer.int64(3, message.oldestMs);
-  }
-  if (message.nowMs !== 0) {
-    writer.int64(4, message.nowMs);
-  }
-}
-
 export interface LastChangeRequest {
   /** Absent for all keys. */
   readonly range: Range | null;
   /** Ignore later changes; 0 for the current revision. */
   readonly revision: number;
-}
-
-export function readLastChangeRequest(reader: pb.Reader): LastChangeRequest {
-  let $range: LastChangeRequest["range"] | null = null;
-  let $revision: LastChangeRequest["revision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { range: $range, revision: $revision };
 }
 
 export function writeLastChangeRequest(writer: pb.Writer, message: LastChangeRequest): void {
@@ -11365,20 +6619,6 @@ export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
   return { header: $header, revision: $revision, timeMs: $timeMs };
 }
 
-export function writeLastChangeResponse(writer: pb.Writer, message: LastChangeResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.timeMs !== 0) {
-    writer.int64(3, message.timeMs);
-  }
-}
-
 export interface DensityRequest {
   /** Absent for all keys. */
   readonly range: Range | null;
@@ -11386,32 +6626,6 @@ export interface DensityRequest {
   readonly fromMs: number;
   /** The end of the period. */
   readonly untilMs: number;
-}
-
-export function readDensityRequest(reader: pb.Reader): DensityRequest {
-  let $range: DensityRequest["range"] | null = null;
-  let $fromMs: DensityRequest["fromMs"] = 0;
-  let $untilMs: DensityRequest["untilMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $fromMs = reader.int64("fromMs");
-        break;
-      }
-      case 24: {
-        $untilMs = reader.int64("untilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { range: $range, fromMs: $fromMs, untilMs: $untilMs };
 }
 
 export function writeDensityRequest(writer: pb.Writer, message: DensityRequest): void {
@@ -11468,45 +6682,11 @@ export function readDensityResponse(reader: pb.Reader): DensityResponse {
   return { header: $header, keys: $keys };
 }
 
-export function writeDensityResponse(writer: pb.Writer, message: DensityResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.keys.length !== 0) {
-    const opened = writer.open(2);
-    for (const element of message.keys) {
-      writer.packedInt64(element);
-    }
-    writer.close(opened);
-  }
-}
-
 export interface VersionsRequest {
   /** The key, which doesn't have to exist any more. */
   readonly key: string | Uint8Array;
   /** Begin with the version that was current at this revision; 0 for the newest. */
   readonly revision: number;
-}
-
-export function readVersionsRequest(reader: pb.Reader): VersionsRequest {
-  let $key: VersionsRequest["key"] = pb.NO_BYTES;
-  let $revision: VersionsRequest["revision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.textOrBytes();
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { key: $key, revision: $revision };
 }
 
 export function writeVersionsRequest(writer: pb.Writer, message: VersionsRequest): void {
@@ -11555,22 +6735,6 @@ export function readVersionsResponse(reader: pb.Reader): VersionsResponse {
   return { header: $header, versions: $versions, more: $more };
 }
 
-export function writeVersionsResponse(writer: pb.Writer, message: VersionsResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.versions) {
-    const opened = writer.open(2);
-    writeKeyVersion(writer, element);
-    writer.close(opened);
-  }
-  if (message.more !== false) {
-    writer.boolean(3, message.more);
-  }
-}
-
 /** A put or a delete. */
 export interface KeyVersion {
   /** Its revision. */
@@ -11607,20 +6771,6 @@ export function readKeyVersion(reader: pb.Reader): KeyVersion {
   return { revision: $revision, timeMs: $timeMs, entry: $entry };
 }
 
-export function writeKeyVersion(writer: pb.Writer, message: KeyVersion): void {
-  if (message.revision !== 0) {
-    writer.int64(1, message.revision);
-  }
-  if (message.timeMs !== 0) {
-    writer.int64(2, message.timeMs);
-  }
-  if (message.entry !== null) {
-    const opened = writer.open(3, message.entry.key.length + 2 + message.entry.value.length + 2);
-    writeEntry(writer, message.entry);
-    writer.close(opened);
-  }
-}
-
 export interface DiffRequest {
   /**
    * The keys to compare. For a later page, the range starts at the `next` of the previous response.
@@ -11632,37 +6782,6 @@ export interface DiffRequest {
   readonly toRevision: number;
   /** Return only the counts, for a much larger page. */
   readonly countOnly: boolean;
-}
-
-export function readDiffRequest(reader: pb.Reader): DiffRequest {
-  let $range: DiffRequest["range"] | null = null;
-  let $fromRevision: DiffRequest["fromRevision"] = 0;
-  let $toRevision: DiffRequest["toRevision"] = 0;
-  let $countOnly: DiffRequest["countOnly"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $fromRevision = reader.int64("fromRevision");
-        break;
-      }
-      case 24: {
-        $toRevision = reader.int64("toRevision");
-        break;
-      }
-      case 32: {
-        $countOnly = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, countOnly: $countOnly };
 }
 
 export function writeDiffRequest(writer: pb.Writer, message: DiffRequest): void {
@@ -11747,34 +6866,6 @@ export function readDiffResponse(reader: pb.Reader): DiffResponse {
   return { header: $header, differences: $differences, next: $next, toRevision: $toRevision, created: $created, changed: $changed, deleted: $deleted };
 }
 
-export function writeDiffResponse(writer: pb.Writer, message: DiffResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.differences) {
-    const opened = writer.open(2);
-    writeDifference(writer, element);
-    writer.close(opened);
-  }
-  if (message.next.length !== 0) {
-    writer.bytes(3, message.next);
-  }
-  if (message.toRevision !== 0) {
-    writer.int64(4, message.toRevision);
-  }
-  if (message.created !== 0) {
-    writer.int64(5, message.created);
-  }
-  if (message.changed !== 0) {
-    writer.int64(6, message.changed);
-  }
-  if (message.deleted !== 0) {
-    writer.int64(7, message.deleted);
-  }
-}
-
 /** A key that differs between two revisions. */
 export interface Difference {
   /** Absent if the key didn't exist at `from_revision`. */
@@ -11816,22 +6907,6 @@ export function readDifference(reader: pb.Reader): Difference {
   return { from: $from, to: $to, mayRevert: $mayRevert };
 }
 
-export function writeDifference(writer: pb.Writer, message: Difference): void {
-  if (message.from !== null) {
-    const opened = writer.open(1, message.from.key.length + 2 + message.from.value.length + 2);
-    writeEntry(writer, message.from);
-    writer.close(opened);
-  }
-  if (message.to !== null) {
-    const opened = writer.open(2, message.to.key.length + 2 + message.to.value.length + 2);
-    writeEntry(writer, message.to);
-    writer.close(opened);
-  }
-  if (message.mayRevert !== false) {
-    writer.boolean(3, message.mayRevert);
-  }
-}
-
 export interface RevertRequest {
   /**
    * The keys to compare. For a later page, the range starts at the `next` of the previous response.
@@ -11856,43 +6931,6 @@ export interface RevertRequest {
    * most 9,999 keys, whose old values must fit into one request together.
    */
   readonly keys?: readonly (string | Uint8Array)[] | undefined;
-}
-
-export function readRevertRequest(reader: pb.Reader): RevertRequest {
-  let $range: RevertRequest["range"] | null = null;
-  let $fromRevision: RevertRequest["fromRevision"] = 0;
-  let $toRevision: RevertRequest["toRevision"] = 0;
-  let $dryRun: RevertRequest["dryRun"];
-  let $keys: NonNullable<RevertRequest["keys"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $fromRevision = reader.int64("fromRevision");
-        break;
-      }
-      case 24: {
-        $toRevision = reader.int64("toRevision");
-        break;
-      }
-      case 32: {
-        $dryRun = reader.bool();
-        break;
-      }
-      case 42: {
-        reader.countElement($keys ??= []);
-        $keys.push(reader.textOrBytes());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, dryRun: $dryRun, keys: $keys };
 }
 
 export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): void {
@@ -11965,43 +7003,9 @@ export function readRevertResponse(reader: pb.Reader): RevertResponse {
   return { header: $header, reverted: $reverted, conflicts: $conflicts, skipped: $skipped, next: $next };
 }
 
-export function writeRevertResponse(writer: pb.Writer, message: RevertResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.reverted !== 0) {
-    writer.int64(2, message.reverted);
-  }
-  if (message.conflicts !== 0) {
-    writer.int64(3, message.conflicts);
-  }
-  if (message.skipped !== 0) {
-    writer.int64(4, message.skipped);
-  }
-  if (message.next.length !== 0) {
-    writer.bytes(5, message.next);
-  }
-}
-
 export interface TopRequest {
   /** Return longer lists, of only the node that receives the request. */
   readonly onlyThisNode: boolean;
-}
-
-export function readTopRequest(reader: pb.Reader): TopRequest {
-  let $onlyThisNode: TopRequest["onlyThisNode"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $onlyThisNode = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { onlyThisNode: $onlyThisNode };
 }
 
 export function writeTopRequest(writer: pb.Writer, message: TopRequest): void {
@@ -12069,32 +7073,6 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
   return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes };
 }
 
-export function writeTopResponse(writer: pb.Writer, message: TopResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.keys) {
-    const opened = writer.open(2, element.key.length + 2);
-    writeBusyKey(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.prefixes) {
-    const opened = writer.open(3, element.key.length + 2);
-    writeBusyKey(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.slowest) {
-    const opened = writer.open(4, element.key.length + 2);
-    writeSlowOperation(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.missingNodes) {
-    writer.string(5, element);
-  }
-}
-
 /** The estimated number of requests for a key or prefix. */
 export interface BusyKey {
   /** The name of the database, without the number of a shard. */
@@ -12134,21 +7112,6 @@ export function readBusyKey(reader: pb.Reader): BusyKey {
     }
   }
   return { database: $database, key: $key, reads: $reads, writes: $writes };
-}
-
-export function writeBusyKey(writer: pb.Writer, message: BusyKey): void {
-  if (message.database !== "") {
-    writer.string(1, message.database);
-  }
-  if (message.key.length !== 0) {
-    writer.bytes(2, message.key);
-  }
-  if (message.reads !== 0) {
-    writer.int64(3, message.reads);
-  }
-  if (message.writes !== 0) {
-    writer.int64(4, message.writes);
-  }
 }
 
 export interface SlowOperation {
@@ -12198,41 +7161,9 @@ export function readSlowOperation(reader: pb.Reader): SlowOperation {
   return { database: $database, key: $key, operation: $operation, durationUs: $durationUs, timeMs: $timeMs };
 }
 
-export function writeSlowOperation(writer: pb.Writer, message: SlowOperation): void {
-  if (message.database !== "") {
-    writer.string(1, message.database);
-  }
-  if (message.key.length !== 0) {
-    writer.bytes(2, message.key);
-  }
-  if (message.operation !== "") {
-    writer.string(3, message.operation);
-  }
-  if (message.durationUs !== 0) {
-    writer.int64(4, message.durationUs);
-  }
-  if (message.timeMs !== 0) {
-    writer.int64(5, message.timeMs);
-  }
-}
-
 export interface ActivityRequest {
   /** Leave out what happened before this Unix time. */
   readonly sinceMs: number;
-}
-
-export function readActivityRequest(reader: pb.Reader): ActivityRequest {
-  let $sinceMs: ActivityRequest["sinceMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $sinceMs = reader.int64("sinceMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { sinceMs: $sinceMs };
 }
 
 export function writeActivityRequest(writer: pb.Writer, message: ActivityRequest): void {
@@ -12281,24 +7212,6 @@ export function readActivityResponse(reader: pb.Reader): ActivityResponse {
   return { header: $header, samples: $samples, events: $events };
 }
 
-export function writeActivityResponse(writer: pb.Writer, message: ActivityResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.samples) {
-    const opened = writer.open(2);
-    writeActivitySample(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.events) {
-    const opened = writer.open(3);
-    writeActivityEvent(writer, element);
-    writer.close(opened);
-  }
-}
-
 /** The reads and writes of all APIs that a node has completed since the previous sample. */
 export interface ActivitySample {
   /** Unix time. */
@@ -12340,21 +7253,6 @@ export function readActivitySample(reader: pb.Reader): ActivitySample {
   return { timeMs: $timeMs, requestsPerSecond: $requestsPerSecond, medianUs: $medianUs, slowUs: $slowUs };
 }
 
-export function writeActivitySample(writer: pb.Writer, message: ActivitySample): void {
-  if (message.timeMs !== 0) {
-    writer.int64(1, message.timeMs);
-  }
-  if (message.requestsPerSecond !== 0) {
-    writer.int64(2, message.requestsPerSecond);
-  }
-  if (message.medianUs !== 0) {
-    writer.int64(3, message.medianUs);
-  }
-  if (message.slowUs !== 0) {
-    writer.int64(4, message.slowUs);
-  }
-}
-
 /** A line of a node's log. */
 export interface ActivityEvent {
   /** Unix time. */
@@ -12389,28 +7287,7 @@ export function readActivityEvent(reader: pb.Reader): ActivityEvent {
   return { timeMs: $timeMs, level: $level, text: $text };
 }
 
-export function writeActivityEvent(writer: pb.Writer, message: ActivityEvent): void {
-  if (message.timeMs !== 0) {
-    writer.int64(1, message.timeMs);
-  }
-  if (message.level !== "") {
-    writer.string(2, message.level);
-  }
-  if (message.text !== "") {
-    writer.string(3, message.text);
-  }
-}
-
 export interface StatusRequest {
-}
-
-export function readStatusRequest(reader: pb.Reader): StatusRequest {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return {  };
 }
 
 export function writeStatusRequest(_writer: pb.Writer, _message: StatusRequest): void {
@@ -12781,146 +7658,6 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies };
 }
 
-export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.cluster !== "") {
-    writer.string(2, message.cluster);
-  }
-  if (message.role !== "") {
-    writer.string(3, message.role);
-  }
-  if (message.leader !== "") {
-    writer.string(4, message.leader);
-  }
-  if (message.term !== 0) {
-    writer.int64(5, message.term);
-  }
-  if (message.commitIndex !== 0) {
-    writer.int64(6, message.commitIndex);
-  }
-  if (message.appliedIndex !== 0) {
-    writer.int64(7, message.appliedIndex);
-  }
-  if (message.firstIndex !== 0) {
-    writer.int64(8, message.firstIndex);
-  }
-  if (message.lastIndex !== 0) {
-    writer.int64(9, message.lastIndex);
-  }
-  if (message.compactRevision !== 0) {
-    writer.int64(10, message.compactRevision);
-  }
-  if (message.stateHash !== "") {
-    writer.string(11, message.stateHash);
-  }
-  if (message.keys !== 0) {
-    writer.int64(12, message.keys);
-  }
-  if (message.diskBytes !== 0) {
-    writer.int64(13, message.diskBytes);
-  }
-  if (message.version !== "") {
-    writer.string(14, message.version);
-  }
-  for (const element of message.members) {
-    const opened = writer.open(15);
-    writeMember(writer, element);
-    writer.close(opened);
-  }
-  if (message.uptimeMs !== 0) {
-    writer.int64(16, message.uptimeMs);
-  }
-  if (message.writeRefusal !== "") {
-    writer.string(17, message.writeRefusal);
-  }
-  if (message.notReady !== "") {
-    writer.string(18, message.notReady);
-  }
-  if (message.warning !== "") {
-    writer.string(19, message.warning);
-  }
-  if (message.certificateWarning !== "") {
-    writer.string(20, message.certificateWarning);
-  }
-  if (message.shards !== 0) {
-    writer.int64(21, message.shards);
-  }
-  if (message.weakestShard !== "") {
-    writer.string(22, message.weakestShard);
-  }
-  if (message.spareReplicas !== 0) {
-    writer.int64(23, message.spareReplicas);
-  }
-  if (message.proxies !== false) {
-    writer.boolean(24, message.proxies);
-  }
-  if (message.database !== "") {
-    writer.string(25, message.database);
-  }
-  if (message.isReplicated !== false) {
-    writer.boolean(30, message.isReplicated);
-  }
-  if (message.diskWarning !== "") {
-    writer.string(31, message.diskWarning);
-  }
-  if (message.clusterVersion !== 0) {
-    writer.int64(40, message.clusterVersion);
-  }
-  if (message.clusterVersionMax !== 0) {
-    writer.int64(41, message.clusterVersionMax);
-  }
-  if (message.clusterId !== "") {
-    writer.string(50, message.clusterId);
-  }
-  if (message.memberCount !== 0) {
-    writer.int64(51, message.memberCount);
-  }
-  if (message.restoredRevision !== 0) {
-    writer.int64(52, message.restoredRevision);
-  }
-  if (message.databaseId !== "") {
-    writer.string(53, message.databaseId);
-  }
-  if (message.defaultAppliedIndex !== 0) {
-    writer.int64(54, message.defaultAppliedIndex);
-  }
-  if (message.clockWarning !== "") {
-    writer.string(63, message.clockWarning);
-  }
-  if (message.timeMs !== 0) {
-    writer.int64(64, message.timeMs);
-  }
-  if (message.messages !== 0) {
-    writer.int64(71, message.messages);
-  }
-  if (message.timeZoneVersion !== "") {
-    writer.string(85, message.timeZoneVersion);
-  }
-  if (message.indexes !== undefined) {
-    const opened = writer.open(90);
-    writeIndexCounts(writer, message.indexes);
-    writer.close(opened);
-  }
-  if (message.cuts !== undefined) {
-    if (message.cuts.length !== 0) {
-      const opened = writer.open(100);
-      for (const element of message.cuts) {
-        writer.packedInt64(element);
-      }
-      writer.close(opened);
-    }
-  }
-  for (const element of message.copies) {
-    const opened = writer.open(120);
-    writeCopy(writer, element);
-    writer.close(opened);
-  }
-}
-
 /** A copy of a replica, for a node that is new or far behind. */
 export interface Copy {
   /** The database, or the shard such as events#12. */
@@ -12979,27 +7716,6 @@ export function readCopy(reader: pb.Reader): Copy {
   return { database: $database, nodeId: $nodeId, state: $state, bytes: $bytes, receivedBytes: $receivedBytes, lastError: $lastError };
 }
 
-export function writeCopy(writer: pb.Writer, message: Copy): void {
-  if (message.database !== "") {
-    writer.string(1, message.database);
-  }
-  if (message.nodeId !== "") {
-    writer.string(2, message.nodeId);
-  }
-  if (message.state !== "") {
-    writer.string(3, message.state);
-  }
-  if (message.bytes !== 0) {
-    writer.int64(4, message.bytes);
-  }
-  if (message.receivedBytes !== 0) {
-    writer.int64(5, message.receivedBytes);
-  }
-  if (message.lastError !== "") {
-    writer.string(6, message.lastError);
-  }
-}
-
 export interface ChangeMembersRequest {
   /** The id of the node. */
   readonly nodeId: string;
@@ -13009,41 +7725,6 @@ export interface ChangeMembersRequest {
   readonly move?: string | undefined;
   /** True removes the node, unless a database would lose its majority. */
   readonly remove?: boolean | undefined;
-}
-
-export function readChangeMembersRequest(reader: pb.Reader): ChangeMembersRequest {
-  let $nodeId: ChangeMembersRequest["nodeId"] = "";
-  let $add: ChangeMembersRequest["add"];
-  let $move: ChangeMembersRequest["move"];
-  let $remove: ChangeMembersRequest["remove"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $nodeId = reader.string();
-        break;
-      }
-      case 18: {
-        $add = reader.string();
-        $move = undefined;
-        $remove = undefined;
-        break;
-      }
-      case 26: {
-        $move = reader.string();
-        $add = undefined;
-        $remove = undefined;
-        break;
-      }
-      case 32: {
-        $remove = reader.bool();
-        $add = undefined;
-        $move = undefined;
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { nodeId: $nodeId, add: $add, move: $move, remove: $remove };
 }
 
 export function writeChangeMembersRequest(writer: pb.Writer, message: ChangeMembersRequest): void {
@@ -13104,23 +7785,6 @@ export function readChangeMembersResponse(reader: pb.Reader): ChangeMembersRespo
     }
   }
   return { header: $header, nodeOptions: $nodeOptions, httpPort: $httpPort, httpHosts: $httpHosts };
-}
-
-export function writeChangeMembersResponse(writer: pb.Writer, message: ChangeMembersResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.nodeOptions) {
-    writer.string(2, element);
-  }
-  if (message.httpPort !== 0) {
-    writer.int64(3, message.httpPort);
-  }
-  for (const element of message.httpHosts) {
-    writer.string(4, element);
-  }
 }
 
 /** A member of the cluster. */
@@ -13199,43 +7863,7 @@ export function readMember(reader: pb.Reader): Member {
   return { memberId: $memberId, nodeId: $nodeId, address: $address, suffrage: $suffrage, matchIndex: $matchIndex, progress: $progress, connected: $connected, shortfall: $shortfall };
 }
 
-export function writeMember(writer: pb.Writer, message: Member): void {
-  if (message.memberId !== "") {
-    writer.string(1, message.memberId);
-  }
-  if (message.nodeId !== "") {
-    writer.string(2, message.nodeId);
-  }
-  if (message.address !== "") {
-    writer.string(3, message.address);
-  }
-  if (message.suffrage !== "") {
-    writer.string(4, message.suffrage);
-  }
-  if (message.matchIndex !== 0) {
-    writer.int64(5, message.matchIndex);
-  }
-  if (message.progress !== "") {
-    writer.string(6, message.progress);
-  }
-  if (message.connected !== false) {
-    writer.boolean(7, message.connected);
-  }
-  if (message.shortfall !== undefined) {
-    writer.string(20, message.shortfall);
-  }
-}
-
 export interface FinalizeUpgradeRequest {
-}
-
-export function readFinalizeUpgradeRequest(reader: pb.Reader): FinalizeUpgradeRequest {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return {  };
 }
 
 export function writeFinalizeUpgradeRequest(_writer: pb.Writer, _message: FinalizeUpgradeRequest): void {
@@ -13261,31 +7889,9 @@ export function readFinalizeUpgradeResponse(reader: pb.Reader): FinalizeUpgradeR
   return { header: $header };
 }
 
-export function writeFinalizeUpgradeResponse(writer: pb.Writer, message: FinalizeUpgradeResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-}
-
 export interface TransferLeadershipRequest {
   /** The new leader; empty lets the current leader choose the voter with the longest log. */
   readonly nodeId: string;
-}
-
-export function readTransferLeadershipRequest(reader: pb.Reader): TransferLeadershipRequest {
-  let $nodeId: TransferLeadershipRequest["nodeId"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $nodeId = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { nodeId: $nodeId };
 }
 
 export function writeTransferLeadershipRequest(writer: pb.Writer, message: TransferLeadershipRequest): void {
@@ -13321,41 +7927,11 @@ export function readTransferLeadershipResponse(reader: pb.Reader): TransferLeade
   return { header: $header, leader: $leader };
 }
 
-export function writeTransferLeadershipResponse(writer: pb.Writer, message: TransferLeadershipResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.leader !== "") {
-    writer.string(2, message.leader);
-  }
-}
-
 export interface LogInRequest {
   /** The name of the user. */
   readonly user: string;
   /** Sent in clear text unless the connection is encrypted. */
   readonly password: string;
-}
-
-export function readLogInRequest(reader: pb.Reader): LogInRequest {
-  let $user: LogInRequest["user"] = "";
-  let $password: LogInRequest["password"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.string();
-        break;
-      }
-      case 18: {
-        $password = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { user: $user, password: $password };
 }
 
 export function writeLogInRequest(writer: pb.Writer, message: LogInRequest): void {
@@ -13395,91 +7971,7 @@ export function readLogInResponse(reader: pb.Reader): LogInResponse {
   return { header: $header, token: $token };
 }
 
-export function writeLogInResponse(writer: pb.Writer, message: LogInResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.token !== "") {
-    writer.string(2, message.token);
-  }
-}
-
 export type ChangeUsersRequest = { readonly type: "addUser" } & ChangeUsersRequestAddUser | { readonly type: "setPassword" } & ChangeUsersRequestAddUser | { readonly type: "deleteUser"; readonly value: string } | { readonly type: "grantRole" } & ChangeUsersRequestMembership | { readonly type: "revokeRole" } & ChangeUsersRequestMembership | { readonly type: "addRole"; readonly value: string } | { readonly type: "deleteRole"; readonly value: string } | { readonly type: "grantPermission" } & ChangeUsersRequestRolePermission | { readonly type: "revokePermission" } & ChangeUsersRequestRolePermission | { readonly type: "enableAuth"; readonly value: boolean } | { readonly type: "disableAuth"; readonly value: boolean } | { readonly type: "addTokenUser" } & ChangeUsersRequestAddTokenUser;
-
-export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
-  let $change: pb.Mutable<ChangeUsersRequest> | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequest_addUser(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequest_setPassword(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        $change = { type: "deleteUser", value: reader.string() };
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequest_grantRole(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequest_revokeRole(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 50: {
-        $change = { type: "addRole", value: reader.string() };
-        break;
-      }
-      case 58: {
-        $change = { type: "deleteRole", value: reader.string() };
-        break;
-      }
-      case 66: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequest_grantPermission(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequest_revokePermission(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 80: {
-        $change = { type: "enableAuth", value: reader.bool() };
-        break;
-      }
-      case 88: {
-        $change = { type: "disableAuth", value: reader.bool() };
-        break;
-      }
-      case 98: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequest_addTokenUser(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
-    }
-  }
-  if ($change === null) throw reader.malformed("ChangeUsersRequest is empty, or has an unknown change");
-  return $change;
-}
 
 export function writeChangeUsersRequest(writer: pb.Writer, message: ChangeUsersRequest): void {
   switch (message?.type) {
@@ -13548,163 +8040,6 @@ export function writeChangeUsersRequest(writer: pb.Writer, message: ChangeUsersR
   }
 }
 
-function readChangeUsersRequest_addUser(reader: pb.Reader) {
-  let $user: ChangeUsersRequestAddUser["user"] = "";
-  let $password: ChangeUsersRequestAddUser["password"];
-  let $database: ChangeUsersRequestAddUser["database"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.string();
-        break;
-      }
-      case 18: {
-        $password = reader.string();
-        break;
-      }
-      case 26: {
-        $database = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "addUser" as const, user: $user, password: $password, database: $database };
-}
-
-function readChangeUsersRequest_setPassword(reader: pb.Reader) {
-  let $user: ChangeUsersRequestAddUser["user"] = "";
-  let $password: ChangeUsersRequestAddUser["password"];
-  let $database: ChangeUsersRequestAddUser["database"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.string();
-        break;
-      }
-      case 18: {
-        $password = reader.string();
-        break;
-      }
-      case 26: {
-        $database = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "setPassword" as const, user: $user, password: $password, database: $database };
-}
-
-function readChangeUsersRequest_grantRole(reader: pb.Reader) {
-  let $user: ChangeUsersRequestMembership["user"] = "";
-  let $role: ChangeUsersRequestMembership["role"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.string();
-        break;
-      }
-      case 18: {
-        $role = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "grantRole" as const, user: $user, role: $role };
-}
-
-function readChangeUsersRequest_revokeRole(reader: pb.Reader) {
-  let $user: ChangeUsersRequestMembership["user"] = "";
-  let $role: ChangeUsersRequestMembership["role"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.string();
-        break;
-      }
-      case 18: {
-        $role = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "revokeRole" as const, user: $user, role: $role };
-}
-
-function readChangeUsersRequest_grantPermission(reader: pb.Reader) {
-  let $role: ChangeUsersRequestRolePermission["role"] = "";
-  let $permission: ChangeUsersRequestRolePermission["permission"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.string();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $permission = readPermission(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "grantPermission" as const, role: $role, permission: $permission };
-}
-
-function readChangeUsersRequest_revokePermission(reader: pb.Reader) {
-  let $role: ChangeUsersRequestRolePermission["role"] = "";
-  let $permission: ChangeUsersRequestRolePermission["permission"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.string();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $permission = readPermission(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "revokePermission" as const, role: $role, permission: $permission };
-}
-
-function readChangeUsersRequest_addTokenUser(reader: pb.Reader) {
-  let $user: ChangeUsersRequestAddTokenUser["user"] = "";
-  let $database: ChangeUsersRequestAddTokenUser["database"] = "";
-  let $isReadOnly: ChangeUsersRequestAddTokenUser["isReadOnly"] = false;
-  let $secret: ChangeUsersRequestAddTokenUser["secret"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.string();
-        break;
-      }
-      case 18: {
-        $database = reader.string();
-        break;
-      }
-      case 24: {
-        $isReadOnly = reader.bool();
-        break;
-      }
-      case 34: {
-        $secret = reader.copy();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "addTokenUser" as const, user: $user, database: $database, isReadOnly: $isReadOnly, secret: $secret };
-}
-
 /** A user and its password. */
 export interface ChangeUsersRequestAddUser {
   /** The name of the user. */
@@ -13713,30 +8048,6 @@ export interface ChangeUsersRequestAddUser {
   readonly password?: string | undefined;
   /** The database for calls that don't name one; empty for `default`. Only for `add_user`. */
   readonly database: string;
-}
-
-export function readChangeUsersRequestAddUser(reader: pb.Reader): ChangeUsersRequestAddUser {
-  let $user: ChangeUsersRequestAddUser["user"] = "";
-  let $password: ChangeUsersRequestAddUser["password"];
-  let $database: ChangeUsersRequestAddUser["database"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.string();
-        break;
-      }
-      case 18: {
-        $password = reader.string();
-        break;
-      }
-      case 26: {
-        $database = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { user: $user, password: $password, database: $database };
 }
 
 export function writeChangeUsersRequestAddUser(writer: pb.Writer, message: ChangeUsersRequestAddUser): void {
@@ -13766,35 +8077,6 @@ export interface ChangeUsersRequestAddTokenUser {
   readonly secret?: Uint8Array | undefined;
 }
 
-export function readChangeUsersRequestAddTokenUser(reader: pb.Reader): ChangeUsersRequestAddTokenUser {
-  let $user: ChangeUsersRequestAddTokenUser["user"] = "";
-  let $database: ChangeUsersRequestAddTokenUser["database"] = "";
-  let $isReadOnly: ChangeUsersRequestAddTokenUser["isReadOnly"] = false;
-  let $secret: ChangeUsersRequestAddTokenUser["secret"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.string();
-        break;
-      }
-      case 18: {
-        $database = reader.string();
-        break;
-      }
-      case 24: {
-        $isReadOnly = reader.bool();
-        break;
-      }
-      case 34: {
-        $secret = reader.copy();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { user: $user, database: $database, isReadOnly: $isReadOnly, secret: $secret };
-}
-
 export function writeChangeUsersRequestAddTokenUser(writer: pb.Writer, message: ChangeUsersRequestAddTokenUser): void {
   if (message.user !== "") {
     writer.string(1, message.user);
@@ -13818,25 +8100,6 @@ export interface ChangeUsersRequestMembership {
   readonly role: string;
 }
 
-export function readChangeUsersRequestMembership(reader: pb.Reader): ChangeUsersRequestMembership {
-  let $user: ChangeUsersRequestMembership["user"] = "";
-  let $role: ChangeUsersRequestMembership["role"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.string();
-        break;
-      }
-      case 18: {
-        $role = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { user: $user, role: $role };
-}
-
 export function writeChangeUsersRequestMembership(writer: pb.Writer, message: ChangeUsersRequestMembership): void {
   if (message.user !== "") {
     writer.string(1, message.user);
@@ -13852,27 +8115,6 @@ export interface ChangeUsersRequestRolePermission {
   readonly role: string;
   /** What the role allows. */
   readonly permission: Permission | null;
-}
-
-export function readChangeUsersRequestRolePermission(reader: pb.Reader): ChangeUsersRequestRolePermission {
-  let $role: ChangeUsersRequestRolePermission["role"] = "";
-  let $permission: ChangeUsersRequestRolePermission["permission"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.string();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $permission = readPermission(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { role: $role, permission: $permission };
 }
 
 export function writeChangeUsersRequestRolePermission(writer: pb.Writer, message: ChangeUsersRequestRolePermission): void {
@@ -13912,17 +8154,6 @@ export function readChangeUsersResponse(reader: pb.Reader): ChangeUsersResponse 
     }
   }
   return { header: $header, token: $token };
-}
-
-export function writeChangeUsersResponse(writer: pb.Writer, message: ChangeUsersResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.token !== "") {
-    writer.string(2, message.token);
-  }
 }
 
 /** Allows a role to access a range of keys. */
@@ -13999,20 +8230,6 @@ export interface ListUsersRequest {
   readonly user: string;
 }
 
-export function readListUsersRequest(reader: pb.Reader): ListUsersRequest {
-  let $user: ListUsersRequest["user"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { user: $user };
-}
-
 export function writeListUsersRequest(writer: pb.Writer, message: ListUsersRequest): void {
   if (message.user !== "") {
     writer.string(1, message.user);
@@ -14065,27 +8282,6 @@ export function readListUsersResponse(reader: pb.Reader): ListUsersResponse {
     }
   }
   return { header: $header, isAuthEnabled: $isAuthEnabled, users: $users, roles: $roles };
-}
-
-export function writeListUsersResponse(writer: pb.Writer, message: ListUsersResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.isAuthEnabled !== false) {
-    writer.boolean(2, message.isAuthEnabled);
-  }
-  for (const element of message.users) {
-    const opened = writer.open(3);
-    writeListUsersResponseUser(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.roles) {
-    const opened = writer.open(4);
-    writeListUsersResponseRole(writer, element);
-    writer.close(opened);
-  }
 }
 
 /** A user. */
@@ -14146,27 +8342,6 @@ export function readListUsersResponseUser(reader: pb.Reader): ListUsersResponseU
   return { name: $name, hasPassword: $hasPassword, roles: $roles, denoKvDatabase: $denoKvDatabase, isReadOnly: $isReadOnly, database: $database };
 }
 
-export function writeListUsersResponseUser(writer: pb.Writer, message: ListUsersResponseUser): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.hasPassword !== false) {
-    writer.boolean(2, message.hasPassword);
-  }
-  for (const element of message.roles) {
-    writer.string(3, element);
-  }
-  if (message.denoKvDatabase !== "") {
-    writer.string(4, message.denoKvDatabase);
-  }
-  if (message.isReadOnly !== false) {
-    writer.boolean(5, message.isReadOnly);
-  }
-  if (message.database !== "") {
-    writer.string(6, message.database);
-  }
-}
-
 /** A role. */
 export interface ListUsersResponseRole {
   /** Its name. */
@@ -14195,17 +8370,6 @@ export function readListUsersResponseRole(reader: pb.Reader): ListUsersResponseR
     }
   }
   return { name: $name, permissions: $permissions };
-}
-
-export function writeListUsersResponseRole(writer: pb.Writer, message: ListUsersResponseRole): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  for (const element of message.permissions) {
-    const opened = writer.open(2);
-    writePermission(writer, element);
-    writer.close(opened);
-  }
 }
 
 /** The limits of a database. In each field, 0 means unlimited. */
@@ -14257,15 +8421,6 @@ export function writeQuota(writer: pb.Writer, message: Quota): void {
 export interface ListDatabasesRequest {
 }
 
-export function readListDatabasesRequest(reader: pb.Reader): ListDatabasesRequest {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return {  };
-}
-
 export function writeListDatabasesRequest(_writer: pb.Writer, _message: ListDatabasesRequest): void {
 }
 
@@ -14314,25 +8469,6 @@ export function readListDatabasesResponse(reader: pb.Reader): ListDatabasesRespo
     }
   }
   return { header: $header, databases: $databases, drainingNodes: $drainingNodes, restoring: $restoring };
-}
-
-export function writeListDatabasesResponse(writer: pb.Writer, message: ListDatabasesResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.databases) {
-    const opened = writer.open(2);
-    writeDatabase(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.drainingNodes) {
-    writer.string(3, element);
-  }
-  for (const element of message.restoring) {
-    writer.string(10, element);
-  }
 }
 
 export interface Database {
@@ -14482,65 +8618,6 @@ export function readDatabase(reader: pb.Reader): Database {
   return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax, quotaKeys: $quotaKeys, quotaBytes: $quotaBytes };
 }
 
-export function writeDatabase(writer: pb.Writer, message: Database): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.isSharded !== false) {
-    writer.boolean(2, message.isSharded);
-  }
-  if (message.quota !== null) {
-    const opened = writer.open(3);
-    writeQuota(writer, message.quota);
-    writer.close(opened);
-  }
-  for (const element of message.shards) {
-    const opened = writer.open(4);
-    writeShard(writer, element);
-    writer.close(opened);
-  }
-  if (message.leaderPlace !== undefined) {
-    writer.string(5, message.leaderPlace);
-  }
-  if (message.keys !== 0) {
-    writer.int64(11, message.keys);
-  }
-  if (message.messages !== 0) {
-    writer.int64(12, message.messages);
-  }
-  if (message.indexes !== undefined) {
-    const opened = writer.open(13);
-    writeIndexCounts(writer, message.indexes);
-    writer.close(opened);
-  }
-  if (message.cuts !== undefined) {
-    if (message.cuts.length !== 0) {
-      const opened = writer.open(20);
-      for (const element of message.cuts) {
-        writer.packedInt64(element);
-      }
-      writer.close(opened);
-    }
-  }
-  if (message.splittingShard !== undefined) {
-    writer.int64(21, message.splittingShard);
-  }
-  if (message.splitError !== undefined) {
-    const opened = writer.open(22);
-    writeError(writer, message.splitError);
-    writer.close(opened);
-  }
-  if (message.shardsMax !== undefined) {
-    writer.int64(23, message.shardsMax);
-  }
-  if (message.quotaKeys !== undefined) {
-    writer.int64(24, message.quotaKeys);
-  }
-  if (message.quotaBytes !== undefined) {
-    writer.int64(25, message.quotaBytes);
-  }
-}
-
 /** A shard of a database, or all of a database that isn't sharded. */
 export interface Shard {
   /** The Raft group with the data. */
@@ -14647,98 +8724,8 @@ export function readShard(reader: pb.Reader): Shard {
   return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, unavailable: $unavailable, lacksMajority: $lacksMajority, splitAdvice: $splitAdvice, hotShardKey: $hotShardKey, quotaKeys: $quotaKeys };
 }
 
-export function writeShard(writer: pb.Writer, message: Shard): void {
-  if (message.group !== "") {
-    writer.string(1, message.group);
-  }
-  for (const element of message.replicas) {
-    writer.string(2, element);
-  }
-  if (message.isMoving !== false) {
-    writer.boolean(3, message.isMoving);
-  }
-  if (message.leader !== "") {
-    writer.string(4, message.leader);
-  }
-  if (message.loadPercent !== 0) {
-    writer.int64(5, message.loadPercent);
-  }
-  if (message.bytes !== 0) {
-    writer.int64(6, message.bytes);
-  }
-  for (const element of message.leaving) {
-    writer.string(7, element);
-  }
-  for (const element of message.unavailable) {
-    writer.string(12, element);
-  }
-  if (message.lacksMajority !== false) {
-    writer.boolean(13, message.lacksMajority);
-  }
-  if (message.splitAdvice !== undefined) {
-    writer.string(20, message.splitAdvice);
-  }
-  if (message.hotShardKey !== undefined) {
-    writer.string(21, message.hotShardKey);
-  }
-  if (message.quotaKeys !== undefined) {
-    writer.int64(22, message.quotaKeys);
-  }
-}
-
 /** Exactly one field is set. */
 export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax;
-
-export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRequest {
-  let $change: pb.Mutable<ChangeDatabasesRequest> | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $change = readChangeDatabasesRequest_create(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $change = { type: "delete", value: reader.string() };
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $change = readChangeDatabasesRequest_setQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $change = readChangeDatabasesRequest_drain(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $change = readChangeDatabasesRequest_placeLeaders(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $change = readChangeDatabasesRequest_split(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $change = readChangeDatabasesRequest_setShardsMax(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  if ($change === null) throw reader.malformed("ChangeDatabasesRequest is empty, or has an unknown change");
-  return $change;
-}
 
 export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDatabasesRequest): void {
   switch (message?.type) {
@@ -14785,134 +8772,6 @@ export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDa
   }
 }
 
-function readChangeDatabasesRequest_create(reader: pb.Reader) {
-  let $name: CreateDatabase["name"] = "";
-  let $shards: CreateDatabase["shards"] = 0;
-  let $replicas: CreateDatabase["replicas"] = 0;
-  let $quota: CreateDatabase["quota"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $shards = reader.int64("shards");
-        break;
-      }
-      case 24: {
-        $replicas = reader.int64("replicas");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "create" as const, name: $name, shards: $shards, replicas: $replicas, quota: $quota };
-}
-
-function readChangeDatabasesRequest_setQuota(reader: pb.Reader) {
-  let $name: SetQuota["name"] = "";
-  let $quota: SetQuota["quota"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "setQuota" as const, name: $name, quota: $quota };
-}
-
-function readChangeDatabasesRequest_drain(reader: pb.Reader) {
-  let $node: DrainNode["node"] = "";
-  let $isDraining: DrainNode["isDraining"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $node = reader.string();
-        break;
-      }
-      case 16: {
-        $isDraining = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "drain" as const, node: $node, isDraining: $isDraining };
-}
-
-function readChangeDatabasesRequest_placeLeaders(reader: pb.Reader) {
-  let $name: PlaceLeaders["name"] = "";
-  let $place: PlaceLeaders["place"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        $place = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "placeLeaders" as const, name: $name, place: $place };
-}
-
-function readChangeDatabasesRequest_split(reader: pb.Reader) {
-  let $name: SplitShard["name"] = "";
-  let $cut: SplitShard["cut"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $cut = reader.int64("cut");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "split" as const, name: $name, cut: $cut };
-}
-
-function readChangeDatabasesRequest_setShardsMax(reader: pb.Reader) {
-  let $name: SetShardsMax["name"] = "";
-  let $shardsMax: SetShardsMax["shardsMax"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $shardsMax = reader.int64("shardsMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "setShardsMax" as const, name: $name, shardsMax: $shardsMax };
-}
-
 export interface ChangeDatabasesResponse {
   /** As in all responses. */
   readonly header: Header | null;
@@ -14934,14 +8793,6 @@ export function readChangeDatabasesResponse(reader: pb.Reader): ChangeDatabasesR
   return { header: $header };
 }
 
-export function writeChangeDatabasesResponse(writer: pb.Writer, message: ChangeDatabasesResponse): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-}
-
 export interface CreateDatabase {
   /** 1 to 64 of a-z 0-9 . _ - */
   readonly name: string;
@@ -14951,37 +8802,6 @@ export interface CreateDatabase {
   readonly replicas: number;
   /** What its clients may use; absent for no limits. */
   readonly quota: Quota | null;
-}
-
-export function readCreateDatabase(reader: pb.Reader): CreateDatabase {
-  let $name: CreateDatabase["name"] = "";
-  let $shards: CreateDatabase["shards"] = 0;
-  let $replicas: CreateDatabase["replicas"] = 0;
-  let $quota: CreateDatabase["quota"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $shards = reader.int64("shards");
-        break;
-      }
-      case 24: {
-        $replicas = reader.int64("replicas");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { name: $name, shards: $shards, replicas: $replicas, quota: $quota };
 }
 
 export function writeCreateDatabase(writer: pb.Writer, message: CreateDatabase): void {
@@ -15012,25 +8832,6 @@ export interface SplitShard {
   readonly cut: number;
 }
 
-export function readSplitShard(reader: pb.Reader): SplitShard {
-  let $name: SplitShard["name"] = "";
-  let $cut: SplitShard["cut"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $cut = reader.int64("cut");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { name: $name, cut: $cut };
-}
-
 export function writeSplitShard(writer: pb.Writer, message: SplitShard): void {
   if (message.name !== "") {
     writer.string(1, message.name);
@@ -15048,25 +8849,6 @@ export interface SetShardsMax {
   readonly shardsMax: number;
 }
 
-export function readSetShardsMax(reader: pb.Reader): SetShardsMax {
-  let $name: SetShardsMax["name"] = "";
-  let $shardsMax: SetShardsMax["shardsMax"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $shardsMax = reader.int64("shardsMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { name: $name, shardsMax: $shardsMax };
-}
-
 export function writeSetShardsMax(writer: pb.Writer, message: SetShardsMax): void {
   if (message.name !== "") {
     writer.string(1, message.name);
@@ -15081,27 +8863,6 @@ export interface SetQuota {
   readonly name: string;
   /** Replaces the old quota. */
   readonly quota: Quota | null;
-}
-
-export function readSetQuota(reader: pb.Reader): SetQuota {
-  let $name: SetQuota["name"] = "";
-  let $quota: SetQuota["quota"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { name: $name, quota: $quota };
 }
 
 export function writeSetQuota(writer: pb.Writer, message: SetQuota): void {
@@ -15125,25 +8886,6 @@ export interface PlaceLeaders {
   readonly place: string;
 }
 
-export function readPlaceLeaders(reader: pb.Reader): PlaceLeaders {
-  let $name: PlaceLeaders["name"] = "";
-  let $place: PlaceLeaders["place"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        $place = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { name: $name, place: $place };
-}
-
 export function writePlaceLeaders(writer: pb.Writer, message: PlaceLeaders): void {
   if (message.name !== "") {
     writer.string(1, message.name);
@@ -15159,25 +8901,6 @@ export interface DrainNode {
   readonly node: string;
   /** False: the node can get replicas again. */
   readonly isDraining: boolean;
-}
-
-export function readDrainNode(reader: pb.Reader): DrainNode {
-  let $node: DrainNode["node"] = "";
-  let $isDraining: DrainNode["isDraining"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $node = reader.string();
-        break;
-      }
-      case 16: {
-        $isDraining = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { node: $node, isDraining: $isDraining };
 }
 
 export function writeDrainNode(writer: pb.Writer, message: DrainNode): void {

@@ -100,15 +100,6 @@ export function writePulseRequest(writer: pb.Writer, message: PulseRequest): voi
 export interface PulseReply {
 }
 
-export function readPulseReply(reader: pb.Reader): PulseReply {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return {  };
-}
-
 export function writePulseReply(_writer: pb.Writer, _message: PulseReply): void {
 }
 
@@ -475,38 +466,6 @@ export interface Messages {
   readonly wallMs?: number | undefined;
 }
 
-export function readMessages(reader: pb.Reader): Messages {
-  const $envelopes: Messages["envelopes"][number][] = [];
-  let $position: Messages["position"] = 0;
-  let $clusterVersion: Messages["clusterVersion"];
-  let $wallMs: Messages["wallMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($envelopes);
-        $envelopes.push(readEnvelope(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $position = reader.uint64("position");
-        break;
-      }
-      case 24: {
-        $clusterVersion = reader.uint64("clusterVersion");
-        break;
-      }
-      case 32: {
-        $wallMs = reader.uint64("wallMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { envelopes: $envelopes, position: $position, clusterVersion: $clusterVersion, wallMs: $wallMs };
-}
-
 export function writeMessages(writer: pb.Writer, message: Messages): void {
   for (const element of message.envelopes) {
     const opened = writer.open(1);
@@ -528,15 +487,6 @@ export function writeMessages(writer: pb.Writer, message: Messages): void {
 export interface Ping {
 }
 
-export function readPing(reader: pb.Reader): Ping {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return {  };
-}
-
 export function writePing(_writer: pb.Writer, _message: Ping): void {
 }
 
@@ -544,20 +494,6 @@ export function writePing(_writer: pb.Writer, _message: Ping): void {
 export interface Goodbye {
   /** Why the dialer refuses the other node. */
   readonly reason: string;
-}
-
-export function readGoodbye(reader: pb.Reader): Goodbye {
-  let $reason: Goodbye["reason"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $reason = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { reason: $reason };
 }
 
 export function writeGoodbye(writer: pb.Writer, message: Goodbye): void {
@@ -884,20 +820,6 @@ function readFrameReply_acknowledge(reader: pb.Reader) {
 export interface Acknowledgement {
   /** Size of all encoded frames after the hello that were received on this stream. */
   readonly bytes: number;
-}
-
-export function readAcknowledgement(reader: pb.Reader): Acknowledgement {
-  let $bytes: Acknowledgement["bytes"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $bytes = reader.uint64("bytes");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { bytes: $bytes };
 }
 
 export function writeAcknowledgement(writer: pb.Writer, message: Acknowledgement): void {
@@ -1794,38 +1716,6 @@ export interface Append {
   readonly commit: number;
 }
 
-export function readAppend(reader: pb.Reader): Append {
-  let $previousIndex: Append["previousIndex"] = 0;
-  let $previousTerm: Append["previousTerm"] = 0;
-  const $entries: Append["entries"][number][] = [];
-  let $commit: Append["commit"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $previousIndex = reader.uint64("previousIndex");
-        break;
-      }
-      case 16: {
-        $previousTerm = reader.uint64("previousTerm");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $commit = reader.uint64("commit");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { previousIndex: $previousIndex, previousTerm: $previousTerm, entries: $entries, commit: $commit };
-}
-
 export function writeAppend(writer: pb.Writer, message: Append): void {
   if (message.previousIndex !== 0) {
     writer.uint64(1, message.previousIndex);
@@ -1851,25 +1741,6 @@ export interface AppendReply {
   readonly awaitsCommit?: boolean | undefined;
 }
 
-export function readAppendReply(reader: pb.Reader): AppendReply {
-  let $index: AppendReply["index"] = 0;
-  let $awaitsCommit: AppendReply["awaitsCommit"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $index = reader.uint64("index");
-        break;
-      }
-      case 16: {
-        $awaitsCommit = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { index: $index, awaitsCommit: $awaitsCommit };
-}
-
 export function writeAppendReply(writer: pb.Writer, message: AppendReply): void {
   if (message.index !== 0) {
     writer.uint64(1, message.index);
@@ -1889,35 +1760,6 @@ export interface AppendReject {
   readonly hintTerm: number;
   /** The index of the follower's last entry. */
   readonly lastIndex: number;
-}
-
-export function readAppendReject(reader: pb.Reader): AppendReject {
-  let $index: AppendReject["index"] = 0;
-  let $hintIndex: AppendReject["hintIndex"] = 0;
-  let $hintTerm: AppendReject["hintTerm"] = 0;
-  let $lastIndex: AppendReject["lastIndex"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $index = reader.uint64("index");
-        break;
-      }
-      case 16: {
-        $hintIndex = reader.uint64("hintIndex");
-        break;
-      }
-      case 24: {
-        $hintTerm = reader.uint64("hintTerm");
-        break;
-      }
-      case 32: {
-        $lastIndex = reader.uint64("lastIndex");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { index: $index, hintIndex: $hintIndex, hintTerm: $hintTerm, lastIndex: $lastIndex };
 }
 
 export function writeAppendReject(writer: pb.Writer, message: AppendReject): void {
@@ -1944,25 +1786,6 @@ export interface Heartbeat {
    * this number, the leader knows that it still led when these reads began.
    */
   readonly readRound: number;
-}
-
-export function readHeartbeat(reader: pb.Reader): Heartbeat {
-  let $commit: Heartbeat["commit"] = 0;
-  let $readRound: Heartbeat["readRound"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $commit = reader.uint64("commit");
-        break;
-      }
-      case 16: {
-        $readRound = reader.uint64("readRound");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { commit: $commit, readRound: $readRound };
 }
 
 export function writeHeartbeat(writer: pb.Writer, message: Heartbeat): void {
@@ -1999,50 +1822,6 @@ export interface HeartbeatReply {
    * headroom for more data.
    */
   readonly headroomRefusal?: RefusalCode | undefined;
-}
-
-export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
-  let $readRound: HeartbeatReply["readRound"] = 0;
-  let $diskFull: HeartbeatReply["diskFull"];
-  let $unfit: HeartbeatReply["unfit"];
-  let $reserveLow: HeartbeatReply["reserveLow"];
-  let $canStandIn: HeartbeatReply["canStandIn"];
-  let $applied: HeartbeatReply["applied"];
-  let $headroomRefusal: HeartbeatReply["headroomRefusal"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $readRound = reader.uint64("readRound");
-        break;
-      }
-      case 16: {
-        $diskFull = reader.bool();
-        break;
-      }
-      case 24: {
-        $unfit = reader.bool();
-        break;
-      }
-      case 56: {
-        $reserveLow = reader.bool();
-        break;
-      }
-      case 64: {
-        $canStandIn = reader.bool();
-        break;
-      }
-      case 72: {
-        $applied = reader.uint64("applied");
-        break;
-      }
-      case 96: {
-        $headroomRefusal = readRefusalCode(reader);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8, 9, 12]);
-    }
-  }
-  return { readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn, applied: $applied, headroomRefusal: $headroomRefusal };
 }
 
 export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply): void {
@@ -2083,35 +1862,6 @@ export interface Vote {
   readonly transfer: boolean;
 }
 
-export function readVote(reader: pb.Reader): Vote {
-  let $preVote: Vote["preVote"] = false;
-  let $lastIndex: Vote["lastIndex"] = 0;
-  let $lastTerm: Vote["lastTerm"] = 0;
-  let $transfer: Vote["transfer"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $preVote = reader.bool();
-        break;
-      }
-      case 16: {
-        $lastIndex = reader.uint64("lastIndex");
-        break;
-      }
-      case 24: {
-        $lastTerm = reader.uint64("lastTerm");
-        break;
-      }
-      case 32: {
-        $transfer = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { preVote: $preVote, lastIndex: $lastIndex, lastTerm: $lastTerm, transfer: $transfer };
-}
-
 export function writeVote(writer: pb.Writer, message: Vote): void {
   if (message.preVote !== false) {
     writer.boolean(1, message.preVote);
@@ -2135,25 +1885,6 @@ export interface VoteReply {
   readonly granted: boolean;
 }
 
-export function readVoteReply(reader: pb.Reader): VoteReply {
-  let $preVote: VoteReply["preVote"] = false;
-  let $granted: VoteReply["granted"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $preVote = reader.bool();
-        break;
-      }
-      case 16: {
-        $granted = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { preVote: $preVote, granted: $granted };
-}
-
 export function writeVoteReply(writer: pb.Writer, message: VoteReply): void {
   if (message.preVote !== false) {
     writer.boolean(1, message.preVote);
@@ -2169,20 +1900,6 @@ export interface TimeoutNow {
   readonly reason?: string | undefined;
 }
 
-export function readTimeoutNow(reader: pb.Reader): TimeoutNow {
-  let $reason: TimeoutNow["reason"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $reason = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { reason: $reason };
-}
-
 export function writeTimeoutNow(writer: pb.Writer, message: TimeoutNow): void {
   if (message.reason !== undefined) {
     writer.string(1, message.reason);
@@ -2193,20 +1910,6 @@ export function writeTimeoutNow(writer: pb.Writer, message: TimeoutNow): void {
 export interface ReadIndex {
   /** The follower's id for this request. */
   readonly id: number;
-}
-
-export function readReadIndex(reader: pb.Reader): ReadIndex {
-  let $id: ReadIndex["id"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $id = reader.uint64("id");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { id: $id };
 }
 
 export function writeReadIndex(writer: pb.Writer, message: ReadIndex): void {
@@ -2221,25 +1924,6 @@ export interface ReadIndexReply {
   readonly id: number;
   /** The read index; absent if the read has failed. */
   readonly index?: number | undefined;
-}
-
-export function readReadIndexReply(reader: pb.Reader): ReadIndexReply {
-  let $id: ReadIndexReply["id"] = 0;
-  let $index: ReadIndexReply["index"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $id = reader.uint64("id");
-        break;
-      }
-      case 16: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { id: $id, index: $index };
 }
 
 export function writeReadIndexReply(writer: pb.Writer, message: ReadIndexReply): void {
@@ -2262,30 +1946,6 @@ export interface SnapshotOffer {
   readonly bytes: number;
   /** The file has the log at least up to this index. Absent until the sender begins to make it. */
   readonly index?: number | undefined;
-}
-
-export function readSnapshotOffer(reader: pb.Reader): SnapshotOffer {
-  let $id: SnapshotOffer["id"] = "";
-  let $bytes: SnapshotOffer["bytes"] = 0;
-  let $index: SnapshotOffer["index"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.string();
-        break;
-      }
-      case 16: {
-        $bytes = reader.uint64("bytes");
-        break;
-      }
-      case 24: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { id: $id, bytes: $bytes, index: $index };
 }
 
 export function writeSnapshotOffer(writer: pb.Writer, message: SnapshotOffer): void {
@@ -2312,40 +1972,6 @@ export interface SnapshotAnswer {
   readonly receivedBytes: number;
   /** The receiver's commit index, which shows whether the receiver still needs a snapshot. */
   readonly commit: number;
-}
-
-export function readSnapshotAnswer(reader: pb.Reader): SnapshotAnswer {
-  let $id: SnapshotAnswer["id"] = "";
-  let $verdict: SnapshotAnswer["verdict"] = "accepted";
-  let $reason: SnapshotAnswer["reason"] = "";
-  let $receivedBytes: SnapshotAnswer["receivedBytes"] = 0;
-  let $commit: SnapshotAnswer["commit"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.string();
-        break;
-      }
-      case 16: {
-        $verdict = readSnapshotVerdict(reader);
-        break;
-      }
-      case 26: {
-        $reason = reader.string();
-        break;
-      }
-      case 32: {
-        $receivedBytes = reader.uint64("receivedBytes");
-        break;
-      }
-      case 40: {
-        $commit = reader.uint64("commit");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { id: $id, verdict: $verdict, reason: $reason, receivedBytes: $receivedBytes, commit: $commit };
 }
 
 export function writeSnapshotAnswer(writer: pb.Writer, message: SnapshotAnswer): void {
@@ -2397,25 +2023,6 @@ export interface KeepLog {
   readonly index: number;
 }
 
-export function readKeepLog(reader: pb.Reader): KeepLog {
-  let $member: KeepLog["member"] = "";
-  let $index: KeepLog["index"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $member = reader.string();
-        break;
-      }
-      case 16: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { member: $member, index: $index };
-}
-
 export function writeKeepLog(writer: pb.Writer, message: KeepLog): void {
   if (message.member !== "") {
     writer.string(1, message.member);
@@ -2431,23 +2038,6 @@ export function writeKeepLog(writer: pb.Writer, message: KeepLog): void {
 export interface Snapshot {
   /** The state in the file. */
   readonly meta: SnapshotMeta;
-}
-
-export function readSnapshot(reader: pb.Reader): Snapshot {
-  let $meta: Snapshot["meta"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $meta = readSnapshotMeta(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $meta ??= reader.absent(readSnapshotMeta);
-  return { meta: $meta };
 }
 
 export function writeSnapshot(writer: pb.Writer, message: Snapshot): void {
@@ -2522,33 +2112,6 @@ export interface Forward {
   readonly commands: readonly (ForwardedCommand)[];
 }
 
-export function readForward(reader: pb.Reader): Forward {
-  let $origin: Forward["origin"] = 0;
-  let $settledBelow: Forward["settledBelow"] = 0;
-  const $commands: Forward["commands"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $origin = reader.uint64("origin");
-        break;
-      }
-      case 16: {
-        $settledBelow = reader.uint64("settledBelow");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($commands);
-        $commands.push(readForwardedCommand(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { origin: $origin, settledBelow: $settledBelow, commands: $commands };
-}
-
 export function writeForward(writer: pb.Writer, message: Forward): void {
   if (message.origin !== 0) {
     writer.uint64(1, message.origin);
@@ -2609,40 +2172,6 @@ export interface ForwardRefused {
   readonly code: RefusalCode;
 }
 
-export function readForwardRefused(reader: pb.Reader): ForwardRefused {
-  let $origin: ForwardRefused["origin"] = 0;
-  const $ids: ForwardRefused["ids"][number][] = [];
-  let $code: ForwardRefused["code"] = "overloaded";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $origin = reader.uint64("origin");
-        break;
-      }
-      case 16: {
-        reader.countElement($ids);
-        $ids.push(reader.uint64("ids"));
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($ids);
-          $ids.push(reader.uint64("ids"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $code = readRefusalCode(reader);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { origin: $origin, ids: $ids, code: $code };
-}
-
 export function writeForwardRefused(writer: pb.Writer, message: ForwardRefused): void {
   if (message.origin !== 0) {
     writer.uint64(1, message.origin);
@@ -2687,20 +2216,6 @@ export interface TransferLeadership {
   readonly target?: string | undefined;
 }
 
-export function readTransferLeadership(reader: pb.Reader): TransferLeadership {
-  let $target: TransferLeadership["target"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $target = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { target: $target };
-}
-
 export function writeTransferLeadership(writer: pb.Writer, message: TransferLeadership): void {
   if (message.target !== undefined) {
     writer.string(1, message.target);
@@ -2716,28 +2231,6 @@ export interface Configure {
    * refused.
    */
   readonly id: number;
-}
-
-export function readConfigure(reader: pb.Reader): Configure {
-  let $change: Configure["change"] | null = null;
-  let $id: Configure["id"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $change = readConfigurationChange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $id = reader.uint64("id");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $change ??= reader.absent(readConfigurationChange);
-  return { change: $change, id: $id };
 }
 
 export function writeConfigure(writer: pb.Writer, message: Configure): void {
@@ -2862,30 +2355,6 @@ export interface ConfigureRefused {
   readonly isBusy: boolean;
 }
 
-export function readConfigureRefused(reader: pb.Reader): ConfigureRefused {
-  let $id: ConfigureRefused["id"] = 0;
-  let $reason: ConfigureRefused["reason"] = "";
-  let $isBusy: ConfigureRefused["isBusy"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $id = reader.uint64("id");
-        break;
-      }
-      case 18: {
-        $reason = reader.string();
-        break;
-      }
-      case 24: {
-        $isBusy = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { id: $id, reason: $reason, isBusy: $isBusy };
-}
-
 export function writeConfigureRefused(writer: pb.Writer, message: ConfigureRefused): void {
   if (message.id !== 0) {
     writer.uint64(1, message.id);
@@ -2922,62 +2391,6 @@ export interface Load {
    * may leave these groups out.
    */
   readonly isComplete?: boolean | undefined;
-}
-
-export function readLoad(reader: pb.Reader): Load {
-  let $isDiskFull: Load["isDiskFull"] = false;
-  const $groups: Load["groups"][number][] = [];
-  let $epoch: Load["epoch"] = 0;
-  const $notVoting: Load["notVoting"][number][] = [];
-  let $isFull: Load["isFull"] = false;
-  const $followers: Load["followers"][number][] = [];
-  let $lacksHeadroom: Load["lacksHeadroom"] = false;
-  let $isComplete: Load["isComplete"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $isDiskFull = reader.bool();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($groups);
-        $groups.push(readGroupLoad(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $epoch = reader.uint64("epoch");
-        break;
-      }
-      case 34: {
-        reader.countElement($notVoting);
-        $notVoting.push(reader.string());
-        break;
-      }
-      case 80: {
-        $isFull = reader.bool();
-        break;
-      }
-      case 90: {
-        const outer = reader.enter();
-        reader.countElement($followers);
-        $followers.push(readFollowerReport(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 96: {
-        $lacksHeadroom = reader.bool();
-        break;
-      }
-      case 104: {
-        $isComplete = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13]);
-    }
-  }
-  return { isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete };
 }
 
 export function writeLoad(writer: pb.Writer, message: Load): void {
@@ -3336,20 +2749,6 @@ export interface Sleep {
   readonly index: number;
 }
 
-export function readSleep(reader: pb.Reader): Sleep {
-  let $index: Sleep["index"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { index: $index };
-}
-
 export function writeSleep(writer: pb.Writer, message: Sleep): void {
   if (message.index !== 0) {
     writer.uint64(1, message.index);
@@ -3365,25 +2764,6 @@ export interface StateHash {
   readonly index: number;
   /** The hash of the state after it. */
   readonly hash: number;
-}
-
-export function readStateHash(reader: pb.Reader): StateHash {
-  let $index: StateHash["index"] = 0;
-  let $hash: StateHash["hash"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $index = reader.uint64("index");
-        break;
-      }
-      case 16: {
-        $hash = reader.uint64("hash");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { index: $index, hash: $hash };
 }
 
 export function writeStateHash(writer: pb.Writer, message: StateHash): void {
@@ -3561,15 +2941,6 @@ function readEntry_configuration(reader: pb.Reader) {
 export interface Empty {
 }
 
-export function readEmpty(reader: pb.Reader): Empty {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return {  };
-}
-
 export function writeEmpty(_writer: pb.Writer, _message: Empty): void {
 }
 
@@ -3577,20 +2948,6 @@ export function writeEmpty(_writer: pb.Writer, _message: Empty): void {
 export interface Batch {
   /** Message CommandBatch of entry.proto. */
   readonly data: Uint8Array;
-}
-
-export function readBatch(reader: pb.Reader): Batch {
-  let $data: Batch["data"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $data = reader.bytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { data: $data };
 }
 
 export function writeBatch(writer: pb.Writer, message: Batch): void {
@@ -3603,23 +2960,6 @@ export function writeBatch(writer: pb.Writer, message: Batch): void {
 export interface NewConfiguration {
   /** The members from this entry on. */
   readonly configuration: Configuration;
-}
-
-export function readNewConfiguration(reader: pb.Reader): NewConfiguration {
-  let $configuration: NewConfiguration["configuration"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $configuration = readConfiguration(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $configuration ??= reader.absent(readConfiguration);
-  return { configuration: $configuration };
 }
 
 export function writeNewConfiguration(writer: pb.Writer, message: NewConfiguration): void {
@@ -3840,30 +3180,6 @@ export interface SnapshotData {
   readonly checksum: number;
 }
 
-export function readSnapshotData(reader: pb.Reader): SnapshotData {
-  let $offset: SnapshotData["offset"] = 0;
-  let $data: SnapshotData["data"] = pb.NO_BYTES;
-  let $checksum: SnapshotData["checksum"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $offset = reader.uint64("offset");
-        break;
-      }
-      case 18: {
-        $data = reader.bytes();
-        break;
-      }
-      case 24: {
-        $checksum = reader.uint64("checksum");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { offset: $offset, data: $data, checksum: $checksum };
-}
-
 export function writeSnapshotData(writer: pb.Writer, message: SnapshotData): void {
   if (message.offset !== 0) {
     writer.uint64(1, message.offset);
@@ -3888,46 +3204,6 @@ export interface SnapshotHeader {
   readonly bytes: number;
   /** The id of the file, as in `SnapshotOffer`. */
   readonly id: string;
-}
-
-export function readSnapshotHeader(reader: pb.Reader): SnapshotHeader {
-  let $hello: SnapshotHeader["hello"] | null = null;
-  let $group: SnapshotHeader["group"] = "";
-  let $message: SnapshotHeader["message"] | null = null;
-  let $bytes: SnapshotHeader["bytes"] = 0;
-  let $id: SnapshotHeader["id"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $hello = readHello(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $group = reader.string();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $message = readMessage(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $bytes = reader.uint64("bytes");
-        break;
-      }
-      case 42: {
-        $id = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  $hello ??= reader.absent(readHello);
-  $message ??= reader.absent(readMessage);
-  return { hello: $hello, group: $group, message: $message, bytes: $bytes, id: $id };
 }
 
 export function writeSnapshotHeader(writer: pb.Writer, message: SnapshotHeader): void {
@@ -4082,20 +3358,6 @@ function readSnapshotReply_written(reader: pb.Reader) {
 export interface SnapshotProgress {
   /** How many bytes of the snapshot are written. */
   readonly bytes: number;
-}
-
-export function readSnapshotProgress(reader: pb.Reader): SnapshotProgress {
-  let $bytes: SnapshotProgress["bytes"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $bytes = reader.uint64("bytes");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { bytes: $bytes };
 }
 
 export function writeSnapshotProgress(writer: pb.Writer, message: SnapshotProgress): void {

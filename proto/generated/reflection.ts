@@ -335,21 +335,6 @@ export interface FileDescriptorResponse {
   readonly fileDescriptorProto: readonly (Uint8Array)[];
 }
 
-export function readFileDescriptorResponse(reader: pb.Reader): FileDescriptorResponse {
-  const $fileDescriptorProto: FileDescriptorResponse["fileDescriptorProto"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        reader.countElement($fileDescriptorProto);
-        $fileDescriptorProto.push(reader.bytes());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { fileDescriptorProto: $fileDescriptorProto };
-}
-
 export function writeFileDescriptorResponse(writer: pb.Writer, message: FileDescriptorResponse): void {
   for (const element of message.fileDescriptorProto) {
     writer.bytes(1, element);
@@ -362,35 +347,6 @@ export interface ExtensionNumberResponse {
   readonly baseTypeName: string;
   /** The field numbers of the extensions. */
   readonly extensionNumber: readonly (number)[];
-}
-
-export function readExtensionNumberResponse(reader: pb.Reader): ExtensionNumberResponse {
-  let $baseTypeName: ExtensionNumberResponse["baseTypeName"] = "";
-  const $extensionNumber: ExtensionNumberResponse["extensionNumber"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $baseTypeName = reader.string();
-        break;
-      }
-      case 16: {
-        reader.countElement($extensionNumber);
-        $extensionNumber.push(reader.int64("extensionNumber"));
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($extensionNumber);
-          $extensionNumber.push(reader.int64("extensionNumber"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { baseTypeName: $baseTypeName, extensionNumber: $extensionNumber };
 }
 
 export function writeExtensionNumberResponse(writer: pb.Writer, message: ExtensionNumberResponse): void {
@@ -410,23 +366,6 @@ export function writeExtensionNumberResponse(writer: pb.Writer, message: Extensi
 export interface ListServiceResponse {
   /** One element for each service. */
   readonly service: readonly (ServiceResponse)[];
-}
-
-export function readListServiceResponse(reader: pb.Reader): ListServiceResponse {
-  const $service: ListServiceResponse["service"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($service);
-        $service.push(readServiceResponse(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { service: $service };
 }
 
 export function writeListServiceResponse(writer: pb.Writer, message: ListServiceResponse): void {
@@ -469,25 +408,6 @@ export interface ErrorResponse {
   readonly errorCode: number;
   /** An explanation for people. */
   readonly errorMessage: string;
-}
-
-export function readErrorResponse(reader: pb.Reader): ErrorResponse {
-  let $errorCode: ErrorResponse["errorCode"] = 0;
-  let $errorMessage: ErrorResponse["errorMessage"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $errorCode = reader.int64("errorCode");
-        break;
-      }
-      case 18: {
-        $errorMessage = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { errorCode: $errorCode, errorMessage: $errorMessage };
 }
 
 export function writeErrorResponse(writer: pb.Writer, message: ErrorResponse): void {

@@ -10,9 +10,10 @@ import { encode, Reader, type Writer } from "../../base/protobuf.ts";
 import { SOURCES_HASH } from "../../proto/generated/descriptors.ts";
 import { generateConsoleFiles } from "../../scripts/generate/console_files.ts";
 import { hashOfSources } from "../../scripts/generate/descriptors.ts";
-import { generate } from "../../scripts/generate/module.ts";
+import { moduleText } from "../../scripts/generate/module.ts";
 import { Schema } from "../../scripts/generate/schema.ts";
-import { TARGETS } from "../../scripts/generate/targets.ts";
+import { type Target, TARGETS } from "../../scripts/generate/targets.ts";
+import { generateModules } from "../../scripts/generate/used_codecs.ts";
 import { needs, ROOT } from "../harness/needs.ts";
 import { runs } from "../store/arbitrary.ts";
 import { anyOf } from "./arbitrary.ts";
@@ -24,11 +25,31 @@ interface Message {
   write(writer: Writer, message: unknown): void;
 }
 
+const completeModules = new Map<Target, string>();
+
+/** The URL of a module with both halves of each codec. The saved module has only the used halves. */
+function completeModule(target: Target): string {
+  const known = completeModules.get(target);
+  if (known !== undefined) return known;
+  const folder = new URL("../../proto/generated/", import.meta.url);
+  const text = moduleText(target).replace(
+    /(?<=^import .* from ")[^"]+/gm,
+    (path) =>
+      path.startsWith("./")
+        ? completeModule(target.imports!)
+        : new URL(path, folder).href,
+  );
+  const url = URL.createObjectURL(
+    new Blob([text], { type: "application/typescript" }),
+  );
+  completeModules.set(target, url);
+  return url;
+}
+
 async function* allMessages(): AsyncGenerator<Message> {
-  // A module for only some methods lacks half of each codec.
-  for (const target of TARGETS.filter(({ methods }) => !methods)) {
+  for (const target of TARGETS) {
     const schema = new Schema(target);
-    const module = await import(`../../proto/generated/${target.name}.ts`);
+    const module = await import(completeModule(target));
     for (const type of schema.definitions) {
       if (!(type instanceof protobuf.Type)) continue;
       const read = module[schema.nameOf(type, "read")];
@@ -39,11 +60,10 @@ async function* allMessages(): AsyncGenerator<Message> {
 }
 
 needs(["read"], "generated: the modules are current", () => {
-  const stale = TARGETS.filter((target) =>
-    generate(target) !==
-      Deno.readTextFileSync(`${ROOT}proto/generated/${target.name}.ts`)
+  const stale = [...generateModules()].filter(([name, text]) =>
+    text !== Deno.readTextFileSync(`${ROOT}proto/generated/${name}.ts`)
   );
-  assertEquals(stale.map(({ name }) => name), [], "Run: deno task generate");
+  assertEquals(stale.map(([name]) => name), [], "Run: deno task generate");
 });
 
 needs(
