@@ -85,13 +85,13 @@ const KEYS = scenarios(async ({ kv }) => {
   "KeyValue.put": (kv) => kv.put("a", "6"),
   "KeyValue.putIfAbsent": (kv) => kv.putIfAbsent("c", ""),
   "KeyValue.delete": (kv) => kv.delete(["a", "b"]),
-  "KeyValue.transact": (kv) =>
+  "LowLevel.transact": (kv) =>
     new LowLevel(kv).transact({ then: [{ type: "delete", key: "a" }] }),
   "KeyValue.transaction": (kv) =>
     kv.transaction(async (tx) =>
       tx.put("a", `${(await tx.get("a"))?.text()}0`)
     ),
-  "KeyValue.batch": (kv) =>
+  "LowLevel.batch": (kv) =>
     new LowLevel(kv).batch([{ type: "delete", key: "a" }, {
       type: "put",
       key: "b",
@@ -164,7 +164,7 @@ const QUERY_DELETE = scenarios(async ({ kv, cleanup }) => {
   for (const n of [1, 2]) await kv.put(`${n}`, `{"n":${n}}`);
   return [kv, () => keysOf(kv)];
 }, {
-  "Indexes.delete": (kv) =>
+  "IndexQueries.delete": (kv) =>
     new LowLevel(kv).indexes.delete(UNIQUE, { range: {} }),
 });
 
@@ -189,13 +189,13 @@ const LEASES = scenarios(async ({ kv, client, cleanup }) => {
 }, {
   "KeyValue.lease": async (_, { kv, cleanup }) =>
     cleanup.use(await kv.lease({ ttlMs })),
-  "KeyValue.grant": (_, { kv }) => new LowLevel(kv).grant({ ttlMs }),
-  "KeyValue.revoke": ({ id }, { kv }) => new LowLevel(kv).revoke(id),
-  "KeyValue.revoke fails with LEASE_NOT_FOUND": (_, { kv }) =>
+  "LowLevel.grant": (_, { kv }) => new LowLevel(kv).grant({ ttlMs }),
+  "LowLevel.revoke": ({ id }, { kv }) => new LowLevel(kv).revoke(id),
+  "LowLevel.revoke fails with LEASE_NOT_FOUND": (_, { kv }) =>
     new LowLevel(kv).revoke(2n),
-  "KeyValue.keepAlive leaves no trace": ({ id }, { kv }) =>
+  "LowLevel.keepAlive leaves no trace": ({ id }, { kv }) =>
     new LowLevel(kv).keepAlive(id),
-  "KeyValue.keepAlive fails with LEASE_NOT_FOUND": (_, { kv }) =>
+  "LowLevel.keepAlive fails with LEASE_NOT_FOUND": (_, { kv }) =>
     new LowLevel(kv).keepAlive(2n),
   "Lease.revoke": (lease) => lease.revoke(),
 });
@@ -586,7 +586,7 @@ const CLEARING = scenarios(async ({ client, kv, cleanup }) => {
     () =>
       Promise.all([keysOf(kv), stateOfQueue(kv.queue("q")), kv.indexes.list()]),
   ];
-}, { "Client.clear": (client) => new Admin(client).clear() });
+}, { "Admin.clear": (client) => new Admin(client).clear() });
 
 const HISTORY = scenarios(async ({ kv }) => {
   const [{ revision }, last] = await Promise.all([
@@ -598,9 +598,9 @@ const HISTORY = scenarios(async ({ kv }) => {
     () => kv.get("a", { revision }).then(() => "kept", codeOf),
   ];
 }, {
-  "Client.compact": (revision, { client }) =>
+  "Admin.compact": (revision, { client }) =>
     new Admin(client).compact(revision),
-  "Client.transferLeadership leaves no trace": (_, { client }) =>
+  "Admin.transferLeadership leaves no trace": (_, { client }) =>
     new Admin(client).transferLeadership("node1"),
 });
 

@@ -1,8 +1,9 @@
 /** A new public method must get a scenario in `writes.ts`, or be named here with the reason. */
 
 import { assertEquals } from "@std/assert";
-import config from "../../../deno.json" with { type: "json" };
-import { needs, ROOT } from "../../harness/needs.ts";
+import { CLIENT_ENTRIES } from "../../../scripts/client_entries.ts";
+import { needs } from "../../harness/needs.ts";
+import { exportedBy } from "../surface.ts";
 import { WRITES } from "./writes.ts";
 
 /** The public methods without a scenario, by reason and class. */
@@ -17,29 +18,29 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Driver: "hasItem getItem getMeta getKeys watch dispose",
     Election: "leader observe",
     Entry: "text json toJSON",
-    Indexes: "list query page count",
+    Indexes: "list",
+    IndexQueries: "query page count",
     CollectionReader: "get getMany list page count by",
     Collection: "in watch mirror",
     KeyReader: "get getMany ttl list page count watch",
-    Keyspace: "prefix json cache mirror queue queues election seemsDown",
-    KeyValue: "atomic timeToLive",
+    Keyspace: "prefix collection cache mirror queue queues election seemsDown",
+    KeyValue: "atomic",
+    LowLevel: "timeToLive",
     KeyvStore: "get getMany has hasMany iterator",
     Kv: "get getMany list atomic watch commitVersionstamp",
     KvListIterator: "next",
     Mirror: "get list close",
-    Queue:
-      "encode result settings listeners schedules status get messages deadLetters",
+    Queue: "result settings listeners schedules status get messages",
     QueueMessage: "text json",
     TenantQueues: "of settings listeners status backlogs",
-    Tenants: "of queue queues json",
+    Tenants: "of queue queues collection",
     TenantCollections: "of",
     Tx: "get getMany list count expiryOf",
     Users: "list",
     Watch: "started synced next return",
   },
   "only adds to a commit, which has a scenario": {
-    Atomic:
-      "check guard put delete increment min max append rename enqueue add",
+    Atomic: "check guard put delete increment min max append rename enqueue",
     AtomicOperation: "check mutate sum min max set delete enqueue",
     CollectionTx: "put putIfAbsent update delete",
     Tx: "put putIfAbsent increment delete enqueue guard",
@@ -52,40 +53,17 @@ const EXEMPT: Record<string, Record<string, string>> = {
   },
 };
 
-/** Classes, and the two interfaces whose objects programs get without a class. */
-const CLASS =
-  /^export (?:(?:abstract )?class|interface(?= Driver | MessageContext<)) (\w+)(?:.*\{\}$|[^]*?^\})/gm;
-/** A method or a property that is a function, with its docstring. */
-const METHOD =
-  /^(?: {2}\/\*\*((?:(?!\*\/)[^])*)\*\/\n)? {2}(?:override |async |readonly |\*)*(\w+)(?:: )?[(<]/gm;
-
-function* filesIn(folder: string): Generator<string> {
-  for (const { name, isDirectory } of Deno.readDirSync(ROOT + folder)) {
-    if (isDirectory) yield* filesIn(`${folder}/${name}`);
-    else yield `${folder}/${name}`;
-  }
-}
+/** The interfaces whose objects programs get without a class. */
+const INTERFACES = ["Driver", "MessageContext"];
 
 /** The methods of the classes that an entry point exports or extends, as `Class.method`. */
-function* publicMethods(): Generator<string> {
-  const read = (path: string) => Deno.readTextFileSync(ROOT + path);
-  const exported = ["client/client.ts", ...Object.values(config.exports)]
-    .flatMap((path) =>
-      read(path).match(
-        /^export (type )?\{[^}]*|^export (class|interface) .*/gm,
-      ) ?? []
-    )
-    .flatMap((text) => text.split(/\W+/));
-  for (const path of filesIn("client")) {
-    for (const [body, name = ""] of read(path).matchAll(CLASS)) {
-      if (!exported.includes(name)) continue;
-      for (const [, docstring, method] of body.matchAll(METHOD)) {
-        if (method !== "constructor" && !docstring?.includes("@internal")) {
-          yield `${name}.${method}`;
-        }
-      }
-    }
-  }
+function publicMethods(): string[] {
+  return Object.values(CLIENT_ENTRIES).concat("client/users.ts" as never)
+    .flatMap(exportedBy)
+    .filter(({ kind, name }) => kind === "class" || INTERFACES.includes(name))
+    .flatMap(({ members }) => members)
+    .filter(({ name, isMethod }) => isMethod && name !== "constructor")
+    .map(({ owner, name }) => `${owner}.${name}`);
 }
 
 needs(

@@ -1,0 +1,104 @@
+/**
+ * Reads the public surface of the library from its source: the exports of each entry point, and the
+ * members of their classes and interfaces. It relies on the layout that `deno fmt` gives the code.
+ *
+ * @module
+ */
+
+import { assert } from "@std/assert";
+import { resolved, withoutComments } from "../harness/imports.ts";
+import { ROOT } from "../harness/needs.ts";
+
+/** A class, interface, type, function or constant. */
+export interface Declaration {
+  readonly kind: string;
+  readonly name: string;
+  /** Also the inherited members, except the members that are private or `@internal`. */
+  readonly members: readonly Member[];
+}
+
+export interface Member {
+  /** The class or interface that declares the member. */
+  readonly owner: string;
+  readonly name: string;
+  readonly isMethod: boolean;
+}
+
+const KIND = "(?:abstract |async )?(class|interface|type|function|const)";
+const OWN_EXPORT = new RegExp(`^export ${KIND} (\\w+)`, "gm");
+const LINK = /^(import|export) (?:type )?\{([^}]*)\} from "(\.[^"]+)";/gm;
+/** A member, with its docstring. A property that is a function counts as a method. */
+const MEMBER =
+  /^(?: {2}\/\*\*((?:(?!\*\/)[^])*)\*\/\n)? {2}((?:(?:declare|static|override|async|readonly|get) |\*)*)(\w+)(\??: \(?<?|[(<]| =)/gm;
+
+/** What the module at `path` exports, sorted by name. */
+export function exportedBy(path: string): Declaration[] {
+  const text = withoutComments(Deno.readTextFileSync(ROOT + path));
+  const names = [
+    ...Array.from(text.matchAll(OWN_EXPORT), (match) => match[2]!),
+    ...linksIn(path).filter(({ isExported }) => isExported).map(({ name }) =>
+      name
+    ),
+  ];
+  return [...new Set(names)].sort().map((name) => {
+    const declaration = findDeclaration(name, path);
+    assert(
+      declaration,
+      `${path} exports ${name}, whose declaration wasn't found`,
+    );
+    return declaration;
+  });
+}
+
+/** The names that a module imports or exports from other modules of dkv. */
+function linksIn(path: string) {
+  const text = Deno.readTextFileSync(ROOT + path);
+  return [...text.matchAll(LINK)].flatMap(([, verb, list = "", from = ""]) =>
+    list.split(",").filter((item) => item.trim()).map((item) => {
+      const [original = "", name = original] = item.trim().replace(/^type /, "")
+        .split(" as ");
+      return {
+        name,
+        original,
+        source: resolved(path, from),
+        isExported: verb === "export",
+      };
+    })
+  );
+}
+
+/** Null for a name that isn't declared in dkv, such as `Error`. */
+function findDeclaration(name: string, path: string): Declaration | null {
+  const text = Deno.readTextFileSync(ROOT + path);
+  const start = new RegExp(`^(?:export )?${KIND} ${name}\\b`, "m").exec(text);
+  if (start === null) {
+    const link = linksIn(path).find((link) => link.name === name);
+    const found = link && findDeclaration(link.original, link.source);
+    return found ? { ...found, name } : null;
+  }
+  const kind = start[1]!;
+  if (kind !== "class" && kind !== "interface") {
+    return { kind, name, members: [] };
+  }
+  const [, head = "", body = ""] = text.slice(start.index).match(
+    /([^]*?)\{(?:\}$|$([^]*?)^\})/m,
+  )!;
+  const own = [...body.matchAll(MEMBER)]
+    .filter(([, docstring]) => !docstring?.includes("@internal"))
+    .map(([, , modifiers = "", member = "", rest = ""]) => ({
+      owner: name,
+      name: member,
+      isMethod: !modifiers.includes("get") && /[(<]$/.test(rest),
+    }));
+  const inherited = basesIn(head).flatMap((base) =>
+    findDeclaration(base, path)?.members ?? []
+  );
+  return { kind, name, members: [...own, ...inherited] };
+}
+
+/** The names after `extends`, in the head of a class or an interface. */
+function basesIn(head: string): string[] {
+  const typeArguments = /<[^<>]*>/;
+  while (typeArguments.test(head)) head = head.replace(typeArguments, "");
+  return head.split("implements")[0]!.split("extends")[1]?.match(/\w+/g) ?? [];
+}
