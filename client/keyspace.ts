@@ -71,7 +71,7 @@ export class Keyspace extends KeyValue {
    * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
-   * const flights = kv.collection<{ seats: number }>("flight/"); // Or kv.collection("flight/", schema).
+   * const flights = kv.collection<{ seats: number }>("flight/"); // Or pass a schema.
    * await flights.put("7", { seats: 180 });
    * const { seats } = await flights.update("7", (old) => ({ seats: (old?.seats ?? 0) - 1 }));
    * console.log(seats);

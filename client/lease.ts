@@ -16,7 +16,6 @@
 import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
-import type { LeaseCalls } from "./lease_calls.ts";
 import { backoffMs } from "./transport/retry.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 
@@ -47,7 +46,11 @@ export interface LeaseStatus {
   readonly keys: readonly Uint8Array[];
 }
 
-type Renewals = Pick<LeaseCalls, "keepAlive" | "revoke">;
+/** The calls that a {@linkcode Lease} makes. @internal */
+export interface Renewals {
+  keepAlive(lease: bigint, options: CallOptions): Promise<unknown>;
+  revoke(lease: bigint, options: CallOptions): Promise<void>;
+}
 
 /** A lease is renewed when this fraction of its TTL has passed, which leaves time for retries. */
 const RENEW_SHARE = 1 / 3;

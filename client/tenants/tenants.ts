@@ -72,7 +72,9 @@ export class Tenants {
    * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
-   * const guests = kv.tenants.collection("guest/", undefined, { indexes: { email: { unique: true } } });
+   * const guests = kv.tenants.collection("guest/", undefined, {
+   *   indexes: { email: { unique: true } },
+   * });
    * await guests.ready();
    * await guests.of("acme").put("ann", { email: "ann@example.com" }); // The key acme/guest/ann.
    * console.log(await guests.of("acme").by("email").count()); // 1

@@ -16,9 +16,9 @@ import {
   type IndexFilter,
   toIndexRange,
 } from "../../client/index_query.ts";
-import { Indexes } from "../../client/indexes.ts";
 import { Prefix } from "../../client/prefix.ts";
 import { Requests } from "../../client/requests.ts";
+import { IndexQueries } from "../../client/untyped_queries.ts";
 import { decodeExtendedJson } from "../../proto/formats/extended_json.ts";
 import { typedValueJson } from "../../proto/formats/index_text.ts";
 import {
@@ -208,7 +208,7 @@ function deleteAction(props: QueryProps, count: number): Action {
     command: () => indexCommand("del", index, { ...words, all, database }),
     async run(_, { signal }) {
       const shards = await clientOf({ database, signal });
-      const indexes = new Indexes(new Requests(shards));
+      const indexes = new IndexQueries(new Requests(shards));
       const definition = definitionOf(index);
       const options = { ...filterOf(props), signal };
       const now = await indexes.count(definition, options);

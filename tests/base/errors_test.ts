@@ -3,6 +3,7 @@ import { ERROR_TABLE } from "../../base/error_table.ts";
 import { DkvError, type ErrorCode, isErrorCode } from "../../base/errors.ts";
 import { isRewriting } from "../harness/golden.ts";
 import { needs, ROOT } from "../harness/needs.ts";
+import { outcomeOf } from "../harness/outcome.ts";
 
 Deno.test("errors: gRPC and HTTP statuses are valid, and agree on whether the caller is at fault", () => {
   // INVALID_ARGUMENT, NOT_FOUND, ALREADY_EXISTS, OUT_OF_RANGE.
@@ -84,3 +85,17 @@ Deno.test("errors: isErrorCode accepts only known codes", () => {
     assertEquals(isErrorCode(text), false, text);
   }
 });
+
+needs(
+  ["read", "run"],
+  "errors: Deno prints an uncaught error with its advice and its place",
+  async () => {
+    const input = `import { DkvError } from "${
+      import.meta.resolve("../../base/errors.ts")
+    }";
+function failHere() { throw new DkvError("KEY_EMPTY", "", { advice: "ADVICE".toLowerCase() }); }
+failHere();`;
+    const { stderr } = await outcomeOf(["run", "-"], { input });
+    assertMatch(stderr, /KEY_EMPTY: advice\s+at .*failHere/);
+  },
+);

@@ -214,8 +214,11 @@ Deno.test("arguments: operands and lease ids that don't fit in 64 bits are refus
 
 Deno.test("arguments: every method refuses unknown options", () =>
   withClient(async (kv) => {
-    const methods = kv as unknown as Record<string, Keyspace["get"]>;
+    const owners = [kv, new LowLevel(kv), new Admin(kv)];
     for (const [name, before] of Object.entries(ARGUMENTS)) {
+      const methods = owners.find((owner) =>
+        name in owner
+      ) as unknown as Record<string, Keyspace["get"]>;
       const message = await errorOf(() =>
         methods[name]?.(...before as ["k"], { timeout: 5 } as never)
       );
@@ -230,7 +233,7 @@ Deno.test("arguments: every method is tested", () => {
     !(name in ARGUMENTS) && !WITHOUT.includes(name) &&
     !WRONG.some(([, call]) => call.toString().includes(`kv.${name}(`))
   );
-  // `request`, `retry`, `atomicWrite` and `seemsDown` are internal.
+  // `request`, `retry` and `seemsDown` are internal.
   assertEquals(missing, [
     "endpoints",
     "members",
@@ -239,7 +242,7 @@ Deno.test("arguments: every method is tested", () => {
     "tenants",
     "request",
     "retry",
-    "atomicWrite",
+
     "indexes",
     "seemsDown",
   ]);

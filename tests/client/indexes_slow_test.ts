@@ -31,6 +31,7 @@ clientSteps("indexes", {
     async (kv) => {
       const shop = kv.prefix("shöp/");
       const { indexes } = shop;
+      const queries = new LowLevel(shop).indexes;
       await putAll(shop, [
         order("ann", 3),
         order("bob", 2),
@@ -48,15 +49,15 @@ clientSteps("indexes", {
       assertEquals(await indexes.list({ ...named, name: "new" }), []);
 
       const ofAnn = { equals: ["ann"], reverse: true };
-      assertEquals(await keysOf(indexes.query(named, ofAnn)), [
+      assertEquals(await keysOf(queries.query(named, ofAnn)), [
         "o/0",
         "o/3",
         "o/2",
       ]);
       const range = { start: day(2) };
-      assertEquals(await indexes.count(info, { equals: ["ann"], range }), 2);
-      const first = await indexes.page(info, { ...ofAnn, limit: 2 });
-      const rest = await indexes.page(info, { ...ofAnn, cursor: first.cursor });
+      assertEquals(await queries.count(info, { equals: ["ann"], range }), 2);
+      const first = await queries.page(info, { ...ofAnn, limit: 2 });
+      const rest = await queries.page(info, { ...ofAnn, cursor: first.cursor });
       assertEquals([
         await keysOf(first.entries),
         await keysOf(rest.entries),
@@ -70,7 +71,7 @@ clientSteps("indexes", {
       ]);
 
       await indexes.drop(named);
-      await rejectsWith("INDEX_NOT_FOUND", indexes.count(info));
+      await rejectsWith("INDEX_NOT_FOUND", queries.count(info));
     },
   ),
 

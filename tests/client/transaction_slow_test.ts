@@ -14,6 +14,7 @@ import {
 import { z } from "zod";
 import { type Client, connect, type Tx } from "../../client/client.ts";
 import { toRange } from "../../client/keys.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
 import { HISTORY_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { eventually } from "../harness/cluster.ts";
@@ -129,9 +130,12 @@ clientSteps("transactions", {
 
   "no attempt sees a key that has expired before it began": async (kv) => {
     for (let round = 0; round < 5; round++) {
-      const { results: [, read] } = await kv.atomic()
-        .put("code", "", { ttlMs: 1 }).add({ type: "get", key: "code" })
-        .commit();
+      const { results: [, read] } = await new LowLevel(kv).transact({
+        then: [{ type: "put", key: "code", value: "", ttlMs: 1 }, {
+          type: "get",
+          key: "code",
+        }],
+      });
       assert(read?.type === "get");
       // Without a pause, in which a tick of the node would delete the key.
       while (Date.now() <= read.entry!.expiresAtMs!);
@@ -183,7 +187,7 @@ clientSteps("transactions", {
       await refuses("revision", (options) => collection.get("a", options));
       await refuses(
         "revision",
-        (options) => collection.by("score").get(1, options),
+        (options) => collection.by("email").get("a", options),
       );
       await refuses(
         "timeoutMs",
@@ -564,7 +568,10 @@ clientSteps("transactions", {
     const { revision } = await kv.put("before", "");
     await times(100, add);
     assertEquals((await kv.put("after", "")).revision, revision + 101);
-    assertEquals(await users.by("score").get(102), { email: "b", score: 102 });
+    assertEquals((await users.by("score").page({ equals: 102 })).entries, [{
+      key: "bob",
+      value: { email: "b", score: 102 },
+    }]);
   },
 
   "a record keeps its TTL in an update, and leaves its indexes when it expires":
@@ -699,7 +706,7 @@ export async function mistakes(kv: Client, tx: Tx): Promise<unknown> {
   // @ts-expect-error: The field has no index.
   users.by("email");
   // @ts-expect-error: The field is a number.
-  await users.in(tx).by("score").get("7");
+  await users.in(tx).by("score").count({ equals: "7" });
   // @ts-expect-error: The field is misspelled.
   await users.in(tx).put("ann", { mail: "a" });
   // @ts-expect-error: The transaction chooses the revision.

@@ -745,7 +745,7 @@ clusterTest(
     });
     const env = { DKV_ENDPOINTS: proxy.address, DKV_DATABASE: "shop" };
     const [{ reverted }] = await new CommandLine(cluster, { env })
-      .collection(`revert --prefix u --at ${moment} --timeout 30s`);
+      .json(`revert --prefix u --at ${moment} --timeout 30s`);
     assertEquals([reverted, await kv.count()], [20, 40]);
   },
 );

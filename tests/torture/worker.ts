@@ -18,7 +18,7 @@ import {
   type Mirror,
 } from "../../client/client.ts";
 import { unreachable } from "../../base/errors.ts";
-import { LowLevel } from "../../client/low_level.ts";
+import { LowLevel, type TransactResult } from "../../client/low_level.ts";
 import { databaseOf, keyspaceOf } from "./keyspaces.ts";
 import { Random } from "../sim/random.ts";
 import {
@@ -362,7 +362,7 @@ function accountOf(entry: Entry | null): Account {
 
 /** The accounts that the gets of a transaction have read. */
 function accountsOf(
-  { results }: Awaited<ReturnType<Keyspace["transact"]>>,
+  { results }: TransactResult,
 ): Account[] {
   return results.flatMap((one) =>
     one.type === "get" ? [accountOf(one.entry)] : []

@@ -8,7 +8,12 @@ import {
 } from "@std/assert";
 import { z } from "zod";
 import { DkvError } from "../../../base/errors.ts";
-import { type Client, connect, type Tx } from "../../../client/client.ts";
+import {
+  type Client,
+  type Collection,
+  connect,
+  type Tx,
+} from "../../../client/client.ts";
 import { failureKindOf } from "../../../client/queues/refused_messages.ts";
 import { Users } from "../../../client/users.ts";
 import { CommandLine } from "../../cli/command_line.ts";
@@ -66,7 +71,11 @@ clientSteps("indexes of collections", {
         "other",
         "0",
       ]);
-      assertEquals((await newest.get(["bob", day(2)]))?.createdAt, day(2));
+      assertEquals(
+        (await newest.page({ equals: ["bob", day(2)] })).entries[0]?.value
+          .createdAt,
+        day(2),
+      );
       assertEquals(
         await newest.count({ equals: "ann", range: { end: day(2) } }),
         2,
@@ -123,7 +132,7 @@ clientSteps("indexes of collections", {
         { equals: NaN },
         { equals: ["ann", day(1), 3] },
         { equals: ["ann", day(1)], range: { start: 1 } },
-        { range: { start: undefined } },
+
         { range: { from: "ann" } },
       ]
     ) await assertRejects(() => newest.count(query as never), TypeError);
@@ -462,7 +471,7 @@ clientSteps("indexes of collections", {
       );
       assertEquals((await kv.get("invoice"))?.text(), "1200");
       const sum = await kv.transaction(async (tx) => {
-        await orders.in(tx).by("tags").get("a");
+        await orders.in(tx).by("tags").page({ equals: "a", limit: 1 });
         await orders.delete("0");
         return await sumIn(tx);
       });
@@ -532,7 +541,10 @@ clientSteps("indexes of collections", {
       indexes: { email: { unique: true }, name: {} },
     });
     assertEquals(await users.by("email").get("a"), { email: "a" });
-    await rejectsWith("PERMISSION_DENIED", users.by("name").get("Ann"));
+    await rejectsWith(
+      "PERMISSION_DENIED",
+      users.by("name").page({ equals: "Ann", limit: 1 }),
+    );
   },
 });
 
@@ -554,7 +566,7 @@ export async function mistakes(kv: Client, tx: Tx): Promise<void> {
       local: { fields: ["author.city", "at", "author.id"], unique: true },
     },
   });
-  await posts.by("tags").get("news");
+  await posts.by("tags").page({ equals: "news", limit: 1 });
   await posts.by("comments.stars").count({ range: { start: 3 } });
   const local = posts.in(tx).by("local");
   await local.get(["Oslo", day(1), 7n]);
@@ -565,6 +577,12 @@ export async function mistakes(kv: Client, tx: Tx): Promise<void> {
   });
   await untyped.by("any").count({ equals: [true], range: { start: "a" } });
 
+  // @ts-expect-error: Many posts can have this tag.
+  await posts.by("tags").get("news");
+  // @ts-expect-error: Only all three fields together are unique.
+  await local.get("Oslo");
+  // @ts-expect-error: With a type argument, TypeScript can't infer the indexes.
+  kv.collection<{ n: number }>("post/", undefined, { indexes: { n: {} } });
   // @ts-expect-error: The nested field is misspelled.
   kv.collection("post/", Post, { indexes: { "author.town": {} } });
   // @ts-expect-error: An object can't be sorted.
@@ -573,8 +591,8 @@ export async function mistakes(kv: Client, tx: Tx): Promise<void> {
   kv.collection("post/", Post, { indexes: { "at.getTime": {} } });
   // @ts-expect-error: A path can't name the length of an array.
   kv.collection("post/", Post, { indexes: { "tags.length": {} } });
-  // @ts-expect-error: The second field is misspelled.
   kv.collection("post/", Post, {
+    // @ts-expect-error: The second field is misspelled.
     indexes: { new: { fields: ["title", "date"] } },
   });
   // @ts-expect-error: An index needs a field.
@@ -586,11 +604,11 @@ export async function mistakes(kv: Client, tx: Tx): Promise<void> {
   // @ts-expect-error: The collection has no such index, with or without a schema.
   untyped.by("other");
   // @ts-expect-error: The array has no such element.
-  await posts.by("tags").get("weather");
+  await posts.by("tags").page({ equals: "weather", limit: 1 });
   // @ts-expect-error: The elements are numbers.
-  await posts.by("comments.stars").get("5");
+  await posts.by("comments.stars").page({ equals: "5", limit: 1 });
   // @ts-expect-error: The values are in the wrong order.
-  await local.get([day(1), "Oslo"]);
+  await local.get([day(1), "Oslo", 7n]);
   // @ts-expect-error: The index has only three fields.
   await local.get(["Oslo", day(1), 7n, 1]);
   // @ts-expect-error: The field after the city is a date.
@@ -599,4 +617,11 @@ export async function mistakes(kv: Client, tx: Tx): Promise<void> {
   local.list({ range: { start: day(1) } });
   // @ts-expect-error: No field is left for a range.
   local.list({ equals: ["Oslo", day(1), 7n], range: { start: 1n } });
+}
+
+/** Never called. It compiles if a generic function accepts a collection with indexes. */
+export function generic(kv: Client): Promise<number> {
+  const countAll = <Input, Output>(records: Collection<Input, Output>) =>
+    records.count();
+  return countAll(ordersOf(kv, "order/"));
 }

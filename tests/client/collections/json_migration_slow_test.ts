@@ -62,7 +62,7 @@ clientSteps("values", {
     await users.raw.put("marked", '\ufeff{"name":"Ann"}');
     await users.raw.put("latin1", fromLatin1('{"name":"Zo\xeb"}'));
     assertEquals(await users.by("name").count(), 1);
-    assertEquals(await users.by("name").get("Ann"), { name: "Ann" });
+    assertEquals(await users.by("name").count({ equals: "Ann" }), 1);
     await rejectsWith("VALUE_INVALID", users.get("latin1"));
     await rejectsWith("VALUE_INVALID", users.update("latin1", (old) => old));
     const { failures } = await users.migrate();

@@ -202,10 +202,45 @@ clientSteps("queries of collections", {
     assertEquals(await kv.count(), 0);
   },
 
+  "in a read, an undefined bound is no bound": async (kv) => {
+    const years = kv.collection("year/", unchecked<{ year: number }>(), {
+      indexes: { year: {} },
+    });
+    for (const year of [1, 2, 3]) await years.put(`${year}`, { year });
+    const start = undefined;
+    assertEquals(
+      await keysOf(years.by("year").list({ range: { start, end: 3 } })),
+      "12",
+    );
+    assertEquals(await years.by("year").count({ range: { start } }), 3);
+    assertEquals(await keysOf(years.list({ range: { start, end: "2" } })), "1");
+    await assertRejects(() => years.delete({ range: { start } }), TypeError);
+  },
+
+  "a page and a change with an invalid record can be sent as JSON": async (
+    kv,
+  ) => {
+    const planes = kv.collection("plane/", z.object({ seats: z.number() }));
+    const { revision: from } = await planes.raw.put("1", "{}");
+    await planes.put("2", { seats: 2 });
+    const { entries: [invalid, valid] } = await Response.json(
+      await planes.page(),
+    ).json();
+    const { message } = await assertRejects(() => planes.get("1"), Error);
+    assertEquals(invalid, { key: "1", error: message });
+    assertEquals(valid, { key: "2", value: { seats: 2 } });
+    await using changes = planes.watch({ from });
+    const change = await Response.json((await changes.next()).value).json();
+    assertEquals([change.key, change.error], ["1", message]);
+  },
+
   "a lost value and an oversized query are refused": async (kv) => {
     const byOwner = ticketsOf(kv, "refused/").by("owner");
     const index = { prefix: "refused/ticket/", name: "owner" };
-    await assertRejects(() => byOwner.get(null as never), TypeError);
+    const logins = kv.collection("login/", undefined, {
+      indexes: { token: { unique: true } },
+    });
+    await assertRejects(() => logins.by("token").get(null as never), TypeError);
     for (
       const filter of [{}, { equals: [] }, { equals: undefined }, {
         range: { end: undefined },
@@ -263,8 +298,8 @@ export function mistakes(kv: Client, tx: Tx): void {
   kv.collection("", Ticket, { indexes: { rank: { where: { ownr: null } } } });
   // @ts-expect-error: The nested field is misspelled.
   kv.collection("", Nested, { indexes: { n: { where: { "a.c": null } } } });
-  // @ts-expect-error: There is no such status.
   kv.collection("", Ticket, {
+    // @ts-expect-error: There is no such status.
     indexes: { rank: { where: { status: "gone" } } },
   });
   // @ts-expect-error: There is no such status.
@@ -275,8 +310,11 @@ export function mistakes(kv: Client, tx: Tx): void {
   tickets.by("rank").list({ startsWith: "1" });
   // @ts-expect-error: Every ticket has a rank.
   tickets.by("rank").list({ equals: null });
+  const owned = kv.collection("", Ticket, {
+    indexes: { owner: { unique: true } },
+  });
   // @ts-expect-error: A lookup needs a value.
-  tickets.by("owner").get(null);
+  owned.by("owner").get(null);
   // @ts-expect-error: The transaction sets the timeout.
   tickets.in(tx).by("rank").delete({ equals: 1, timeoutMs: 1 });
 }

@@ -49,7 +49,10 @@ clientSteps("queue results", {
     const job = await queue.result(await queue.enqueue("", { id: "id" }));
     assertEquals(job.state, "completed");
     assertThrows(() => job.json("result"), DkvError, "has no result");
-    assertThrows(() => job.result, DkvError, "has no result");
+    assertEquals(job.result, null);
+    const typed = await kv.queue("id", undefined, { result: z.number() })
+      .result("id");
+    assertThrows(() => typed.result, DkvError, "has no result");
   },
 
   async "a wait ends although each run is followed by a rerun"(kv) {
@@ -74,13 +77,14 @@ clientSteps("queue results", {
       await using _ = await queue.listen(async ({ data }, context) => {
         const output = { at, text: "x".repeat(data.length) };
         if (data.way === "return") return output;
-        if (data.way === "complete") await context.complete(output);
+        if (data.way === "complete") return await context.complete(output);
         if (data.way === "atomic") {
           await context.atomic().complete(output).commit();
         }
         if (data.way === "tx") {
-          await context.transaction((tx) => tx.complete(output));
+          return await context.transaction((tx) => tx.complete(output));
         }
+        return undefined as never;
       }, quiet);
       const run = async (way: string, length: number) =>
         await queue.result(await queue.enqueue({ way, length }));
@@ -96,6 +100,8 @@ clientSteps("queue results", {
     await using _returns = await numbers.listen(() => "1");
     // @ts-expect-error: the result must be a number.
     await using _passes = await numbers.listen((_, job) => job.complete("1"));
+    // @ts-expect-error: the result is missing.
+    await using _forgets = await numbers.listen(async () => {});
   },
 
   async "a rerun has its own delay, and inherits no backoff"(kv) {

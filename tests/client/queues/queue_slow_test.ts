@@ -143,7 +143,11 @@ clientSteps("queue", {
         { everyMs: 1 },
       ]
     ) await rejectsWith("MALFORMED", queue.schedule("s", "", options));
+    // @ts-expect-error: It needs a time.
     await assertRejects(() => queue.schedule("s", "", {}), TypeError);
+    const twice = { everyMs: 1000, cron: "* * * * *" };
+    // @ts-expect-error: It needs only one time.
+    await assertRejects(() => queue.schedule("s", "", twice), TypeError);
     await assertRejects(() => queue.enqueue("", { id: "" }), TypeError);
     await rejectsWith(
       "MALFORMED",
@@ -218,8 +222,11 @@ clientSteps("queue", {
       );
       await handled.promise;
       assertEquals((await all.get("ann/n"))?.text(), "1");
-      const paths = await Array.fromAsync(all.queues(), ({ path }) => path);
-      assertEquals(paths, ["ann/queue:paid/", "ann/queue:pay/"]);
+      const paths = await Array.fromAsync(
+        all.queues(),
+        ({ prefix, name }) => prefix + name,
+      );
+      assertEquals(paths, ["ann/paid", "ann/pay"]);
       const { out } = await runOn(cluster, "queue", "--database=handlers");
       assertMatch(out, /^paid +1 .* ann\/$/m);
     },

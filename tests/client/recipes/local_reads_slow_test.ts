@@ -9,7 +9,12 @@ import {
 } from "@std/assert";
 import { setImmediate } from "node:timers/promises";
 import { Admin } from "../../../client/admin.ts";
-import { type Cache, connect, type Mirror } from "../../../client/client.ts";
+import {
+  type Cache,
+  connect,
+  type Mirror,
+  unchecked,
+} from "../../../client/client.ts";
 import { toRange } from "../../../client/keys.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { Users } from "../../../client/users.ts";
@@ -235,11 +240,9 @@ clientSteps("local reads", {
   },
 
   async "a mirror reads a TTL while a write has the turn of its key"(kv) {
-    const users = kv.collection<{ name: string }, { name: string }, "name">(
-      "u/",
-      undefined,
-      { indexes: { name: {} } },
-    );
+    const users = kv.collection("u/", unchecked<{ name: string }>(), {
+      indexes: { name: {} },
+    });
     using mirror = await users.mirror(PATIENT);
     await users.put("1", { name: "Ann" }, { ttlMs: 600_000 });
     assertEquals([mirror.get("1"), mirror.isStale], [{ name: "Ann" }, false]);

@@ -92,7 +92,7 @@ clusterTest(
     assert(!JSON.stringify(all).includes("secret"));
 
     // The calls run at once, and the updates of one key wait for each other.
-    const indexes = { age: {} };
+    const indexes = { age: { unique: true } };
     const users = kv.collection("secret:", unchecked<User>(), {
       indexes,
     });

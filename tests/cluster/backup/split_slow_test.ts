@@ -178,7 +178,7 @@ clusterTest(
     const revert = async () => {
       await writeAll(kv, "new");
       assertEquals(
-        (await dkv.collection(`diff --prefix= ${at}`)).length,
+        (await dkv.json(`diff --prefix= ${at}`)).length,
         2 * KEYS.length,
       );
       const { code, out, err } = await dkv.run(`--json revert --prefix= ${at}`);
